@@ -1,6 +1,7 @@
 //! The commands of the `trellis-model` binary, without the argument parsing.
 //!
-//! [`crate::parts`] describes claims, sizes and mutants.
+//! A *claim* is a property that the checker verifies, a *size* is a bounded configuration in which it is checked, and a
+//! *mutant* is the protocol without one of its guards. See [`crate::parts`].
 
 use std::fs;
 use std::io::{self, Write};
@@ -119,7 +120,8 @@ pub fn is_as_recorded(size: &Size, report: &Report) -> bool {
 
 fn matches_record<W>(size: &Size, report: &check::Report<W>) -> bool {
     let count_matches = size.unique.is_none_or(|unique| unique == report.unique);
-    // Only a breadth-first search that ends at its limit is not expected to reach the end of a script.
+    // A search must satisfy every `sometimes` property. The exception is a breadth-first search that stops at its state
+    // limit, because it may never get as far as the end of the clients' script.
     let must_reach_all = report.complete || matches!(size.search, Search::Walks { .. } | Search::Biased { .. });
     match size.verdict() {
         Verdict::Kept => report.failure.is_none() && count_matches && (report.never.is_empty() || !must_reach_all),

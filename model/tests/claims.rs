@@ -297,8 +297,8 @@ claim_tests! {
     k2v,
 }
 
-/// This mutant's world has a second guard removed. With only that second guard removed, the mutant's counterexample
-/// must not be a violation.
+/// This mutant's world lacks a second guard in addition to the mutant's own. The counterexample must not be a violation
+/// when only that second guard is missing, or it would not show that the mutant's own guard is needed.
 #[test]
 fn counterexample_of_proposal_kept_across_views_needs_its_flaw() {
     let claim = claim::find("C6").expect("the claim exists");
@@ -342,7 +342,8 @@ fn worlds_used_only_by_mutants_pass_without_the_flaw() {
     }
 }
 
-/// Nodes use available mode by default, but most mutants are checked in strict mode.
+/// Most mutants are checked in strict mode, in which a write takes effect at most once. Nodes use available mode by
+/// default, so this test checks mutants in that mode too.
 #[test]
 fn flaws_are_detected_in_available_mode_during_transitions() {
     use Flaw::{

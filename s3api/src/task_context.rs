@@ -18,7 +18,7 @@ pub(crate) struct TaskContext {
     pub(crate) cause: Option<Cause>,
     /// The state of a request that may be served [offline](crate::reads::offline), by a site without a quorum.
     pub(crate) offline: Option<Offline>,
-    /// The session token of the request's write.
+    /// The session token of the request's write, with which the client's later reads are sure to see that write.
     pub(crate) write_token: Option<SessionToken>,
     /// The reserved version ID of a copy or a multipart completion.
     pub(crate) reservation: Option<Reservation>,

@@ -20,9 +20,10 @@ pub fn gate<R: Rules>(state: &BucketState, open: Gate) -> Gate {
     }
 }
 
-/// Chooses the replacement for a gate or for the *fence* of a [shard](crate::shard). `derived` must reflect a state of
-/// the bucket's row that was read after the corruption was found, so it is no older than the lost row. The `copy` on
-/// another replica can be older. Under the same ballot, it is preferred, because that keeps the digests equal.
+/// Chooses the replacement for a gate or for the *fence* of a [shard](crate::shard), which holds its version of the
+/// shard map. `derived` must reflect a state of the bucket's row that was read after the corruption was found, so it is
+/// no older than the lost row. The `copy` on another replica can be older. If both have the same ballot, the copy is
+/// preferred, because that keeps the replicas' digests equal.
 pub fn newest<V, R: Rules>(derived: Accepted<V>, copy: Option<Accepted<V>>) -> Accepted<V> {
     let copy = copy.filter(|copy| copy.ballot >= derived.ballot || R::lacks(Flaw::OlderCopyRestored));
     copy.unwrap_or(derived)
@@ -48,8 +49,8 @@ pub fn watermark<R: Rules>(now_us: u64, ceiling: Stamp) -> Stamp {
 }
 
 /// The replacement for a block reference that no other replica supplies. The row that owns it is unknown, so it gets a
-/// deadline that never passes, and no [proof](crate::block::Dead) covers it. Without it, the block would be collected
-/// with its last other reference.
+/// deadline that never passes, and no [proof](crate::block::Dead) covers it. Without a replacement, the block would be
+/// deleted once its other references were dropped.
 pub fn reference<R: Rules>(block: BlockName, version: row::VersionId) -> Option<BlockReference> {
     (!R::lacks(Flaw::CorruptReferenceDropped)).then(|| BlockReference {
         block,
@@ -59,7 +60,7 @@ pub fn reference<R: Rules>(block: BlockName, version: row::VersionId) -> Option<
     })
 }
 
-/// The replacement for the mark of an unreferenced block. Its grace period starts again.
+/// The replacement for the mark that schedules an unreferenced block for deletion. The grace period starts again.
 pub fn mark(now_us: u64) -> Mark {
     Mark { since_us: now_us }
 }

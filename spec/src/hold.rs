@@ -127,7 +127,8 @@ impl Holds {
     }
 }
 
-/// The key under which a call is held. All rows of an object key share one, whether or not its bucket has versioning.
+/// The key under which a call is held. All rows of an object key share the same hold key, whether or not its bucket has
+/// versioning.
 pub fn key_of(call: &Call) -> Option<RowKey> {
     let object_row = |key: &VersionedKey| key.version(VersionId::Null).key;
     if let Call::Key { key, .. } = call {
@@ -158,7 +159,8 @@ pub fn new_ballot_of(call: &Call) -> Option<Stamp> {
     else {
         return None;
     };
-    // The activation of a null version completes a proposal that was already chosen.
+    // The write that makes a proposed null version live is not a new ballot: it completes a proposal that was already
+    // chosen.
     let is_activation =
         matches!(request, Request::Write(new) if new.content.live().is_some_and(|version| !version.is_live()));
     new_ballot(request).filter(|_| !is_activation)
@@ -166,7 +168,8 @@ pub fn new_ballot_of(call: &Call) -> Option<Stamp> {
 
 /// The reply that makes a holder back off and retry, as if `ballot` had lost to a competing one.
 pub fn rejection(call: &Call, ballot: Stamp) -> CallReply {
-    // An open gate adds nothing to the gates that other replies report.
+    // The reply must report the bucket's gate. `Open` is neutral when the coordinator combines the gates of all
+    // replies.
     let gate = Gate::Open;
     let Call::Key { request, .. } = call else {
         let reply = Reply::Nack { seen: ballot };
@@ -199,7 +202,8 @@ pub struct Escalation {
 pub enum Retry {
     /// Start a new read. It finds the value that caused the rejection, and preempts no writer.
     Reread,
-    /// Settle the row, because a promise blocks the write-back although the key is at rest.
+    /// Have the value accepted again under a new ballot, because a promise blocks the write-back although no writer is
+    /// active.
     Settle,
 }
 

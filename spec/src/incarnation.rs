@@ -1,8 +1,8 @@
 //! Detection of a data directory that is an older copy (model-checked as claim `stale-copy`).
 //!
 //! A replica that is restored from a snapshot has lost promises and acknowledged writes, so it must never serve again.
-//! Each run of a node is an *incarnation*. It reports its commit position to its peers, and each peer
-//! [stores](updated_position) the latest [`Position`].
+//! Each run of a node is an *incarnation*. It reports its *commit position*, the number of the last durable commit in
+//! its log, to its peers, and each peer [stores](updated_position) the latest [`Position`].
 //!
 //! The length of the log alone proves nothing: every start adds a commit, and so does every write that a stale copy
 //! accepts from a peer that has missed the same writes. A node therefore keeps a [`History`] of its starts in its data
@@ -143,8 +143,8 @@ impl History {
 
 /// The position that a peer stores after a report by an incarnation whose log ended at `opened_at` when it started.
 ///
-/// Fails with the stored commit if another incarnation has reported more. This detects two processes that run on
-/// copies of one directory, and is the only check between a node and a peer of which one runs an earlier release.
+/// Fails with the stored commit if another incarnation has reported more. This detects two processes that run on copies
+/// of one directory, and is the only check if either the node or the peer runs an earlier release.
 pub fn updated_position(stored: Option<Position>, reported: Position, opened_at: u64) -> Result<Position, u64> {
     let known_commits = match stored {
         Some(stored) if stored.incarnation == reported.incarnation => stored.commits,

@@ -5,8 +5,8 @@
 //! ([`KeyScan`]). Workers on several nodes can scan one key concurrently, while clients change it.
 //!
 //! - Every action is conditional on the object that was evaluated, so it applies neither twice nor to a newer object.
-//! - A noncurrent version is changed only while a newer one exists. That depends on another row, which the scan
-//!   [pins](crate::version::pin).
+//! - A noncurrent version is changed only while a newer one exists. The newer version is in another row, so the scan
+//!   [pins](crate::version::pin) it: it sets a flag with which a deletion of that version makes the change fail.
 //!
 //! The age and the number of newer versions are those that the listing showed.
 
@@ -109,7 +109,7 @@ pub struct Change<A> {
     pub action: A,
     /// The condition of the command. For a new delete marker, it concerns the current version.
     pub condition: ObjectChange,
-    /// The clause of a command that deletes or amends the version.
+    /// The additional condition on the version's revision, for a command that deletes or amends the version.
     pub clause: Clause,
 }
 
@@ -171,7 +171,8 @@ impl<A: Clone> KeyScan<A> {
         let is_current_object = newer.is_none() && version.body.object().is_some();
         match (newer, self.current_state) {
             (Some(current), CurrentState::Listed) if !R::lacks(Flaw::ExpiryWithoutPin) => Step::Pin(current.id),
-            // The deletion of the current version also changes the positions of all others, so it ends the scan.
+            // Check that the current version still exists. Its deletion changes the positions of all others, and ends
+            // the scan.
             (Some(current), CurrentState::Listed | CurrentState::Pinned) => Step::Read(current.id),
             (None, _) | (_, CurrentState::Verified) => Step::Apply(Change {
                 version: version.clone(),
@@ -193,7 +194,8 @@ impl<A: Clone> KeyScan<A> {
         let Some(window) = self.window.take() else { return };
         let is_noncurrent = |first: &Version<Object>| listed.current != Some(first.stamp);
         if self.history.current.is_none() && listed.versions.first().is_some_and(is_noncurrent) {
-            // A version was added after the first window, which held only tombstones, was listed.
+            // The first window held only tombstones, and a newer version has been added since. The positions would be
+            // wrong, so the scan ends.
             return;
         }
         for version in &listed.versions {

@@ -3,6 +3,9 @@
 //!
 //! A request identifies a partition and carries the sender's [`View`] of the layouts. The [replica's
 //! step](crate::replica) checks that view, and applies [`serve_row`] as its last stage.
+//!
+//! A *gate* is a replica's record of whether a bucket is being deleted, and whether it has versioning. A *fence* is its
+//! record of a shard's key range and of the version of the shard map. The *head* of a row omits its inline body.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -151,7 +154,7 @@ pub enum Call {
     /// A request about [K2V items](crate::causal), which is the body of this message.
     Items,
     /// A request to a [shard]. The body of this message is another call, which is served under this
-    /// [header](shard::Header).
+    /// [header](shard::Header): the sender's fence, gate and purge watermark for the shard.
     Shard(Box<shard::Header>),
     /// A request that plans or drives the move of a range between shards.
     Move(shard::Request),

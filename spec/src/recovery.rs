@@ -99,7 +99,7 @@ pub fn damaged_partitions(knowledge: &Knowledge, reconciled: LayoutVersion) -> B
 
 /// The shards whose fences a reconciliation stores again. The shard with the bucket's ID is included even if it has no
 /// keys, because a node without a cached map sends its requests there. So is each shard of `newest` that the map no
-/// longer lists, which then removes its rows.
+/// longer lists, so that its replicas remove its rows.
 pub fn fences_to_restore<R: Rules>(map: &ShardMap, newest: &[Fence]) -> Vec<ShardId> {
     if map.version() == 0 || R::lacks(Flaw::LostFenceNotRestored) {
         return Vec::new();
@@ -109,8 +109,8 @@ pub fn fences_to_restore<R: Rules>(map: &ShardMap, newest: &[Fence]) -> Vec<Shar
     shards.into_iter().collect()
 }
 
-/// Whether an object that its [attempt log](crate::version::attempts) shows to be dead must also be absent from all
-/// versions of its key. A surviving minority can have a version without the entry in the log. `predates_force` is
+/// Whether an object that its [attempt log](crate::version::attempts) shows to be unreferenced must also be absent from
+/// all versions of its key. A surviving minority can have a version without the entry in the log. `predates_force` is
 /// whether the object may have been written before a forced layout.
 pub fn must_search_versions<R: Rules>(predates_force: bool) -> bool {
     predates_force && !R::lacks(Flaw::RolledBackLogTrusted)
@@ -190,10 +190,12 @@ impl BucketRecord {
         next.gate.ballot = gates.clone().map(|gate| gate.ballot).fold(self.gate.ballot, Stamp::max);
         let versioned = gates.filter(|gate| gate.gate.is_versioned());
         if let Some(newest) = versioned.max_by_key(|gate| gate.ballot)
-            // Settling a row raises its ballot, so an unversioned row is outdated regardless of the ballots.
+            // A repair can raise the ballot of a rolled-back row. Versioning is never turned off, so an unversioned row
+            // is older than a versioned gate regardless of the ballots.
             && (newest.ballot > self.gate.ballot || !self.gate.gate.is_versioned())
         {
-            // A closed gate does not show whether versioning was suspended, and enabling it replaces no version.
+            // A closed gate does not show whether versioning was suspended. `Enabled` is the safe choice, because
+            // writes then replace no version.
             next.gate.gate = match newest.gate {
                 Gate::Suspended if !self.has_object_lock => Gate::Suspended,
                 Gate::Open | Gate::Closed | Gate::Enabled | Gate::Suspended | Gate::ClosedVersioned => Gate::Enabled,

@@ -54,8 +54,8 @@ const ABC_BCD: &[&str] = &["ABC", "BCD"];
 const ABC_CDE: &[&str] = &["ABC", "CDE"];
 const FIVE: &[&str] = &["ABCDE"];
 
-/// C has only the first value. A has only the third, and knows of the first as an early dot. The last read can still
-/// send the first value to A.
+/// C has only the first value. A has only the third, and knows that the first was replaced, although it has not
+/// received it. The last read can still send the first value to A.
 const EARLY_DOT: &str = "B@BC;R@BC;W@AB;R@AB;W@AB;R|R";
 
 pub(super) fn k1() -> Claim {

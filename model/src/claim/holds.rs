@@ -1,7 +1,8 @@
 //! `holds`: a read finishes in a bounded number of rounds, whatever the writers of its key do.
 //!
-//! [`crate::worlds::holds`] describes the world. The script lists the kinds of writer: `W` writes unconditionally, `P`
-//! prepares a conditional write, and `H` does so while it holds the key.
+//! [`crate::worlds::holds`] describes the world. An operation *holds* a key to make replicas delay its writers. The
+//! script lists the kinds of writer: `W` writes unconditionally, `P` prepares a conditional write, and `H` does so
+//! while it holds the key.
 
 use trellis_spec::flaw::Flaw;
 

@@ -15,7 +15,7 @@ use crate::search::check::Search;
 use crate::worlds::shards::Moves::{Chain, Fixed, Merge, Split};
 use crate::worlds::shards::{Guarantee, LocalReads};
 
-/// X0 misses an acknowledged PUT.
+/// X0 (node 0 of the first shard) misses an acknowledged PUT.
 const MISSED_PUT: &str = "0>X1 0>X2";
 /// X2 misses an acknowledged PUT.
 const MISSED_PUT_AT_X2: &str = "0>X0 0>X1";
@@ -23,7 +23,7 @@ const MISSED_PUT_AT_X2: &str = "0>X0 0>X1";
 const FAILED_DELETE: &str = "0>X0 0>X2 1>X0 1!";
 /// X2 misses an acknowledged DELETE.
 const MISSED_DELETE: &str = "0>X0 0>X1";
-/// The number of comparisons in a walk.
+/// The number of anti-entropy comparisons in a walk.
 const WALK_COMPARISONS: u8 = 8;
 
 pub(super) fn l1() -> Claim {
@@ -133,7 +133,8 @@ pub(super) fn l1() -> Claim {
                 ),
                 0,
             ),
-            // A 404 without a staleness bound could precede the PUT, so the check for L2 detects this.
+            // A 404 with unbounded staleness would be valid, because it could precede the PUT. This mutant is therefore
+            // checked against L2, which bounds the staleness.
             tombstones_omitted(
                 "failed-delete-taken-for-missing-row",
                 Guarantee::Fresh,
@@ -395,7 +396,8 @@ fn mutant(only: Guarantee, flaw: Flaw, (script, mut setup): ScriptSetup, seed: u
     shards::mutant(flaw, (script, setup), seed)
 }
 
-/// A mutant in which digests without tombstones renew a ledger. L4 has the mutant with the name of the flaw.
+/// A mutant in which a replica counts as up to date after comparing digests that omit tombstones. It needs its own
+/// name, because a mutant of L4 already has the name of the flaw.
 fn tombstones_omitted(name: &'static str, only: Guarantee, world: ScriptSetup, seed: u64) -> Mutant {
     Mutant {
         name,

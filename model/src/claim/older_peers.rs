@@ -1,8 +1,8 @@
 //! `older-peers`: a peer cannot delete data that it cannot read.
 //!
 //! In a script, the upgraded node writes an object (`O`) or a version (`V`), or deletes the object (`D`). The older
-//! peer closes the bucket to writes (`c`), lists it (`l`), or inquires about the object (`i`). See
-//! [`crate::worlds::older_peers`].
+//! peer closes the bucket to writes (`c`), lists it (`l`), or checks whether it can collect the object's blocks (`i`).
+//! See [`crate::worlds::older_peers`].
 
 use trellis_spec::flaw::Flaw;
 

@@ -250,8 +250,8 @@ pub(super) fn s4() -> Claim {
         ),
     ];
     sizes.extend(walked.into_iter().flatten());
-    // Without their guards, these fail only once in thousands of walks. The small size includes the seed of its
-    // mutant. The sweep also searches the shorter script.
+    // Even without their guards, these scripts fail only once in thousands of walks. The seeds of the small size
+    // include the one that detects its mutant. The sweep also searches the shorter script.
     let deep = |world, seed, walks, states| size(world, Search::Biased { seed, walks }, Some(states));
     let long = |world, states| Size {
         about: "long walks",

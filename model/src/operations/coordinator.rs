@@ -62,7 +62,7 @@ pub enum CallReply {
     Scanned(Scanned<Key, RowValue>),
     /// The reply to [`Call::Pull`].
     Pulled(PullReply),
-    /// Epoch fencing rejected the request without executing it.
+    /// The replica rejected the request because of its layout state, without executing it.
     Refused(Refusal),
 }
 

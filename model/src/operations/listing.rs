@@ -66,7 +66,8 @@ pub enum PagesMove {
     All(BTreeMap<Key, Accepted<RowValue>>),
     /// The scan of a bucket deletion found an object.
     Live,
-    /// A suspect is live and cannot be repaired, because the gate is closed.
+    /// A suspect is live and cannot be repaired, because a deletion of the bucket has blocked writes (closed its
+    /// *gate*).
     Gated,
     /// Another deletion took over.
     Overtaken,
@@ -255,7 +256,7 @@ impl<R: Rules> Pages<R> {
     }
 }
 
-/// Computes the reply to a skip request from the page that the replica holds.
+/// Computes a replica's reply to a request to skip consecutive tombstones, from the page that the replica holds.
 fn tombstone_run(page: &Scanned<Key, RowValue>) -> TombstoneRun<Key> {
     let (mut tombstones, mut rows) = (Tombstones::default(), page.rows.iter());
     let until = rows.find(|(key, row)| !tombstones.try_add(&[key.0], row, u64::MAX));

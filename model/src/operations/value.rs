@@ -133,7 +133,7 @@ impl Change<RowValue> for ConditionalChange {
 pub struct BucketChange<R> {
     /// The ID of the deletion.
     pub me: OpId,
-    /// The deletion's decision, or `None` for the first swap, which claims the bucket.
+    /// The deletion's decision, or `None` for the first swap, which sets the bucket's state to `Deleting`.
     pub fate: Option<DeletionDecision>,
     /// The protocol rules, which differ in a mutant.
     pub rules: PhantomData<R>,

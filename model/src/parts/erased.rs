@@ -23,7 +23,7 @@ pub(crate) trait AnyWorld {
     fn search(&self, strategy: Search) -> Report<Trail<Value>>;
     /// Replays a scenario in the world.
     fn replay(&self, scenario: &Scenario<Value>) -> Result<Walk<()>, ReplayError>;
-    /// Serves the Explorer until the process is interrupted.
+    /// Serves Stateright's web interface, the Explorer, until the process is interrupted.
     fn serve(&self, address: &str);
 }
 
@@ -76,7 +76,7 @@ impl Subject {
 }
 
 impl Trail<Value> {
-    /// The scenario of this trail in the size or mutant `world` of `claim`.
+    /// Converts this sequence of steps into a scenario for the size or mutant `world` of `claim`.
     pub(crate) fn scenario(&self, claim: &str, world: &str) -> Scenario<Value> {
         Scenario {
             claim: claim.to_owned(),
@@ -141,7 +141,7 @@ fn encoded<A: Serialize>(Trail { start, steps, seed }: Trail<A>) -> Trail<Value>
     Trail { start, steps, seed }
 }
 
-/// A step that is not an action of the world is impossible in every state.
+/// Decodes the steps of a scenario. A step that does not decode as an action of this world is reported as impossible.
 fn decoded<A: DeserializeOwned>(scenario: &Scenario<Value>) -> Result<Scenario<A>, ReplayError> {
     let decode = |(index, step): (usize, &Value)| A::deserialize(step).map_err(|_| ReplayError::Impossible(index));
     Ok(Scenario {

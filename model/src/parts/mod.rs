@@ -92,7 +92,7 @@ pub enum WorldConfig {
     Date,
     /// A versioned key, with these faults.
     Versions(Setup),
-    /// The attempt log of a versioned object.
+    /// The log of the attempts to write a versioned object.
     Attempts,
     /// K2V items, with these layouts and faults.
     Causal(causal::Setup),
@@ -100,7 +100,7 @@ pub enum WorldConfig {
     ItemIndex,
     /// Keys that move between shards.
     Shards(shards::Setup),
-    /// A workbench protocol, with the guarantee to check and the faults.
+    /// An experimental protocol of the `workbench` module, with the guarantee to check and the faults.
     Bench(Trial),
     /// A peer that runs an older version.
     OlderPeer,
@@ -120,7 +120,7 @@ pub enum WorldConfig {
     RelayedBlocks(Plan),
     /// The requests about one key on one replica.
     ReplicaStep,
-    /// A read beside writers that never stop.
+    /// A read that is concurrent with writers that never stop.
     Holds,
     /// A listing that skips deleted versions.
     VersionSkips,

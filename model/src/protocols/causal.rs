@@ -1,9 +1,9 @@
 //! K2V items and last-writer-wins, on the replicas and coordinators of [`trellis_spec::causal`].
 //!
-//! The two differ only in what a write replaces. In K2V, the key-value API of Trellis, it is the values that the client
-//! has read. Workbench clients keep no state between operations, so their writes replace nothing; claims K1 to K5 cover
-//! causality tokens. Under last-writer-wins it is every write with an earlier timestamp, whether or not the client has
-//! seen it. Clocks are in the order of the script.
+//! The two differ only in what a write replaces. In K2V, the key-value API of Trellis, a write replaces the values that
+//! the client has read. Workbench clients keep no state between operations, so their writes replace nothing; claims K1
+//! to K5 cover causality tokens. Under last-writer-wins, a write replaces every write with an earlier timestamp,
+//! whether or not the client has seen it. Timestamps increase in the order in which the script lists the operations.
 //!
 //! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 

@@ -94,7 +94,7 @@ pub struct Node {
     copied: usize,
     /// On the new node: the writes that arrived before the flush.
     temporary: Vec<Record>,
-    /// On its successor: the writes that arrived before the membership message.
+    /// On the new node's successor: the writes that arrived before the membership message.
     held_back: Vec<Record>,
 }
 
@@ -323,7 +323,8 @@ impl Protocol for Fawn {
         }
     }
 
-    /// Once nothing is in flight, all nodes of the new chain have the same log and nothing outside it.
+    /// Once nothing is in flight, all nodes of the new chain have the same log, and none still buffers a write outside
+    /// its log.
     fn invariant(&self, state: &State<Self>) -> bool {
         let chain = self.new_chain(state.newest());
         let nodes: Vec<&Node> = chain.members.iter().filter_map(|node| state.node(*node)).collect();

@@ -212,7 +212,8 @@ impl Hibari {
         }
     }
 
-    /// Phase 2, at a head whose tail has the handover: the source sends the key, and the destination confirms it.
+    /// Phase 2, at a head whose tail has acknowledged the `Sweep` or `Import` entry: the source sends the key, and the
+    /// destination confirms it.
     fn hand_over(&self, brick: &mut Brick, ctx: &mut Context<'_, Message>) {
         let is_committed = has_handover(&brick.log[..brick.acknowledged]) || self.flaw == Flaw::MarkerNotAwaited;
         if !is_committed || brick.log.contains(&Entry::Delete) {

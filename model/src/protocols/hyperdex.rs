@@ -211,7 +211,8 @@ impl Protocol for HyperDex {
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) -> Search {
         if request.kind == Kind::List {
-            // The checker tries every nearest node, and therefore every subspace.
+            // The client searches the subspace of its nearest node. The checker tries every node as the nearest, and
+            // therefore every subspace.
             for region in regions(ctx.nearest.saturating_sub(1) / 2) {
                 ctx.send(Party::Node(region), Message::Search);
             }

@@ -105,7 +105,7 @@ fn with_nodes((replicas, about): (u8, &'static str), size: Size) -> Size {
     }
 }
 
-/// Marks a size as one that is run manually.
+/// Marks a size as large, so that it is checked only on request.
 fn large(size: Size) -> Size {
     Size {
         effort: Effort::Large,

@@ -1,8 +1,8 @@
 //! The Trellis register on the workbench, for comparison with the other protocols.
 //!
 //! This module is only an adapter. As in a real cluster, nodes run `register::Cell::serve`, and clients run the
-//! attempts of `trellis_spec::register`. An operation can retry once with a new stamp (its Paxos ballot), and clocks
-//! follow the order of the script.
+//! coordinator state machines (*attempts*) of `trellis_spec::register`. An operation can retry once with a new stamp
+//! (its Paxos ballot), and clocks follow the order of the script.
 //!
 //! `docs/design/register.md` describes the protocol and its claims. Those are checked in a much richer world, with
 //! coordinator crashes, timeouts, restarts and layout changes.

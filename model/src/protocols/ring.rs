@@ -4,10 +4,10 @@
 //! service. The configuration of each shard is stored in a register of another shard, its *sequencer*, and so on around
 //! a ring. All registers are replicated as in [`super::elastic`].
 //!
-//! The orderer of a shard monitors the next shard, and writes a configuration without the nodes that it suspects. That
-//! configuration commits when all replicas of the sequencer have it. Its members are then notified, which wedges them
-//! in the old configuration, and the new one inherits their history. Suspicions may be wrong, and may differ between
-//! nodes.
+//! The *orderer* (first member) of a shard monitors the next shard, and writes a configuration without the nodes that
+//! it suspects. That configuration commits when all replicas of the sequencer have it. Its members are then notified,
+//! which *wedges* them (they stop serving the old configuration), and the new configuration inherits their history.
+//! Suspicions may be wrong, and may differ between nodes.
 //!
 //! In this model, a shard has two replicas: shard 0 is on nodes 0 and 1, shard 1 on nodes 1 and 2, and shard 2 on nodes
 //! 2 and 0. The clients' register is in shard 0. A shard with a failed replica can commit nothing until its own

@@ -21,7 +21,8 @@ pub enum Search {
         /// The number of states to visit, counting repeats.
         states: usize,
     },
-    /// Random walks with weighted actions. In the world of rows, they favour layout changes over message loss.
+    /// Random walks with weighted actions. In the main model (`worlds::rows`), they favour layout changes over message
+    /// loss.
     Biased {
         /// The seed of the random number generator.
         seed: u64,

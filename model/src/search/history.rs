@@ -25,7 +25,7 @@ pub struct Entry {
     pub kind: Kind,
     /// The key of the object.
     pub key: Key,
-    /// The operation whose value it writes.
+    /// The operation whose value this one writes. That is another operation only if this one is a client's retry.
     pub author: OpIndex,
     /// The result that the client received, or `None` if the operation is in flight.
     pub outcome: Option<Outcome>,

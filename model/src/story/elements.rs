@@ -7,7 +7,8 @@ use std::fmt::{self, Display};
 /// The width of a terminal line, in characters.
 const WIDTH: usize = 125;
 
-/// The name of the replica in each column of a state. Columns are sorted after each step, and the names move with them.
+/// The name of the replica in each column of a state. Symmetry reduction sorts the columns after each step, and the
+/// names move with them.
 #[derive(Clone, Debug)]
 pub struct Names(Vec<char>);
 
@@ -54,7 +55,7 @@ pub enum Party {
     Client(u8),
     /// The source of delayed requests whose replies no coordinator awaits. The state no longer records their sender.
     UnderWay,
-    /// A replica, with the coordinator of its sync.
+    /// A replica. It also stands for the coordinator that copies a partition to it for a new layout.
     Node(char),
 }
 

@@ -49,7 +49,8 @@ impl<W: Replayable> Explored<W> {
         }
     }
 
-    /// Evaluates a property of the world. A condition is a function pointer, so it cannot capture the index.
+    /// Evaluates the world's property number `INDEX`. The index is a const parameter because stateright's conditions
+    /// are function pointers, which cannot capture it.
     fn holds<const INDEX: usize>(&self, state: &State<W>) -> bool {
         (self.properties[INDEX].condition)(&self.world, &state.inner)
     }

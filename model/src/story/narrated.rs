@@ -77,7 +77,8 @@ impl Lifeline {
         Lifeline::new(Party::node(index), format!("{noun} {}", letter(index)))
     }
 
-    /// The source of requests whose round has ended, with the number of those that can still arrive.
+    /// The participant that stands for the senders of delayed requests, whose replies no coordinator awaits any more.
+    /// `count` is the number of such requests that can still arrive.
     pub fn late_requests(count: usize) -> Self {
         let activity = (count > 0).then(|| format!("{count} in flight"));
         Lifeline::new(Party::UnderWay, "late requests").with_activity(activity)

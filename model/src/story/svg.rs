@@ -139,7 +139,7 @@ impl Canvas {
         self.y += 5;
         let y = self.y;
         let path_data = if from == to {
-            // A message from a node to itself, as when a new owner pulls its own rows.
+            // A message from a node to itself, as when a node that copies a partition also queries its own replica.
             self.y += 10;
             format!("M{from} {y}h36v10h-36")
         } else {

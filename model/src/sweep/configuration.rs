@@ -96,11 +96,13 @@ fn scripts_of(world: &SweptWorld) -> Vec<Script> {
 fn is_supported(world: &SweptWorld, script: &Script, settings: Settings) -> bool {
     let deletions = || script.text.matches("DROP").count();
     match world.name {
-        // A force can lose a closed gate. Only `recovery` has the rule that then stops the deletion.
+        // A forced layout can lose the row that blocks writes during a bucket deletion. Only the world `recovery` has
+        // the rule that then stops the deletion.
         "rows" if settings.has(Setting::MajorityLost) || settings.has(Setting::MajorityReplaced) => deletions() == 0,
         // The deletion has a constant ID.
         "recovery" => deletions() <= 1,
-        // With this option, replicas reject no older view, and the new owner serves without its gate.
+        // With this option, replicas do not reject requests under an older layout, and the new replica serves requests
+        // without knowing the bucket's versioning state.
         "legacy-versions" => !settings.has(Setting::TwoLayouts),
         _ => true,
     }

@@ -109,7 +109,7 @@ pub(super) fn pairs(
                 (false, false) => "  ",
             };
         }
-        // The name ends the row, and is above the column of the same feature.
+        // The table is triangular, so the name at the end of a row also serves as the heading of that feature's column.
         writeln!(out, "  {cells}{feature}")?;
     }
     writeln!(out, "covered {covered_count} of {possible_count} pairs")

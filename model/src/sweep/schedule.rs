@@ -31,7 +31,7 @@ const GROWTH: u32 = 4;
 const STATERIGHT_BLOCK: usize = 1_500;
 /// After an unfinished breadth-first search, a case gets one random walk for this many states of its limit.
 const STATES_PER_EXTRA_WALK: usize = 100;
-/// A case that is searched only by random walks gets one for this many states of its limit.
+/// A case that is searched only by random walks gets one walk for this many states of its limit.
 const STATES_PER_WALK: usize = 10;
 /// The work of building a world, in states.
 const SETUP_WORK: usize = 20;
@@ -141,7 +141,7 @@ impl Group {
 }
 
 impl<'a> Schedule<'a> {
-    /// The cases of a group must be adjacent.
+    /// Creates the schedule. The cases of each group must be adjacent in `cases`.
     pub(super) fn new(options: &'a Options, cases: &[Configuration]) -> Self {
         let groups = cases.chunk_by(|first, second| first.group() == second.group());
         Schedule {

@@ -11,7 +11,7 @@ use trellis_spec::trace::Record;
 pub struct ReplayCounts {
     /// Trace files.
     pub files: u64,
-    /// Node starts.
+    /// Starts of node processes.
     pub lives: u64,
     /// Steps of replicas.
     pub steps: u64,

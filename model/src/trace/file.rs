@@ -12,10 +12,11 @@ use trellis_spec::trace::{MAGIC, Record, ReplicaRecord, RowCommit, RowStep};
 
 use super::Mismatch;
 
-/// The header of version 7. Its records have the current encoding, but its nodes ran [`Version7`].
+/// The header of a file in version 7 of the trace format. Its records have the current encoding, but its nodes ran
+/// [`Version7`].
 const MAGIC_7: [u8; 8] = *b"TRELTRC\x07";
 
-/// The rules of the releases that wrote version 7, without the guards that were added later.
+/// The rules of the releases that wrote version 7, without the protocol checks that were added later.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Version7;
 

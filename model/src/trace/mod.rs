@@ -60,7 +60,7 @@ use rules::{fencing, purge, replica, row_step, scans};
 struct Node {
     last_header: Option<Opened>,
     file_number: u64,
-    /// The position that the next snapshot of the layout state has within the node's run.
+    /// Whether the next snapshot of the layout state is the one taken at startup, or one taken later in the node's run.
     snapshot_position: SnapshotPosition,
     is_closed: bool,
     /// Whether the current file has the header of version 7.

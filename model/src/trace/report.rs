@@ -66,8 +66,8 @@ impl Mismatch {
 }
 
 impl ReplayReport {
-    /// Returns a hint if no row operation was recorded, which can happen if the sample includes none of the keys in
-    /// use.
+    /// Returns a hint if no row operation was recorded, which can happen because a node traces only a sample of the
+    /// keys.
     fn sampling_hint(&self) -> &'static str {
         match (self.tally.steps, self.tally.attempts) {
             (0, 0) => {

@@ -105,7 +105,7 @@ impl<P: Protocol> Bench<P> {
     }
 
     /// The responses that a step sends to clients, which are received or lost in the same step. There are none without
-    /// [fusion](super::world).
+    /// [fusion](super::world), the reduction that merges the sending and receiving of a response.
     pub(super) fn responses(&self, last: &State<P>, action: Action) -> Vec<Envelope<P::Message>> {
         if self.fusion == Fusion::Apart {
             return Vec::new();

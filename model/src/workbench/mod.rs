@@ -134,7 +134,7 @@ pub trait Protocol: Clone + Debug + PartialEq + Eq + Hash + Send + Sync + 'stati
     }
 }
 
-/// The bounds on every component of a state.
+/// The trait bounds that every component of a state must satisfy.
 pub trait Datum: Clone + Debug + Eq + Hash + Send + Sync + 'static {}
 
 impl<T: Clone + Debug + Eq + Hash + Send + Sync + 'static> Datum for T {}

@@ -18,8 +18,8 @@ pub struct State<P: Protocol> {
     pub flight: Vec<Envelope<P::Message>>,
     /// The operations.
     pub ops: Vec<Progress<P::Client>>,
-    /// The state of each client that is between two operations, by the earlier one. Empty unless
-    /// [`Protocol::SESSIONS`] is set.
+    /// The state of each client that is between two operations, keyed by the operation that it finished last. Empty
+    /// unless [`Protocol::SESSIONS`] is set.
     pub sessions: BTreeMap<OpIndex, P::Client>,
 }
 

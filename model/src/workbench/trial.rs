@@ -80,7 +80,8 @@ pub struct Case {
 /// Whether a search uses the optional reductions of [`super::world`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reductions {
-    /// Fusion and purging are both used.
+    /// A client receives a response in the step that sends it (*fusion*), and messages without effect are discarded
+    /// (*purging*).
     All,
     /// Receiving a response is a separate step, and messages without effect are kept. This is used to cross-check the
     /// reductions.

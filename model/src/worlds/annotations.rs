@@ -84,7 +84,7 @@ pub struct State {
     version: Protection,
     annotation: Option<(OpId, Text)>,
     phases: Vec<Phase>,
-    /// For each request, the set of those that had returned before it started.
+    /// For each request, a bit set of the requests that had returned before it started.
     predecessors: Vec<u8>,
 }
 
@@ -102,7 +102,7 @@ impl State {
             ballot: Stamp::ZERO,
             op,
             base: None,
-            // Guards depend only on the operation ID.
+            // The compare-and-swap checks only the operation ID, so the content is arbitrary.
             content: Content::Value(Row::Gate(Gate::Open)),
         });
         let (guard, content) = (guard::<MutantRules>(current), Content::Tombstone);

@@ -1,9 +1,9 @@
 //! One node's [`Calendar`] while clocks are set years ahead, set back and corrected.
 //!
-//! The true time does not advance, so every date other than `TODAY_US` is wrong, and the grace period of a single
-//! node never ends. At most a minority of the clocks is wrong at once. A clock that was corrected still counts as wrong
-//! until the node has queried it again, unless the node's own clock has changed since. A single node has recorded the
-//! right date once.
+//! The true time does not advance, so every date other than `TODAY_US` is wrong, and the grace period in a cluster of
+//! one node never ends. At most a minority of the clocks is wrong at once. A clock that was corrected still counts as
+//! wrong until the node has queried it again, unless the node's own clock has changed since. In a cluster of one node,
+//! the node has already recorded the right date.
 //!
 //! A date is *due* when deadlines such as retention periods count as expired. See `docs/design/dates.md`.
 

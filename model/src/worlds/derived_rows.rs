@@ -23,8 +23,8 @@ use crate::story::elements::{Event, Party};
 use crate::story::narrated::{Lifeline, Narrated};
 use crate::workbench::show::words;
 
-/// The successive states of the bucket: whether it is being deleted, the gate of its settings, and the gate that is
-/// written.
+/// The successive states of the bucket: whether it is being deleted, the gate that its versioning setting implies, and
+/// the gate that is written to the replicas.
 const BUCKET: [(bool, Gate, Gate); 4] = [
     (false, Gate::Open, Gate::Open),
     (false, Gate::Enabled, Gate::Enabled),
@@ -194,7 +194,8 @@ impl Replica {
     }
 }
 
-/// Whether the block of a live version is deleted after its reference was replaced, and every other version has died.
+/// Whether the block of a live version is deleted after its reference was replaced, and every other version has been
+/// collected.
 fn is_collected(is_shared: bool) -> bool {
     let dead = InquirySubject {
         owner: Address::bucket(BucketId::default()),

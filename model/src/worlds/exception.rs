@@ -14,7 +14,8 @@ pub enum Exception {
     ExtraVersion,
     /// An unacknowledged unversioned PUT can replace an unlocked null version, whatever its condition.
     LateUnversionedPut,
-    /// Such a PUT is the oldest version, so replacing the current null version exposes an older version.
+    /// An unacknowledged unversioned PUT becomes the oldest version, so replacing the current null version exposes an
+    /// older version.
     OlderVersionCurrent,
     /// An unacknowledged conditional PUT of the null version counts as unconditional once another PUT has overtaken it.
     OvertakenNullPut,
@@ -22,7 +23,7 @@ pub enum Exception {
     LostItemRow,
     /// Reads and polls do not return the purged tombstone of a K2V item, although it can reappear during the purge.
     PurgedDeletion,
-    /// A forced layout does not consult the nodes of a retired layout.
+    /// A layout that an operator forces after a loss of nodes does not read from the nodes of a retired layout.
     ForceDuringTransition,
     /// Nodes that were declared lost keep serving under an older layout.
     RunningLostNodes,

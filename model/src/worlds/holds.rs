@@ -1,4 +1,5 @@
-//! A read of one row on three replicas, beside writers that never stop.
+//! A read of one row on three replicas, concurrent with writers that never stop. A read that writers have preempted
+//! *holds* its key: replicas then delay new ballots for that key.
 //!
 //! Before each round of the read, a writer may send a new ballot to one replica or to all. The replicas then respond in
 //! any order, and the last one receives the request only if the round is still undecided. Holds do not expire, and a
@@ -21,7 +22,8 @@ use crate::story::elements::{Event, Party};
 use crate::story::narrated::{Lifeline, Narrated};
 
 const REPLICAS: usize = 3;
-/// A read and a write-back, both again while holding the key, and then the two rounds that settle the row.
+/// The most rounds that the read may need: a read and a write-back, the same two while it holds the key, and then a
+/// Paxos prepare and accept.
 const ROUNDS_MAX: u64 = 6;
 const KEY: &[u8] = b"key";
 const READER: HoldId = HoldId(Stamp::new(1, 0));
@@ -46,7 +48,7 @@ pub struct State {
     rounds: u64,
     /// Whether a writer has acted since the last round.
     has_interference: bool,
-    /// Whether a hold that arrived after a delayed request would keep it waiting.
+    /// Whether a writer's delayed request would also have to wait for a hold that was placed after the request arrived.
     starves_writer: bool,
 }
 

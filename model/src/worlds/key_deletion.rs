@@ -1,9 +1,10 @@
 //! Writes that use an encryption key, concurrent with the deletion of that key.
 //!
-//! The key, the intents and the rows are linearizable registers, as claims C1 to C5 and C11 allow. A row that was
-//! settled above a write's last stamp rejects that write, as in claim C10. Any step can be delayed indefinitely, and a
-//! proposal can arrive after its writer has timed out. A lock is never released, and a scan is one step because no lock
-//! can appear after the fence.
+//! The key, the intents and the rows are linearizable registers, as claims C1 to C5 and C11 allow. To *settle* a row is
+//! to have its value accepted again under a new ballot. The row then rejects a write whose stamps are all lower, as in
+//! claim C10. Any step can be delayed indefinitely, and a proposal can arrive after its writer has timed out. An Object
+//! Lock is never released. The scan for locked versions is one step, because no lock can appear once the pending writes
+//! are blocked.
 //!
 //! A writer records an *intent* before it uses the key. The deletion *fences* each intent by settling its row, so that
 //! the write can no longer take effect. See `docs/design/key-deletion.md`.

@@ -23,7 +23,7 @@ use trellis_spec::version::{KeyRows, RowId, Version, VersionId, Window};
 use super::rows::layout_knowledge;
 use super::rules::{MutantRules, PARTITION};
 
-/// The openness of a replica that has held its partition since the first layout.
+/// The state of a replica that has held its partition since the first layout, and so may serve requests.
 pub(crate) const OPEN: Openness = Openness {
     synced: LayoutVersion(1),
     raised: LayoutVersion(1),
@@ -38,7 +38,8 @@ pub(crate) const fn lenient_clock(due_ms: u64) -> Clock {
     }
 }
 
-/// The inputs of epoch fencing for a request under `view`. A world has no rival layouts.
+/// The inputs of *epoch fencing* (the rejection of requests under an outdated layout) for a request under `view`. In a
+/// world, no two layouts have the same version.
 pub(crate) fn fencing(state: FencingState, view: View, needs_floor: bool) -> Fencing {
     Fencing {
         partition: PARTITION,
@@ -70,14 +71,14 @@ pub(crate) struct KeyStore<'a, P> {
     pub(crate) floor: Stamp,
     pub(crate) fence: Option<Cow<'a, Fence>>,
     pub(crate) clock: Clock,
-    /// The stored mark. A world that stores none has the mark exactly while the rows disagree.
+    /// The stored mark. If it is `None`, the key counts as marked exactly while its rows disagree.
     pub(crate) mark: Option<bool>,
     /// The maximum number of rows in a page of versions.
     pub(crate) page_rows: usize,
-    /// The row whose head is corrupt, and its ceiling.
+    /// The row whose head (everything but the inline body) is corrupt, and its ceiling.
     pub(crate) lost_head: Option<(RowId, Stamp)>,
     pub(crate) is_sole_replica: bool,
-    /// The ledger, and the time on its clock.
+    /// The replica's record of the rows that it may serve in local reads, and the time on that record's clock.
     pub(crate) ledger: Option<(&'a Ledger, u64)>,
     /// The key under which a row is stored.
     pub(crate) row_key: &'a dyn Fn(RowId) -> RowKey,
@@ -106,7 +107,8 @@ impl<'a, P: Value> KeyStore<'a, P> {
         }
     }
 
-    /// Calls the step until it needs more than the adoption of a gate, a floor or a fence.
+    /// Calls the step. If the step only adopts a newer gate, floor or fence from the request, stores it and calls the
+    /// step again.
     pub(crate) fn serve(&mut self, request: &Request<'_, Version<P>, P>) -> Outcome<Version<P>, P> {
         loop {
             match replica::serve::<_, MutantRules>(self, request) {

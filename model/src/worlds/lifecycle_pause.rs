@@ -2,8 +2,8 @@
 //!
 //! The row is an atomic register. A *force* imposes a layout after a majority was lost (see
 //! `docs/design/forced-layouts.md`). A node learns of it at the latest when it reads the row, because the survivors
-//! reply with their view. A request reads the row and then replaces it by compare-and-swap, so it is one step, but it
-//! may have determined the last force at any earlier time.
+//! reply with their view. A request reads the row and then replaces it by compare-and-swap, so it is one step, but its
+//! knowledge of the last force can date from any earlier time.
 
 use std::collections::BTreeSet;
 
@@ -56,7 +56,7 @@ pub struct State {
 pub enum Action {
     /// The request with this letter takes effect. Its node knew of this force.
     Request(char, LayoutVersion),
-    /// A force leaves the earlier row with this index.
+    /// A force rolls the row back to the earlier value with this index.
     Force(usize),
     /// The worker reads the row.
     Read,

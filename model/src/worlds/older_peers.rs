@@ -110,7 +110,8 @@ impl State {
 
 impl OlderPeerWorld {
     /// The upgraded node writes an object (`O`) or a version (`V`), or deletes the original object (`D`). The older
-    /// peer closes the gate (`c`), lists the bucket (`l`), or inquires about the original object (`i`).
+    /// peer closes the gate (`c`), lists the bucket (`l`), or checks whether it can collect the original object's
+    /// blocks (`i`).
     pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let (mut writes, mut requests) = (Vec::new(), Vec::new());
         for letter in script.chars() {
@@ -142,7 +143,8 @@ impl OlderPeerWorld {
             Write::Version => replica.format = NEW_FORMAT,
             Write::DeleteOriginal => {
                 replica.has_original = false;
-                // Like every versioned request, it carries the versioned gate.
+                // Like every versioned request, this write carries the gate of a versioned bucket, which has the new
+                // format.
                 replica.format = NEW_FORMAT;
             }
         }

@@ -67,7 +67,7 @@ pub trait Protocol: Send + Sync {
     /// Serves a request for one row on a replica.
     fn serve(&self, admitted: &Admitted, stored: &StoredRow<RowValue>, request: &Request<RowValue>)
     -> Served<RowValue>;
-    /// Serves a request on an elector of the next layout.
+    /// Serves a request on an *elector*: a node that votes on the next layout.
     fn serve_elector(&self, cell: &register::Cell<RowValue>, request: &Request<RowValue>) -> Served<RowValue>;
     /// The electors of the layout that follows `newest`.
     fn electors(&self, newest: &Layout) -> ReplicaSets;
@@ -75,15 +75,15 @@ pub trait Protocol: Send + Sync {
     fn coordinator(&self, spec: &OperationSpec, sets: ReplicaSets) -> Box<dyn Coordinator>;
     /// Creates the sync of a new owner, without starting it.
     fn syncer(&self, change: ViewChange) -> Box<dyn Coordinator>;
-    /// Whether a row forces its digest leaf to differ from that of every other node.
+    /// Whether a row makes its part of the digest differ from every other node's, so that a comparison cannot skip it.
     fn is_set_apart(&self, cell: &register::Cell<RowValue>) -> bool;
-    /// Applies epoch fencing to a request on a replica.
+    /// Checks a request's view on a replica, which rejects outdated views.
     fn admit(&self, knowledge: &Knowledge, node: NodeId, request_view: View) -> Result<Admitted, Refusal>;
     /// The replica sets in which a phase needs majorities, under the view of `knowledge`.
     fn sets(&self, knowledge: &Knowledge) -> ReplicaSets;
     /// The nodes from which a new owner pulls.
     fn sources(&self, knowledge: &Knowledge, node: NodeId, health: Health) -> Sources;
-    /// Copies a settled value into a row.
+    /// Copies a value that consensus has chosen into a row.
     fn copy(&self, cell: &register::Cell<RowValue>, value: &Accepted<RowValue>) -> Copied<RowValue>;
     /// The proof that a node may treat `lo` as the oldest active layout, if there is one.
     fn certificate(
@@ -104,7 +104,7 @@ pub trait Protocol: Send + Sync {
     fn may_enter(&self, knowledge: &Knowledge, node: NodeId, lo: LayoutVersion) -> bool;
     /// Whether a node serves the partition that it has entered.
     fn is_open(&self, entered: LayoutVersion, synced: LayoutVersion, raised: LayoutVersion) -> bool;
-    /// Whether a node may purge tombstones on the basis of reports under `view`.
+    /// Whether a node may purge tombstones on the basis of the ballots that replicas reported under `view`.
     fn may_forget(&self, knowledge: &Knowledge, node: NodeId, view: View, sync_activity: SyncActivity) -> bool;
     /// Whether the reports allow a tombstone to be purged.
     fn allow(&self, reports: &Reports, tombstone: Stamp) -> bool;

@@ -31,7 +31,7 @@ const VERSION: VersionId = VersionId::Stamped(Stamp::new(WRITE_TIME, 1));
 
 type Value = Version<RowValue>;
 
-/// The replicas at the start.
+/// A world, defined by the initial state of each replica.
 #[derive(Clone, Debug)]
 pub struct SoleReplicaWorld {
     replicas: Vec<Option<Cell<Value>>>,
@@ -100,7 +100,7 @@ impl SoleReplicaWorld {
         }
     }
 
-    /// Serves a request for the version's row. Returns `None` if the replica abstains.
+    /// Serves a request for the version's row. Returns `None` if the replica sends no reply because its row is corrupt.
     fn serve(
         &self,
         replica: &mut Option<Cell<Value>>,

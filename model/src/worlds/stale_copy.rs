@@ -1,11 +1,11 @@
 //! A node that writes, restarts and is restored from a snapshot, while it reports its commit position to two peers.
 //!
-//! The script is a budget: its events happen in any order. The snapshot is taken at any moment, also while the node
-//! runs, and any exchange with a peer can be delayed indefinitely. Recording a rejection is one step with the check
-//! that causes it.
+//! The script lists the events that may happen, and they happen in any order. The snapshot is taken at any moment, also
+//! while the node runs, and any exchange with a peer can be delayed indefinitely. Recording a rejection is one step
+//! with the check that causes it.
 //!
-//! A *position* is an incarnation of the node and its number of commits. The node's *history* lists its starts, so that
-//! it can check the position that a peer has stored. See `docs/design/stale-copies.md`.
+//! A *position* is an incarnation of the node and its number of commits. The node's *history* has an entry for each
+//! time that it started, so that it can check the position that a peer has stored. See `docs/design/stale-copies.md`.
 
 use serde::{Deserialize, Serialize};
 use stateright::{Model, Property};

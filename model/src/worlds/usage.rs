@@ -2,8 +2,8 @@
 //!
 //! Rows are reduced to what claims C1 and C3 guarantee: operations are ordered as in the script, a replica keeps the
 //! newest one that it has received, and an operation is acknowledged once a majority of every active layout has
-//! received it. A second layout can become active at any time. Its replicas never sync, so the first layout is never
-//! retired.
+//! received it. A second layout can become active at any time. Its replicas never copy the existing rows, so the first
+//! layout is never retired.
 //!
 //! The *voters* of a query are the replicas whose totals it combines. See `docs/design/listing.md`.
 

@@ -1,8 +1,9 @@
 //! A listing that skips deleted versions, in every state of a small versioned bucket.
 //!
 //! The rows are those on which a majority agrees; C11 checks how replicas establish a run of tombstones. Each key can
-//! have two stamped versions, and a null version that is older than both or between them. A deletion leaves the key's
-//! *current row* as it is until the key is reconciled. See [`trellis_spec::version::skip`].
+//! have two stamped versions, and a null version that is older than both or between them. A key's *current row* holds a
+//! copy of its current version. A deletion leaves that row unchanged until a later step *reconciles* the key. See
+//! [`trellis_spec::version::skip`].
 
 use std::collections::BTreeSet;
 

@@ -33,11 +33,12 @@ fn each_mutant_fails_on_its_recorded_seed_and_only_because_of_its_flaw() {
     }
 }
 
-/// Only small sizes are tested, because large ones need more walks. `cargo model check` reports their missing outcomes.
+/// Only small sizes are tested, because large ones need more walks. For large sizes, `cargo model check` reports the
+/// outcomes that were never reached.
 #[test]
 fn random_walks_run_every_operation_to_success() {
     for size in claims().iter().flat_map(|claim| &claim.sizes) {
-        // The search of an exception stops at its expected violation.
+        // Skip the sizes that are expected to violate their claim, because their searches stop at the violation.
         if let (Effort::Small, Search::Biased { seed, .. }, Verdict::Kept) = (size.effort, size.search, size.verdict())
         {
             let report = size.search_as(Search::Biased { seed, walks: 300 });

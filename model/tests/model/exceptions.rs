@@ -1,4 +1,5 @@
-//! The exceptions to the claims, their sizes and their documentation. `claims.rs` checks that each size is violated.
+//! Tests of the *exceptions*, the known cases in which a claim does not hold, and of their sizes and documentation.
+//! `claims.rs` checks that each size is violated.
 //!
 //! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants.
 

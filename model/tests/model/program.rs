@@ -225,9 +225,9 @@ fn bucket_gate_cannot_be_reopened_after_a_new_replica_settles_it() {
     assert!(matches!(sound.replay(), Err(ReplayError::Impossible(_))));
 }
 
-/// A layout is elected because an older one is retired, and the only node that knew of the retirement loses that
-/// knowledge in a crash. The rejoining node then has no rows, although it is in the oldest layout that any node
-/// considers active. The layout between the two has the rows.
+/// The retirement of the oldest layout allows a new layout to be elected. The only node that knew of the retirement
+/// then loses that knowledge in a crash, so the oldest layout appears active again. A node that is in both layouts has
+/// dropped its rows by then. Results stay valid, because the replicas of the layout in between have the rows.
 #[test]
 fn retirement_lost_in_a_crash_leaves_results_valid() {
     let walk = scenario("forgotten-retirement.json").replay().unwrap();

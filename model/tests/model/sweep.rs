@@ -1,4 +1,5 @@
-//! The enumeration of scripts, and the command that searches them.
+//! Tests of the `sweep` command, which enumerates all short *scripts* (lists of client operations) and model-checks
+//! each. A *guard* is a protocol condition whose removal the sweep must detect.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,8 @@ use trellis_spec::register::WriteMode;
 
 use super::run;
 
-/// The guards that protect against combinations of features, and that the sweep finds within a second or two.
+/// The guards that protect against combinations of features, and whose removal the sweep detects within a second or
+/// two.
 const SHALLOW_GUARDS: &[&str] = &[
     "deletes-before-reconciliation",
     "absence-spans-force",
@@ -55,7 +57,7 @@ const SHALLOW_GUARDS: &[&str] = &[
     "backward-jump-accepted",
 ];
 
-/// Such guards whose violations are rare. They are searched only if `DEEP_TESTS` is set.
+/// Guards like those above, but whose removal rarely causes a violation. They are tested only if `DEEP_TESTS` is set.
 const DEEP_GUARDS: &[&str] = &[
     "opens-before-gates",
     "compared-tombstone-confirmed",
@@ -89,7 +91,8 @@ fn every_division_of_operations_among_clients_is_enumerated() {
             .collect::<BTreeSet<_>>()
             .len()
     };
-    // With seven kinds of operation: one client; two clients; three clients, which form a multiset.
+    // There are seven kinds of operation. The terms of each sum count the scripts with one, two and three clients. The
+    // order of the clients does not matter.
     assert_eq!([distinct(1), distinct(2), distinct(3)], [7, 49 + 28, 343 + 343 + 84]);
     assert_eq!(distinct_scripts(2).len(), distinct(2));
     assert_eq!(scripts(3).len(), 7 * 14 * 14);
@@ -166,7 +169,7 @@ fn counterexample_of_a_sweep_is_saved_and_replayed() {
     assert!(passed && text.contains("violated: the specification holds"), "{text}");
 }
 
-/// On one thread, the order of the search does not depend on time.
+/// The sweep runs on one thread here, so that the order of its search does not depend on timing.
 #[test]
 fn sweep_finds_each_missing_guard_without_its_script() {
     let is_deep = std::env::var_os("DEEP_TESTS").is_some();

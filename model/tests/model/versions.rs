@@ -36,7 +36,7 @@ fn each_mutant_fails_on_its_recorded_seed_and_only_because_of_its_flaw() {
 #[test]
 fn random_walks_run_every_operation_to_a_definite_result() {
     for size in claims().iter().flat_map(|claim| &claim.sizes) {
-        // The search of an exception stops at its expected violation.
+        // Skip the sizes that are expected to violate their claim, because their searches stop at the violation.
         if let (Search::Biased { seed, .. }, Verdict::Kept) = (size.search, size.verdict()) {
             let report = size.search_as(Search::Biased { seed, walks: 200 });
             assert!(report.never.is_empty(), "{}: {:?}", size.title(), report.never);

@@ -1,4 +1,6 @@
 //! The "sometimes" properties, which show that a search has reached the situations that its claim is about.
+//!
+//! A *claim* is a property that the checker verifies, and a *size* is a bounded configuration in which it is checked.
 
 use trellis_model::claim::{self, Effort, Size};
 use trellis_model::program::{self, Outcome};
@@ -48,7 +50,8 @@ fn check_fails_if_the_walks_never_meet_a_sometimes_property() {
     }
 }
 
-/// The tests do not run the large sizes, so a size that cannot pass would otherwise be noticed only in the deep tier.
+/// The tests do not run the large sizes, so a size that cannot pass would otherwise be noticed only when the slow, deep
+/// tests are run.
 #[test]
 fn walks_of_large_sizes_meet_their_sometimes_properties() {
     let mut problems = Vec::new();

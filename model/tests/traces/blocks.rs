@@ -1,7 +1,7 @@
 //! Valid and forged traces of block operations.
 //!
-//! `docs/design/blocks.md` describes references, their owners (the rows of objects) and the marks of unreferenced
-//! blocks.
+//! `docs/design/blocks.md` describes references, their owners (the rows of objects) and *marks*, which record that a
+//! block has lost its last reference. In a *pull*, a new replica copies the references of a partition.
 
 use trellis_spec::block::{
     self, Data, DropOutcome, InquirySubject, Mark, StorePayload, StoreReply, StoreStep, UploadVerdict,

@@ -311,7 +311,7 @@ fn later_part_is_checked_against_its_own_snapshot() {
     };
     let report = replay([part(2, &later)]);
     assert!(report.is_good() && report.tally.doors == 0, "{report}");
-    // If both parts are present, the snapshot must equal the result of the recorded changes.
+    // If both trace files are present, the snapshot must equal the result of the recorded changes.
     *later[1].layout_snapshot() = LayoutsKnown {
         heard: [synced(NODES[1])].into_iter().collect(),
         ..later[1].layout_snapshot().clone()

@@ -122,7 +122,7 @@ fn after_writes(numbers: &[u64]) -> Node {
     node
 }
 
-/// The file of the node's start with this number.
+/// The trace file of the node's run with this number.
 fn file(start: u64, records: &[ItemRecord]) -> TraceFile {
     let mut file = part(start, &[header(start, 0)]);
     for record in records {

@@ -422,7 +422,7 @@ fn gaps_are_counted_and_nothing_is_concluded_across_them() {
     with_loss.extend([Entry::Record(Record::Lost(4)), read.clone()]);
     let report = replay_single(&with_loss);
     assert!(report.is_good() && report.tally.lost == 4, "{report}");
-    // One part is missing, or an entire run of the node.
+    // One trace file is missing, or an entire run of the node.
     for (number, next) in [(2, header(1, 2)), (3, header(3, 0))] {
         let report = replay([part(1, &entries), part(number, &[next, read.clone()])]);
         assert!(report.is_good() && report.tally.gaps == 1, "{report}");
@@ -436,7 +436,7 @@ fn gaps_are_counted_and_nothing_is_concluded_across_them() {
     ];
     let report = replay(incarnations);
     assert!(report.is_good() && report.tally.gaps == 1, "{report}");
-    // A part contains at most a header.
+    // A trace file may end within its header, or directly after it.
     for length in 0..=MAGIC.len() {
         let mut started = part(2, &[]);
         started.bytes.truncate(length);

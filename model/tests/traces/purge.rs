@@ -67,7 +67,8 @@ fn raised(entered: u64) -> Entry {
     }))
 }
 
-/// A row is written, deleted and purged. A sync then raises the watermark, and a later pull returns it.
+/// A row is written, deleted and purged. A sync (the copying of a partition for a new layout) then raises the
+/// watermark, and a later page of rows for another node includes that watermark.
 fn lifecycle() -> Vec<Entry> {
     let deletion = Accepted {
         content: Content::Tombstone,

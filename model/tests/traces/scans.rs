@@ -1,4 +1,5 @@
-//! Valid and forged traces of the pages that replicas return to a scan (for a listing) or to a pull (for a sync).
+//! Valid and forged traces of the pages that replicas return to a scan (for a listing) or to a pull (for a *sync*,
+//! which copies a partition to a new replica).
 
 use super::*;
 

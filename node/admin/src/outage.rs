@@ -1,8 +1,8 @@
 //! Access to diagnostics while access keys cannot be read from a quorum.
 //!
 //! Operators need the status most during an outage. The read-only routes in [`ROUTES`] therefore accept an operator key
-//! that this node knows locally: from its own replica or, if it stores none, from a recent request. Such a key may have been
-//! revoked while this node was cut off, so it grants nothing else.
+//! that this node knows locally: from its own replica or, if it stores none, from a recent request. Such a key may have
+//! been revoked while this node was cut off, so it is accepted on no other route.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,7 +16,8 @@ use crate::status::context::AdminContext;
 
 /// The routes that report only the state and the load of nodes and disks.
 const ROUTES: [&str; 4] = ["/v1/status", "/v1/layout", "/v1/nodes", "/v1/traffic"];
-/// How long a node without a replica of access keys accepts a key after it last verified it with a quorum.
+/// How long after its last verification with a quorum a key is still accepted, on a node that stores no replica of the
+/// access keys.
 const VERIFIED_TTL: Duration = Duration::from_secs(3600);
 
 /// The operator keys that were recently verified with a quorum.

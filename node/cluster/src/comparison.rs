@@ -86,7 +86,8 @@ pub(crate) async fn compare(coordinator: &Coordinator, place: &Place) -> Option<
     let scope = match replica.rows().has_purged_during_comparison(place.partition) {
         // Replicas purge one after another. A repair would restore the tombstones, and interrupt the purge.
         true => without_old_tombstones(coordinator),
-        // Older releases include old tombstones only in the digests for a sync.
+        // Older releases include old tombstones only in the digests for a sync, so this round requests that kind of
+        // digest.
         false => DigestScope::Everything,
     };
     Some(second.and(compare_once(coordinator, place, scope).await?))
@@ -115,7 +116,8 @@ async fn compare_once(coordinator: &Coordinator, place: &Place, scope: DigestSco
     })
 }
 
-/// The newest fence of each shard on a quorum of the partition; `None` if too few replicas respond.
+/// The newest fence of each shard on a quorum of the partition; `None` if too few replicas respond. A *fence* is the
+/// row that records a shard's key range and the version of its shard map.
 pub(crate) async fn newest_fences(coordinator: &Coordinator, place: &Place) -> Option<Fences> {
     let scan = Call::Scan {
         from: b"f".to_vec(),

@@ -32,7 +32,8 @@ pub use rounds::gossip_layouts;
 pub enum LayoutRequest {
     /// Reports the sender's knowledge, and requests what it is missing.
     Gossip(Gossip),
-    /// A request to an elector: the version being elected, the mark of the preceding layout, and the register request.
+    /// A request to an elector: the version being elected, the identifier of the preceding layout, and the register
+    /// request.
     Elect(LayoutVersion, LayoutMark, Request<Layout>),
     /// Requests the replication state of the receiver's partitions.
     Evidence,
@@ -225,7 +226,7 @@ impl Layouts {
         applied
     }
 
-    /// Resolves a conflict: the node with the lower decree is fenced, and the other node ignores its layouts.
+    /// Resolves a conflict: the node with the lower decree stops serving, and the other node ignores its layouts.
     fn resolve_conflict(&self, version: LayoutVersion, peer_decree: Decree) {
         let snapshot = self.now();
         if peer_decree <= snapshot.decree
@@ -349,7 +350,7 @@ impl LayoutServer<'_> {
             .knowledge
             .newest()
             .is_some_and(|newest| newest.member(snapshot.peer.me).is_some());
-        // The vote in a decided election can have been removed.
+        // This node must not vote again in a decided election, because its earlier vote may have been removed.
         let is_decided = version <= layouts.now().newest();
         if !is_trusted || !is_elector || is_decided || snapshot.fenced().is_some() {
             return Ok(LayoutResponse::Nothing);

@@ -187,7 +187,7 @@ impl Salvage<'_> {
             }
             (Some(Remnant::Lost), None) => {
                 self.lost.push(None);
-                // Only the presence of a mark matters.
+                // This row flags a key whose current row may disagree with its versions. Only its presence matters.
                 if physical_key.first() == Some(&DISAGREEMENTS) {
                     (self.put)(physical_key.clone(), encode(&()))?;
                 }
@@ -246,10 +246,10 @@ impl Salvage<'_> {
         Ok((self.put)(physical(HEADS, epoch, key), head)?)
     }
 
-    /// If a lost row is the current row of a versioned key, marks the key instead, so that the next reader rebuilds the
-    /// row from the versions. Returns whether it is.
+    /// If a lost row is the current row of a versioned key, flags the key as disagreeing with its versions, so that the
+    /// next reader rebuilds the row from them. Returns whether it was a current row.
     fn drop_if_current(&mut self, epoch: PartitionEpoch, row: &[u8]) -> Result<bool, SalvageError> {
-        // The shard does not affect the keys of rows.
+        // The shard number does not affect the keys of rows, so 0 is passed.
         let Some((key, RowId::Current)) = VersionedKey::of_row(row, 0) else {
             return Ok(false);
         };

@@ -103,8 +103,9 @@ pub fn shard_map_in(row: &Row) -> Option<ShardMap> {
     decode(row.extended()?.fields.get(&SHARDS_FIELD)?).ok()
 }
 
-/// The extended field that marks a bucket which has, or has had, K2V items. It has the ID of the last deletion that
-/// claimed the bucket, or is empty. Replicas of version 0.2.0 reject a claim with another ID.
+/// The extended field that marks a bucket which has, or has had, K2V items. It has the ID of the last deletion that set
+/// the bucket's state to `Deleting`, or is empty. Replicas of version 0.2.0 reject that change of state if it has
+/// another ID.
 pub const ITEMS_FIELD: u16 = 5;
 
 /// The extended field that holds the [confirmation](trellis_spec::recovery::LifecycleConfirmation) of a bucket's

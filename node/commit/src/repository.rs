@@ -31,7 +31,8 @@ pub(crate) fn head(root: &Path, archived: &str) -> Head {
         return Head::default();
     };
     let common_dir = read(&git_dir.join("commondir")).map_or_else(|| git_dir.clone(), |path| git_dir.join(path));
-    // The log also changes when a commit turns a packed reference into a file that did not exist before.
+    // `logs/HEAD` is included because it also changes when a commit turns a packed reference into a file that did not
+    // exist before.
     let mut files = Vec::from(["HEAD", "logs/HEAD", "reftable/tables.list"].map(|name| git_dir.join(name)));
     let commit = match head.strip_prefix("ref: ") {
         None => Some(head),

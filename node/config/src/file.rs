@@ -84,8 +84,8 @@ impl ConfigFile {
         Ok(file)
     }
 
-    /// Like [`ConfigFile::load`], but uses only the variables if there is no file. Also returns the name for error
-    /// messages.
+    /// Like [`ConfigFile::load`], but uses only the variables if there is no file. Also returns the name by which error
+    /// messages refer to the configuration.
     pub fn load_optional(path: Option<&Path>) -> Result<(Self, &Path), ConfigError> {
         let name = path.unwrap_or(Path::new("the environment"));
         let file = match path {

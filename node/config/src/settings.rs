@@ -20,7 +20,7 @@ pub struct Settings {
     pub block_folders: Vec<BlockFolderConfig>,
     /// The storage format of blocks.
     pub blocks: BlocksConfig,
-    /// The S3 server. The node replaces its clock and its health check.
+    /// The settings of the S3 server. At startup, the node puts its own clock and health check into them.
     pub front: S3ServerConfig,
     /// The URL at which users reach S3, if it differs from the listen address.
     pub public_url: Option<String>,

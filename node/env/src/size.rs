@@ -95,7 +95,7 @@ fn suggestion(number: &u64) -> String {
     match number {
         0..100 => format!("{number}TB"),
         100..100_000 => format!("{number}GB"),
-        // The size may have had a unit, and simply be too small.
+        // The size may have had a unit and simply be too small, so suggest a typical capacity.
         _ => "500GB".to_owned(),
     }
 }

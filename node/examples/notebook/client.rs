@@ -13,7 +13,7 @@ use crate::crypto::hex;
 
 /// How long the server holds a poll when nothing changes.
 pub(crate) const POLL_TIMEOUT_S: u64 = 60;
-/// Longer than a poll, and long enough to transfer an attachment.
+/// The timeout of a request. It is longer than a poll, and long enough to transfer an attachment.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 

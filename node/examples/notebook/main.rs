@@ -171,7 +171,8 @@ fn show(notes: &Notes, title: &str) -> Result<()> {
 }
 
 fn write(directory: &Path, title: String, text: Option<String>, resolve: bool) -> Result<()> {
-    // Determined before the user types, so that a version that `watch` receives in the meantime is not replaced.
+    // The versions to replace are determined before the user types, so that a version that `watch` receives in the
+    // meantime is not replaced.
     let notes = Device::open(directory)?.state()?.notes;
     let replaced = Vec::from_iter(notes.texts(&title).into_iter().map(|(id, _)| id));
     if replaced.len() > 1 && !resolve {
@@ -237,7 +238,8 @@ async fn watch(directory: &Path) -> Result<()> {
     synchronise(&Device::open(directory)?, COMPACT_AT_ENTRIES).await?;
     let mut marker = None;
     loop {
-        // An error discards the marker, which the server may have rejected. The next poll then reads the whole log.
+        // The marker tells the server which changes this device has seen. An error discards the marker, because the
+        // server may have rejected it. The next poll then reads the whole log.
         let is_first = marker.is_none();
         let receive = async {
             let (log, next) = server.poll(marker.take()).await?;

@@ -83,8 +83,8 @@ impl Server {
         Ok(items.into_iter().filter(Item::is_log_entry).collect())
     }
 
-    /// Waits until the partition has changes that the marker does not cover, and returns the new log entries and the
-    /// next marker (PollRange). Without a marker, it returns the whole log immediately.
+    /// Waits for changes to the partition (PollRange), and returns the new log entries and the next marker. A marker is
+    /// an opaque token for the changes that this device has seen. Without one, the whole log is returned immediately.
     pub(crate) async fn poll(&self, marker: Option<String>) -> Result<(Vec<Item>, String)> {
         let target = format!("/{}?poll_range=", self.notebook);
         let query = json!({ "seenMarker": marker, "timeout": POLL_TIMEOUT_S });

@@ -89,8 +89,9 @@ async fn merge_checkpoints(state: &mut State, server: &Server) -> Result<Item> {
 /// Replaces the entries and checkpoints that were just pulled with one checkpoint. It needs no lock, and can be
 /// interrupted at any point.
 ///
-/// The causality tokens limit it to what this device has merged. A concurrent operation stays in the log. A concurrent
-/// checkpoint stays in the checkpoint item as a second value, until the next compaction replaces both.
+/// The causality tokens ensure that compaction replaces only the values that this device has merged. A concurrent
+/// operation stays in the log. A concurrent checkpoint stays in the checkpoint item as a second value, until the next
+/// compaction replaces both.
 pub(crate) async fn compact(device: &Device, server: &Server, pulled: &PullResult) -> Result<()> {
     let mut state = device.state()?;
     let token = Some(pulled.checkpoints.token.as_str());

@@ -3,6 +3,9 @@
 //! A reply that does not fit is replaced by a failure, and its caller sends the request again if it still needs the
 //! reply. Making requests wait instead would also delay those with short replies, and would serve requests that their
 //! callers have abandoned.
+//!
+//! A reply is *long* if it exceeds a size limit. Each peer has a *bulk* connection for blocks, and a *control*
+//! connection for all other messages.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,7 +15,7 @@ use crate::Lane;
 /// The limit for all connections together. Each connection can queue one reply beyond it, so that a slow peer cannot
 /// starve the others.
 const NODE_MAX_BYTES: usize = 48 << 20;
-/// The limit for one control connection. That of a bulk connection follows from its number of concurrent requests.
+/// The limit for one control connection. A bulk connection is bounded by its number of concurrent requests instead.
 const CONTROL_MAX_BYTES: usize = 8 << 20;
 
 /// The total size of the queued long replies of a node.

@@ -34,7 +34,7 @@ use reassembly::Reassembly;
 /// A new sample contributes 1/N to the moving average of the round-trip time.
 const ROUND_TRIP_WEIGHT: u64 = 8;
 
-/// At the measured rate, the long messages in one batch take this fraction of a second.
+/// A batch holds as many bytes of long messages as can be sent in 1/N of a second at the measured rate.
 const BATCHES_PER_SECOND: u64 = 50;
 /// The bytes of long messages in one batch: the minimum, and the value until the rate has been measured.
 const LONG_BUDGET_MIN_BYTES: usize = 16 << 10;
@@ -219,7 +219,8 @@ impl Connection {
         if bytes > 0 {
             self.is_receiving.store(true, Ordering::Relaxed);
             self.signal_request(Side::Listener);
-            // The time since the previous fragment of a message belongs to its transfer.
+            // If this frame continues a fragmented message, the time since the previous fragment counts as transfer
+            // time.
             let started_us = match reassembly.continues(header.number()) {
                 true => Some(0),
                 false => (header.is_fragment() || self.lane.is_long(bytes))
@@ -306,7 +307,8 @@ impl Connection {
         }
     }
 
-    /// The lane on which bytes count as progress. Only the messages of this node's own calls do.
+    /// The lane on which the bytes count as progress of this node's calls. Returns `None` unless they belong to a
+    /// request that this node sends, or to its reply.
     fn own_call_lane(&self, is_message: bool) -> Option<Lane> {
         (is_message && self.remote.sends_requests).then_some(self.lane)
     }
@@ -327,7 +329,8 @@ impl Connection {
         let sample = self.now_us().saturating_sub(number).max(1);
         let estimate = match self.round_trip_us.load(Ordering::Relaxed) {
             0 => sample,
-            // An idle connection has too few samples to average out one that was delayed.
+            // An idle connection has too few samples to average out a delayed one, so a lower sample replaces the
+            // estimate.
             before if sample < before && self.is_idle() => sample,
             before => (before * (ROUND_TRIP_WEIGHT - 1) + sample) / ROUND_TRIP_WEIGHT,
         };

@@ -17,7 +17,8 @@ use crate::roster::{FailureLog, Peer};
 use crate::tcp::{self, Connected};
 use crate::{Lane, reversal};
 
-/// After this many consecutive failed dials, a node of a large cluster dials on demand.
+/// After this many consecutive failed dials, a node of a large cluster dials only when a call needs the peer, or after
+/// the idle interval.
 const PROMPT_DIALS: u32 = 8;
 
 /// An authenticated connection that this node has opened.
@@ -75,7 +76,8 @@ async fn redial(
         if let Some(backoff) = backoff {
             tokio::select! {
                 biased;
-                // A peer that can reach this node is probably reachable too. The sender lives as long as the peer.
+                // A peer that can reach this node is probably reachable too. The channel stays open as long as `peer`
+                // exists.
                 _ = reachability_hints.changed() => failures = 0,
                 () = back_off(shared, peer, lane, backoff, failures) => {}
             }
@@ -187,15 +189,15 @@ pub(crate) async fn dial(
     }
 }
 
-/// Proves the cluster secret to the node that responded instead of a peer. If that node has the same secret, it learns
-/// that it has the address of a member of this cluster.
+/// Proves the cluster secret to an unexpected node that responded at a peer's address. If that node has the same
+/// secret, it learns that it is using the address of a member of this cluster.
 async fn prove_cluster(shared: &Shared, address: SocketAddr) {
     let proving = async {
         let socket = TcpStream::connect(address).await?;
         shared.handshaker.dial_discovery(socket).await
     };
     let limit = Duration::from_millis(shared.timing.handshake_timeout_ms);
-    // The next dial repeats it, whatever the result.
+    // The result is ignored, because the next dial repeats the proof.
     let _ = shared.env.timeout(limit, proving).await;
 }
 

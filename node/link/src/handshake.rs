@@ -32,7 +32,7 @@ pub(crate) const NO_CLUSTER: [u8; 32] = [0; 32];
 
 const MAGIC: [u8; 8] = *b"trellis\0";
 const EXPORTER_LABEL: &[u8] = b"EXPORTER trellis link";
-/// Marks a reversed connection in the lane of a hello.
+/// The bit in the lane field of a hello that marks a *reversed* connection, on which the listener sends the requests.
 const REVERSED: u8 = 0x80;
 const PROOF_BYTES: usize = 32;
 const HELLO_BYTES: usize = MAGIC.len() + 2 + 1 + 32 + PROOF_BYTES;

@@ -76,7 +76,7 @@ pub const SINCE_SEARCH: u16 = 15;
 pub const SINCE_ITEM_CALLS: u16 = 13;
 /// The first link version that tolerates silence on an idle connection.
 const SINCE_IDLE_CONNECTIONS: u16 = 14;
-/// The first link version that compares sync announcements by ranges of partitions.
+/// The first link version in which nodes compare their migration progress by digests of ranges of partitions.
 pub const SINCE_RANGE_DIGESTS: u16 = 14;
 /// The first link version in which nodes announce their activity, so that idle peers need not poll them.
 pub const SINCE_QUIET_PEERS: u16 = 16;
@@ -84,7 +84,7 @@ pub const SINCE_QUIET_PEERS: u16 = 16;
 pub const SINCE_BANDWIDTH: u16 = 16;
 /// The first link version with local reads.
 pub const SINCE_LOCAL_READS: u16 = 15;
-/// The first link version in which a node can fetch the commit position that a peer has recorded for it.
+/// The first link version in which a node can ask a peer how far the node's own commit log was last seen to extend.
 pub const SINCE_RECALL: u16 = 16;
 /// The first link version with reversed connections, and with reports of missing connections.
 pub const SINCE_REVERSED_CONNECTIONS: u16 = 16;

@@ -18,8 +18,8 @@ use crate::{Lane, PeerId, discovery, joining};
 /// The maximum number of concurrent handshakes. Further connections are closed immediately.
 const HANDSHAKES_MAX: usize = 256;
 
-/// The maximum number of incoming connections. The number of peers is no bound, because anyone who knows the secret can
-/// generate a key per connection.
+/// The maximum number of incoming connections. The number of peers does not limit them, because anyone who knows the
+/// secret can generate a new key for each connection.
 const INCOMING_MAX: usize = 4_096;
 
 /// The delay after a failed `accept`, whose usual cause is a shortage of file descriptors.
@@ -94,7 +94,7 @@ async fn respond(shared: Arc<Shared>, socket: TcpStream, from: SocketAddr, permi
         result = shared.env.timeout(limit, handshake) => result.unwrap_or(Err(HandshakeError::TimedOut)),
     };
     match result {
-        // A joining machine is not authenticated, so it keeps its handshake permit.
+        // A joining machine is not authenticated, so it counts against the limit on handshakes until it is served.
         Ok(Caller::Joiner(id, stream)) => {
             let Some(host) = &shared.host else {
                 return shared

@@ -90,7 +90,7 @@ pub(crate) struct Shared {
     /// Closes all connections immediately.
     pub stop: CancellationToken,
     me: PeerId,
-    /// The meters of every authenticated peer that has been connected.
+    /// The traffic counters of every authenticated peer that has been connected.
     meters: RwLock<BTreeMap<PeerId, Arc<Meters>>>,
     is_large_cluster: AtomicBool,
     misdirected: watch::Sender<Option<Misdirected>>,
@@ -222,7 +222,8 @@ impl Mesh {
         directions.collect()
     }
 
-    /// The latest caller that expected another node at this address, or the first one that was authenticated.
+    /// Watches for callers that expected another node at this address. The value is the latest such caller, until one
+    /// proves the cluster secret; that caller is then kept.
     pub fn misdirected(&self) -> watch::Receiver<Option<Misdirected>> {
         self.shared.misdirected.subscribe()
     }

@@ -102,8 +102,8 @@ impl Queue {
         while self.is_idle() {
             self.wake.notified().await;
         }
-        // Tokio runs a woken task next. Without yielding, each frame would be written before other tasks can add
-        // theirs.
+        // Tokio runs a newly woken task next. If the writer did not yield, it would send each frame alone, before other
+        // tasks could add theirs to the batch.
         yield_now().await;
         self.take(share)
     }

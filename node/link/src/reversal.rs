@@ -21,7 +21,7 @@ use crate::mesh::Shared;
 use crate::roster::Peer;
 use crate::{Lane, SINCE_REVERSED_CONNECTIONS, listening};
 
-/// The head start of dialing over the first request for a reversed connection, and the interval between requests.
+/// How long dialing is tried alone before a reversed connection is requested, and the interval between requests.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The byte with which a node accepts a reversed connection.
@@ -55,7 +55,7 @@ pub(crate) async fn request(shared: &Shared, peer: &Peer, lane: Lane, is_handsha
 
 /// Accepts a reversed connection that [`request`] has returned.
 pub(crate) async fn accept(stream: &mut Stream) {
-    // An error recurs as soon as the connection is used.
+    // Errors are ignored here, because they recur as soon as the connection is used.
     let _ = stream.write_u8(ACCEPTED).await;
     let _ = stream.flush().await;
 }

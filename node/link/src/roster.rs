@@ -45,7 +45,7 @@ pub(crate) struct Peer {
 /// The candidate addresses of a peer.
 struct Addresses {
     likeliest_first: Vec<String>,
-    /// The source address of the peer's latest incoming connection, which leads to a peer that has been renumbered.
+    /// The source address of the peer's latest incoming connection. It can reach a peer whose IP address has changed.
     source: Option<IpAddr>,
     /// The address of the latest connection or failure. `None` if that connection was reversed.
     last: Option<String>,

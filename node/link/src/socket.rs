@@ -11,10 +11,11 @@ pub(crate) fn tune(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)
 }
 
-/// The connection also works without these options, so errors are ignored.
+/// Sets the options that help on slow links. The connection also works without them, so errors are ignored.
 #[cfg(target_os = "linux")]
 fn tune_for_slow_links(socket: &TcpStream) {
-    /// Data in the kernel's buffer can be neither overtaken nor withdrawn, so the rest waits in the send queue.
+    /// The limit on unsent data in the kernel's buffer, where it can be neither overtaken nor withdrawn. Further data
+    /// waits in the connection's own send queue.
     const UNSENT_MAX_BYTES: u32 = 64 << 10;
 
     let options = socket2::SockRef::from(socket);

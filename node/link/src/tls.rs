@@ -164,7 +164,8 @@ pub(crate) fn peer_of(certificates: Option<&[CertificateDer<'_>]>) -> Option<Pee
     decode_key(certificates?.first()?)
 }
 
-/// Prefers AES-128, which is the fastest cipher on CPUs with AES instructions. Peer connections limit block throughput.
+/// Prefers AES-128, which is the fastest cipher on CPUs with AES instructions. Its speed limits the throughput of
+/// blocks between nodes.
 fn provider() -> CryptoProvider {
     let mut provider = ring::default_provider();
     provider.cipher_suites = vec![

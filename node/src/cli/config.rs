@@ -208,7 +208,8 @@ fn describe_size(nodes: usize, replicas: u8, partitions: u64) -> String {
     )
 }
 
-/// Describes the initial layout. Its size is shown only where it cannot have been superseded by a later layout.
+/// Describes the initial layout. Its size is omitted if the node will start with its stored layout, because a later
+/// layout may have superseded the initial one.
 fn describe_initial_layout(layout: &InitialLayout, name: NodeName, first_layout_state: FirstLayoutState) -> String {
     let corrected = match first_layout_state {
         FirstLayoutState::Same => {

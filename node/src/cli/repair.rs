@@ -349,7 +349,7 @@ async fn worker_report(node: &mut Client, worker: Worker) -> Result<WorkerReport
     Ok(found.unwrap_or_else(|| WorkerReport::idle(worker)))
 }
 
-/// Waits for the end of the first run that covers everything that was requested after the report `before`.
+/// Waits until the worker has finished the requested repair. `before` is the worker's report from before the request.
 async fn wait_for(node: &mut Client, before: &WorkerReport) -> Result<WorkerReport, ClientError> {
     // An anti-entropy repair in progress picks up the new request, and a scrub restarts, so one more run is enough.
     let runs = before.runs + 1;

@@ -191,7 +191,8 @@ impl DevCluster {
         let k2v_endpoints = k2v.iter().map(|listener| url(scheme, listener)).collect();
         let mut admin = admin.map(|listener| AdminPort::new(listener, certificates.clone()));
         let console = admin.as_ref().map(|admin| admin.url.clone());
-        // Written only now, so that a rejected or interrupted first start can be retried with other numbers.
+        // The numbers of partitions and nodes are written only now, so that a rejected or interrupted first start can
+        // be retried with other numbers.
         secret_file::write_public(&options.data.join(PARTITIONS_FILE), &format!("{partitions}\n"))?;
         secret_file::write_public(&options.data.join(NODES_FILE), &nodes_text(data_dirs.len()))?;
         let hint = |(data_dir, peer_listener): (&NodeFolder, &TcpListener)| Hint {
@@ -299,7 +300,8 @@ impl DevCluster {
         Ok(())
     }
 
-    /// The key for `credentials.env`: the requested one or that of an earlier start if it is valid, or else a new one.
+    /// The access key for `credentials.env`: the requested key or the key of an earlier run, if it is valid, and
+    /// otherwise a new key.
     async fn access_key(&self, requested: Option<NewKey>, deferred: &mut Deferred) -> Result<NewKey, DevError> {
         let store = self.nodes[0].store();
         for key in requested.into_iter().chain(credentials::read(&self.credentials)?) {

@@ -101,7 +101,8 @@ impl FirstStart {
         Ok(())
     }
 
-    /// Creates the key unless its ID was ever used. Returns it unless it was deleted or has expired.
+    /// Creates the key unless its ID was ever used. Returns the key, or `None` if none is configured, or if it was
+    /// deleted or has expired.
     pub(super) async fn import_key(
         &self,
         store: &ClusterStore,
@@ -109,7 +110,8 @@ impl FirstStart {
     ) -> Result<Option<&NewKey>, KeyError> {
         let Some(key) = &self.key else { return Ok(None) };
         if !store.is_key_id_used(&key.id).await? {
-            // Set first, because an import can take effect even if it fails or reports that the key exists.
+            // The key is noted for the operator role before it is imported, because an import can take effect even if
+            // it fails or reports that the key exists.
             deferred.new_operator = Some(key.id.clone());
             if store.import_key(KEY_NAME, key).await? == ImportOutcome::Created {
                 tracing::info!(id = %key.id, "created the first access key");

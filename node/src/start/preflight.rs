@@ -80,8 +80,8 @@ pub fn run(wall_us: u64, config: &Config, path: &Path) -> Result<PreflightReport
         && layout_state != FirstLayoutState::Same
     {
         let error = error.into_error(path);
-        // Only warn a joining node: a cluster that was created with such capacities, as relative weights, rejects nodes
-        // whose initial layout differs.
+        // Implausible capacities are only a warning for a node that joins an existing cluster. That cluster may have
+        // been created with such capacities as relative weights, and rejects nodes whose initial layout differs.
         match initial_layout.nodes.iter().any(|node| node.id == name) {
             true => return Err(error.into()),
             false => warnings.push(format!(

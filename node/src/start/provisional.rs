@@ -1,10 +1,12 @@
 //! A cluster of one node that was created unattended, perhaps only because the disk with the real node was not mounted.
 //!
-//! An empty volume looks like a first start, until the real node's peers connect and expect its key. The new node then stops
-//! serving, and records this in the file `provisional`. The file has the time of creation, and then the address of that peer.
+//! On an empty volume, a node cannot tell that this is not its first start, until the real node's peers connect and
+//! expect the real node's key. The new node then stops serving, and records this in the file `provisional`. The first
+//! line of the file is the time at which the cluster was created. The second, once the node has stopped, is the address
+//! of the peer that connected.
 //!
-//! A peer can be authenticated only if the cluster secret was kept outside the volume. Anyone can cause an unauthenticated
-//! connection, so it stops only a cluster that is new.
+//! A peer can be authenticated only if the cluster secret was kept outside the volume. Anyone can cause an
+//! unauthenticated connection, so such a connection stops the node only during the cluster's first 24 hours.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -20,7 +22,7 @@ use trellis_link::mesh::Misdirected;
 const FILE: &str = "provisional";
 const EXPECTED_CONTENT: &str = "the time at which this cluster was created; check that the right volume is mounted, and then delete \
                         the file";
-/// For how long after its creation an unauthenticated connection stops the cluster: 24 hours.
+/// For how long after the cluster's creation an unauthenticated connection stops the node: 24 hours.
 const NEW_CLUSTER_WINDOW_S: u64 = 24 * 3600;
 
 /// The content of the file.
@@ -57,8 +59,8 @@ impl Provisional {
         Ok(Some(Provisional { file, created_s, peer }))
     }
 
-    /// Stops the node now if an earlier start was stopped. Returns a task that otherwise stops it when there is evidence of
-    /// another cluster.
+    /// Stops the node from serving if the file records that an earlier run was stopped. Otherwise, the returned task
+    /// stops the node once there is evidence of another cluster.
     pub(super) fn guard(
         mut self,
         env: &Env,

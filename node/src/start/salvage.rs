@@ -11,8 +11,8 @@ use trellis_env::Env;
 use trellis_env::ownership::create_dirs;
 use trellis_storage::salvage::Remains;
 
-/// Directories next to `rows`: the copy of the index, the new store until it is complete, and the prefix of the damaged
-/// store.
+/// The directories next to `rows`. `SCRATCH` holds a copy of the index, `SALVAGED` holds the new store until it is
+/// complete, and `DAMAGED` is the prefix of the name under which the damaged store is kept.
 const SCRATCH: &str = "rows.scratch";
 const SALVAGED: &str = "rows.salvaged";
 const DAMAGED: &str = "rows.damaged";
@@ -31,7 +31,7 @@ pub(crate) struct Options {
 pub(crate) struct Report {
     /// The parts of the log that are lost.
     pub(crate) damage: Vec<String>,
-    /// Whether changes are lost that cannot be named.
+    /// Whether some changes are lost whose rows cannot be identified.
     pub(crate) has_unknown_changes: bool,
     pub(crate) intact_objects: u64,
     /// Intact objects whose bucket is lost.
@@ -74,7 +74,8 @@ pub(crate) fn run(env: &Env, data_dir: &Path, options: Options) -> Result<Report
     }
     let (rows, scratch, salvaged) = (node_dir.rows(), data_dir.join(SCRATCH), data_dir.join(SALVAGED));
     if !rows.exists() && salvaged.exists() {
-        // An earlier run stopped between its two renames.
+        // An earlier run stopped after it had moved the damaged store aside, but before it moved the new store into
+        // place.
         rename(&salvaged, &rows)?;
     }
     create_empty(&scratch)?;

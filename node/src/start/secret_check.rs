@@ -56,7 +56,8 @@ pub(super) fn check_fingerprint(
 }
 
 impl UnrecordedSecret {
-    /// Records or rejects the secret. Returns it if there are no keys to test it against.
+    /// Records the fingerprint if the secret decrypts all stored keys, and fails if it decrypts none. Returns `self`
+    /// for a later attempt if there are no keys to test the secret against.
     pub(super) fn verify(self, evidence: SecretEvidence) -> Result<Option<Self>, FolderError> {
         match (evidence.readable, evidence.unreadable) {
             _ if self.is_accepted => {
@@ -69,7 +70,8 @@ impl UnrecordedSecret {
             (0, 0) => return Ok(Some(self)),
             (0, _) => return Err(self.wrong_secret_error("it decrypts none of the stored keys".to_owned())),
             (_, 0) => self.record(),
-            // Earlier releases ran with any secret. The operator may need each of the secrets to rescue the data.
+            // Earlier releases ran with any secret, so the keys may be encrypted with several. No fingerprint is
+            // recorded, because the operator may need each of the secrets to rescue the data.
             (readable, unreadable) => tracing::warn!(
                 readable,
                 unreadable,
@@ -79,7 +81,7 @@ impl UnrecordedSecret {
         Ok(None)
     }
 
-    /// Verifies the secret as soon as a quorum has a key.
+    /// Verifies the secret as soon as a stored key can be read from a quorum.
     pub(super) async fn verify_later(mut self, env: Env, store: ClusterStore) {
         let mut delay = RETRY_DELAY_MIN;
         loop {
@@ -93,7 +95,8 @@ impl UnrecordedSecret {
             match verified {
                 Ok(Some(unverified)) => self = unverified,
                 Ok(None) => return,
-                // Only nodes of an earlier release serve the keys with a wrong secret.
+                // This happens only if the peers that store the keys run an earlier release, which does not check its
+                // secret.
                 Err(error) => return tracing::error!(%error, "the cluster runs with a wrong cluster secret"),
             }
         }

@@ -72,7 +72,7 @@ fn next_frame(bytes: &Bytes, lane: Lane) -> Option<(Frame, usize)> {
     Some((header.complete(bytes.slice_ref(payload)).ok()?, frame_len))
 }
 
-/// Decodes the parts of a peer's handshake: its key, and its claims about its lane and its cluster.
+/// Decodes the parts of a peer's handshake: its key, and the lane and the cluster that it states.
 pub fn handshakes(data: &[u8]) {
     if let Some(peer) = decode_key(data) {
         assert_eq!(encode_key(peer), data);
@@ -137,8 +137,8 @@ pub fn log(data: &[u8]) {
     }
 }
 
-/// Decodes the other data that a node stores: markers of block directories, the scrub log, dates, peer logs and
-/// compressed blocks.
+/// Decodes the other data that a node stores: the files that identify block directories, the log of checksum scrubs,
+/// the node's record of dates, the commit log positions of its peers, and compressed blocks.
 pub fn auxiliary_files(data: &[u8]) {
     let _ = check_json_round_trip::<Marker>(data);
     let _ = check_json_round_trip::<Record>(data);

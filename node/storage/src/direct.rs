@@ -14,12 +14,12 @@ use memmap2::{Advice, MmapMut};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::io::Errno;
 
-/// Direct I/O requires addresses and lengths that are multiples of the sector size, which is at most this on common
-/// disks.
+/// The largest sector size of common disks. Direct I/O requires addresses and lengths that are multiples of the sector
+/// size.
 const SECTOR_MAX_BYTES: usize = 4096;
 const HUGE_PAGE_BYTES: usize = 2 << 20;
-/// The number of concurrent direct writes per disk. More use memory without being faster, because writers spend most of
-/// their time in syncs.
+/// The number of concurrent direct writes per disk. More buffers would use memory without being faster, because writers
+/// spend most of their time in syncs.
 const BUFFERS: usize = 3;
 
 /// The buffers of one disk, mapped on first use. Disks do not share buffers, so a hung disk does not block the others.

@@ -1,6 +1,7 @@
 //! The rows that are visible but not yet in the index, and the queue for group commit.
 //!
-//! A batch passes through three stages:
+//! A *batch* is an atomic set of row changes, and its *position* is its sequence number in the commit log. A batch
+//! passes through three stages:
 //!
 //! 1. *Visible*: it has a [`Position`] in the commit log, reads return its rows, and it waits in the queue.
 //! 2. *Durable*: its [`Group`] is on disk.

@@ -47,8 +47,8 @@ impl StorageFault {
     }
 }
 
-/// Keeps the error of a sync from passing as temporary. For example, ext4 returns `EROFS` once it has aborted its
-/// journal, and the data may then be lost even if a later sync succeeds.
+/// Converts the error of a sync so that it is never classified as temporary. For example, ext4 returns `EROFS` once it
+/// has aborted its journal, and the data may then be lost even if a later sync succeeds.
 pub(crate) fn sync_failed(error: io::Error) -> io::Error {
     match StorageFault::temporary(&error) {
         Some(_) => io::Error::other(format!("a sync failed: {error}")),

@@ -283,7 +283,8 @@ impl Files for ReadOnlyFiles {
         Err(Errno::ROFS.into())
     }
 
-    /// Recovery removes unfinished files. A read-only check just skips them.
+    /// Succeeds without removing anything. Recovery calls this for unfinished files, which a read-only check must leave
+    /// in place.
     fn remove(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }

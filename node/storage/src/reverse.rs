@@ -14,10 +14,11 @@ pub fn start_of_last(rows: &dyn Rows, from: &[u8], to: &[u8], limit: usize) -> R
     if first.len() <= remaining {
         return Ok(Bytes::copy_from_slice(from));
     }
-    // `first` starts a range that ends at `high` and has more than `remaining` keys.
+    // Invariant: the range from `first[0]` to `high` has more than `remaining` keys, and `first` holds its lowest keys.
     while remaining > 0 {
         let middle = match first[1].starts_with(&first[0]) {
-            // These keys can be equal as fractions, so that no midpoint would separate them.
+            // `midpoint` reads keys as base-256 fractions. A key and its extension by zero bytes are then equal, so no
+            // midpoint would separate them.
             true => first[1].clone(),
             false => midpoint(&first[0], &high).max(first[1].clone()),
         };
@@ -44,7 +45,7 @@ fn midpoint(low: &[u8], high: &[u8]) -> Bytes {
         let total = carry << 8 | u16::from(*byte);
         (*byte, carry) = ((total >> 1) as u8, total & 1);
     }
-    // Trailing zeros would sort the result after an equal fraction.
+    // Remove trailing zeros, which would make the result sort after a shorter key that denotes the same fraction.
     while sum.pop_if(|byte| *byte == 0).is_some() {}
     sum.into()
 }

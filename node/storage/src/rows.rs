@@ -26,7 +26,7 @@ pub struct Verification {
     pub segment: u64,
     /// The newest segment at the start of the pass.
     pub(crate) last_segment: Option<u64>,
-    /// The offset and first position of the next group.
+    /// The offset and first position of the next group (the batches of one group commit).
     pub offset: u64,
     pub next: u64,
     /// Segments with corrupt groups. Their rows are checked one by one at the end, from `key` on.
@@ -138,8 +138,8 @@ impl RowsError {
 pub trait Rows: Send + Sync {
     /// The row's current value. An absent row also has a position, because its removal may not be durable yet.
     fn get(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError>;
-    /// At most `limit` rows with `from <= key < to`, in key order, from one snapshot. `written_at` covers all of them,
-    /// and rows removed in that range that are not durably removed yet. A corrupt row is returned with a value that
+    /// At most `limit` rows with `from <= key < to`, in key order, from one snapshot. `written_at` covers the returned
+    /// rows, and also any removal in that range that is not durable yet. A corrupt row is returned with a value that
     /// cannot be decoded.
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Bytes)>>, RowsError>;
     /// The keys of the rows that [`scan`](Self::scan) would return, without reading their values.

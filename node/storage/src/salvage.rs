@@ -24,8 +24,8 @@ use crate::log::recovery::{Commit, Scan, recover_remains};
 use crate::log::{LogRead, Segment};
 use crate::rows::{Batch, CORRUPT_VALUE, Change, KEYS_END, RowsError};
 
-/// The new log continues this far after the last known commit, and so after every lost one: peers reject a log whose
-/// commit counter is lower than one that it reported before.
+/// The number of commit numbers that the new log skips after the last known commit, so that it continues after every
+/// lost commit. Peers reject a log whose commit counter is lower than one that it reported before.
 const COMMITS_SKIPPED: u64 = 1 << 32;
 /// The bytes of keys and values in one batch of the new store.
 const BATCH_BYTES: usize = 1 << 20;
@@ -65,7 +65,8 @@ impl Remains {
         let extent = Extent::read(&files, dir).map_err(OpenError::io(dir))?;
         let index = copy_index(&dir.join(INDEX_DIR), scratch).map_err(OpenError::io(scratch))?;
         let (chain, _) = recover_remains(&files, &log, Scan::LastSegment, &mut |_| Ok(()))?;
-        // Removals in segments that were cleaned since the checkpoint cannot be replayed.
+        // The index's checkpoint is unusable if compaction has removed segments after it, because the row removals in
+        // those segments can no longer be replayed.
         let is_usable = |checkpoint: &Checkpoint| match (chain.segments.get(&checkpoint.segment), extent) {
             (Some(segment), _) => segment.header.salt == checkpoint.salt,
             (None, Some(extent)) if extent.is_current(&chain) => checkpoint.segment >= extent.oldest,
@@ -128,7 +129,8 @@ impl Remains {
 
     /// Creates the store that replaces this one, in the empty directory `dir`.
     pub fn replacement(&self, dir: &Path, random: Arc<dyn Random>) -> Result<Replacement, OpenError> {
-        // The node's own reserve applies again when it starts.
+        // Salvaging may use the free space that is normally reserved. The node's configured limits apply again when it
+        // starts.
         let config = RowsConfig {
             min_free_bytes: 0,
             ..RowsConfig::default()

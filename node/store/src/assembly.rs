@@ -63,7 +63,7 @@ pub struct NodeBuilder {
 /// A connected node. It serves requests, but does no background work until its [`workers`](Self::workers) run.
 #[derive(Clone)]
 pub struct AssembledNode {
-    /// Whether the node's peers trust it.
+    /// Tracks whether the node's peers trust its data directory and its clock.
     pub trust: Arc<PeerTrust>,
     /// Runs the node's quorum operations.
     pub coordinator: Arc<Coordinator>,

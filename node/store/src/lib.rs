@@ -225,13 +225,13 @@ impl ClusterStore {
         &self.lifecycle.counters
     }
 
-    /// Spreads large buckets over the nodes, and drives their moves, until the node stops.
+    /// Spreads the rows of large buckets over the nodes, by moving key ranges between shards, until the node stops.
     pub fn balance_shards(self) -> impl Future<Output = ()> {
         self.sharding.run()
     }
 
-    /// Reconciles the buckets after each forced layout until the node stops. Without it, such a layout pauses deletion
-    /// forever.
+    /// Reconciles the buckets with the surviving data after each forced layout, until the node stops. Without this
+    /// worker, deletions would stay paused forever after such a layout.
     pub fn reconcile_buckets(self) -> impl Future<Output = ()> {
         Arc::new(Reconciler::new(self.coordinator, self.buckets)).run()
     }

@@ -198,7 +198,7 @@ fn without_a_quorum_operators_can_read_the_status_and_nothing_else() {
     let forged = json!({"id": operator["id"], "secret": user["secret"]});
     assert_eq!(get(&forged, "/v1/status").0, 403);
     std::thread::scope(|scope| {
-        // Each of these waits for the deadline of a quorum read.
+        // Each of these requests waits for the deadline of a quorum read, so they are sent concurrently.
         for (key, path) in [(&operator, "/v1/keys"), (&revoked, "/v1/status"), (&user, "/v1/status")] {
             scope.spawn(move || assert_eq!(get(key, path).0, 503, "{key} {path}"));
         }

@@ -262,9 +262,9 @@ fn node_reports_a_duplicate_that_runs_on_a_copy_of_its_directory() {
     let (mut first, mut original) = (cluster.spawn(1), cluster.spawn(2));
     first.wait_until_healthy(&cluster.endpoint(1));
     original.wait_until_healthy(&cluster.endpoint(2));
-    // A write needs both replicas, so its success proves that the peer has accepted this incarnation of the original.
+    // A write needs both replicas, so its success proves that node 1 has accepted the running process of node 2.
     ok(&["key", "create", "kept", "--config", &cluster.config(2)]);
-    // If the original reported another commit, the copy would be rejected as an older one instead.
+    // Pause the original. After a further write, the copy would be rejected as outdated, and not as a duplicate.
     kill_process(original.id(), Signal::STOP).unwrap();
     let copied = Command::new("cp")
         .arg("-a")

@@ -63,7 +63,7 @@ fn bucket_names(data: &Path) -> Vec<String> {
         .collect()
 }
 
-/// This is the last step of the first start.
+/// Waits until the first access key is an operator key, which is the last step of a cluster's first start.
 fn wait_until_key_is_operator(node: &mut Running, data: &Path) {
     node.wait_until("the key is an operator key", || {
         json(&["key", "list", "--json", "--data", text(data)])[0]["operator"] == true
@@ -103,7 +103,8 @@ fn container_serves_an_applications_bucket_on_its_first_start() {
     });
     assert!(!volume.join("credentials.env").exists() && !volume.join("cluster.secret").exists());
 
-    // A restart creates added buckets, but neither deleted buckets nor a changed secret.
+    // A restart creates the buckets that were added to the variable. It does not recreate a deleted bucket, and it
+    // ignores a changed secret.
     assert_eq!(s3.send(&application(), "DELETE /thumbnails", "").status, 204);
     assert!(node.stop_by(Signal::TERM).success());
     command.env("TRELLIS_BUCKETS", "uploads,thumbnails,videos");
@@ -250,7 +251,7 @@ fn check_unmounted_volume(cluster_secret: Option<&str>) {
 
     let mut node = start_ready("empty");
     if cluster_secret.is_some() {
-        // An authenticated peer stops the cluster at any age.
+        // An authenticated peer stops the new cluster regardless of its age, so backdate its creation.
         node.kill();
         fs::write(empty.join("provisional"), "0\n").unwrap();
         node = start_ready("empty");

@@ -172,7 +172,8 @@ fn node_with_a_different_secret_reports_the_mismatch_not_a_wrong_address() {
     });
 }
 
-/// The initial layout of a late node names only nodes that have left the cluster, so an operator has to connect it.
+/// A node that joins late finds only former members of the cluster in its initial layout, so an operator has to connect
+/// it.
 #[test]
 fn cluster_outlives_all_its_initial_nodes() {
     let (home, ports) = (tempfile::tempdir().unwrap(), free_ports(6));

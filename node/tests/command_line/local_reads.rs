@@ -55,7 +55,8 @@ fn a_bounded_website_keeps_serving_without_a_quorum() {
     let encrypted = [("x-amz-server-side-encryption", "AES256")];
     let put_response = s3.send_with(&owner, "PUT /blog/docs/index.html", &encrypted, "docs");
     let token = put_response.header(SESSION).unwrap();
-    // Every partition has been compared, including that of the buckets.
+    // Wait until anti-entropy repair has compared the replicas of every partition, including the partition that stores
+    // the buckets.
     run("wait --timeout 10m");
     for key in ["index.html", "404.html", "docs/index.html"] {
         nodes[0].wait_until("the read is local", || {
@@ -84,7 +85,7 @@ fn a_bounded_website_keeps_serving_without_a_quorum() {
     let explicit_mode = anonymous("GET /blog/index.html?x-trellis-consistency=bounded", &[]);
     assert_eq!(outcome(&explicit_mode), (200, "home"));
 
-    // Each of these waits for its deadline.
+    // These requests need a quorum, so each fails only at its deadline.
     let linearizable = [(MODE, "linearizable")];
     let quorum_requests = [
         ("GET /blog/index.html", &linearizable[..]),

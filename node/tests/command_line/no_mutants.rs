@@ -48,7 +48,7 @@ fn binary_contains_no_mutants_or_seeded_bugs() {
         !in_binary([rules]).is_empty(),
         "the binary has no symbols, so this test cannot check it"
     );
-    // Only builds that validate the test suite may contain seeded bugs and clock skew.
+    // Deliberately seeded bugs and clock skew belong only in the builds that check whether the test suite detects them.
     let variables = ["TRELLIS_SEEDED_BUG", "TRELLIS_CLOCK_SKEW_MS", "promises-forgotten"];
     assert_eq!(in_binary(variables), BTreeSet::new());
     // The linker omits `seeded::select`, because nothing in the binary calls it.

@@ -318,7 +318,8 @@ fn health_report(endpoint: &str) -> (u16, Value) {
     (code, serde_json::from_str(&body).unwrap())
 }
 
-/// The commit position of node `subject` that node `observer` has persisted.
+/// The latest position in the commit log of node `subject` that node `observer` has persisted. Peers use it to detect a
+/// data directory that was restored from an older copy.
 fn persisted_position(servers: &ThreeServers, observer: usize, subject: usize) -> Option<u64> {
     let id = ok(&["node", "id", "--data", text(&servers.path(format!("node-{subject}")))]);
     let key = id.split('-').next().unwrap();
@@ -344,7 +345,7 @@ fn server_on_an_older_copy_of_its_directory_does_not_serve() {
     for name in ["one", "two", "three", "four"] {
         ok(&["key", "create", name, "--config", &servers.config(3)]);
     }
-    // The copy will start at the same commit position.
+    // The copy will open its commit log at the same position as this run did.
     let opened_at = servers.status(3)["storage"]["commit_counter"].as_u64().unwrap();
     nodes[0].wait_until("the peers have persisted a later position", || {
         [1, 2]

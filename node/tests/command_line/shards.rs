@@ -45,7 +45,7 @@ fn objects_stay_readable_through_splits_and_merges() {
         nodes.all(|node| node["state"] == "connected" || node["state"] == "this-node")
     });
     let owner = create_bucket(home.path());
-    // The commands use the first node, so the last one starts with a stale map after each move.
+    // The commands use the first node, so the last node has an outdated map of the shards after each move.
     let endpoints = std::fs::read_to_string(home.path().join("endpoints.txt")).unwrap();
     let s3 = Endpoint::new(endpoints.lines().last().unwrap());
     let assert_intact = || {

@@ -1,4 +1,7 @@
 //! A server whose data directory is restored from a snapshot.
+//!
+//! A node's *commit position* is how far its commit log has advanced. Its peers persist the latest position that they
+//! have seen, and can therefore detect that the node has lost writes.
 
 use std::fs;
 use std::process::Command;
@@ -55,7 +58,8 @@ fn restored_node_stops_when_a_peer_with_newer_state_returns_and_stays_stopped() 
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&snapshot, &data).unwrap();
 
-    // Node 2 has never seen node 3, so the snapshot serves, and its log outgrows the lost one.
+    // Node 2 has never seen node 3, so it accepts the restored node. The restored commit log then grows beyond the
+    // position of the log that was lost.
     let second = servers.start(2);
     let mut third = start_healthy(&servers, 3);
     let mut number = 0;
@@ -86,7 +90,7 @@ fn restored_node_stops_when_a_peer_with_newer_state_returns_and_stays_stopped() 
     }
     fails(1, &["key", "list", "--config", &servers.config(3)]);
 
-    // The last resort of the manual.
+    // The manual's last resort: delete the records that show that the directory is outdated.
     third.kill();
     fs::remove_file(data.join("start-history")).unwrap();
     fs::remove_file(servers.path("node-1/peers".to_owned())).unwrap();

@@ -122,8 +122,8 @@ const BUCKET_ACTIONS: &[&str] = &[
     "UpdateBucketMetadataJournalTableConfiguration",
 ];
 
-/// Actions that MinIO accepts in a bucket policy and AWS does not. The first two also decide the operations of the same
-/// name. The others have no effect here: the operation does not exist, or is not about one bucket.
+/// Actions that MinIO accepts in a bucket policy and AWS does not. The first two also authorise the operations of the
+/// same name. The others have no effect here: the operation does not exist, or is not about one bucket.
 const MINIO_ACTIONS: &[&str] = &[
     "DeleteBucketCors",
     "HeadBucket",
@@ -217,8 +217,8 @@ const VERSIONED: &[(&str, &str)] = &[
     ("PutObjectTagging", "PutObjectVersionTagging"),
 ];
 
-/// Like [`VERSIONED`], for annotations. In earlier releases, the first action also applied to versions, so a policy
-/// that withholds it must keep withholding the second.
+/// Like [`VERSIONED`], for annotations. In earlier releases, the first action of each pair also applied to versions, so
+/// a policy that withholds the first action must keep withholding the second.
 pub(super) const VERSIONED_ANNOTATIONS: &[(&str, &str)] = &[
     ("DeleteObjectAnnotation", "DeleteObjectVersionAnnotation"),
     ("GetObjectAnnotation", "GetObjectVersionAnnotation"),

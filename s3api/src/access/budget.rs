@@ -35,7 +35,8 @@ struct Progress {
     results: BTreeMap<ConditionId, bool>,
 }
 
-/// Wraps the facts of a request for one decision, and counts the steps that the decision takes.
+/// Wraps the facts of a request (the values of its condition keys) for one access decision, and counts the steps that
+/// the decision takes.
 pub(super) struct Meter<'f> {
     facts: &'f dyn Facts,
     allowed_steps: usize,

@@ -309,7 +309,7 @@ fn parse_arn(text: &str) -> Option<Vec<Pattern>> {
 fn without_account(arn: &str) -> String {
     let mut parts: Vec<&str> = arn.splitn(ARN_PARTS, ':').collect();
     if let [_, _, "iam", _, account, resource] = parts.as_mut_slice() {
-        // As in `Principal`, the root of an account is the key of that name.
+        // As in `Principal`, `arn:aws:iam::KEY:root` names the access key `KEY`.
         if *resource == "root" && !account.contains(['*', '?']) {
             return format!("arn:aws:iam:::user/{account}");
         }

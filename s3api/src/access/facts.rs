@@ -23,7 +23,7 @@ pub(crate) trait Facts {
     }
 }
 
-/// An anonymous request of which nothing else is known.
+/// The facts of an anonymous request about which nothing else is known.
 pub(super) struct Anonymous;
 
 impl Facts for Anonymous {
@@ -64,7 +64,7 @@ pub(crate) enum Kind {
     Texts,
     Number,
     Date,
-    /// A date as a number: both kinds of operators apply.
+    /// A date as seconds since the epoch. Both date and numeric operators apply.
     Epoch,
     Bool,
     Address,

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use super::facts::{Facts, Key, Source};
 
 const WORD_BITS: usize = u64::BITS as usize;
-/// The fixed cost, in steps, of an allocation or a search.
+/// The fixed cost of an allocation or a search, in *steps*. A step is the unit in which the CPU time of a policy
+/// evaluation is limited, and is about one character comparison.
 const CALL_STEPS: usize = 8;
 /// How many bytes a substring search covers in one step.
 const SEARCHED_BYTES_PER_STEP: usize = 4;
@@ -116,7 +117,7 @@ impl Pattern {
     /// The pattern with values in place of its variables; `None` if one is undefined, or if the result needs more than
     /// `max_chars`. If a key has several values, `alias` selects one.
     fn resolve(&self, alias: usize, max_chars: usize, facts: &dyn Facts) -> Option<Vec<Token>> {
-        // A pattern can repeat a long value many times.
+        // Limit the length of the result, because a pattern can repeat a long value many times.
         let mut remaining_chars = max_chars;
         let mut resolved = Vec::with_capacity(self.tokens.len());
         for token in &self.tokens {
@@ -124,7 +125,7 @@ impl Pattern {
             match token {
                 Token::Variable(variable) => {
                     let values = facts.values(&variable.key);
-                    // A slash in a name would let a key reach into the prefix of another key.
+                    // A slash in an access key's name would let that key reach into the prefix of another access key.
                     let is_usable =
                         |value: &&str| variable.key.source() != Some(Source::CallerName) || !value.contains('/');
                     let usable = values.iter().map(|value| &**value).filter(is_usable);

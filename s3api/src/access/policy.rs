@@ -49,7 +49,7 @@ struct Statement {
     grants_anonymous_reads: bool,
 }
 
-/// The facts that must be fetched before a statement can be evaluated.
+/// The data that must be fetched before a statement can be evaluated.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Needs {
     /// The tags of the stored object.
@@ -125,8 +125,8 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Rejects a new policy with a condition key that exists for none of the actions of its statement, as AWS does, or
-    /// with an ambiguous number. A stored policy is not checked, and such a key is absent there.
+    /// Rejects a new policy that has an ambiguous number or, as AWS does, a condition key that exists for none of the
+    /// actions of its statement. A stored policy is not checked; there, such a key counts as absent from the request.
     pub(crate) fn check_conditions(&self) -> Result<(), PolicyError> {
         if let Some(problem) = self.ambiguous_numbers().next() {
             return Err(PolicyError(problem));
@@ -162,15 +162,15 @@ impl Policy {
         decision
     }
 
-    /// Whether a statement needs the fact that `need` selects. With an `action`, only the statements that cover it
-    /// count.
+    /// Whether a statement depends on the data that `need` selects. With an `action`, only the statements that cover
+    /// that action count.
     pub(crate) fn needs(&self, action: Option<&str>, need: fn(Needs) -> bool) -> bool {
         let mut statements = self.statements.iter().filter(|statement| need(statement.needs));
         statements.any(|statement| action.is_none_or(|action| statement.covers(action)))
     }
 
     /// Whether the caller is certain to get the same decision for all objects whose `BUCKET/KEY` begins with `prefix`.
-    /// A caller that `has_grant` is affected only by denials.
+    /// `has_grant` means that the caller has the permission even without the policy, so only denials affect it.
     pub(crate) fn is_uniform(&self, caller: &Caller, action: &str, prefix: &str, has_grant: bool) -> bool {
         let is_relevant = |statement: &&Statement| {
             (statement.effect == Effect::Deny || !has_grant)
@@ -271,8 +271,8 @@ impl Statement {
         if !self.covers(query.action) || !self.principals.selects(|principal| principal.matches(query.caller)) {
             return false;
         }
-        // AWS defines no existing tags for writes and deletes, so they grant neither. A denial still sees them:
-        // policies that protect tagged objects must not stop doing so.
+        // AWS does not define `s3:ExistingObjectTag` for writes and deletes, so an `Allow` of those does not see the
+        // tags. A `Deny` still does, so that policies that protect tagged objects keep working.
         let is_undefined = || !Key::ExistingTag(String::new()).exists_for(query.action);
         meter.hide_existing_tags(self.needs.existing_tags && self.effect == Effect::Allow && is_undefined());
         let holds = |(position, condition): (usize, &Condition)| match condition.varies_by_object {

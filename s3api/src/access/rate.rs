@@ -28,10 +28,10 @@ pub const DELAY_MAX: Duration = Duration::from_secs(10);
 /// A body up to this size is counted at once instead of being paced.
 const UNPACED_MAX_BYTES: u64 = 64 << 10;
 /// An upload is delayed by at most this time in total, plus the time that it takes at [`UPLOAD_MIN_BYTES_PER_S`], so
-/// that it stays within the default upload timeout of a store. Later requests of the key wait for the excess.
+/// that it stays within the default upload timeout of a store. Any remaining delay applies to the key's later requests.
 const UPLOAD_DELAY_GRACE: Duration = Duration::from_secs(120);
 const UPLOAD_MIN_BYTES_PER_S: u64 = 64 << 10;
-/// A download is sent in chunks of this fraction of a second, so that concurrent downloads interleave.
+/// A download is sent in this many chunks per second, so that concurrent downloads interleave.
 const CHUNKS_PER_S: u64 = 50;
 const CHUNK_MIN_BYTES: u64 = 1 << 10;
 /// The number of tracked keys beyond which idle keys are evicted.

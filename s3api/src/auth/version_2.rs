@@ -136,8 +136,8 @@ impl AuthParams {
     /// Rejects unsigned parameters that select an operation. Otherwise a client that holds the URL of an upload could
     /// turn it into another operation on the same object.
     pub(super) fn check_parameters(query: &Query) -> Result<(), S3Error> {
-        // Only the first selector of a route matters. The others select nothing without it, and may belong to the
-        // application.
+        // Only the first of the parameters that select a row of the routing table matters. The others select no
+        // operation without the first, and may be the application's own parameters.
         let selects_operation = |name: &str| {
             let mut selectors = TABLE.iter().filter_map(|row| row.selectors.first());
             service_model::is_selector(name) || selectors.any(|selector| selector.split('=').next() == Some(name))

@@ -28,7 +28,7 @@ static BODIES: Mutex<Bodies> = Mutex::new(Bodies::new());
 
 static BATCH_DUE: Condvar = Condvar::new();
 
-/// Starts the hashing threads, one per two CPUs, and holds their number. More threads would make batches smaller.
+/// Starts the hashing threads, one per two CPUs. The value is their number. More threads would make batches smaller.
 static THREADS: LazyLock<usize> = LazyLock::new(|| {
     let cpus = available_parallelism().map_or(1, |count| count.get());
     let start = |_: &usize| Builder::new().name("hash".to_owned()).spawn(run_hashing_thread).is_ok();

@@ -23,7 +23,7 @@ impl BodyKey {
 }
 
 impl AttributeKey {
-    /// Derives a key from `secret`. `scope` must identify one object or upload, so that the key seals few values.
+    /// Derives a key from `secret`. `scope` must identify one object or upload, so that the key encrypts few values.
     pub fn derive(secret: &SecretKey, scope: &[u8]) -> AttributeKey {
         AttributeKey(Box::new(secret.derive("attributes", scope).aead()))
     }
@@ -39,7 +39,7 @@ impl AttributeKey {
         BASE64.encode_to_string([&nonce[..], &sealed].concat())
     }
 
-    /// Decrypts a sealed value. Returns `None` if it was altered, or sealed with another key or context.
+    /// Decrypts a value. Returns `None` if it was altered, or encrypted with another key or context.
     pub fn open(&self, context: &[u8], sealed: &str) -> Option<Vec<u8>> {
         let mut bytes = BASE64.decode_to_vec(sealed).ok()?;
         let (nonce, sealed) = bytes.split_first_chunk_mut()?;

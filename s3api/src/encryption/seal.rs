@@ -346,8 +346,8 @@ impl Seal {
     }
 }
 
-/// The cipher that wraps an object key. Each scheme wraps with a different key, so that a stored seal cannot be
-/// relabelled as the unauthenticated one.
+/// The cipher that wraps an object key. Each scheme wraps with a different key, so that an attacker cannot relabel a
+/// stored GCM seal as counter mode, which does not detect alterations.
 fn aead(scheme: Scheme, wrapping_key: &SecretKey, salt: &[u8]) -> LessSafeKey {
     let purpose = match scheme {
         Scheme::Ctr => "wrap",

@@ -17,7 +17,7 @@ use crate::settings::website::{self, Website};
 use crate::settings::{Setting, Settings, SettingsChange, cors};
 use crate::store::ObjectStore;
 
-/// The field as which the AWS CLI prints the minimum-size header of a lifecycle configuration.
+/// The JSON field in which the AWS CLI prints the minimum-size header of a lifecycle configuration.
 const MINIMUM_SIZE_FIELD: &str = "TransitionDefaultMinimumObjectSize";
 
 /// The fields whose values are lists.

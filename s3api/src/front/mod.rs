@@ -252,7 +252,7 @@ impl ServerState {
         let server = Arc::clone(self);
         let wait = Duration::from_millis(self.config.early_answer_ms);
         delayed::respond(wait, |early_response| {
-            // The work can outlive this call, so it has its own context.
+            // The operation can outlive this call, so it has its own task context.
             let context = TaskContext {
                 cause: Some(cause),
                 early_response: Some(early_response),

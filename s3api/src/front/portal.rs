@@ -129,7 +129,8 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
         serve(Arc::new(self.clone()), ports, shutdown).await;
     }
 
-    /// Calls the application. An authenticated GET can read any amount from the store, so it is metered.
+    /// Calls the application. An authenticated GET can read any amount from the store, so its reads are charged to the
+    /// memory budget.
     async fn respond(&self, request: Result<PortalRequest, S3Error>) -> Response<Bytes> {
         let unmetered = match request {
             Ok(request) if request.method == Method::GET && request.visitor != PortalCaller::Stranger => {

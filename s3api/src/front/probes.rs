@@ -48,14 +48,15 @@ impl Probe {
 }
 
 impl ServerState {
-    /// The probe that a request is, unless it addresses an existing bucket. Nodes can also have host names below the
-    /// domain.
+    /// The probe that a request asks for; `None` if the request addresses an existing bucket. The host name alone does
+    /// not show that, because a node's own name can also be below the domain for virtual-hosted buckets.
     pub(super) async fn probe(&self, parts: &Parts) -> Option<Probe> {
         let probe = Probe::from_request(parts)?;
         let is_in_bucket = match uri::bucket_in_host(self.host(parts), self.config.domain.as_deref()) {
             Some(name) if probe != Probe::Readiness => self.has_bucket_in_time(&name).await,
             Some(name) => self.has_bucket(&name).await,
-            // Otherwise any key could disable the probes by creating a bucket named `health`.
+            // These paths never address a bucket. Otherwise any access key could disable the probes by creating a
+            // bucket named `health`.
             None if parts.uri.path().starts_with(HEALTH_PATH) => false,
             None => self.has_bucket_in_time(MINIO_BUCKET).await,
         };

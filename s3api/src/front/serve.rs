@@ -45,8 +45,8 @@ use crate::store::ObjectStore;
 pub(super) const HEADERS_MAX: usize = 200;
 /// The backoff when the process has no file descriptors left, or no connection can be evicted for a new one.
 const ACCEPT_BACKOFF_MS: u64 = 100;
-/// Each port accepts this many connections even from the reserve of file descriptors, so that a crowded port cannot
-/// block the others.
+/// Each port accepts this many connections even if that uses the file descriptors reserved for storage and peers, so
+/// that a crowded port cannot block the others.
 const CONNECTIONS_MIN: usize = 8;
 /// How long the graceful shutdown of a connection that has timed out may take.
 const TIMEOUT_GRACE_MS: u64 = 1_000;
@@ -65,7 +65,8 @@ pub(super) trait RequestHandler: Send + Sync + 'static {
     /// Handles one request.
     fn respond_to<'a>(&'a self, request: Request<Incoming>, activity: &'a Activity) -> ResponseFuture<'a>;
 
-    /// The K2V API, if the port serves nothing else. Its connections are parked while a poll waits.
+    /// The K2V API, if the port serves nothing else. While a long poll waits, its connection is taken out of the HTTP
+    /// library (*parked*) to save memory.
     fn as_k2v(&self) -> Option<&K2v> {
         None
     }
@@ -297,8 +298,8 @@ pub(super) fn prepare_response(
             .headers_mut()
             .insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    // The library caches its `Date` header until the clock passes it, so it would keep the date of a clock that was
-    // ahead.
+    // Set `Date` here. The library caches that header until the clock passes it, so it would keep a future date after
+    // the clock is set back.
     let now = Timestamp::from_ms(
         u64::try_from(clock::system().seconds())
             .unwrap_or(0)

@@ -49,7 +49,7 @@ impl EarlyResponse {
     /// Starts the response. The operation must have read the request body, because many clients read nothing until they
     /// have sent all of it.
     pub(crate) fn start(self, headers: HeaderMap) {
-        // The receiver is dropped only together with the request.
+        // Sending cannot fail while the request exists, because the receiver is dropped only together with it.
         let _ = self.headers.try_send(headers);
     }
 }

@@ -175,7 +175,7 @@ impl RawBody {
     /// clients (curl 7.88) treat as a failure even if the response is complete.
     async fn linger(self) {
         let limit = Duration::from_millis(LINGER_MAX_MS);
-        // The outcome does not affect the response.
+        // Errors are ignored, because they do not affect the response.
         let _ = timeout(limit, self.drain(LINGER_MAX_BYTES)).await;
     }
 

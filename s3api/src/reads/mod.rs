@@ -25,9 +25,9 @@ pub const STALE_S: &str = "x-trellis-stale-s";
 pub enum Guarantee {
     /// The read sees every acknowledged write.
     Linearizable,
-    /// The read is within the staleness bound, and no older than the token.
+    /// The read is within the staleness bound, and no older than the state that the client's session token records.
     Session(Option<SessionToken>),
-    /// The read is within the staleness bound, or within the offline limit if no quorum responds.
+    /// The read is within the staleness bound or, if no quorum responds, within the bucket's longer limit for outages.
     Bounded,
     /// A read in a content-addressed bucket. Only a quorum can report that the object is missing.
     ContentAddressed,
@@ -45,7 +45,8 @@ pub struct Observed<T> {
 }
 
 impl<T> Observed<T> {
-    /// The result of a linearizable read for which the store has no [position](SessionToken::Position).
+    /// The result of a linearizable read for which the store cannot report a [position](SessionToken::Position) in the
+    /// key's history.
     pub fn linearizable(result: Result<T, StoreError>) -> Self {
         Observed {
             result,

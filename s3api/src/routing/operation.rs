@@ -213,8 +213,8 @@ impl Operation {
         {
             return Err(S3Error::argument(name, value, *text));
         }
-        // S3 selects operations by parameters without a value. An operation that is newer than the service model must
-        // not be executed as a PutObject of its document, or as a delete.
+        // S3 selects operations by parameters without a value. A request for an operation that is newer than the
+        // service model must not fall back to a PutObject, which would store its document, or to a delete.
         let names_operation = value.is_empty() && self.method != "GET" && self.method != "HEAD";
         if names_operation || service_model::is_parameter(self.name, name) {
             return Err(S3Error::not_implemented(&format!(

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 const FILE: &str = include_str!("service-model.txt");
-/// Parameters in the URIs of operations that do not act as selectors: S3 ignores them in other operations.
+/// Parameters that appear in the URI of an operation but do not select it: S3 ignores them in other operations.
 const NOT_SELECTING: [&str; 4] = ["list-type", "select-type", "session", "renameObject"];
 
 static MODEL: LazyLock<ServiceModel> = LazyLock::new(ServiceModel::parse);

@@ -100,7 +100,7 @@ const BYPASS: Names = &[BYPASS_GOVERNANCE];
 const LOCK_TOKEN: Names = &["x-amz-bucket-object-lock-token"];
 /// No bucket requires MFA, so this header has no effect.
 const MFA: Names = &["x-amz-mfa"];
-/// Destinations are never tested with a message, so there is no validation to skip.
+/// Notification destinations are never sent a test message, so there is no validation to skip.
 const VALIDATION: Names = &["x-amz-skip-destination-validation"];
 
 const fn row(name: &'static str, method: &'static str, scope: Scope, selectors: Names, support: Support) -> Operation {

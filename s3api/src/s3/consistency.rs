@@ -53,8 +53,8 @@ pub(crate) fn remove_mode_headers(headers: &mut HeaderMap) {
     }
 }
 
-/// The bucket of a request that a site without a quorum may serve: a read of a current version that need not be
-/// linearizable.
+/// The bucket of a request that a site without a quorum may serve from its local replicas; `None` for other requests.
+/// Only a read of a current version that need not be linearizable qualifies.
 pub(crate) fn offline_bucket(parts: &Parts, target: &Target, query: &Query) -> Option<BucketName> {
     let Target::Object(bucket, _) = target else { return None };
     let is_read = || {
@@ -108,7 +108,7 @@ impl ReadWithMode {
         let consistency = settings.consistency();
         let guarantee = match (requested.unwrap_or(consistency.mode), settings.content_addressing()) {
             (ReadMode::Linearizable, _) => Guarantee::Linearizable,
-            // Clients send a HEAD in order to skip an upload, so a stale 200 would lose their data.
+            // Clients skip an upload if a HEAD finds the object, so a stale 200 for a deleted object would lose data.
             (_, Some(addressing)) if addressing.allow_delete && is_head => Guarantee::Linearizable,
             (_, _) if token.is_some() => Guarantee::Session(token),
             (ReadMode::Session, _) => Guarantee::Session(None),

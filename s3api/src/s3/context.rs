@@ -58,7 +58,7 @@ impl RequestContext {
     pub(super) fn is_confidential(&self, headers: &HeaderMap) -> bool {
         let is_local = self.peer.address.is_none_or(|address| address.is_loopback());
         let is_https = |scheme: &HeaderValue| scheme.as_bytes().eq_ignore_ascii_case(b"https");
-        // A client that forges the header exposes only its own key.
+        // The header needs no trusted proxy, because a client that forges it exposes only its own SSE-C key.
         self.peer.secure || is_local || headers.get(FORWARDED_SCHEME).is_some_and(is_https)
     }
 
@@ -73,19 +73,19 @@ impl RequestContext {
         let mut names = vec![&bucket.name, requested_name];
         names.dedup();
         let sources = names.iter().map(|name| format!("{name}/{}", key.as_str()));
-        // A request has one source.
+        // This cannot be set already, because a request has only one source.
         let _ = self.copy_source.set(sources.collect());
     }
 
     /// Records the lock that a PutObjectRetention or a PutObjectLegalHold sets, before it is authorised.
     pub(super) fn set_new_lock(&self, headers: Vec<(&'static str, String)>) {
-        // A request has one document.
+        // This cannot be set already, because a request has only one document.
         let _ = self.new_lock.set(headers);
     }
 
     /// Records the tags that a copy or a PutObjectTagging sets, before the write is authorised.
     pub(super) fn set_new_tags(&self, tags: Tags) {
-        // A request has one set of tags.
+        // This cannot be set already, because a request has only one set of tags.
         let _ = self.new_tags.set(tags);
     }
 }

@@ -54,7 +54,8 @@ pub(super) struct RequestFacts<'c> {
 impl Facts for RequestFacts<'_> {
     fn values(&self, key: &Key) -> Vec<Cow<'_, str>> {
         let source = match key {
-            // Whether this key exists for an action depends on the effect of the statement, so the policy decides that.
+            // Whether this key exists for an action differs between `Allow` and `Deny`, so the policy checks that
+            // itself.
             Key::ExistingTag(tag) => {
                 let tags = self
                     .object
@@ -152,8 +153,8 @@ impl<'c> RequestFacts<'c> {
         recorded.unwrap_or_else(|| self.header_tags.get_or_init(from_header))
     }
 
-    /// Whether the key exists for the action. A write that also sets an ACL or tags needs further `Put` actions, which
-    /// have the keys of the write.
+    /// Whether the condition key exists for the action. A write that also sets an ACL or tags needs further actions,
+    /// such as `PutObjectAcl`. Those actions also have the condition keys of the write itself.
     fn defines(&self, key: &Key) -> bool {
         let operation_action = || actions::for_operation(self.request.context.operation.name);
         key.exists_for(self.action) || (self.action.starts_with("Put") && key.exists_for(operation_action()))

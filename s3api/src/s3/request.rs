@@ -90,7 +90,8 @@ impl S3Request {
         self.context.is_confidential(&self.headers)
     }
 
-    /// Authorises the operation and returns its bucket. `grant` is the permission that a key's grant must include.
+    /// Authorises the operation and returns its bucket. `grant` is the per-bucket permission with which an access key
+    /// may perform it without any policy or ACL.
     pub(crate) async fn authorize(&self, server: &ServerState, grant: Action) -> Result<BucketInfo, S3Error> {
         let authorizer = self.authorizer(server).await?;
         authorizer.authorize(server, grant).await?;

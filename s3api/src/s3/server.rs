@@ -50,7 +50,7 @@ impl ServerState {
         )
     }
 
-    /// The restrictions of the caller, if a bucket owner created its key.
+    /// The restrictions of the caller's access key, if a bucket owner created that key for use in one bucket.
     pub(crate) async fn delegation(
         &self,
         caller: &Caller,
@@ -62,7 +62,7 @@ impl ServerState {
         }
     }
 
-    /// The key that the caller's requests are charged to, if it is not the caller's own.
+    /// The access key whose rate limit the caller's requests count against, if it is not the caller's own.
     pub(crate) async fn rate_limit_parent(
         &self,
         caller: &Caller,

@@ -49,7 +49,7 @@ fn implied_headers(metadata: &Metadata) -> Tags {
         ACL => Acl::parse(stored(ACL)?)?.canned_name(),
         "x-amz-storage-class" => metadata.storage_class.as_deref(),
         "x-amz-website-redirect-location" => metadata.website_redirect_location.as_deref(),
-        // A store can add the default retention, so the metadata does not show which of these were sent.
+        // A store can add the default retention, so the metadata does not show which Object Lock headers were sent.
         _ if LOCK.contains(&name) => None,
         _ => stored(name),
     })

@@ -35,7 +35,7 @@ pub enum ReadMode {
 pub struct Consistency {
     /// The mode of requests that do not choose one.
     pub mode: ReadMode,
-    /// Whether requests may choose a local mode although `mode` is linearizable.
+    /// Whether requests may choose a mode with local reads although `mode` is linearizable.
     pub per_request: bool,
     /// The staleness bound of local reads, in seconds.
     pub max_stale_s: u32,

@@ -472,8 +472,8 @@ pub trait ObjectStore: KeyRing + 'static {
         versions::scan_null(self, bucket, scan)
     }
 
-    /// An ID after which [`scan_versions`](Self::scan_versions) continues with exactly this version, which is not the
-    /// null version. It need not be the ID of any version. `None` if the store has no such IDs.
+    /// A version ID marker with which [`scan_versions`](Self::scan_versions) resumes at this non-null version itself,
+    /// rather than after it. It need not be the ID of any version. `None` if the store has no such IDs.
     fn marker_before(&self, _version: &VersionId) -> Option<VersionId> {
         None
     }

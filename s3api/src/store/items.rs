@@ -18,7 +18,7 @@ use crate::error::StoreError;
 pub const ITEM_KEY_MAX_BYTES: usize = 1024;
 /// The maximum length of one value.
 pub const ITEM_VALUE_MAX_BYTES: usize = 1 << 20;
-/// The causality token with which a poll waits for the first value of an item. It is Garage's token of no values.
+/// The causality token with which a poll waits for the first value of an item. In Garage, it covers no values.
 pub const EMPTY_TOKEN: &str = "AAAAAAAAAAA";
 
 /// The key of an item within its bucket.

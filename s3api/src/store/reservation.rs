@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::object::version::VersionId;
 use crate::task_context;
 
-/// The place for the reserved ID of one write. Clones share the state.
+/// The slot for the reserved version ID of one write. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub struct Reservation(Arc<Mutex<State>>);
 

@@ -147,7 +147,7 @@ fn position_between<S: ObjectStore>(
             name,
             store.marker_before(&older.version).unwrap_or_else(VersionId::null),
         ),
-        // A write can move the null version above the versions that were already listed.
+        // Skip to the next key, because a write can move the null version above those that were already listed.
         None if last.version.is_null() && !last.is_latest => VersionBound::Key(Bound::Excluded(name)),
         Some(_) | None => VersionBound::After(name, last.version.clone()),
     }

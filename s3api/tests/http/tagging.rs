@@ -16,7 +16,7 @@ async fn tags(server: &Server, path: &str) -> Vec<String> {
     pairs.map(|(key, value)| format!("{key}={value}")).collect()
 }
 
-/// Terraform creates buckets in this way.
+/// Terraform sends a bucket's tags with its `CreateBucket` request.
 #[tokio::test]
 async fn a_bucket_is_created_with_its_tags() {
     let server = Server::start().await;

@@ -1,9 +1,10 @@
 //! The grace period, for which data outlives its version so that downloads in progress can finish (model-checked as claim
 //! `grace`).
 //!
-//! Blocks are deleted a grace period after their [mark](super::Mark), whose time
-//! [`UnreadableSince`](super::UnreadableSince) supplies. Parts and manifest pages are *dependent rows*, which are deleted
-//! a grace period after their version was found [dead](super::Dead).
+//! Blocks are deleted a grace period after the time in their deletion [mark](super::Mark), which a block gets when its
+//! last reference is dropped. [`UnreadableSince`](super::UnreadableSince) supplies that time. Parts and manifest pages
+//! are *dependent rows*, which are deleted a grace period after their version was found [dead](super::Dead): unable
+//! ever to be current again.
 
 use crate::flaw::{Flaw, Rules};
 use crate::row::Row;
@@ -26,8 +27,8 @@ impl GracePeriods {
         }
     }
 
-    /// Whether the blocks of an object still exist, if a [local read](crate::local) with this staleness found it. Any
-    /// node may be low on space.
+    /// Whether an object that a [local read](crate::local) with this staleness found is certain to still have its
+    /// blocks. The shorter period applies, because any node may be low on space.
     pub fn covers_staleness<R: Rules>(self, staleness_ms: u64) -> bool {
         staleness_ms < self.period_ms(!R::lacks(Flaw::StaleReadIgnoresShortGrace))
     }

@@ -72,7 +72,8 @@ impl Dead {
     /// deleted. A majority of gates then rejects every value for that row, and a value on a minority is never read.
     pub fn with_bucket<R: Rules>(owner: Address, version: VersionId, bucket: &Bucket) -> Option<Self> {
         let is_in_bucket = bucket_of(&owner.key) == Some(bucket.id);
-        // A proposal has no effect, however late its stamp is.
+        // The gates of a deleted bucket reject every proposal, however late its stamp is, so the proof covers any
+        // deadline.
         let until = u64::MAX;
         (is_in_bucket && gate::contents_are_dead::<R>(&bucket.state)).then_some(Dead(InquirySubject {
             owner,

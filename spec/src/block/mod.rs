@@ -9,13 +9,15 @@
 //!
 //! - *Storing.* Under the block's lock, a replica persists the reference, then the data, and then replies
 //!   ([`Storing`]). A reference without data is valid but does not count as a replica. Data never exists without a
-//!   reference or a [`Mark`]. The row that refers to the block is written after a majority of every active set has
-//!   replied ([`Placing`], [`Stored`]). A replica can fetch the data from another one ([`relay_steps`]).
+//!   reference or a [`Mark`], which schedules its deletion. The row that refers to the block is written after a
+//!   majority of every active set has replied ([`Placing`], [`Stored`]). A replica can fetch the data from another one
+//!   ([`relay_steps`]).
 //! - *Dropping a reference.* A superseded row proves nothing, because the newer value may never be chosen, and a paused
 //!   coordinator may still write the old version above it. A reference therefore carries a deadline for proposing its
-//!   version. The version is dead once its row has been read with a different value, under a chosen ballot after that
-//!   deadline: every later value is either new or was found by a majority that has this ballot ([`Inquiry`], [`Dead`]).
-//!   A dead version stays dead, so a node may drop the reference however late it learns of it.
+//!   version. The version is *dead*, or unable ever to be current again, once its row has been read with a different
+//!   value, under a chosen ballot after that deadline: every later value is either new or was found by a majority that
+//!   has this ballot ([`Inquiry`], [`Dead`]). A dead version stays dead, so a node may drop the reference however late
+//!   it learns of it.
 //! - *Deleting the data.* Unreferenced data is deleted after a grace period, under the same lock that adds references
 //!   ([`removable`]).
 //!

@@ -1,7 +1,7 @@
 //! Dropping references and deleting data on one replica.
 //!
 //! A [reference](BlockReference) records that an object version uses a block. It is dropped only with a proof that the
-//! version is [dead](Dead).
+//! version is [dead](Dead), which means that it can never be current again.
 
 use serde::{Deserialize, Serialize};
 

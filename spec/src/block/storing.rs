@@ -46,7 +46,7 @@ pub enum StoreReply {
 /// A replica's next action while it stores a block. Each step is durable before the next one starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum StoreStep {
-    /// Write the reference, and remove the block's mark.
+    /// Write the reference, and remove the mark that schedules the block for deletion, if there is one.
     Refer,
     /// Write the data.
     Fill,

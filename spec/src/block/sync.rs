@@ -4,7 +4,7 @@
 //! missing. Before a source replies, it adopts the owner's [view](crate::layout::View), and so rejects requests under
 //! older ones. The owner is synced when it holds every pulled reference, and the data of every block that any source
 //! has. Data that no source in a majority has was never acknowledged, and no longer can be. It belongs to an
-//! interrupted upload, and waiting for it would block the partition until its references are dead.
+//! interrupted upload, and waiting for it would block the partition until the garbage collector drops its references.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -60,7 +60,7 @@ impl<R: Rules> Pulling<R> {
         self.sources.verdict(vote) == Verdict::Reached || accepts_one_source
     }
 
-    /// The references to store. Storing a dead one is harmless, because it will be dropped again.
+    /// The references to store. Storing one that is no longer needed is harmless, because it will be dropped again.
     pub fn references(&self) -> impl Iterator<Item = &BlockReference> {
         self.replies.values().flatten().map(|pulled| &pulled.reference)
     }

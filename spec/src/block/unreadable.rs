@@ -18,14 +18,15 @@ use crate::row::{Address, BlockName, VersionId};
 /// An object version, and the row that owns it.
 type Version = (Address, VersionId);
 
-/// The maximum number of tracked versions; others are collected later. It limits the memory to a few megabytes.
+/// The maximum number of tracked versions; the grace period of any other version starts later. This limits the memory
+/// to a few megabytes.
 const VERSIONS_MAX: usize = 1 << 16;
 
 /// The times since which no read of a version or a shared block has started.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct UnreadableSince {
     versions: BTreeMap<Version, Entry>,
-    /// The times of blocks that have lost a reference and still have others.
+    /// For each block that has lost a reference and still has others, the time since which that version is unreadable.
     shared: BTreeMap<BlockName, u64>,
     shared_max: usize,
     /// An upper bound on the times that were evicted from `shared`.
@@ -37,13 +38,13 @@ pub struct UnreadableSince {
 struct Entry {
     since_us: u64,
     replaced_by: Option<OpId>,
-    /// The last round that encountered the version.
+    /// The last garbage collection round that encountered the version.
     round: u64,
 }
 
 impl UnreadableSince {
-    /// Tracks nothing yet. At most `shared_max` blocks that have lost one reference and still have others are tracked
-    /// individually.
+    /// Creates an empty tracker. At most `shared_max` blocks that have lost one reference and still have others are
+    /// tracked individually.
     pub fn new(shared_max: usize) -> Self {
         UnreadableSince {
             versions: BTreeMap::new(),
@@ -54,7 +55,8 @@ impl UnreadableSince {
         }
     }
 
-    /// Records that a version has been replaced, either by an operation on its row or permanently (`None`).
+    /// Records that a version has been replaced. `replaced_by` is the operation that overwrote its row, or `None` if
+    /// the version can never be readable again.
     pub fn record(&mut self, version: Version, replaced_by: Option<OpId>, now_us: u64) {
         if self.versions.len() < VERSIONS_MAX || self.versions.contains_key(&version) {
             let round = self.round;
@@ -83,9 +85,9 @@ impl UnreadableSince {
         self.versions.get(version)?.replaced_by
     }
 
-    /// Validates the time of a version that has been found dead. `last_op` is the operation whose value its row holds
-    /// now, if that is known. If the row has changed since the replacement was seen, the version may have been readable
-    /// again.
+    /// Validates the time of a version that has been found *dead*, or unable ever to be current again. `last_op` is the
+    /// operation whose value its row holds now, if that is known. If the row has changed since the replacement was
+    /// seen, the version may have been readable again.
     pub fn on_dead<R: Rules>(&mut self, version: &Version, last_op: Option<OpId>) {
         let has_changed = self.replaced_by(version).is_some_and(|op| last_op != Some(op));
         if has_changed && !R::lacks(Flaw::ReadableAgainIgnored) {

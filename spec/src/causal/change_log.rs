@@ -1,5 +1,6 @@
 //! The recent writes to a partition of [K2V items](super), with which a replica finds the items that outdate a
-//! [marker](Marker) without reading its whole range. A [dot](Dot) identifies a write.
+//! [marker](Marker) without reading its whole range. A [dot](Dot) identifies a write. A marker is the set of dots that
+//! a polling client has already received, and a replica's *vector* is the set of dots that have arrived there.
 //!
 //! The log is not durable, and has two generations, of which the older is dropped when a new one starts.
 
@@ -12,7 +13,8 @@ use super::token::Marker;
 use super::vector::{Dot, VersionVector};
 use crate::flaw::{Flaw, Rules};
 
-/// The key of the item of each recent value. The dot of every value of the replica is in the log or in its base.
+/// Maps the dot of each recent value to the key of its item. The dot of every other value on the replica is in the
+/// log's *base*, the replica's vector at the start of the older generation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ChangeLog<K> {
     older: Generation<K>,
@@ -80,7 +82,8 @@ impl<K: Ord + Clone> ChangeLog<K> {
         for keys in [&self.older.keys, &self.newer.keys] {
             let mut start = Bound::Unbounded;
             while let Some((dot, key)) = keys.range::<Dot, _>((start, Bound::Unbounded)).next() {
-                // Skipping whole runs keeps the work proportional to the changes.
+                // Skipping each run of consecutive dots that the marker covers keeps the work proportional to the
+                // changes.
                 let run = marker.0.run_of(*dot);
                 changed.extend(run.is_none().then_some(key));
                 let number = run.map_or(dot.number, |run| run.last);

@@ -130,9 +130,9 @@ pub struct Occupancy {
 
 /// The [listing step](crate::gate::DeletionStep::List) of a bucket's deletion, for its items in one partition.
 ///
-/// The partition is empty if a quorum has no live value behind a gate that this deletion closed. Such a quorum includes
-/// a replica of every acknowledged write, and accepts no further value. The outcome is `None` if the deadline passed or
-/// the view advanced.
+/// The partition is empty if a quorum has no live value and has a gate that this deletion closed, so that it rejects
+/// writes. Such a quorum includes a replica of every acknowledged write, and accepts no further value. The outcome is
+/// `None` if the deadline passed or the view advanced.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EmptinessCheck<R> {
     ballot: Stamp,

@@ -80,7 +80,8 @@ impl<'a, B: Clone, R: Rules> Merge<'a, B, R> {
 
     /// Removes these values, and records those that have not arrived yet.
     ///
-    /// The vectors of a sync do not count as arrival here, because the sync can still be abandoned.
+    /// A dot that is only in the vector of a sync's source does not count as arrived, because the sync can still be
+    /// abandoned.
     pub(super) fn mark_replaced(&mut self, dots: &[Dot]) {
         for dot in dots {
             self.item.entries.remove(dot);

@@ -72,7 +72,7 @@ pub struct Operation<B, R> {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Goal {
-    /// A quorum must accept the request.
+    /// A write, which a quorum must accept.
     Write,
     Read,
     Poll {
@@ -82,7 +82,7 @@ enum Goal {
     },
     /// The read that precedes a purge.
     FindTombstones(u64),
-    /// A quorum must accept the request.
+    /// The second round of a purge, which a quorum must accept.
     Purge,
 }
 
@@ -197,7 +197,8 @@ impl<B: Clone, R: Rules> Operation<B, R> {
         {
             return Some(siblings);
         }
-        // Without this second way to finish, concurrent writes could keep the replicas different forever.
+        // A read also finishes once a quorum has all offered values. Otherwise, concurrent writes could keep the
+        // replicas different forever.
         let Request::Offer(offer) = &self.request else {
             return None;
         };
@@ -269,7 +270,8 @@ impl<B: Clone, R: Rules> Operation<B, R> {
         match (&self.goal, &self.request) {
             (Goal::Write, _) => Outcome::Unknown,
             (Goal::Poll { .. }, Request::Watch(..)) if self.is_watching() => Outcome::Unchanged,
-            // The client's next poll has the same token, and finds the change that was being read.
+            // It is safe to report no change: the client's next poll has the same token, and finds the change that this
+            // one was still reading.
             (Goal::Poll { was_watched: true, .. }, Request::Read(_) | Request::Offer(_)) => Outcome::Unchanged,
             (Goal::Read | Goal::Poll { .. } | Goal::FindTombstones(_) | Goal::Purge, _) => Outcome::Unavailable,
         }

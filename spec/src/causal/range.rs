@@ -8,6 +8,9 @@
 //! To poll a range, run a [`RangeWatch`], resolve the item that it reports, and then read the range through
 //! [`Changes`]. If no item is new, start again with the new [marker](Marker). A replica finds the changed items in its
 //! [`ChangeLog`](super::ChangeLog), or else by reading the range.
+//!
+//! A *dot* identifies a write, and a replica's *vector* is the set of dots that it has received. A marker is the set of
+//! dots that a polling client has already received, and an item with any other dot *outdates* it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -205,8 +208,8 @@ pub enum RangeReport<K, B> {
 /// The result of a range watch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RangeOutcome<K, B> {
-    /// A replica reported this item. Unless it is resolved, a scan could miss it, and the replica would report it
-    /// again.
+    /// A replica reported this item. The caller must resolve the item first. Otherwise, a scan of a quorum could miss
+    /// the change, and the replica would report it again.
     Changed(K, Vec<Value<B>>),
     /// The deadline passed while a quorum was watching.
     Unchanged,

@@ -1,4 +1,5 @@
-//! The replica's side of the [K2V protocol](super), which defines *dots*, *early* dots and the partition's *vector*.
+//! The replica's side of the [K2V protocol](super). A *dot* identifies a write, and the partition's *vector* is the set
+//! of dots that have arrived. An *early* dot belongs to a write that was replaced before it arrived.
 
 use alloc::vec::Vec;
 use core::slice;
@@ -22,7 +23,7 @@ use crate::gate::Gate;
 pub struct Replica<K> {
     pub(super) vector: VersionVector,
     pub(super) generation: u64,
-    /// Not durable: a restart abandons the sync.
+    /// The state of the sync in progress. It is not durable, so a restart abandons the sync.
     pub(super) sync: SyncState<K>,
 }
 

@@ -67,8 +67,8 @@ impl<T> Round<T> {
         self.advance(request)
     }
 
-    /// Repeats the request under a new view. A new owner may have responded before it was synced, so its response must
-    /// not count once the older layouts are retired.
+    /// Repeats the request under a new view. A node that is new to the partition may have responded before it had
+    /// copied the data, so its response must not count once the older layouts are retired.
     pub(super) fn resend<Q, O, R: Rules>(&mut self, sets: ReplicaSets, request: Q) -> Step<Q, O> {
         self.sets = sets;
         if !R::lacks(Flaw::AnswersKeptAcrossViews) {

@@ -4,6 +4,9 @@
 //! its rows, page by page. Joining a row applies the source's values, and removes the values that are in the source's
 //! vector but not in its row. From that moment the source's vector applies to that row. After the last page it is
 //! merged into the replica's own vector.
+//!
+//! An *early* dot belongs to a write that was replaced before it arrived. A source's *generation* increases whenever it
+//! prunes such dots from its rows.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -39,7 +42,8 @@ impl Summary {
         &self.vector
     }
 
-    /// The only page of a source whose items, at the time of this summary, are identical to the receiver's items now.
+    /// The single, empty page that stands for the source's items. It is valid only if those items, at the time of this
+    /// summary, were identical to the receiver's items now.
     pub fn page_without_differences<K, B>(&self) -> SourcePage<K, B> {
         SourcePage {
             rows: BTreeMap::new(),
@@ -221,7 +225,8 @@ impl<K: Ord + Clone> Replica<K> {
             Some(Source::Importing(expected, summary, _)) if *expected == id => summary.clone(),
             Some(_) | None => return (SyncStep::Wait, batch),
         };
-        // A pruned dot could be in neither the summary nor the page.
+        // If the source has pruned early dots since its summary, such a dot could be in neither the summary nor the
+        // page.
         if page.generation != summary.generation && !R::lacks(Flaw::SyncIgnoresGeneration) {
             return (self.sync.request(from, None), batch);
         }

@@ -17,7 +17,7 @@ use super::vector::{Dot, Run, VersionVector};
 use crate::flaw::{Flaw, Rules};
 use crate::stamp::Incarnation;
 
-/// The maximum length of a token's text. It is enough for 4,000 values of as many processes.
+/// The maximum length of a token's text. It is enough for 4,000 values, even if a different process wrote each one.
 pub const TOKEN_CHARS_MAX: usize = 1 << 16;
 /// The maximum length of a marker's text.
 pub const MARKER_CHARS_MAX: usize = 1 << 20;
@@ -44,7 +44,7 @@ pub struct Marker(pub(super) VersionVector);
 pub enum DecodeError {
     /// The text has more than this many characters.
     TooLong(usize),
-    /// The text was changed, or has a different origin.
+    /// The text was changed, or was not issued by Trellis for this purpose.
     Malformed,
 }
 

@@ -125,7 +125,7 @@ impl VersionVector {
     pub fn merge(&mut self, other: &VersionVector) {
         match *other.runs() {
             [] => {}
-            // Every write takes this path.
+            // A fast path for a single dot, which is what every write adds.
             [Run { by, first, last }] if first == last => self.insert(Dot { by, number: first }),
             _ => *self = [self.runs(), other.runs()].concat().into(),
         }

@@ -63,7 +63,8 @@ pub enum Trust {
     Jumped {
         /// The time according to the [`Record`].
         expected_us: u64,
-        /// The rest of the grace period. There is none after a backward jump.
+        /// The time until the node accepts the new clock. It is `None` after a backward jump, which only an operator
+        /// can confirm.
         remaining_us: Option<u64>,
     },
 }
@@ -80,7 +81,7 @@ pub struct Dates {
     /// The creation time of new data, from which its age is counted. If the clock is uncertain, it errs on the late
     /// side.
     pub creation_us: u64,
-    /// The time with which a replica compares new stamps.
+    /// The time with which a replica compares new stamps, to reject those that are too far ahead.
     pub admission_us: u64,
 }
 
@@ -152,8 +153,8 @@ impl Dates {
         }
     }
 
-    /// The time with which a replica compares new stamps, if `greatest_us` is the greatest stamp that it has stored.
-    /// That stamp may come from a wrong clock, and does not count.
+    /// The time with which a replica compares new stamps, to reject those that are too far ahead. `greatest_us` is the
+    /// greatest stamp that the replica has stored. Only flawed rules use it, because it may come from a wrong clock.
     pub fn admission<R: Rules>(&self, greatest_us: u64) -> u64 {
         match R::lacks(Flaw::DueByOwnClock) {
             true => self.admission_us.max(greatest_us),
@@ -188,7 +189,7 @@ impl<P: Copy + Ord> Calendar<P> {
         }
     }
 
-    /// Continues from the record of an earlier process. Without one, a single node accepts its clock.
+    /// Continues from the record of an earlier process. Without a record, a single node accepts its clock.
     pub fn restore(&mut self, record: Record, now: Now) {
         self.record = Some((record, now.monotonic_us));
     }

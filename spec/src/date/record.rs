@@ -2,8 +2,9 @@
 //! since.
 //!
 //! That sum is never ahead of the true time, but it omits the time during which the node was off. A long shutdown is
-//! therefore indistinguishable from a clock that is ahead, and both end after a grace period. A clock that is far
-//! behind the sum is wrong, or was wrong before, which only an operator can decide.
+//! therefore indistinguishable from a clock that is ahead, and in both cases the node accepts its clock after a grace
+//! period. A clock that is far behind the sum is either wrong now or was wrong before, and only an operator can decide
+//! which.
 
 use serde::{Deserialize, Serialize};
 

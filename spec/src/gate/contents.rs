@@ -24,7 +24,8 @@ pub enum Table {
 pub struct Contents {
     /// The gate of the bucket while it is active.
     pub open_gate: Gate,
-    /// Whether the row is marked as having K2V items. Only then does the bucket have gates for items.
+    /// Whether the row is marked as having K2V items. Only then does the bucket have gates for items, which a deletion
+    /// must close.
     pub has_items: bool,
 }
 

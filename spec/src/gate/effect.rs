@@ -1,4 +1,5 @@
-//! The effect on an operation's outcome of the [gates](super) that its replies reported.
+//! The effect on an operation's outcome of the [gates](super) that its replies reported. A gate is a replica's record
+//! of whether a bucket is being deleted (*closed*), and whether it has versioning.
 //!
 //! A register attempt does not see gates, so its driver [combines](Gate::combined) them, and applies the result here.
 

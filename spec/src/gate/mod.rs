@@ -4,7 +4,7 @@
 //! the gate in the transaction that accepts an object, and rejects live values while the gate is closed. A deletion has
 //! four steps:
 //!
-//! 1. Claim the bucket's row with a compare-and-swap.
+//! 1. *Claim* the bucket: set its row to `Deleting`, with this deletion as the owner, by compare-and-swap.
 //! 2. Close the gate on a majority.
 //! 3. List the bucket, counting only replicas whose gate *this* deletion closed, and ignoring later reports from other
 //!    replicas about the listed rows.
@@ -16,10 +16,11 @@
 //! A closed gate also rejects the promises for a conditional write. Otherwise, a conditional delete could succeed in a
 //! deleted bucket, on a value that a failed write left on a replica that the deletion did not count.
 //!
-//! Only the bucket's [contents](Contents) are listed; incomplete uploads are deleted with the bucket. A completion writes its object through the
-//! gate like any other write, so either the deletion finds the object or a majority of gates rejects it. Once the
-//! bucket's row records the deletion, and no earlier, everything in the bucket [is dead](contents_are_dead), regardless
-//! of the state of its upload rows, which can no longer change.
+//! Only the bucket's [contents](Contents) are listed; incomplete uploads are deleted with the bucket. The completion of
+//! a multipart upload writes its object through the gate like any other write, so either the deletion finds the object
+//! or a majority of gates rejects it. Once the bucket's row records the deletion, and no earlier, everything in the
+//! bucket [is dead](contents_are_dead) and can be collected, regardless of the state of its upload rows, which can no
+//! longer change.
 //!
 //! A gate is written under the ballot of the bucket row state that it reflects. That ballot increases with every
 //! change, so a delayed message from a superseded deletion cannot override the decision of a newer one.

@@ -74,7 +74,8 @@ impl AnnouncementSet {
     /// Returns a proof if `me` has left the partition and can delete all its data there.
     pub fn droppable<R: Rules>(&self, knowledge: &Knowledge, me: NodeId, partition: Partition) -> Option<Droppable> {
         let droppable = self.drop_proof::<R>(knowledge, me, partition);
-        // Block references do not record when they were stored, so any of them may date from the node's first tenure.
+        // Block references do not record when they were stored, so the node must keep them all if it retains the data
+        // of any earlier tenure.
         droppable.filter(|_| !retains_permanently(knowledge, me, partition))
     }
 

@@ -41,8 +41,8 @@ pub fn first(requirements: LayoutRequirements, partitions: u32) -> Result<Layout
     Ok(draft.with_placement(placement))
 }
 
-/// Creates a candidate for the successor of `newest`, with as few moves as possible. `barred` is the result of
-/// [`barred()`].
+/// Creates a candidate for the successor of `newest`, which moves as few replicas as possible. `barred` is the result
+/// of [`barred()`].
 pub fn successor(
     newest: &Layout,
     requirements: LayoutRequirements,

@@ -1,7 +1,7 @@
 //! *Epoch fencing*: a replica rejects a request whose [view](View) of the layouts is older than its own.
 //!
-//! The input to that check is the node's position in a partition, according to the layouts that it knows. It is
-//! separate from the layouts themselves, so that trace replay can repeat the check from a few numbers.
+//! The input to that check is the node's own view of the partition, and the layouts in which it holds that partition.
+//! This state is separate from the layouts themselves, so that trace replay can repeat the check from a few numbers.
 
 use serde::{Deserialize, Serialize};
 

@@ -103,7 +103,7 @@ impl Forced {
 }
 
 /// Whether one of these nodes is a replica in an active layout other than the newest. A majority has every acknowledged
-/// row, but if its disks have since lost a block, new owners wait for the unreachable nodes.
+/// row, but if its disks have since lost a block, the new replicas wait for the unreachable nodes.
 fn is_in_older_layout(knowledge: &Knowledge, partition: Partition, nodes: &BTreeSet<NodeId>) -> bool {
     let active = knowledge.replicas(partition, knowledge.view(partition));
     let older = active.iter().rev().skip(1);

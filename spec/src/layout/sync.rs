@@ -14,9 +14,9 @@
 //! accompany every page. The owner raises its own floor before it copies a row or serves a request ([`is_open`]),
 //! because a delayed message may carry a deleted value.
 //!
-//! [Gates](crate::gate) and [shard fences](crate::shard) reject requests too, so an owner that is not open yet stores
-//! them before it raises its floor ([`Sync::entering`]). Without its gate, it would accept a stale unversioned PUT over
-//! a locked version.
+//! [Gates](crate::gate) and [shard fences](crate::shard) reject requests too, so an owner that is not *open* yet, and
+//! so serves no requests, stores them before it raises its floor ([`Sync::entering`]). Without its gate, it would
+//! accept a stale unversioned PUT over a locked version.
 //!
 //! An owner that already holds some of the partition first determines what it can skip ([`Sources::compare`]).
 //!
@@ -319,7 +319,8 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
     pub fn on_gated(&mut self, row: GatedRow) -> SyncStep<K, V> {
         match row {
             GatedRow::BucketThere if R::lacks(Flaw::GatedRowNotPulledAgain) => SyncStep::Again { above: Stamp::ZERO },
-            // The node's own gate may be stale, and the newer one not pulled yet.
+            // The node's own closed gate may be stale, and the newer gate may not have been pulled yet, so the pull
+            // starts again.
             GatedRow::BucketThere => {
                 self.from = self.first_key();
                 self.pull()

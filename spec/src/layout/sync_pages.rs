@@ -20,7 +20,7 @@ pub struct Pulled<K, V> {
     pub rows: Vec<(K, Cell<V>)>,
     /// The exclusive end of the scanned keys, or `None` if the scan reached the end of the range.
     pub bound: Option<K>,
-    /// The source's [purge watermark](crate::tombstone). It has purged no tombstone above this stamp.
+    /// The source's [purge watermark](crate::tombstone). The source has purged no tombstone above this stamp.
     pub floor: Stamp,
 }
 
@@ -31,7 +31,7 @@ pub(super) type Pages<K, V> = BTreeMap<NodeId, Pulled<K, V>>;
 pub(super) enum RowState<V> {
     /// The sources agree on this value, and none has a promise above it, so it can be copied.
     Settled(Option<Accepted<V>>),
-    /// The row must be settled under a ballot above this stamp.
+    /// The row must be *settled*: its newest value must be accepted again, under a ballot above this stamp.
     Unsettled(Stamp),
 }
 

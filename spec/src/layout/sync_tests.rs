@@ -254,7 +254,8 @@ fn node_that_is_its_own_only_source_skips_references_but_no_rows() {
     assert!(references.on_raised().is_some());
 }
 
-/// A sync of a node that is not open. Gates have the keys from 10 to 19.
+/// A sync of a node that is new to the partition, and must copy the bucket gates before it serves requests. Gates have
+/// the keys from 10 to 19.
 fn entering_sync() -> Sync<u8, Text, Sound> {
     let mut sync = Sync::entering(Sources::of::<Sound>(&in_transition(), ME, P, Health::Whole), 10..20);
     assert_eq!(sync.start(), pull(1, Some(10)));

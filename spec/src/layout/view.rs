@@ -41,7 +41,7 @@ pub enum Refusal {
     NeedLayout(LayoutVersion),
     /// The node is not a replica of the partition in any layout of this view.
     NotOwner(View),
-    /// The replica has just entered the partition, and does not have its gates, fences and [purge
+    /// The replica has just entered the partition, and does not have its bucket gates, shard fences and [purge
     /// watermark](crate::tombstone) yet ([`is_open`](super::is_open)). The sender must retry.
     Entering,
 }
@@ -151,7 +151,7 @@ impl Knowledge {
         forced.next().map(|forced| forced.epoch).unwrap_or_default()
     }
 
-    /// The decree of the newest forced layout, or the default decree if there is none.
+    /// The epoch and hash of the newest forced layout, or the default value if there is none.
     pub fn decree(&self) -> Decree {
         let mut decrees = self.newest_first().filter_map(|layout| {
             let epoch = layout.forced.as_ref()?.epoch;
@@ -263,8 +263,8 @@ impl Knowledge {
         Ok(Learned::New)
     }
 
-    /// Raises the oldest active layout of a partition as a certificate allows. This needs neither a quorum nor
-    /// ordering.
+    /// Raises the oldest active layout of a partition as far as a certificate of completed syncs allows. This needs
+    /// neither a quorum nor ordering.
     pub fn retire(&mut self, certificate: &Certificate) {
         self.raise(certificate.partition(), certificate.lo());
     }

@@ -56,7 +56,7 @@ pub struct Page<K, V> {
 pub enum ReplyFilter {
     /// All replies.
     All,
-    /// Only replies from replicas whose gate a deletion closed under this ballot.
+    /// Only replies from replicas that reject writes because a bucket deletion closed their gate under this ballot.
     GateClosedUnder(Stamp),
 }
 

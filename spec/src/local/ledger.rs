@@ -1,5 +1,5 @@
-//! The *ledger*: a replica's record of confirmed rows and of its own staleness, which the [parent module](super)
-//! defines.
+//! The *ledger*: a replica's record of its *confirmed* rows, which are known to be on a majority, and of its own
+//! staleness. The [parent module](super) explains both.
 //!
 //! A *comparison* is one run of [anti-entropy](crate::digest::comparison) on the partition. A [`Fence`] records the
 //! version of a shard's key range.
@@ -47,7 +47,7 @@ struct Comparison {
     purged: BTreeSet<u32>,
     /// The replica's fences at the start.
     fences: Fences,
-    /// The leaves in which no quorum had the same rows as the replica.
+    /// The leaves of the hash tree in which no quorum had the same rows as the replica.
     differing: LeafSet,
     /// The shards for which some other replica had a newer fence.
     moving: BTreeSet<ShardId>,
@@ -113,7 +113,8 @@ impl Ledger {
         if R::lacks(Flaw::StalenessFromComparisonEnd) {
             comparison.started_ms = now_ms;
         }
-        // The source of a move removes its rows without tombstones, and may have done so between two of the digests.
+        // When a key range moves to another shard, the old shard removes its rows without tombstones. It may have done
+        // so between two of the digests, so shards with a newer fence are recorded as moving.
         let is_newer = |(shard, version): &(&ShardId, &u64)| **version > comparison.fence(**shard);
         comparison.moving = newest.iter().filter(is_newer).map(|(shard, _)| *shard).collect();
         comparison.differing = differing;
@@ -206,8 +207,9 @@ impl Comparison {
     }
 }
 
-/// The group of a row. A repair gives one row an old ballot, and with groups, only that row's group loses its
-/// confirmations. Every write computes this, so the hash is the cheap FNV-1a.
+/// The group of a row. A repair can give a row an old ballot, after which the last comparison confirms no newer row of
+/// its group. Groups keep that from affecting the whole partition. Every write computes this, so the hash is the cheap
+/// FNV-1a.
 fn group_of(key: &[u8]) -> u32 {
     let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
     (key.iter().fold(0x811c_9dc5, step) >> 8) % GROUPS

@@ -106,12 +106,14 @@ impl Mode {
     fn accepts_value<V: Value, R: Rules>(self, report: &Report<V>) -> bool {
         let is_confirmed = report.is_confirmed || R::lacks(Flaw::UnconfirmedRowServed);
         match (self, &report.accepted) {
-            // A versioned key's null version may have been deleted after a PUT that the replica has missed.
+            // For a versioned key, an absence must be confirmed: the null version may have been deleted and purged
+            // after a PUT that the replica has missed.
             (Mode::Bounded { .. } | Mode::Offline { .. }, None) => {
                 report.agrees.is_none() || is_confirmed || R::lacks(Flaw::PurgedNullVersionTrusted)
             }
             (Mode::Bounded { .. }, Some(_)) => is_confirmed,
-            // A conditional write that reached a minority may have lost, and its client may have received that result.
+            // A conditional write that reached only a minority may have lost, and its client may have been told so. Its
+            // value must therefore be confirmed.
             (Mode::Offline { .. }, Some(row)) => {
                 is_confirmed || row.base.is_none() || R::lacks(Flaw::OfflineServesProposal)
             }

@@ -44,7 +44,7 @@ impl Connectivity {
 pub struct Policy {
     /// The staleness bound.
     pub max_stale_ms: u64,
-    /// The higher bound of a site without a quorum, if the bucket allows offline reads.
+    /// The larger staleness bound that applies while no quorum is reachable, if the bucket allows offline reads.
     pub offline_limit_ms: Option<u64>,
     /// Whether the bucket is content-addressed and allows no deletion, so that its objects never change.
     pub is_permanent: bool,

@@ -8,8 +8,8 @@
 //!   value again unchanged. If it finds a value that may have been based on the proposal, the outcome is unknown; this
 //!   includes a tombstone that may have been purged. If the proposal is on no majority and in no value's lineage, it is
 //!   void.
-//! - *Settle before reporting a failed condition.* A failed condition reveals a value, so that value must be on a
-//!   majority first.
+//! - *Settle before reporting a failed condition.* A failed condition reveals a value, so a majority must first accept
+//!   that value, which *settles* it.
 //!
 //! `floor` is a [purge watermark](crate::tombstone), and a value's [head](Value::head) omits its inline body.
 

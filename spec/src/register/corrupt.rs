@@ -53,7 +53,8 @@ pub fn substitute<V, R: Rules>(ceiling: Stamp) -> Cell<V> {
     Cell {
         promised: match R::lacks(Flaw::CorruptIgnoresCeiling) {
             true => Stamp::ZERO,
-            // Strictly above: a repeated accept of the last ballot must not replace the row.
+            // The promise is strictly above the ceiling, so that a repeated accept of the last ballot cannot replace
+            // the row.
             false => Stamp::new(ceiling.time.saturating_add(1), 0),
         },
         accepted: None,

@@ -217,7 +217,7 @@ impl<V: Value, R: Rules> Read<V, R> {
 impl<V: Value, R: Rules> Attempt<V> for Read<V, R> {
     type Outcome = ReadOutcome<V>;
 
-    /// A read needs no stamp until it settles.
+    /// A read needs a stamp only if it has to settle the row, and requests one then.
     fn start(&mut self, _: Stamp) -> ReadStep<V> {
         self.read()
     }

@@ -1,4 +1,8 @@
 //! The [replica's step](super) for a settled value from a sync, a repair or the mover of a [shard](crate::shard).
+//!
+//! A *settled* value is one that a quorum holds with no promise above it. The *mover* is the node that copies a key
+//! range to another shard, and a *fence* holds a shard's version of the shard map. A versioned key has a *mark* while
+//! its current row disagrees with its version rows.
 
 use super::loaded::LoadedKey;
 use super::outcome::{Change, Changes, CopyOutcome, Rejection, Reply, Served, Transaction};
@@ -32,7 +36,8 @@ pub(super) fn serve<S: Store, R: Rules>(
         return unchanged(CopyOutcome::AlreadyStored);
     }
     let before = store.row(RowRef::Target, Fetch::Head)?;
-    // No operation that holds a promise can complete in a frozen shard, and gates and fences do not use consensus.
+    // Promises are ignored in two cases. No operation that holds one can complete in a shard that is frozen for a
+    // rebuild of its map, and gates and fences do not use consensus.
     let copied = match is_frozen || value.content.live().is_some_and(Value::keeps_stamp) {
         true => before.merge(value),
         false => before.copy::<R>(value),

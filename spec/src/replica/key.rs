@@ -42,8 +42,8 @@ pub(super) fn serve<S: Store, R: Rules>(
     Ok(Served { reply, transaction })
 }
 
-/// Applies the rules that a request of either kind of sender passes: corruption, a closed gate, the limit on clock
-/// skew, and the rule of the key.
+/// Applies the checks that are common to versioned requests and to register requests for a row of the key: corruption,
+/// a gate that is closed for the bucket's deletion, the limit on clock skew, and the rule of the key.
 pub(super) fn apply<S: Store, R: Rules>(
     store: &mut S,
     gate: Gate,
@@ -70,7 +70,8 @@ pub(super) fn apply<S: Store, R: Rules>(
         ));
     }
     let floor = store.floor()?;
-    // The rows of a key are ordered together, so a ballot from the future in one of them admits later stamps in all.
+    // A new stamp must exceed the ballots in the key's other rows too. If one of those is ahead of the clock, the limit
+    // on clock skew must therefore allow for it.
     let promised = loaded.cell(RowId::Version(VersionId::Null)).promised;
     let now_us = clock.now_us.max(promised.max(loaded.rows.current.promised).time);
     if let Some(reply) = rejection::<_, R>((loaded.cell(row), floor), gate, now_us, clock.skew_us, row_request) {
@@ -118,7 +119,8 @@ fn load<S: Store, R: Rules>(
     let version = match row {
         RowId::Version(id) => Some(id),
         RowId::Current => {
-            // The response reports agreement, whether or not the current row accepts the new value.
+            // The response states whether the current row agrees with the version rows, even if it rejects the new
+            // value. This loads the rows that are needed for that.
             loaded.agrees::<S, R>(store)?;
             let carried = proposed(request).map(|new| new.content.live());
             if let Some(new) = carried {
@@ -133,7 +135,7 @@ fn load<S: Store, R: Rules>(
     Ok((loaded, version))
 }
 
-/// Serves a request that discards a version whose head is lost. Returns `None` for all other requests and rows.
+/// Serves a request that discards a version whose metadata is corrupt. Returns `None` for all other requests and rows.
 fn discard<S: Store, R: Rules>(
     store: &mut S,
     id: VersionId,

@@ -1,4 +1,6 @@
-//! Loads as few rows of a versioned key as a request needs, with the help of its [mark](super#marks).
+//! Loads as few rows of a versioned key as a request needs, with the help of its [mark](super#marks). A key has a mark
+//! while its *current row*, the copy of its current version, disagrees with its version rows. A *stamped row* holds a
+//! version other than the null version.
 
 use alloc::collections::btree_map::Entry;
 
@@ -65,7 +67,8 @@ impl<P: Value> LoadedKey<P> {
         }
         loaded.add(store, VersionId::Null, Fetch::Head)?;
         loaded.add_referenced(store)?;
-        // The null version's row changes without a mark while the gate is not versioned.
+        // An unmarked key can still disagree, because writes from before versioning change the null version's row
+        // without setting a mark.
         loaded.needs_search |= !loaded.rows.agrees::<R>() && !R::lacks(Flaw::UnmarkedKeyNotSearched);
         Ok(loaded)
     }

@@ -1,4 +1,7 @@
 //! The result of the [replica's step](super).
+//!
+//! A *gate* records whether a bucket is being deleted or has versioning, and a *fence* records a shard's version of the
+//! shard map. A *settled* value is one that a quorum holds with no promise above it.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -29,7 +32,7 @@ pub struct Served<V, P> {
 /// The reply to each kind of [`Operation`](super::Operation).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply<V, P> {
-    /// The request has passed the stages up to the fence.
+    /// The request has passed the checks of its view and its shard map, which are all that it requested.
     Entered,
     /// The register's reply, and the replica's gate.
     Row(register::Reply<V>, Gate),
@@ -117,13 +120,14 @@ pub enum Adoption {
 pub enum Rejection {
     /// The sender's newest layout has the same version as the replica's, but different content.
     OtherLayouts,
-    /// Epoch fencing has rejected the request, or the replica is not open yet.
+    /// Epoch fencing has rejected the request, or the replica has just entered the partition and cannot serve it yet.
     Refused(Refusal),
     /// The sender's shard map is older than this fence.
     Resharded(Box<Fence>),
-    /// The request is versioned, but the replica has a newer gate that is not.
+    /// The request is versioned, but the replica's newer gate shows a bucket without versioning.
     UnversionedGate,
-    /// The replica does not [accept a mover's copies](crate::shard::accepts_copies) yet.
+    /// The replica does not [accept copies](crate::shard::accepts_copies) from another shard yet, because it has not
+    /// synced the partition.
     NotSynced,
     /// A row of a versioned key holds another kind of value.
     NotAVersion,

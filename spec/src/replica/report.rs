@@ -22,7 +22,8 @@ struct Subject<V> {
     agrees: Option<bool>,
 }
 
-/// `fence` is the replica's fence for the row. A request for a current row is about its versioned key.
+/// Builds the report. `fence` is the replica's version of the shard map for the row. If the request addresses the
+/// current row of a versioned key, the report describes that key as a whole.
 pub(super) fn serve<S: Store, R: Rules>(
     store: &mut S,
     target: Target,

@@ -1,4 +1,8 @@
 //! The input of the [replica's step](super).
+//!
+//! A *fence* records a shard's version of the shard map, and a *gate* records whether a bucket is being deleted or has
+//! versioning. A request's *header* carries the sender's copies of both. A *mover* is a node that copies a key range to
+//! another shard.
 
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +32,7 @@ pub struct Request<'a, V, P> {
 pub struct Fencing {
     /// The partition that the request concerns.
     pub partition: Partition,
-    /// The replica's view of the partition, and its tenure there.
+    /// The replica's view of the partition, and the layouts in which it holds that partition.
     pub state: FencingState,
     /// Identifies the replica's newest layout.
     pub local_newest: LayoutMark,
@@ -52,7 +56,7 @@ pub struct Target {
 /// The operation that a [`Request`] asks for.
 #[derive(Debug)]
 pub enum Operation<'a, V, P> {
-    /// Only the stages up to the fence. The caller then serves a request about a range.
+    /// Only the checks of the view and the shard map. The caller then serves a request about a range.
     Enter,
     /// A register request, from a client of an unversioned bucket, a repair, a sync or the garbage collector.
     Row(&'a register::Request<V>),
@@ -60,7 +64,7 @@ pub enum Operation<'a, V, P> {
     Key(GateState, &'a version::Request<P>),
     /// A [local read](crate::local).
     Report(Fetch),
-    /// Stores a settled value.
+    /// Stores a value that a quorum holds with no promise above it.
     Copy {
         /// The value.
         value: &'a Accepted<V>,

@@ -27,7 +27,7 @@ pub(super) fn serve<S: Store, R: Rules>(
     if let Some(row) = versioned_row {
         match serve_in_key::<S, R>(store, row, gate.gate, request) {
             // Some row of the key is corrupt, and this value may repair it. The row is served alone, and its key is
-            // marked.
+            // marked as having rows that may disagree.
             Err(Rejection::Unreadable(Unreadable::Corrupt)) if proposed(request).is_some() => {}
             served => return served,
         }

@@ -1,4 +1,8 @@
 //! The state that the [replica's step](super) reads.
+//!
+//! A *fence* records a shard's version of the shard map, and a *gate* records whether a bucket is being deleted or has
+//! versioning. A *stamped row* holds a version other than the null version. The *ledger* records the rows that the
+//! replica may serve without a quorum.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -63,7 +67,7 @@ pub type Loaded<T> = Result<T, Unreadable>;
 /// Why a part of the replica's state cannot be loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unreadable {
-    /// The row exists, but its head or its inline body is lost.
+    /// The row exists, but its metadata or its inline body is lost.
     Corrupt,
     /// The store has failed.
     Failed,

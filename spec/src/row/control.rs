@@ -46,9 +46,9 @@ pub enum BucketState {
     Active,
     /// A deletion is checking whether the bucket is empty.
     Deleting {
-        /// The deletion that claimed the bucket last.
+        /// The deletion that most recently started or took over.
         by: OpId,
-        /// The time of the claim, in milliseconds since the Unix epoch. An abandoned deletion is undone after a
+        /// When that deletion started, in milliseconds since the Unix epoch. An abandoned deletion is undone after a
         /// timeout.
         since_ms: u64,
     },

@@ -80,7 +80,8 @@ pub enum Row {
     /// The [log](crate::version::attempts) that owns a versioned object's blocks. Releases before format 8 cannot read
     /// it.
     AttemptLog(AttemptLog),
-    /// The fence of a [shard](crate::shard). Releases before format 10 cannot read it.
+    /// The fence of a [shard](crate::shard): its key range and its version of the shard map. Releases before format 10
+    /// cannot read it.
     Fence(Fence),
 }
 
@@ -279,7 +280,7 @@ impl Row {
     }
 
     /// The owner of a manifest page, an annotation or a part. The row is collected once its owner is
-    /// [dead](crate::block::Dead).
+    /// [dead](crate::block::Dead), which means that it can never be current again.
     pub fn needed_by(&self) -> Option<NeededBy> {
         if let Row::Page(page) = self {
             return Some(page.needed_by.clone());

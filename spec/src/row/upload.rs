@@ -1,9 +1,9 @@
 //! Multipart uploads.
 //!
 //! Part rows are immutable, with one row per upload, part number and operation. A completion first changes the upload's
-//! row from *open* to *completing* by compare-and-swap, which fixes the parts, the operation ID and the version. It
-//! then writes the object's row with that operation ID, and finally marks the upload as *completed*. A retry resumes
-//! where the previous attempt stopped, and returns the same result.
+//! row from *open* to *completing* by compare-and-swap, which *claims* the upload and fixes the parts, the operation ID
+//! and the version. It then writes the object's row with that operation ID, and finally marks the upload as
+//! *completed*. A retry resumes where the previous attempt stopped, and returns the same result.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -42,7 +42,7 @@ impl Upload {
     }
 
     /// The rows that can keep the object of the upload at `address` alive. Its parts are needed unless the object is
-    /// [dead](crate::block::Dead) in all of them.
+    /// [dead](crate::block::Dead) in all of them, so that none can ever hold it again.
     pub fn owners(&self, address: &Address) -> Vec<Address> {
         let Some((object, upload)) = address.uploaded_object() else {
             return Vec::new();

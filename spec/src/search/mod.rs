@@ -40,7 +40,8 @@ pub struct Request {
 /// A replica's reply to a [`Request`]. All rows that it covers are durable.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Response {
-    /// Consecutive chunks from the start of the range. They use object keys, so two shards can agree during a move.
+    /// Consecutive chunks from the start of the range. They use object keys, so the chunks of two shards can be
+    /// compared while a key range moves between them.
     pub chunks: Vec<Chunk<RowKey, Hit>>,
     /// The replica's [gate](crate::gate).
     pub gate: Gate,

@@ -31,7 +31,7 @@ pub struct Fence {
 pub struct Header {
     /// The fence according to the sender.
     pub fence: Fence,
-    /// The lowest [purge watermark](crate::tombstone) with which the shard may serve. It stands for the tombstones that
+    /// The lowest [purge watermark](crate::tombstone) with which the shard may serve. It covers the tombstones that
     /// earlier shards purged.
     pub floor: Stamp,
     /// The versioned [gate](crate::gate) that the shard must [adopt](GateState::adopted), so that it rejects

@@ -38,7 +38,7 @@ pub struct Shard {
     pub id: ShardId,
     /// The shard's first key.
     pub start: RowKey,
-    /// The version of the shard's fence.
+    /// The version of the shard's *fence*, the row with which its replicas reject older maps.
     pub version: u64,
     /// When the move that created it started, in milliseconds since the Unix epoch.
     pub created_ms: u64,
@@ -206,7 +206,8 @@ impl ShardMap {
         self.counted_ids()
     }
 
-    /// The shards whose gates follow the bucket's row. A deletion takes them from the map that it has claimed.
+    /// The shards whose gates follow the bucket's row. A deletion of the bucket takes them from the map as it was when
+    /// the deletion started.
     pub fn gates(&self) -> Vec<ShardId> {
         let mut gates = self.counted_ids();
         let destination = self.moving.as_ref().map(|moving| moving.destination);
@@ -230,7 +231,8 @@ pub fn joint_quorum<R: Rules>(source: &ReplicaSets, destination: &ReplicaSets) -
     source.cloned().chain(destination).collect()
 }
 
-/// Whether a request may be sent to a new quorum after a change of the map or of the view. Only a write-back may not.
+/// Whether a request may be sent to a new quorum after a change of the map or of the view. This is true of every
+/// request except a write-back.
 #[deprecated(note = "`register::Read` starts again when its quorum changes, so drivers need no check")]
 pub fn may_resend<V, R: Rules>(request: &Request<V>) -> bool {
     !matches!(request, Request::WriteBack(_)) || R::lacks(Flaw::WriteBackFollowsMove)

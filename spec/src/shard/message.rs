@@ -11,8 +11,8 @@ use crate::register::Accepted;
 use crate::row::{Row, RowKey};
 use crate::stamp::Stamp;
 
-/// A request to a replica of a shard. Row keys contain the shard's ID. The first four must carry a
-/// [header](super::Header).
+/// A request to a replica of a shard. Row keys contain the shard's ID. `Floor`, `Pull`, `Copy` and `IsClean` must carry
+/// a [header](super::Header), which has the sender's version of the shard map.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Request {
     /// Requests the [purge watermark](crate::tombstone).
@@ -24,7 +24,7 @@ pub enum Request {
         /// The end, exclusive.
         to: RowKey,
     },
-    /// Stores settled rows.
+    /// Stores rows that a quorum of the source holds with no promise above them.
     Copy(Vec<(RowKey, Accepted<Row>)>),
     /// Queries whether the rows that have moved out of the shard are removed.
     IsClean,

@@ -1,4 +1,7 @@
 //! The stages in which a range of keys moves between [shards](super), and the changes of the shard map that enter them.
+//!
+//! A *fence* is the row with which a shard's replicas reject older maps, and to *fence* a shard is to store a new one
+//! on a quorum. A row is *settled* if a quorum holds its value with no promise above it.
 
 use alloc::vec::Vec;
 
@@ -73,7 +76,7 @@ pub enum Change {
         now_ms: u64,
         /// See [`Move::bytes`].
         bytes: u64,
-        /// The overlap of an existing destination.
+        /// The rows that will be counted twice, if the destination is an existing shard.
         overlap: Option<Overlap>,
     },
     /// Enter the joint stage, with the highest [purge watermark](crate::tombstone) on a quorum of the fenced source.
@@ -217,8 +220,8 @@ impl ShardMap {
         Ok(next)
     }
 
-    /// Whether the move can be abandoned. An existing destination would keep its copies, and serve them after a later
-    /// move.
+    /// Whether the move can be abandoned. A move to an existing shard cannot, because that shard would keep its copies,
+    /// and serve them after a later move.
     pub fn can_abandon<R: Rules>(&self) -> bool {
         self.moving.as_ref().is_some_and(|moving| {
             let is_new = self.shards.iter().all(|shard| shard.id != moving.destination);

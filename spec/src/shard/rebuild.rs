@@ -1,8 +1,8 @@
 //! Rebuilding a shard map after a forced layout has rolled back the bucket's row ([`crate::recovery`]).
 //!
-//! The surviving [fences](Fence) can stem from different maps, and do not show which moves were in progress. The
-//! rebuild therefore does not depend on finding the true owner of a key. It selects an owner, and gives it the rows of
-//! all other shards.
+//! A fence is a shard's own record of its key range and map version. The surviving [fences](Fence) can stem from
+//! different maps, and do not show which moves were in progress. The rebuild therefore does not depend on finding the
+//! true owner of a key. It selects an owner, and gives it the rows of all other shards.
 //!
 //! 1. [Freeze](ShardMap::frozen) every shard, so that no request under any map changes its rows.
 //! 2. A shard *claims* the keys from its start to its end. Of two overlapping claims, the newer one wins. Unclaimed
@@ -119,8 +119,9 @@ pub const fn is_frozen_version(version: u64) -> bool {
 }
 
 impl ShardMap {
-    /// Whether a fence stems from a later map, or from a rival of this one. That is impossible if this map was read
-    /// after the fence, unless the bucket's row was rolled back, possibly to a map that was proposed but not chosen.
+    /// Whether a fence stems from a later map, or from a different map with the same version. That is impossible if
+    /// this map was read after the fence, unless the bucket's row was rolled back, possibly to a map that was proposed
+    /// but not chosen.
     pub fn is_contradicted_by(&self, fence: &Fence) -> bool {
         let expected_fence = self.fence(fence.shard);
         fence.version >= expected_fence.version && *fence != expected_fence
@@ -258,8 +259,9 @@ impl FrozenShard {
 }
 
 impl Range<'_> {
-    /// Whether the claimant has received every row that another shard had before the force. The destination of its move
-    /// can have rows that an earlier force has removed from the claimant.
+    /// Whether the *claimant*, the shard that claims this range, has received every row that another shard had before
+    /// the forced layout. The destination of its move can have rows that an earlier forced layout has removed from the
+    /// claimant.
     fn has_all_rows_of(&self, source: &FrozenShard) -> bool {
         self.claimant.is_some_and(|FrozenShard { fence, is_damaged, .. }| {
             let may_be_destination = fence.stable.to != fence.end && source.fence.sequence() + 1 >= fence.sequence();

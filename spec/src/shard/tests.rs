@@ -31,7 +31,7 @@ fn start(from: &str, destination: ShardId) -> Change {
     }
 }
 
-/// The maps of the three stages and of the end.
+/// The map in each of the three stages of a move, and after the move has finished.
 fn stages(map: &ShardMap, from: &str, destination: ShardId) -> [ShardMap; 4] {
     let mut map = map.clone();
     let floor = Stamp::new(7, 0);

@@ -4,6 +4,9 @@
 //! copied with [`Cell::copy`]. Any other row has an operation in flight or incomplete, and is settled on the [joint
 //! quorum](super::joint_quorum) of both shards, which also voids the promises of the source's earlier coordinators in
 //! the destination.
+//!
+//! The *mover* is the node that copies the range. Its *fence* is its version of the shard map; a replica that has
+//! stored the fence rejects older maps.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -95,8 +98,8 @@ pub fn is_copied<R: Rules>(destination: &ReplicaSets, stores: impl Fn(NodeId) ->
 /// and is synced for the layout `synced`.
 ///
 /// A copy ignores the [purge watermark](crate::tombstone), so only the fence keeps a superseded mover from restoring a
-/// value whose tombstone was purged after the move. A new owner normally has that fence when it opens, but not if an
-/// earlier release opened it.
+/// value whose tombstone was purged after the move. A replica that is new to the partition normally has that fence
+/// before it serves requests, but not if it started to serve under an earlier release.
 pub fn accepts_copies<R: Rules>(entered: LayoutVersion, synced: LayoutVersion) -> bool {
     synced >= entered || R::lacks(Flaw::CopyBeforeSync)
 }

@@ -1,4 +1,7 @@
 //! The [trace](super) record of one [attempt](Attempt), which is one register operation on its coordinator.
+//!
+//! An *inquiry* is the garbage collector's check whether an object version is *dead*, which means that it can never be
+//! current again.
 
 use alloc::vec::Vec;
 

@@ -51,7 +51,7 @@ pub struct ReleaseStep {
 /// The reason why a reference is no longer needed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Release {
-    /// This version was proved dead.
+    /// The garbage collector proved that this version can never be current again.
     Dead(InquirySubject),
     /// The node left the partition.
     Left,
@@ -68,7 +68,7 @@ pub struct DeleteStep {
     pub held: ReferenceState,
     /// The replica's clock.
     pub now_us: u64,
-    /// The minimum age of the block's mark.
+    /// The minimum time for which the block must have been unreferenced.
     pub grace_us: u64,
     /// Whether the rule allowed the deletion.
     pub may_go: bool,

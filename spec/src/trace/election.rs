@@ -1,7 +1,7 @@
 //! [Trace](super) records of a [layout election](crate::layout::election), on the proposer and on the electors.
 //!
 //! The election rules read nothing from a layout except the candidate's version, so records identify layouts by their
-//! [marks](LayoutMark).
+//! [marks](LayoutMark), which are prefixes of their hashes.
 
 use alloc::vec::Vec;
 

@@ -1,5 +1,5 @@
-//! [Trace](super) records of [epoch fencing](FencingState::admit) on a replica: the request's view, the node's position
-//! and the result.
+//! [Trace](super) records of [epoch fencing](FencingState::admit) on a replica: the request's view, the node's own
+//! state and the result.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ pub struct FencingInput {
     pub footing: FencingState,
     /// The view of the request.
     pub asked: View,
-    /// The newest layout of the request.
+    /// A prefix of the hash of the newest layout in the request's view.
     pub newest: LayoutMark,
     /// The state that determines whether the node may serve its rows, if the request required that check.
     pub opened: Option<Openness>,

@@ -27,7 +27,7 @@ pub enum Omitted {
     WithBody,
     /// The value has no inline body.
     Whole,
-    /// The value is a [gate](crate::gate) or a fence, which [keeps its stamp](Value::keeps_stamp).
+    /// The value is a [gate](crate::gate) or a shard's fence, which [keeps its stamp](Value::keeps_stamp).
     Gate,
 }
 

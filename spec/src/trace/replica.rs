@@ -31,7 +31,7 @@ pub struct ReplicaRecord {
     pub known_at: u64,
     /// The inputs of epoch fencing.
     pub fencing: Fencing,
-    /// The request's header.
+    /// The sender's state of the shard, including its version of the shard map.
     pub header: Option<Header>,
     /// The key of the row that the request addressed; for a versioned key, that of its current row.
     pub key: RowKey,
@@ -60,7 +60,8 @@ pub enum RecordedOperation {
     Key(GateState, version::Request<ValueRef>),
     /// [`Operation::Report`].
     Report(Fetch),
-    /// [`Operation::Copy`], with the value and the mover's fence.
+    /// [`Operation::Copy`], with the value. If it comes from another shard, the sender's shard ID and map version
+    /// follow.
     Copy(Accepted<ValueRef>, Option<(ShardId, u64)>),
 }
 

@@ -25,7 +25,7 @@ pub struct ValueRef {
 pub struct Values(Vec<Row>);
 
 impl Values {
-    /// Returns a reference to `row`, and adds its head if it is new.
+    /// Returns a reference to `row`, and adds the row without its inline body if it is new.
     pub fn intern(&mut self, row: &Row) -> ValueRef {
         let existing = self.0.iter().position(|recorded| recorded.has_same_head(row));
         let value = existing.unwrap_or_else(|| {

@@ -88,8 +88,8 @@ impl Upload {
         }
     }
 
-    /// Raises the upload's deadline for a claim under `stamp`, and returns it. It never falls, because clocks differ and
-    /// an earlier request may only be stalled.
+    /// Raises the upload's deadline for a claim under `stamp`, and returns the new deadline. The deadline never
+    /// decreases, because clocks differ and an earlier request may only be stalled.
     pub fn extend_deadline<R: Rules>(&mut self, stamp: Stamp, valid_us: u64) -> u64 {
         if !R::lacks(Flaw::ClaimKeepsDeadline) || self.until == 0 {
             self.until = self.until.max(stamp.time.saturating_add(valid_us));
@@ -124,8 +124,9 @@ impl Upload {
         }
     }
 
-    /// The rows that a completion of the upload at `address` can write. A fence, and the collector of the parts, must
-    /// find the object dead in all of them, with the upload's [deadline](Self::deadline).
+    /// The rows that a completion of the upload at `address` can write. Fencing the completion and collecting the parts
+    /// both need an inquiry on each of these rows, with the upload's [deadline](Self::deadline). The object is *dead*
+    /// if none of them can ever hold it again.
     pub fn written_rows<R: Rules>(&self, address: &Address) -> Vec<Address> {
         let mut rows = self.owners(address);
         if rows.len() > 1 && R::lacks(Flaw::UploadLogUnchecked) {
@@ -138,8 +139,8 @@ impl Upload {
     }
 }
 
-/// The state that an abort records after it has fenced a completion. A completion that has taken effect is recorded,
-/// because no other request may ever do so.
+/// The state that an abort records after it has fenced a completion. If the completion has taken effect, the abort
+/// records the upload as completed, because no other request may be left to record that.
 pub fn state_after_fence<R: Rules>(completion: Completion, outcome: FenceOutcome) -> UploadState {
     match outcome {
         FenceOutcome::Written if !R::lacks(Flaw::WrittenUploadAborted) => UploadState::Completed(completion),
@@ -152,7 +153,7 @@ pub fn next_sequence(earlier: impl Iterator<Item = u32>) -> u32 {
     earlier.max().map_or(0, |sequence| sequence.saturating_add(1))
 }
 
-/// Orders the parts that have one part number; the greatest takes precedence. Of two concurrent parts, either may.
+/// Orders the parts that have one part number; the greatest takes precedence. Of two concurrent parts, either may win.
 pub fn precedence<R: Rules>(sequence: u32, op: OpId) -> (u32, OpId) {
     (if R::lacks(Flaw::PartsOrderedById) { 0 } else { sequence }, op)
 }

@@ -68,7 +68,7 @@ impl Protection {
         if self.lock.permits_deletion(earliest_ms, bypass) {
             Verdict::Allow
         } else if self.postdates(op) && !R::lacks(Flaw::AnnotationDenialUnsealed) {
-            // A denial reveals that the annotation exists.
+            // A denial reveals that the annotation exists, so the value must be sealed first.
             Verdict::Seal
         } else {
             Verdict::Deny

@@ -4,8 +4,9 @@
 //! address depends on the creation stamp, which is drawn after the upload and changes with every retry, and any
 //! rejected attempt can still become a version. The owner is therefore a separate register, the *attempt log*, which
 //! lists every attempt that may store the object. The block collector treats it like any other owner
-//! ([`Inquiry`](crate::block::Inquiry)): the object is alive while the log is live, and dead once the log is absent
-//! under a ballot later than the references' deadline.
+//! ([`Inquiry`](crate::block::Inquiry), the check whether a row can ever refer to the object again). The object is
+//! alive while the log is live, and *dead*, so that its blocks can be collected, once the log is absent under a ballot
+//! later than the references' deadline.
 //!
 //! - **Recording.** An attempt is sent only after it is in the log ([`Recording`]). The first attempt of a new object
 //!   creates the log with an unconditional write, and every other attempt is appended by compare-and-swap. Both use
@@ -17,8 +18,8 @@
 //!   those references has passed, so the append could recreate a log that was already collected. The writer therefore
 //!   verifies, after each append, that the source version is still live.
 //! - **Legacy objects.** The blocks of an object from before versioning are owned by the null version's row, and its
-//!   log is created when it is first shared. After an inquiry has found such an object dead in that row, it reads the
-//!   log ([`must_read_log`]), and the object is alive if the log is.
+//!   log is created when it is first shared. After an inquiry has found such an object dead in that row, the collector
+//!   reads the log ([`must_read_log`]), and the object is alive if the log is.
 
 use alloc::vec::Vec;
 

@@ -1,4 +1,7 @@
 //! The compare-and-swap functions that operations run on the rows of a [versioned key](super).
+//!
+//! The key's *current row* holds a copy of its current version. The version of a conditional PUT is *pending*, and
+//! invisible to clients, until its proposal is chosen and it is made *live*.
 
 use core::marker::PhantomData;
 
@@ -28,7 +31,7 @@ pub(super) struct Proposal<P, C> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Update<P, C, R> {
     pub(super) kind: UpdateKind<P, C>,
-    /// It applies only to a client's command.
+    /// The additional condition on the version. It applies only to a client's command.
     pub(super) clause: Clause,
     pub(super) rules: PhantomData<R>,
     /// The time at which locks are evaluated.
@@ -113,7 +116,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Change<Version<P>> for Update<P, C, R>
             UpdateKind::Activate => pending.map(|version| Content::Value(version.clone().with_state(State::Live))),
             UpdateKind::Abort => pending.map(|_| Content::Tombstone),
             UpdateKind::Retract => row.is_none().then_some(Content::Tombstone),
-            // The copy is pending, so a replica without the row cannot mistake it for the version as it was created.
+            // The copy is pending, so a replica without the version's row cannot mistake the copy for the version as it
+            // was created.
             UpdateKind::SetCurrent(expected, newest) => (ballot_of(row) == *expected).then(|| match newest {
                 Some(version) => Content::Value(version.clone().with_state(State::Pending)),
                 None => Content::Tombstone,

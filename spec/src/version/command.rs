@@ -72,9 +72,9 @@ pub enum Outcome<P> {
     Found(Option<Version<P>>),
     /// The versions in the window.
     Listed(Listed<P>),
-    /// The version does not exist any more. This is its head if this operation removed it.
+    /// The version does not exist any more. If this operation removed it, this is the version without its inline body.
     Deleted(Option<Version<P>>),
-    /// The head of the version after the change.
+    /// The version after the change, without its inline body.
     Amended(Version<P>),
     /// The operation took effect.
     Completed,

@@ -1,10 +1,10 @@
 //! Reconciliation: deciding, from the snapshots of a quorum, how to make the rows of a key consistent.
 //!
 //! A window of a key is *consistent* on a quorum if its replicas hold the same rows under the same ballots, no row is
-//! pending, and every replica reports agreement. The current row and the null version's row belong to every window.
-//! Otherwise, the coordinator applies the repairs that [`plan`] returns and scans again. Every repair is an ordinary
-//! register operation, so reconciliation needs no lock, and can be repeated, run concurrently or abandoned at any
-//! point.
+//! *pending* (proposed by a conditional PUT, but not live yet), and every replica reports that the key's current row
+//! agrees with its version rows. The current row and the null version's row belong to every window. Otherwise, the
+//! coordinator applies the repairs that [`plan`] returns and scans again. Every repair is an ordinary register
+//! operation, so reconciliation needs no lock, and can be repeated, run concurrently or abandoned at any point.
 //!
 //! The [parent module](super) defines the rows. Version rows are repaired first, because they are the source of truth.
 
@@ -41,7 +41,7 @@ pub enum Repair<P> {
     Abort {
         /// The pending version.
         id: VersionId,
-        /// The newest ballot that the abort is known to have to exceed.
+        /// The highest known ballot, which the ballot of the abort must exceed.
         above: Stamp,
     },
     /// The current row refers to a proposed null version that has not reached its row. Settling that row above this

@@ -153,9 +153,9 @@ impl<P: Value> KeyRows<P> {
         {
             let is_first_write = matches!(request, register::Request::Write(_));
             let row = self.create_row::<R>(floor, version, new.ballot, is_first_write);
-            // No PUT is acknowledged under a later ballot, so the replica can accept it and report disagreement.
-            // Otherwise, a new owner could not settle a current row before it had copied a version from below its
-            // floor.
+            // A ballot above the version's stamp acknowledges no PUT, so the replica can accept the value without the
+            // version's row, and report disagreement. Otherwise, a new replica could not repair a current row until it
+            // had copied the version, if that is older than its purge watermark.
             let is_settled = !is_first_write && new.ballot > version.stamp && !R::lacks(Flaw::SettleNeedsVersionRow);
             if row.reply != Reply::Accept && !is_settled && !R::lacks(Flaw::CurrentRowAcceptedAlone) {
                 return self.response(row.reply, false);

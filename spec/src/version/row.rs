@@ -60,8 +60,8 @@ pub struct Version<P> {
     /// Retention and legal hold.
     pub lock: Lock,
     /// The number of changes to the lock or the payload. It must be stored with the version, because it distinguishes a
-    /// change that restores earlier values from a replica that has missed all changes. Its highest bit is the
-    /// version's [pin](super::pin).
+    /// change that restores earlier values from a replica that has missed all changes. Its highest bit is the version's
+    /// [pin](super::pin), a flag that orders its deletion with the lifecycle expiry of older versions.
     pub revision: u32,
 }
 

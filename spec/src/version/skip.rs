@@ -21,7 +21,7 @@ pub struct Position {
 /// Where the runs of tombstones end. `None` means that a run reaches the end of the listed range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Runs {
-    /// The end of the run of stamped versions that starts at the listing's position.
+    /// The end of the run of deleted versions, other than null versions, that starts at the listing's position.
     pub versions: Option<Position>,
     /// The object key that ends the run of null versions, which starts at the listing's key.
     pub nulls: Option<RowKey>,

@@ -18,7 +18,7 @@ pub struct Window {
     pub limit: u32,
 }
 
-/// The live versions in a window of a consistent key.
+/// The live versions in a window of a key on whose rows a quorum agrees.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Listed<P> {
     /// The versions, newest first and without inline bodies. The null version is included if its position is in the
@@ -44,7 +44,7 @@ impl Window {
     }
 
     /// Whether a scan of this window that stopped at `bound` covers the position `stamp`. Only a scan that reached the
-    /// oldest row covers a legacy version.
+    /// oldest row covers a version from before versioning was enabled.
     pub fn covers(self, bound: Option<Stamp>, stamp: Stamp) -> bool {
         self.below.is_none_or(|below| stamp < below) && Some(stamp) > bound
     }

@@ -1,8 +1,8 @@
 //! One law for every [`Machine`]: a reply to an earlier round returns `Wait` and changes nothing.
 //!
-//! The worlds of the model label every reply with the current round, whereas a node passes on late replies. This law
-//! justifies that reduction. Each machine takes random walks on a catalogue of replies, and receives the whole catalogue
-//! under the numbers of earlier rounds in every state.
+//! The model checker labels every reply with the current round, whereas a node passes on late replies. This law
+//! justifies that reduction. Each machine takes random walks on a catalogue of replies, and receives the whole
+//! catalogue under the numbers of earlier rounds in every state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;

@@ -169,7 +169,7 @@ fn accepted_ballot(cell: Option<&Cell<Row>>) -> Stamp {
         .map_or(Stamp::ZERO, |accepted| accepted.ballot)
 }
 
-/// The newest value that a majority has reached or passed. No acknowledged value is newer.
+/// The newest value such that a majority of the replicas stores it or a newer one. No acknowledged value is newer.
 fn majority_value<'a>(cells: &[Option<&'a Cell<Row>>]) -> Option<&'a Cell<Row>> {
     let mut newest_first = cells.to_vec();
     newest_first.sort_by_key(|cell| std::cmp::Reverse(accepted_ballot(*cell)));
@@ -177,7 +177,8 @@ fn majority_value<'a>(cells: &[Option<&'a Cell<Row>>]) -> Option<&'a Cell<Row>> 
     required.accepted.is_some().then_some(required)
 }
 
-/// Whether a replica holds this value or a newer one. A tombstone may have been purged.
+/// Whether a replica holds this value or a newer one. A required tombstone may also be absent, because it can have been
+/// purged.
 fn is_up_to_date(cell: Option<&Cell<Row>>, required: &Cell<Row>) -> bool {
     let is_deleted = required
         .accepted

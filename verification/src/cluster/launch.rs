@@ -148,8 +148,8 @@ impl Launch {
         self.directory.join(format!("node-{}.toml", node + 1))
     }
 
-    /// The process of a node that has been replaced, and is thus outside the cluster. It serves clients on this
-    /// loopback port.
+    /// The process of a *departed* node, which has been replaced, and is thus outside the cluster. It serves clients on
+    /// this loopback port.
     pub(super) fn departed_node(&self, config: &Path, port: u16) -> Member {
         let arguments: Vec<OsString> = vec!["server".into(), "--config".into(), config.into()];
         let (log, endpoint) = (

@@ -231,8 +231,8 @@ impl<'a> Rules<'a> {
         Some((kind, write.into_iter().chain([step.operation]).collect()))
     }
 
-    /// Finds evidence of another state after the last write of this one and before the step. The flag is true if the
-    /// evidence is a write.
+    /// Finds evidence that the key had another state after the last write of `state` and before the step. The flag is
+    /// true if the evidence is a write.
     fn newer_witness(&self, step: &Step, state: State, writers: &[Step]) -> Option<(Witness, bool)> {
         let last_end = writers.iter().map(|writer| writer.end.unwrap_or(u64::MAX)).max();
         let write = self
@@ -332,7 +332,8 @@ fn observed(step: &Step) -> Option<State> {
     }
 }
 
-/// Witnesses sorted by their start. For each suffix, `earliest` has the two that end first and have different states.
+/// Witnesses sorted by their start. `earliest[i]` holds the witness in `sorted[i..]` that ends first, and the first to
+/// end among those with another state.
 struct Witnesses {
     sorted: Vec<Witness>,
     earliest: Vec<[Option<Witness>; 2]>,
@@ -363,7 +364,7 @@ impl Witnesses {
     }
 }
 
-/// Keeps the two earliest ends of different states, the earlier one first.
+/// Of `best` and `new`, keeps the witness that ends first, followed by the first to end that has another state.
 fn keep_earliest(best: [Option<Witness>; 2], new: Witness) -> [Option<Witness>; 2] {
     let mut all: Vec<Witness> = best.into_iter().flatten().chain([new]).collect();
     all.sort_by_key(|witness| witness.end);

@@ -1,4 +1,5 @@
-//! Splits a history into one list of steps per key, with ETags replaced by small numbers.
+//! Splits a history into one list of steps per key, with ETags replaced by small numbers. A step's *call* is the time
+//! at which its request started.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,7 +7,7 @@
 //!
 //! - A read-only step is satisfied by the first state that matches it, because reading changes nothing.
 //! - An unconditional write can be preceded, in the same instant, by every other pending unconditional write. One such
-//!   move therefore shows all their values to every reader, and satisfies all of them.
+//!   transition therefore shows all their values to every reader, and satisfies all of them.
 //! - All values that no later step mentions are equivalent ([`State::Unmentioned`]), so the writes with unknown
 //!   outcomes in a long run collapse into one.
 //! - A configuration is redundant if it differs from another only in having more unsatisfied reads, or in having used
@@ -121,7 +121,7 @@ impl Configuration {
         }
     }
 
-    /// Whether everything that follows from `other` follows from `self` as well.
+    /// Whether `self` can explain every future response that `other` can, which makes `other` redundant.
     fn covers(&self, other: &Configuration) -> bool {
         self.state == other.state
             && self.done == other.done
@@ -165,7 +165,7 @@ struct Search<'a> {
     frontier: Frontier,
     /// The last time at which a read or a condition mentions each value.
     mentioned_until: BTreeMap<u32, u64>,
-    /// When the last write of each value is called.
+    /// When the last write of each value starts.
     written_until: BTreeMap<u32, u64>,
     /// Pending unconditional writes with a known end.
     unconditional: BTreeSet<usize>,

@@ -123,7 +123,8 @@ pub(super) fn decode(content: &Bytes) -> Option<u64> {
     (encode(value) == *content).then_some(value)
 }
 
-/// The operations that started before the violation was complete, and that are the latest ones or concern its value.
+/// Formats the operations that started before the wrong response ended: the latest ones, and all that concern the
+/// violation's value.
 fn format_history(history: &[(&str, Operation)], violation: &Violation) -> String {
     let end = history[violation.operation].1.span().end;
     let mut shown: Vec<usize> = (0..history.len())

@@ -19,7 +19,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(600);
 const WAKE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl<B: Backend> Session<'_, B> {
-    /// Polls idle items until `faults` has ended, and then checks that a write to each item ends its polls.
+    /// Polls idle items until `faults` has ended, and then checks that a write to each item makes its polls return.
     pub(crate) async fn with_waiting_polls<T>(&self, faults: impl Future<Output = T>) -> T {
         let key = |number| item_key(&format!("waiting/{number}"), SORT_KEYS[0]);
         let (keys, faults_ended): (Vec<ItemKey>, _) = ((0..ITEMS).map(key).collect(), Cell::new(false));

@@ -11,9 +11,10 @@ pub(super) const LAYOUTS: u8 = b'l';
 
 /// A copy of a disk from before it was corrupted.
 ///
-/// Compaction permanently replaces a value that it cannot recover with a marker, so repairing the disk does not bring
-/// the value back. Peers repair other rows, but a node with a corrupt layout record refuses to start. An operator would
-/// replace that node, which only runs with permanent damage simulate.
+/// Compaction permanently replaces a value that it cannot recover with a placeholder that marks it as corrupt, so
+/// repairing the disk does not bring the value back. Peers repair other rows, but a node with a corrupt layout record
+/// refuses to start. An operator would replace that node, but only the runs with permanent file damage simulate a
+/// replacement.
 pub(super) struct Backup(MemoryDisk);
 
 impl Backup {

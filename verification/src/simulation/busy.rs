@@ -36,8 +36,9 @@ const FLUSH_MAX: Duration = Duration::from_millis(30);
 const HOT: &str = "hot";
 /// The key of which all versions but the first are deleted.
 const RESTORED: &str = "restored";
-/// The range of the number of its deleted versions, and the number of other keys that are deleted.
+/// The minimum and maximum number of deleted versions of that key.
 const DELETED_VERSIONS: (u64, u64) = (1_100, 1_500);
+/// The number of other keys that are deleted.
 const DELETED_KEYS: usize = 300;
 const CONCURRENT_DELETIONS: usize = 128;
 

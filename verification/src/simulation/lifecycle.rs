@@ -28,7 +28,8 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time in which everything that is due must expire once the faults have ended.
 const EXPIRY_TIME: Duration = Duration::from_secs(8);
 
-/// Sets a bucket's rule for the keys under [`EXPIRING`]. That also confirms a rule which a forced layout has paused.
+/// Sets a bucket's rule for the keys under [`EXPIRING`]. This also resumes the rule, if nodes paused it after a
+/// recovery from lost nodes (a forced layout).
 pub(super) async fn set_rule(session: &Session, bucket: &BucketInfo, actions: &str) {
     let filter = format!("<Filter><Prefix>{EXPIRING}</Prefix></Filter>");
     let rule = format!("<Rule><ID>expire</ID><Status>Enabled</Status>{filter}{actions}</Rule>");
@@ -150,7 +151,7 @@ impl ExpiringObjects {
     /// Adds the possible expiries to the history.
     pub(super) fn record_expiries(&self) {
         let world = &self.session.world;
-        // One clock dates an object, and another one measures its age.
+        // The clock error counts twice, because one node's clock dates an object and another's measures its age.
         let age_min = DAY.saturating_sub(2 * inject::clock_error_max(&world.params));
         for (path, call, _) in self.writes.take() {
             let due = (call + nanos(age_min)).min(world.journal.now());

@@ -207,9 +207,9 @@ async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run
     conclude(setup, &simulation, &world, &workloads)
 }
 
-/// Runs the clients while faults are injected. The outage of local reads and the restore of a snapshot control the
-/// links and processes themselves, so they precede and follow the random faults. Returns whether the data of the
-/// cluster can still be checked.
+/// Runs the clients while faults are injected. Two tests control the links and processes themselves: the outage that
+/// tests offline reads runs before the random faults, and the restore of a snapshot after them. Returns whether the
+/// data of the cluster can still be checked.
 async fn fault_phase(world: &World, workloads: &Workloads) -> bool {
     let (sim, params) = (&world.sim, &world.params);
     let head_start = dates::HEAD_START * u32::from(workloads.dates.is_some());
@@ -290,7 +290,7 @@ impl World {
     fn advance_clocks(&self) {
         const DAY: Duration = Duration::from_secs(24 * 60 * 60);
         let mut offset = self.journal.add_clock_offset(2 * DAY);
-        // Without peers that contradict it, a wrong clock dates writes in the future.
+        // A single node has no peers to reveal its wrong clock, so its writes can be dated up to 40 years ahead.
         if self.params.has(Feature::WrongClocks) && self.params.nodes == 1 && offset == 2 * DAY {
             offset = self.journal.add_clock_offset(41 * 365 * DAY);
         }

@@ -88,8 +88,8 @@ impl MessageSabotage {
         }
     }
 
-    /// Whether the request is lost. A replica that is notified of the writes it missed repairs them at once, which
-    /// would leave almost no stale row for a false report to hide.
+    /// Whether the request is lost. A replica that is notified of the writes it missed repairs them at once, so these
+    /// notifications are dropped. Otherwise almost no stale row would remain for a false report to hide.
     pub(crate) fn drops(&self, request: &Message) -> bool {
         self.sabotage == Sabotage::FalseReports && request.head.starts_with(MISSED_WRITES)
     }

@@ -1,4 +1,5 @@
-//! One position in a simulated cluster: its current machine, and the process that runs on it.
+//! The *slot* for one node index of a simulated cluster: its current machine, which can be replaced, and the process
+//! that runs on that machine.
 
 use std::sync::atomic::AtomicU16;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,7 +16,7 @@ use super::backup::Backup;
 /// A node, and the state that survives its restarts.
 pub(super) struct Slot {
     pub(super) limits: Limits,
-    /// The link version with which the node starts.
+    /// The version of the protocol between nodes with which the node starts.
     pub(super) link_version: AtomicU16,
     machine: Mutex<Machine>,
     process: Mutex<Process>,

@@ -33,8 +33,8 @@ const WRITES_MAX: usize = 100;
 /// The time in which connected nodes learn each other's state. It covers several rounds of their periodic status
 /// messages.
 const STATUS_EXCHANGE_TIME: Duration = Duration::from_secs(4);
-/// The maximum number of restarts. Each start adds to the commit log, and these are often enough to make up for the
-/// lost commits.
+/// The maximum number of restarts. Each start appends to the commit log, so this many often make the restored log as
+/// long as it was before the restore.
 const RESTARTS_MAX: usize = 40;
 const RESTART_PAUSE_MAX: Duration = Duration::from_millis(200);
 
@@ -47,9 +47,9 @@ struct Restore<'a> {
     restored: Cell<Option<NodeId>>,
 }
 
-/// Restores the victim from a snapshot, and replaces it once it has been rejected. Returns whether the data of the
-/// cluster can still be checked. If no clients run meanwhile, the snapshot misses so few commits that restarts can make
-/// up for them.
+/// Restores one node, the victim, from a snapshot, and replaces it once it has been rejected. Returns whether the data
+/// of the cluster can still be checked. If no clients run meanwhile, the snapshot misses so few commits that restarts
+/// can bring the log back to its earlier length.
 pub(super) async fn run(world: &World, has_clients: bool) -> bool {
     let (sim, params) = (&world.sim, &world.params);
     inject::heal(world);
@@ -61,7 +61,8 @@ pub(super) async fn run(world: &World, has_clients: bool) -> bool {
     if !Box::pin(restore.restore_snapshot()).await {
         return true;
     }
-    // An older peer detects a snapshot only by the length of the log.
+    // A peer with an older protocol version detects a snapshot only by the length of the log, so the log may grow first
+    // only if there is no such peer.
     let may_grow = (0..params.nodes).all(|node| world.cluster.link_version(node) == VERSION);
     let has_only_objects = params.features.iter().all(|feature| *feature > Feature::WrongClocks);
     let is_unnoticed = !has_clients && may_grow && has_only_objects && !restore.unaware.is_empty() && sim.percent(50);
@@ -125,7 +126,8 @@ impl<'a> Restore<'a> {
         }
     }
 
-    /// Whether the restored machine runs, and has not been rejected. One with corrupt files can be replaced at a start.
+    /// Whether the restored machine runs, and has not been rejected. If its files are corrupt, a restart may have
+    /// replaced it with a new machine.
     fn is_serving(&self) -> bool {
         let cluster = &self.world.cluster;
         self.restored.get() == Some(cluster.id(VICTIM)) && !cluster.is_rejected(VICTIM)
@@ -136,8 +138,8 @@ impl<'a> Restore<'a> {
         rows.map_or(0, |rows| rows.durable_so_far().0)
     }
 
-    /// Takes a snapshot, lets the node move on until its witnesses know that, and restores the snapshot. Returns false
-    /// if earlier faults have left the node unable to move on.
+    /// Takes a snapshot, lets the node commit further writes until its witnesses know of them, and restores the
+    /// snapshot. Returns false if earlier faults have left the node unable to commit.
     async fn restore_snapshot(&self) -> bool {
         let (world, sim) = (self.world, &self.world.sim);
         for number in 0..KEYS {

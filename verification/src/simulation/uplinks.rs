@@ -29,7 +29,7 @@ const UPLINKS: [u64; 6] = [250_000, 250_000, 250_000, 625_000, 2_500_000, 125_00
 /// The range of the one-way delay between two nodes.
 const DELAY_MS: (u64, u64) = (2, 40);
 /// The block size and the block timeout are about a third of their defaults, which saves CPU time and keeps their
-/// ratio. Smaller blocks would count as short messages.
+/// ratio. The network would treat smaller blocks as short messages rather than as bulk transfers.
 const BLOCK_BYTES: usize = 320 << 10;
 const BLOCK_TIMEOUT_MS: u64 = 3_000;
 /// The range of the number of full blocks in an object.
@@ -44,7 +44,7 @@ pub(super) fn adjust(sim: &SimHandle, params: &mut Params) {
     let defaults = Limits::default();
     params.uplinks = (0..params.nodes).map(|_| *sim.pick(&UPLINKS)).collect();
     params.limits = Limits {
-        // In strict mode, a write can have an unknown outcome without any fault.
+        // With `WriteMode::Strict`, a write could have an unknown outcome without any fault.
         unconditional_writes: WriteMode::Available,
         request_deadline_ms: defaults.request_deadline_ms,
         block_deadline_ms: BLOCK_TIMEOUT_MS,

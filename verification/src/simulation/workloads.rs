@@ -1,7 +1,7 @@
 //! The workloads of a run, which share the cluster and run concurrently.
 //!
 //! Each workload that writes objects has its own buckets. K2V items and expiring objects are added to one of those, so
-//! that features meet on the same data.
+//! that several features act on the same data.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(super) struct Workloads {
     items: Option<Items>,
     expiring: Option<ExpiringObjects>,
     pub(super) dates: Option<Dates>,
-    /// The bucket in which the most features meet.
+    /// The bucket that the most features act on.
     pub(super) shared_bucket: BucketInfo,
 }
 
@@ -149,7 +149,8 @@ impl Workloads {
         if_any(self.versions.as_ref().map(versions::Workload::verify_deletion)).await;
     }
 
-    /// Removes and returns the history of the objects that behave like registers.
+    /// Removes and returns the history of the objects that are checked as a single value per key, rather than as
+    /// versions.
     pub(super) fn take_history(&self) -> History {
         self.expiring.iter().for_each(ExpiringObjects::record_expiries);
         let mut history = self

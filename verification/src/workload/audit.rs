@@ -159,7 +159,7 @@ impl Audit<'_> {
         Ok(())
     }
 
-    /// A random node with a storage role.
+    /// A random node that stores data in the current layout.
     async fn random_storage_node(&self) -> Option<usize> {
         let mut members: Vec<usize> = (0..self.cluster.len()).collect();
         Rng::with_seed(self.seed).shuffle(&mut members);
@@ -177,7 +177,8 @@ impl Audit<'_> {
     }
 
     /// Restarts a replaced node twice. With an older copy of its disk, it must be rejected and print advice. With its
-    /// latest disk, it must learn that it has no role, and the reports of full redundancy must remain true.
+    /// latest disk, it must learn that it is no longer in the layout, and the reports of full redundancy must remain
+    /// true.
     async fn check_departed_node(&mut self, departed: &Replaced, outcome: &mut Outcome) -> Result<(), ExperimentError> {
         self.check_older_copy(departed, outcome).await?;
         self.check_latest_disk(departed, outcome).await

@@ -14,7 +14,8 @@ use crate::cluster::{Cluster, ClusterError, Flow};
 
 /// A network fault lasts this many times as long as a process outage, because nodes need two seconds to detect it.
 const LINK_OUTAGE_FACTOR: u32 = 6;
-/// The time in which nodes exchange their log positions, before one restarts with an older log.
+/// The time in which nodes report the lengths of their commit logs to each other, before one restarts with an older
+/// log.
 const STATUS_EXCHANGE_TIME: Duration = Duration::from_millis(2_500);
 /// The time allowed for a node to detect a problem with its data or its clock.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -84,7 +85,7 @@ impl Injection<'_> {
         self.cluster.resume(self.member)
     }
 
-    /// Pauses the node during several layout changes. When it resumes, it acts on its outdated view.
+    /// Pauses the node during several layout changes. When it resumes, it acts on outdated layouts.
     async fn pause_during_layout_changes(&mut self) -> Result<(), ClusterError> {
         let Some(operator) = self.operator else { return Ok(()) };
         let (clock, before) = (Clock::start(), operator.applied());
@@ -203,8 +204,8 @@ impl Injection<'_> {
         let has_copy = self.cluster.save_copy(self.member)?;
         self.run_briefly().await?;
         if has_copy {
-            // A node without a role may write only its start record, as the copy will too. Two starts put it ahead of
-            // the copy.
+            // A node that stores no data may append only one log record per start, and the copy will also append one
+            // when it starts. A second start therefore makes the real log longer than the copy's.
             self.cluster.kill(self.member).await?;
             self.run_briefly().await?;
         } else {

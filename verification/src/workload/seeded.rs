@@ -60,7 +60,7 @@ pub enum RunKind {
 pub struct Bug {
     /// Its name.
     pub name: &'static str,
-    /// The guard that the bug removes.
+    /// The safety check that the bug removes.
     pub guard: &'static str,
     run_kinds: &'static [RunKind],
     detector: Detector,

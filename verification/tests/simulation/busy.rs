@@ -4,7 +4,8 @@ use trellis_verification::simulation::{Setup, run};
 
 #[test]
 fn no_read_or_listing_fails_beside_hot_keys_and_mass_deletions() {
-    // Versioning is off, suspended and enabled. In the second run, the writes are conditional.
+    // The three seeds select versioning that is off, suspended and enabled, respectively. In the second run, the writes
+    // are conditional.
     for (seed, nodes) in [(1, 3), (2, 4), (3, 3)] {
         let mut setup = Setup::busy(seed, nodes);
         setup.scale.fault_time_max_s = 0;

@@ -105,8 +105,8 @@ fn assert_good(run: &Run) {
     assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
 }
 
-/// In this seed, the collector settled a row above a client's proposal, which then reported a conflict without any
-/// competing client.
+/// In this seed, the garbage collector ran a Paxos round on a row with a higher ballot than a client's write. That
+/// write then reported a conflict without any competing client.
 #[test]
 fn background_work_does_not_conflict_with_conditional_writes() {
     assert_good(&run_without_bug(183_323_806, 3));
@@ -249,7 +249,8 @@ fn acknowledgement_before_durability_is_detected() {
 
 #[test]
 fn reads_of_non_durable_rows_are_detected() {
-    // With three nodes, two must return the row and lose it before it is written again, which is rare.
+    // This uses one node. With three, two would have to return the row and then lose it before it is rewritten, which
+    // is rare.
     assert_detected_at(&only_crashes(), Sabotage::DirtyReads, 1);
 }
 
@@ -284,7 +285,7 @@ fn premature_tombstone_purges_are_detected() {
 fn failing_run_is_shrunk() {
     let setup = |seed| Setup {
         sabotage: Sabotage::LostBatches,
-        // Every way to reduce the scale costs several runs, so it starts small.
+        // Shrinking needs several runs for each reduction, so the initial scale is small.
         scale: Scale {
             fault_time_max_s: 4,
             clients_max: 2,

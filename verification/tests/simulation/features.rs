@@ -1,5 +1,5 @@
-//! Runs whose seed selects the features: the events that only they have, and the seeded bugs that they must detect
-//! without a filter. `.ci/run simulation` covers all pairs of features.
+//! Runs whose seed selects the features. They must cover the events that no other runs have, and detect the seeded
+//! (deliberate) bugs without a profile that favours them. `.ci/run simulation` covers all pairs of features.
 
 use std::process::Command;
 
@@ -8,7 +8,7 @@ use trellis_verification::workload::seeded::BUG_VARIABLE;
 
 /// The seeds in which the events must occur.
 const SEEDS_MAX: u64 = 60;
-/// The number of runs with its feature within which a bug must be detected.
+/// A bug must be detected within this many runs that have the feature that it needs.
 const DETECTION_RUNS_MAX: usize = 300;
 
 /// Runs short simulations of the ordinary clients with these features, until all events have occurred.

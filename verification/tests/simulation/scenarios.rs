@@ -182,8 +182,8 @@ fn nodes_with_the_flaw_reproduce_the_violation() {
         assert!(!is_good && stdout.contains("FAULT"), "{flaw}: {stdout}");
         let divergence = stdout.lines().find(|line| line.starts_with("diverged"));
         if flaw == "forgotten-taken-for-never" {
-            // The wrong write is acknowledged in step 21. In the model, a replica then purges on the basis of earlier
-            // reports, which the harness cannot delay.
+            // The violation, a wrongly acknowledged write, occurs in step 21. In the next step, the model's replica
+            // purges a tombstone based on earlier replies of its peers, which the replay cannot delay.
             assert!(
                 divergence.is_some_and(|line| line.contains("step 22: B purges")),
                 "{stdout}"

@@ -72,8 +72,8 @@ fn disk_inspection_detects_a_row_missing_from_a_new_owner() {
     );
 }
 
-/// Bugs that few storms reveal, and runs on real processes rarely. The search for each starts at a seed that revealed
-/// it.
+/// Bugs that only a few seeds of this profile reveal, and that runs on real processes rarely do. The search for each
+/// bug starts at a seed that has revealed it.
 const DETECTED_BUGS: [(&str, &str); 6] = [
     ("drops-early", "1"),
     ("full-unseen", "3"),

@@ -1,5 +1,6 @@
-//! The part of C13 that concerns buckets: their reconciliation after a forced layout. [`crate::worlds::recovery`]
-//! explains the scripts, and defines *shard*, *move*, *fence* and *gate*.
+//! The part of C13 that concerns buckets: their *reconciliation*, which repairs their metadata after a forced layout
+//! has rolled partitions back. [`crate::worlds::recovery`] explains the scripts, and defines *shard*, *move*, *fence*
+//! and *gate*.
 
 use trellis_spec::flaw::Flaw;
 

@@ -187,7 +187,7 @@ fn results_only(world: &mut World) {
     world.claims.clear();
 }
 
-/// Syncs do not settle rows with open promises, so a proposal is safe only if it prepares again in the new view.
+/// Syncs do not settle rows with open promises, so a proposal is safe only if it prepares again under the new layout.
 fn syncs_ignore_promises(world: &mut World) {
     results_only(world);
     world.protocol = without(Flaw::SyncIgnoresPromises);

@@ -158,7 +158,8 @@ fn ab_then_bc_with_crash(world: &mut World) {
     world.disks = Disks::Grouped { crashes: 1 };
 }
 
-/// A node may rejoin on the basis of a retirement that was known only to a node that has since crashed.
+/// A node may rejoin because its earlier layout was retired, although the only node that knew of the retirement has
+/// since crashed.
 fn a_b_a_with_crash(world: &mut World) {
     configure_layouts(world, &[&[0], &[1], &[0]]);
     world.disks = Disks::Grouped { crashes: 1 };

@@ -87,7 +87,7 @@ fn abc_then_bcd(world: &mut World) {
     world.dead = vec![1];
 }
 
-/// Only one node settles a row at a time.
+/// Only one node at a time runs a Paxos round on a row that it cannot copy.
 fn abc_then_bcd_one_settler(world: &mut World) {
     abc_then_bcd(world);
     world.settlers = Settlers::OneAtATime;

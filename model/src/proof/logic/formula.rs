@@ -95,7 +95,8 @@ impl Variable {
         Some(Variable { letter, digit, sort })
     }
 
-    /// The capital of this sort with this number. `sort` must be one of [`Sort::DOMAINS`].
+    /// The upper-case (implicitly quantified) variable of this sort with this number. `sort` must be one of
+    /// [`Sort::DOMAINS`].
     pub(super) fn numbered(sort: Sort, number: u8) -> Variable {
         let (letter, digit) = (b"NQRSL"[sort as usize], Some(b'0'.wrapping_add(number)));
         Variable { letter, digit, sort }
@@ -106,7 +107,8 @@ impl Variable {
         self.sort
     }
 
-    /// Whether it is in lower case, like the parameters of an action. Capitals are implicitly quantified.
+    /// Whether the name is in lower case, like those of an action's parameters. Upper-case variables are implicitly
+    /// quantified.
     pub fn is_parameter(self) -> bool {
         self.letter.is_ascii_lowercase()
     }
@@ -194,7 +196,7 @@ impl Formula {
         nested.into_iter().map(conjoin).collect()
     }
 
-    /// Quantifies the free capitals universally.
+    /// Quantifies the free upper-case variables universally.
     pub(super) fn closed(self) -> Formula {
         let capitals: Vec<Variable> = self.free().into_iter().filter(|free| !free.is_parameter()).collect();
         if capitals.is_empty() {

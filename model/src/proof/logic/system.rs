@@ -24,7 +24,8 @@ pub struct System {
     pub lemmas: Vec<Named>,
     /// The properties that the proof establishes.
     pub theorems: Vec<Named>,
-    /// The only facts that an obligation may assume, by `LEMMA`, `THEOREM` or `ACTION INVARIANT`.
+    /// The only facts that a proof obligation may assume. The key is the name of a lemma or a theorem, or the names of
+    /// an action and an invariant.
     pub premises: BTreeMap<String, Vec<String>>,
     definitions: Definitions,
 }
@@ -82,7 +83,8 @@ pub struct Action {
 pub struct Update {
     /// The index of the symbol.
     pub symbol: usize,
-    /// The arguments at which it changes. A parameter matches its own value, and a capital matches any value.
+    /// The arguments at which it changes. A parameter matches its own value, and an upper-case variable matches any
+    /// value.
     pub pattern: Vec<Variable>,
     /// The new value, in terms of the previous state and without quantifiers.
     pub value: Formula,

@@ -1,7 +1,8 @@
 //! Checks that all queries are decidable.
 //!
-//! Every function, and every existential quantifier below a universal one, leads from some sorts to another. If this
-//! graph has no cycle, the queries are in stratified EPR (Padon et al., *Paxos Made EPR*, OOPSLA 2017).
+//! The sorts form a graph. A function adds edges from the sorts of its arguments to that of its result, and an
+//! existential quantifier adds edges from the sorts of the enclosing universal quantifiers to its own. If this graph
+//! has no cycle, the queries are in stratified EPR (Padon et al., *Paxos Made EPR*, OOPSLA 2017).
 
 use std::collections::BTreeSet;
 

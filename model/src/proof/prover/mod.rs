@@ -18,8 +18,8 @@ use crate::program::Outcome;
 /// The systems that are proved by default.
 const SYSTEMS: [&str; 2] = ["register.sys", "trellis.sys"];
 
-/// The structures in which a state that satisfies a premise is sought, or a counterexample after a guard is removed:
-/// nodes, sets, rounds, stamps and layouts.
+/// The sizes of the finite structures that are searched for a state that satisfies a premise, or for a counterexample
+/// after a guard is removed. Each entry has the numbers of nodes, sets, rounds, stamps and layouts.
 const BOUNDS: [Bounds; 4] = [[1, 1, 2, 2, 2], [1, 1, 2, 3, 3], [2, 2, 2, 3, 3], [2, 2, 3, 4, 3]];
 
 /// The arguments of `prove`.

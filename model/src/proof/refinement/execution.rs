@@ -4,7 +4,7 @@
 //!
 //! The methods are named after the actions of `verification/proof/trellis.sys`, which
 //! `docs/development/verification/proof.md` explains. A *round* is one broadcast of a coordinator, under one *view* (a
-//! range of active layouts).
+//! range of active layouts). A *sync* copies a partition's rows to a node for a new layout.
 
 use std::fmt;
 use std::rc::Rc;
@@ -157,7 +157,8 @@ impl<'a> Execution<'a> {
         self.step("judge", &[("r", round), ("q", nodes), ("s", stamp), ("m", witness)])
     }
 
-    /// Proposes a value. Its base is the reply that the value repeats, or that it names as its base.
+    /// Proposes a value. The abstract step needs the stamp on which the proposal is based. That is the stamp of the
+    /// newest reply whose value is proposed again, or whose ballot is `value.base`.
     pub(super) fn propose(&mut self, round: usize, value: &Accepted<RowValue>) -> Checked {
         let record = self.round(round);
         if record.ballot != value.ballot {
@@ -217,7 +218,8 @@ impl<'a> Execution<'a> {
         self.step("sync", &[("r", round as u64), ("n", node), ("s", stamp)])
     }
 
-    /// A node reports under its view. Reports of the same stamp under the same view form one round.
+    /// A node reports, under its view, the stamp that it holds, so that a tombstone can be purged. Reports of the same
+    /// stamp under the same view form one round.
     pub(super) fn report(&mut self, view: View, reply: Reply) -> Checked {
         let purpose = Purpose::Reports(reply.stamp);
         let round = match self.find(|round| round.purpose == purpose && round.view == view) {
@@ -235,7 +237,8 @@ impl<'a> Execution<'a> {
         self.answer(round, reply)
     }
 
-    /// A node with this view purges a tombstone. Complete reports are preferred, and then those under its own view.
+    /// A node with this view purges a tombstone. To justify the step, a round with all the required reports is
+    /// preferred, and then a round under the node's own view.
     pub(super) fn purge(&mut self, node: u64, view: View, tombstone: Stamp) -> Checked {
         let purpose = Purpose::Reports(tombstone);
         let rank = |round: &usize| {

@@ -46,7 +46,7 @@ pub(super) struct Instance {
     pub(super) rounds: Vec<Rc<Round>>,
 }
 
-/// One broadcast under one view.
+/// One broadcast of a coordinator under one view (a range of active layouts).
 #[derive(Clone)]
 pub(super) struct Round {
     pub(super) purpose: Purpose,
@@ -55,7 +55,7 @@ pub(super) struct Round {
     pub(super) ballot: Stamp,
     /// The replies other than rejections.
     pub(super) replies: Vec<Reply>,
-    /// The nodes whose replies were passed to `judge`.
+    /// The nodes whose replies were passed to the abstract step `judge`, which selects the newest stamp.
     pub(super) sources: Option<Nodes>,
     pub(super) is_confirmed: bool,
 }
@@ -65,7 +65,7 @@ pub(super) struct Round {
 pub(super) enum Purpose {
     /// A request of this operation about the row.
     Request(usize),
-    /// A pull, or a comparison of digests, by this sync.
+    /// A request for rows or for their digest, by this sync (the copying of a partition to a new owner).
     Pull(usize),
     /// The reports that replicas hold this stamp.
     Reports(Stamp),

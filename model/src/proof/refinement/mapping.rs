@@ -19,7 +19,7 @@ use crate::operations::value::{Key, RowValue, writer};
 use crate::proof::logic::{Sort, System};
 use crate::worlds::rows::{Action, Collection, Column, Fusion, Progress, State, World, oldest_needed};
 
-/// A transition of a world, before its columns are sorted.
+/// A transition of a world, before its columns (the replicas' states) are sorted for symmetry reduction.
 pub(super) struct Transition<'a> {
     pub(super) world: &'a World,
     pub(super) before: &'a State,

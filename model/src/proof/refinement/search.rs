@@ -54,13 +54,13 @@ pub struct Counterexample {
     pub walk: Walk<Verdict>,
 }
 
-/// A path from an initial state, including the world's prelude.
+/// A path from an initial state, including the world's *prelude*: the fixed steps that run before the search starts.
 #[derive(Clone)]
 struct Path<'a> {
     start: usize,
     actions: Vec<Action>,
     state: State,
-    /// The node in each column, which changes when the columns are sorted.
+    /// The node in each column (replica slot) of the state. It changes when symmetry reduction sorts the columns.
     nodes: Vec<u64>,
     /// One abstract execution for each row.
     mappings: Vec<Mapping<'a>>,
@@ -102,8 +102,8 @@ pub fn check_with_premises(
     let prelude = world.prelude;
     let mut world = world.clone();
     world.prelude = &[];
-    // Without purging, worlds save states by letting a new replica serve before it has the purge watermarks. Real nodes
-    // wait.
+    // To reduce the number of states, a world that never purges tombstones lets a new replica serve before it has the
+    // purge watermarks. Real nodes wait for them, so this check must too.
     if world.has_transitions() && world.collection == Collection::Off {
         world.collection = Collection::On;
     }

@@ -1,4 +1,6 @@
 //! Replays the state machine of a K2V coordinator, and checks that its driver did what the machine requested.
+//!
+//! An *exchange* is one run of such a machine, and the *driver* is the node's code that performs its I/O.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;

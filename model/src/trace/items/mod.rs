@@ -23,11 +23,12 @@ const DESCRIPTION_CHARS_MAX: usize = 2_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ItemCounts {
-    /// Requests that replicas served, and items whose early dots they pruned.
+    /// Requests that replicas served, and clean-ups of items. A clean-up removes an item's record of writes that were
+    /// replaced before they arrived, once they have arrived.
     pub steps: u64,
-    /// Those steps whose item was known from an earlier step.
+    /// The steps counted in `steps` whose item was known from an earlier step.
     pub linked: u64,
-    /// Pages that replicas joined during syncs.
+    /// Pages of items that replicas merged while copying a partition for a new layout.
     pub sync_pages: u64,
     /// Batches that were compared with the rule that requested them.
     pub commits: u64,

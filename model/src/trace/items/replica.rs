@@ -3,6 +3,9 @@
 //! A step must receive the item row and the *vector*, the set of writes that a partition has received, as the previous
 //! commit left them. The store must receive exactly the batches that the rules request. After a crash, the vector must
 //! still have every write that was durable.
+//!
+//! A *dot* is the unique name of a write. The *generation* is a counter that is stored with the vector and never
+//! decreases. The *driver* is the node's code that performs the I/O for the rules.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +26,7 @@ type Batch = causal::Batch<RowKey, ContentDigest>;
 /// The K2V items of one node.
 #[derive(Default)]
 pub(crate) struct Items {
-    /// By partition, and by the layout at which the node entered it.
+    /// Keyed by the partition, and by the layout in which the node became its replica.
     partitions: BTreeMap<(Partition, LayoutVersion), Tracked>,
     /// Every change up to this position was durable.
     durable: u64,
@@ -44,7 +47,7 @@ enum Pending {
     Removal(RowKey),
 }
 
-/// A mismatch without its machine: the input, the expected result and the recorded one.
+/// A mismatch that does not yet name its state machine: the input, the expected result and the recorded one.
 struct Difference(String, String, String);
 
 impl Items {
@@ -234,10 +237,12 @@ impl Tracked {
         .map(|()| true)
     }
 
-    /// Checks that the vector and the generation are as they were left or, after a crash, no older than was durable.
+    /// Checks that the vector and the generation are as the previous step left them. After a crash, they must be no
+    /// older than their last durable state.
     fn check_shared(&mut self, replica: &Replica<RowKey>, written_at: u64, durable: u64) -> Result<(), Difference> {
         self.check_idle()?;
-        // The progress of a sync also changes in steps that are not recorded.
+        // Compare only the vector and the generation. The replica's progress in copying the partition also changes in
+        // steps that are not recorded.
         let found = Replica::new(replica.vector().clone(), replica.generation());
         match &mut self.shared {
             Some(history) if history.certainty() == Certainty::Exact => {
@@ -259,7 +264,7 @@ impl Tracked {
         Ok(())
     }
 
-    /// A driver need not write a batch's dots if the vector has them all.
+    /// Removes a batch's received dots if the vector already has them all, because the driver need not write them then.
     fn without_known_dots(&self, mut batch: Batch) -> Batch {
         let shared = self.shared.as_ref().map(History::last);
         if shared.is_some_and(|shared| shared.vector().contains_all(&batch.received)) {

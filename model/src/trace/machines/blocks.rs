@@ -1,7 +1,9 @@
-//! Replays block operations: storage and deletion on replicas, placement by coordinators, and pulls by new owners.
+//! Replays block operations: storage and deletion on replicas, placement by coordinators, and *pulls*, in which a
+//! partition's new replicas copy its block references.
 //!
-//! All operations on a block hold its lock, so the replay can track a replica's references. It does not know those that
-//! predate the trace. However, when a node drops what it considers the last reference, no known reference may remain.
+//! All operations on a block hold its lock, so the replay can track a replica's references. The replay does not know
+//! the references that predate the trace. However, when a node drops what it considers the last reference, no known
+//! reference may remain.
 //!
 //! A *reference* records that an object version uses a block. When the last one is dropped, a *mark* takes its place,
 //! and allows the data to be deleted after a grace period. See `docs/design/blocks.md`.
@@ -229,7 +231,7 @@ pub(crate) fn check_pull(node: NodeId, run: &PullRun) -> Result<MachineCounts, M
     Ok(replayer.checked)
 }
 
-/// Replays the collector's decision about the parts of an upload, which is based on the upload's row.
+/// Replays the garbage collector's decision about the parts of an upload, which is based on the upload's row.
 pub(crate) fn check_upload(node: NodeId, step: &UploadVerdictStep) -> Result<(), Mismatch> {
     let verdict = upload_verdict::<Sound>(&step.upload);
     if verdict == step.fate {

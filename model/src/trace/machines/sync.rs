@@ -2,8 +2,10 @@
 //!
 //! The replay also checks the driver:
 //!
-//! - After the sync requested a raised purge watermark, copied rows or a fresh stamp, that result was its next input.
-//! - Replies came only from the nodes that the sync pulls from or settles on, at most one per request.
+//! - When the sync asked the driver to raise the purge watermark, to store copied rows or to issue a stamp, the result
+//!   of that request was its next input.
+//! - Replies came only from the nodes that the sync pulls from, or on which it *settles* a row (has its newest value
+//!   accepted again under a new ballot), at most one per request.
 //! - Each source returned its rows in order, starting at the requested key.
 //!
 //! Whether the watermark and the rows were stored is checked by later steps on those rows.

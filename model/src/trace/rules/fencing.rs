@@ -20,8 +20,8 @@ pub(crate) struct Request<'a> {
     input: FencingInput,
 }
 
-/// The decision of epoch fencing. An admission includes the view, and the layout at which the node entered the
-/// partition.
+/// The decision of epoch fencing. An admission includes the view, and the layout in which the node became a replica of
+/// the partition.
 pub(crate) type Decision = Result<(View, LayoutVersion), FencingRejection>;
 
 impl<'a> Request<'a> {

@@ -1,7 +1,7 @@
 //! Tracks a node's knowledge of layouts, and replays each change to it.
 //!
-//! Each replica step names the latest change at the time of its admission. The step may be recorded after further
-//! changes, so some older snapshots are kept.
+//! The record of a replica's step identifies the latest layout change at the time when its request was admitted. The
+//! step may be recorded after further changes, so some older snapshots are kept.
 //!
 //! [`trace`](crate::trace) defines *view*, *sync* and *entered*.
 
@@ -42,7 +42,8 @@ impl Snapshot {
         Snapshot { state, mark }
     }
 
-    /// Returns the node's fencing state in a partition.
+    /// Returns the state from which the node decides whether to admit a request for a partition: its view, and the
+    /// layouts in which it holds the partition.
     pub(crate) fn fencing_state(&self, node: NodeId, partition: Partition) -> FencingState {
         self.state.knowledge.fencing_state(node, partition)
     }
@@ -52,7 +53,7 @@ impl Snapshot {
         self.state.heard.synced(partition, node)
     }
 
-    /// Returns the mark that identifies the newest known layout in requests.
+    /// Returns the hash prefix that identifies the newest known layout in requests.
     pub(crate) fn mark(&self) -> LayoutMark {
         self.mark
     }
@@ -284,7 +285,7 @@ impl Layouts {
     }
 }
 
-/// The position of a complete snapshot within a run of the node.
+/// When, during a run of the node, a complete snapshot was recorded.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum SnapshotPosition {
     #[default]

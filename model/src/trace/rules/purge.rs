@@ -1,4 +1,5 @@
-//! Replays the decisions to purge tombstones, and tracks a node's purge watermarks (floors).
+//! Replays the decisions to purge tombstones, and tracks a node's purge watermarks (floors). A watermark is a stamp
+//! above which the replica has purged no tombstone.
 //!
 //! Purging any row raises the watermark, and only some rows are recorded. An observed watermark can therefore be higher
 //! than the tracked one, but never lower.
@@ -114,7 +115,8 @@ impl Floors {
     }
 }
 
-/// Replays the collector's decisions about tombstones, which are based on the replicas' reports.
+/// Replays the garbage collector's decisions to purge tombstones, which are based on the replicas' reports of the
+/// tombstones that they hold.
 pub(crate) fn check_decisions(node: NodeId, step: &PurgeDecisionStep) -> Result<(), Mismatch> {
     let members = step.sets.members();
     for row in &step.rows {

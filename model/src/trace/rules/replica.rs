@@ -1,7 +1,8 @@
 //! Replays the [replica's step](trellis_spec::replica) on the state that its record says it loaded, and checks that
 //! this state is what earlier steps left.
 //!
-//! [`trace`](crate::trace) defines *gate*, *floor* and *entered*.
+//! [`trace`](crate::trace) defines *driver*, *gate*, *floor* and *entered*. A *fence* is a row that holds a shard's key
+//! range and its version of the shard map.
 
 use std::borrow::Cow;
 use std::slice;
@@ -301,7 +302,8 @@ impl Store for RecordedStore<'_> {
         value.into_version()
     }
 
-    /// An encrypted object has an extended row. The record shows whether the node chose that encoding.
+    /// Encodes a version as a row. An encrypted object uses an extended encoding, and the record shows whether the node
+    /// chose it.
     fn value_of(&self, version: Version<Object>) -> Row {
         Row::from_version(version, |object| {
             let plain = Row::Object(object.clone());

@@ -1,4 +1,5 @@
-//! Replays a [`RowStep`]: the record of the register's rule that the releases up to version 7 of the format wrote.
+//! Replays a [`RowStep`]: the record of one request that a replica served on one row. Only releases with trace format 7
+//! or older wrote such records.
 
 use trellis_spec::flaw::Rules;
 use trellis_spec::layout::Admitted;
@@ -13,7 +14,8 @@ use crate::trace::Mismatch;
 use crate::trace::describe::Describer;
 use crate::trace::machines::attempt::ValueTable;
 
-/// Replays an admitted step, and returns whether its row was already tracked.
+/// Replays a step whose request passed the check of its layout versions, and returns whether its row was already
+/// tracked.
 pub(crate) fn check<R: Rules>(
     node: NodeId,
     rows: &mut Rows,
@@ -81,7 +83,7 @@ impl Context<'_> {
         Err(self.mismatch(&outcome(&reply, &changed), &outcome(&step.reply, &step.changed)))
     }
 
-    /// Checks that the driver passed a change to the store if and only if the rule made one.
+    /// Checks that the node passed a change to the store if and only if the rule made one.
     fn check_stored(&self, replacement: Replacement) -> Result<(), Mismatch> {
         match (&self.step.changed, replacement) {
             (None, Replacement::AsItWas) | (Some(_), Replacement::Replaced(_) | Replacement::NotTaken) => Ok(()),

@@ -4,7 +4,8 @@
 //! purge, is recorded too. After a crash, it may receive an older row, as described for [`History`]. If the row was
 //! purged, the purge watermark (floor) that the step receives must cover its tombstone.
 //!
-//! [`trace`](crate::trace) defines *sync*, *gate* and *entered*.
+//! [`trace`](crate::trace) defines *sync*, *gate* and *entered*. A *fence* is a row that holds a shard's key range and
+//! its version of the shard map.
 
 use std::collections::BTreeMap;
 
@@ -106,7 +107,8 @@ impl Rows {
         durable: u64,
         mismatch: Reporter<'_>,
     ) -> Result<bool, Mismatch> {
-        // The step was taken before any later position became durable.
+        // The step ran before position `durable + 1` became durable, so a reader that started after that sees this
+        // state or a later one.
         let visible_from = durable.saturating_add(1);
         let Some(history) = self.tracked.get_mut(&id) else {
             let first = State::new(cell, Stamp::ZERO, visible_from);
@@ -126,7 +128,8 @@ impl Rows {
         }
     }
 
-    /// Checks the purge watermark and the openness that a step loaded, if it did.
+    /// Checks the purge watermark that a step loaded, if any. If `openness` says that a sync has raised the node's
+    /// watermark, the trace must show that too.
     pub(super) fn check_floor(
         &self,
         epoch: (Partition, LayoutVersion),
@@ -409,7 +412,8 @@ fn check_continuity(
             if is_older || is_other {
                 return Err(differs("as it was durable before the crash, or newer", durable, &found));
             }
-            // The watermark that the step saw may not have been durable.
+            // Keep the lower bound from before the crash, because the watermark that this step saw may not have been
+            // durable.
             let min_floor = durable.ballot_or_floor(*min_floor);
             history.reset_to(State::new(found, min_floor, visible_from));
         }
@@ -417,7 +421,7 @@ fn check_continuity(
     Ok(())
 }
 
-/// Checks that a row was loaded with its inline body if `fetch` requested that.
+/// Checks that a row was loaded with its inline body (the content of a small object) if `fetch` requested that.
 pub(super) fn check_body(cell: &Cell<Row>, fetch: Fetch, mismatch: Reporter<'_>) -> Result<(), Mismatch> {
     match fetch == Fetch::Head || cell.accepted.as_ref().is_none_or(|value| value.content.is_whole()) {
         true => Ok(()),

@@ -53,7 +53,8 @@ pub struct Availability {
     pub writes: usize,
     /// The number of combinations in which a read finishes.
     pub reads: usize,
-    /// The lower of the two numbers after the failed nodes have been removed, or `None` if the membership is fixed.
+    /// The lower of `writes` and `reads`, measured after the failed nodes have been removed from the configuration, or
+    /// `None` if the membership is fixed.
     pub removed: Option<usize>,
 }
 

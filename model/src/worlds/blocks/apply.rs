@@ -1,6 +1,7 @@
 //! The steps of clients and of the collector.
 //!
-//! [`blocks`](crate::worlds::blocks) defines *process*, *collector*, *reference*, *mark* and *view*.
+//! [`blocks`](crate::worlds::blocks) defines *process*, *collector*, *reference*, *mark* and *view*. An *inquiry* is
+//! the collector's check of whether a version can ever be current again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -68,7 +69,7 @@ impl BlockWorld {
         }
     }
 
-    /// The stage of a process after it has received all replies of its round, with that of `last` at the end.
+    /// The stage of a process after it has received all replies of its round, with the reply of `last` at the end.
     pub(super) fn replay_round(&self, state: &State, pid: u8, last: Option<u8>) -> (Stage, Step<Row, AttemptEnd>) {
         let process = &state.processes[usize::from(pid)];
         let mut stage = (*process.stage).clone();
@@ -258,7 +259,7 @@ impl BlockWorld {
     /// Retries an attempt under a new stamp; `None` if the operation has used all its stamps.
     fn retry(&self, state: &mut State, pid: u8, above: Stamp) -> Option<Step<Row, AttemptEnd>> {
         let issuer = u64::from(pid) + 1;
-        // An inquiry starts without a stamp, so the collector gets one more.
+        // An inquiry starts without a ballot, so the collector may use one more stamp than a client.
         let max_stamps = self.plan.stamps + u8::from(pid == self.collector());
         let process = state.process(pid);
         process.stamps += 1;

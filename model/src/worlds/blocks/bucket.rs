@@ -1,4 +1,5 @@
-//! The object's bucket: a client that deletes it, and the collector's inquiry about it.
+//! The object's bucket: a client that deletes it, and the garbage collector's *inquiry* into whether a version was
+//! deleted with it. A version is *dead* if it can never be current again.
 //!
 //! The deletion is [`Deletion`](trellis_spec::gate::Deletion) from `spec`. The bucket has one key, so a page of its
 //! listing is the object's row. Uploads are not listed, because they are deleted with the bucket.
@@ -22,7 +23,7 @@ use super::rules::BlockRules;
 use super::state::{AttemptEnd, Call, Key, Node, RowAttempt, Stage, State, initial_cell, object_address};
 use super::{BlockWorld, Program, ROW_REPLICAS};
 
-/// The operation ID with which the only deletion claims the bucket.
+/// The operation ID with which the only deletion sets the bucket's state to `Deleting`.
 const CLAIM: OpId = OpId([0xf0; 16]);
 /// The operation ID of the deletion's decision.
 const DECISION: OpId = OpId([0xf1; 16]);

@@ -64,7 +64,8 @@ pub(super) fn all_data_is_accounted_for(state: &State) -> bool {
         .all(|node| node.data == Data::Absent || is_accounted_for(node))
 }
 
-/// The admission of any request for a row. The partition of the rows never moves, so all requests are admitted.
+/// The proof that a request for a row has passed the replica's check of its layout. The partition of the rows never
+/// moves, so all requests are admitted.
 pub(super) fn admitted() -> Admitted {
     static ADMITTED: OnceLock<Admitted> = OnceLock::new();
     let member = |id| Member {

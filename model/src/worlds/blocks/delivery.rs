@@ -34,7 +34,7 @@ impl BlockWorld {
 
     /// A process receives a node's reply in its current round.
     pub(super) fn receive(&self, state: &mut State, pid: u8, node: u8, reply: NodeReply) {
-        // All replies under the older view are discarded.
+        // The node knows a newer layout, so the process discards all replies that it received under its older view.
         if let NodeReply::Stale(view) = reply {
             let process = state.process(pid);
             process.view = process.view.join(view);
@@ -53,7 +53,7 @@ impl BlockWorld {
         }
     }
 
-    /// Continues a process whose attempt to store the block has this verdict.
+    /// Continues a process according to the current result of its attempt to store the block.
     pub(super) fn on_placing(&self, state: &mut State, pid: u8, verdict: Verdict) {
         match verdict {
             Verdict::Reached => self.on_stored(state, pid),

@@ -1,6 +1,7 @@
 //! The results that processes receive, for descriptions of steps and for replays on real nodes.
 //!
-//! [`blocks`](crate::worlds::blocks) defines *process*, *collector* and *dead*.
+//! [`blocks`](crate::worlds::blocks) defines *process*, *collector* and *dead*. An *inquiry* is the collector's check
+//! of whether a version is dead.
 
 use std::hash::{Hash, Hasher};
 
@@ -23,7 +24,7 @@ pub(super) enum LastResult {
     Done,
     /// The write may or may not have taken effect.
     OutcomeUnknown,
-    /// The gate is closed.
+    /// The write was rejected because the bucket is being deleted.
     Gated,
     /// The condition did not hold, or another deletion took over.
     Refused,
@@ -116,7 +117,7 @@ impl LastResult {
     }
 
     /// The outcome of an operation that ends with this result. An inquiry is treated as a read that finds `version`
-    /// unless that is dead.
+    /// unless that version is dead.
     pub(super) fn outcome(self, version: VersionId) -> Option<Outcome> {
         Some(match self {
             LastResult::None => return None,

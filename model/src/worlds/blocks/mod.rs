@@ -1,8 +1,8 @@
 //! One object, its multipart upload, and one block that all their versions share (claim C10).
 //!
-//! Clients put, copy and delete the object, complete or abort the upload, and delete the bucket. A collector inquires
-//! which versions are *dead*, meaning that they can never be current again. Nodes drop the references of dead versions,
-//! and delete unreferenced data. Rows and blocks follow the rules of `spec`.
+//! Clients put, copy and delete the object, complete or abort the upload, and delete the bucket. A garbage collector
+//! runs *inquiries*, which determine whether a version is *dead*, meaning that it can never be current again. Nodes
+//! drop the references of dead versions, and delete unreferenced data. Rows and blocks follow the rules of `spec`.
 //!
 //! A *process* is a client or the collector, and `pid` is its index. A *reference* records that a version uses the
 //! block. A node that drops its last reference leaves a *mark*, which allows it to delete the data. A *view* is the
@@ -143,7 +143,7 @@ pub enum Moves {
     WithoutOne,
     /// As `Once`, but nodes serve requests under older views.
     Unchecked,
-    /// As `Once`, but the source of a pull does not adopt the puller's view.
+    /// As `Once`, but a node does not adopt the view of a new owner that copies from it.
     Unwedged,
     /// As `Once`, but the old layout is retired as soon as one new owner is synced.
     RetiredAtOne,
@@ -230,11 +230,11 @@ pub enum Action {
     Delete(u8),
     /// The new owner learns of the new layout.
     Learn,
-    /// An owner of the new layout pulls from a node of the old one.
+    /// An owner in the new layout copies (*pulls*) the references from a node of the old layout.
     Pull(u8, u8),
     /// A syncing node fetches the data.
     Fetch(u8),
-    /// A node finishes its sync.
+    /// A node finishes its sync, which copies the partition for the new layout.
     Synced(u8),
     /// A node learns that the old layout is retired.
     Retire(u8),

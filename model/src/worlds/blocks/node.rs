@@ -111,7 +111,7 @@ impl BlockWorld {
     }
 
     fn serve_with_gate(&self, gate: GateState, node: &Node, key: Key, request: &Request<Row>) -> Served<Row> {
-        // The rows never move, so every request is admitted.
+        // The layout of the rows never changes, so no request is rejected for its view.
         let cell = node.cell(key).clone();
         let floor = Stamp::ZERO;
         let stored = StoredRow { cell, floor, gate };
@@ -135,7 +135,7 @@ impl BlockWorld {
     pub(super) fn drop_obsolete(&self, state: &mut State) {
         for node in &mut state.nodes {
             let matters = |call: &Call| match call {
-                // A gate that is closed now may be open when the message arrives.
+                // A write that the bucket's deletion blocks now may be allowed when the message arrives.
                 Call::Row(key, request) => {
                     let served = self.serve_with_gate(GateState::default(), node, *key, request);
                     served.changed.is_some()

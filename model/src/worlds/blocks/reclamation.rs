@@ -18,7 +18,7 @@ use super::node::reference_state;
 use super::state::{AttemptEnd, Node, Slot, Stage, State};
 use super::{Action, BlockWorld, Plan, ROW_REPLICAS};
 
-/// An upper bound on the steps of one inquiry without contention.
+/// An upper bound on the steps of one *inquiry* (the check of whether a version is dead) without contention.
 const STEPS_MAX: usize = 60;
 
 impl BlockWorld {

@@ -142,7 +142,8 @@ impl BlockWorld {
                 },
                 heard: ReplyDelivery::AtOnce,
             },
-            // Real nodes announce their sync automatically; the step's `synced` field records it.
+            // Real nodes announce automatically that they have copied the partition (*synced*). The step's `synced`
+            // field records the announcement.
             Action::Synced(node_id) => rows::ReplayAction::GoOn(self.sync_op(node_id)),
             Action::Retire(node_id) => rows::ReplayAction::Retire {
                 node: node(node_id),
@@ -268,7 +269,8 @@ fn finished_operations(after: &State) -> Vec<(OpIndex, Outcome)> {
         .collect()
 }
 
-/// The nodes that become synced in this step, with their layouts. Nodes are not reordered in worlds with a move.
+/// The nodes that become synced in this step, with their layouts. Nodes are not reordered in worlds with a layout
+/// change.
 fn newly_synced(before: &State, after: &State, names: &Names) -> Vec<(u8, u8)> {
     let nodes = (0..).zip(before.nodes.iter().zip(&after.nodes));
     let synced = nodes.filter(|(_, (before, after))| !before.synced && after.synced);

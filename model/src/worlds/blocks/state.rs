@@ -31,7 +31,7 @@ pub enum Key {
     Object,
     /// The object's multipart upload.
     Upload,
-    /// The gate that writes to the object and the upload must pass.
+    /// The *gate*: a row that blocks writes to the object and the upload while the bucket is being deleted.
     Gate,
     /// The bucket.
     Bucket,
@@ -145,7 +145,8 @@ pub struct Process {
     pub(super) stamps: u8,
     /// The number of versions that it has abandoned.
     pub(super) tries: u8,
-    /// The version that it writes or inquires about. `until` is the deadline for proposing that version.
+    /// The version that the client writes, or that the collector examines. `until` is the deadline for proposing that
+    /// version.
     pub(super) version: VersionId,
     pub(super) until: u64,
     /// The stamp of its current attempt.
@@ -166,17 +167,18 @@ pub struct State {
     pub(super) nodes: Vec<Arc<Node>>,
     /// The clients, followed by the collector.
     pub(super) processes: Vec<Process>,
-    /// The versions that were proved dead. Any node may act on a proof at any later time.
+    /// The versions that were proved *dead*: they can never be current again. Any node may act on a proof at any later
+    /// time.
     pub(super) dead: BTreeMap<VersionId, Dead>,
-    /// The progress of each new owner's pull, and the view under which it runs.
+    /// Each new owner's progress in copying the references, and the view under which it copies them.
     pub(super) pulling: Vec<Option<(View, Pulling<BlockRules>)>>,
-    /// The relay that is in progress.
+    /// The transfer of the block from one replica to another that is in progress.
     pub(super) relay: Option<Relay>,
     /// The versions whose block was stored while only the first layout was active.
     pub(super) stored_before: BTreeSet<VersionId>,
     /// The clock of each client when it starts.
     pub(super) start_times: Vec<u64>,
-    /// The number of inquiries so far.
+    /// The number of times that the collector has examined a version.
     pub(super) inquiries: u8,
     /// The number of crashes so far.
     pub(super) crashes: u8,

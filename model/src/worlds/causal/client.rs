@@ -416,7 +416,7 @@ impl CausalWorld {
         }
     }
 
-    /// Whether the pages of this operation omit the items that do not outdate its marker.
+    /// Whether the pages of this operation omit the items that have no change beyond its marker.
     fn omits_seen(&self, op: usize) -> bool {
         self.setup.omits_seen && self.script[op].kind == Kind::PollRange
     }

@@ -46,7 +46,7 @@ pub(super) struct Results {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct History {
     pub(super) results: Results,
-    /// For each write that has started, the values that its client had seen, and everything that those replaced.
+    /// For each write that has started, the values that its client had seen, and every value that they had replaced.
     ancestors: [Writes; Writes::BITS as usize],
     /// The tombstones for which a purge was sent.
     pub(super) purged: Writes,
@@ -72,7 +72,8 @@ impl History {
         writes | self.replaced_by(writes)
     }
 
-    /// Whether every one of `writes` is among `seen`, was replaced by one of those, or belongs to a purged deletion.
+    /// Whether every one of `writes` is among `seen`, was replaced by a write in `seen`, or belongs to a purged
+    /// deletion.
     pub(super) fn accounts_for(&self, seen: Writes, writes: Writes) -> bool {
         writes & !self.with_ancestors(seen | self.purged) == 0
     }
@@ -112,7 +113,7 @@ impl History {
     }
 
     /// Whether a client that has seen `seen`, including the live values `live`, knows of all acknowledged writes of
-    /// `item`. It need not know of a purged deletion, unless that deleted one of its live values.
+    /// `item`. It need not know of a purged deletion, unless the deletion removed one of its live values.
     pub(super) fn is_current(&self, seen: Writes, live: Writes, item: Writes) -> bool {
         let acknowledged = self.results.acknowledged & item;
         self.accounts_for(seen, acknowledged) && self.replaced_by(acknowledged) & live == 0

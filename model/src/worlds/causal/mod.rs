@@ -65,7 +65,7 @@ pub struct Setup {
     pub has_deadlines: bool,
     /// A read first requests content from only one replica.
     pub omits_bytes: bool,
-    /// In a range poll, replicas omit the items that do not outdate the marker.
+    /// In a range poll, replicas omit the items that have no change beyond the marker.
     pub omits_seen: bool,
     /// A sync omits the items that are identical on both replicas, and needs no page if all are.
     pub omits_identical: bool,
@@ -81,7 +81,8 @@ pub struct Setup {
     pub only: Option<Guarantee>,
 }
 
-/// The progress of the layout transition, as far as one party knows. Each stage is one view.
+/// The progress of the layout transition, as far as one node knows. Each stage has its own *view*: a range of active
+/// layouts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Stage {
     #[default]
@@ -102,7 +103,7 @@ pub struct CausalWorld {
     keys: usize,
     /// The dot of each line that is a write. One process coordinates all writes.
     dots: Vec<Option<Dot>>,
-    /// The knowledge of each stage, its replica sets, and their members as a bit mask.
+    /// For each stage: what a node knows about the layouts, the replica sets, and their members as a bit mask.
     knowledge: Vec<Knowledge>,
     sets: Vec<ReplicaSets>,
     members: Vec<u8>,
@@ -157,7 +158,7 @@ impl fmt::Display for Setup {
     }
 }
 
-/// Returns the knowledge of each stage.
+/// Returns what a node knows about the layouts in each stage.
 fn stages(layouts: &[Vec<usize>], nodes: usize) -> Vec<Knowledge> {
     let member = |node: usize| Member {
         id: node_id(node),

@@ -32,15 +32,15 @@ pub(super) struct Node {
     is_entering: bool,
     /// The message in flight between this node and each source of its sync, with the ID of the request.
     pub(super) pulls: BTreeMap<usize, (u64, PullMessage)>,
-    /// The state to which a crash reverts, under the flaws that leave a batch volatile.
+    /// The state to which a crash reverts, in the mutants that do not make a batch of changes durable.
     durable: Option<(VersionVector, Rows)>,
     /// The writes that are rejected if they would add a second value to their item.
     limited_writes: Writes,
-    /// The log of changes, whose generations hold one value each.
+    /// The log of recent changes, which range polls use. Each of its generations holds only one value here.
     change_log: Option<ChangeLog<Key>>,
 }
 
-/// The optional rows stand for digests, and are present only if the sync omits identical items.
+/// A message of a sync. The optional rows stand in for digests, and are present only if the sync omits identical items.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum PullMessage {
     /// A request, and the receiver's item at the start of the requested page.
@@ -97,7 +97,7 @@ impl Node {
         }
     }
 
-    /// Returns a page with at most one item, which is omitted if it does not outdate the marker.
+    /// Returns a page with at most one item, which is omitted if it has no change beyond the marker.
     pub(super) fn scan(&self, start: Key, since: Option<&Marker>) -> Scanned<Key, Bytes> {
         let mut keys = self.candidates(since).filter(|key| *key >= start);
         let is_included =
@@ -258,8 +258,8 @@ impl CausalWorld {
                 match omitted {
                     None => {}
                     Some(earlier) if earlier == node.rows[key] => own_rows.clear(),
-                    // The item has changed since the request. A real node has kept its earlier rows without their
-                    // content.
+                    // The item has changed since the request. The source omitted it as identical to the earlier rows,
+                    // so those are used instead. A real node keeps them without their content.
                     Some(mut earlier) => {
                         earlier.values.values_mut().for_each(|row| *row = ValueRow::Present);
                         page.rows.insert(key, earlier.export::<MutantRules>());

@@ -153,8 +153,8 @@ impl CausalWorld {
         self.check(state, Guarantee::PollMissesNothing, !misses_write);
     }
 
-    /// Drops the delayed requests that would change nothing. Replicas only advance, so such a request never will,
-    /// unless a guard is missing or a row is lost.
+    /// Drops the delayed requests that would change nothing. Such a request cannot change anything later either,
+    /// because replicas never lose a write, unless a guard is missing or a row is lost.
     fn drop_obsolete(&self, state: &mut State) {
         if self.missing_guard.is_some() || self.setup.loses_row {
             return;

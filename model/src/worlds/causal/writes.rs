@@ -28,7 +28,7 @@ impl CausalWorld {
         self.dots[op].expect("every write has a dot")
     }
 
-    /// Starts a write whose client has this token of the writes `seen`, and returns its value.
+    /// Starts a write whose client has read the writes `seen` and sends their token, and returns its value.
     pub(super) fn start_write(&self, state: &mut State, op: usize, mut token: Token, mut seen: Writes) -> Value<Bytes> {
         let value = |op: usize, token: &Token| Value::new(self.dot(op), token, self.content(op), op as u64);
         let line = &self.script[op];

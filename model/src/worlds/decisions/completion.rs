@@ -70,11 +70,12 @@ enum Value {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Progress {
     Waiting,
-    /// The row that the claim wrote, and whether a failed condition reopens the upload.
+    /// Has claimed the upload. Holds the row that it wrote, and whether a failed condition reopens the upload.
     Claimed(Upload, bool),
-    /// The row that the request stores next, if it still holds the claim.
+    /// About to store this row, unless another request has taken over its claim.
     Recording(Upload),
-    /// The row that was read, its writer, and the number of rows in which the object was found dead.
+    /// Running inquiries. Holds the upload's row as it was read, that row's writer, and the number of rows in which the
+    /// object was found dead.
     Inquiring(Upload, Option<usize>, usize),
     Done,
 }
@@ -115,7 +116,7 @@ impl Rows {
         Some("claim the upload")
     }
 
-    /// Writes the object, and returns the state to record; `None` if there is none.
+    /// Tries to write the object, and returns the upload's next state; `None` if the upload's row stays as it is.
     fn write(
         &mut self,
         letter: char,

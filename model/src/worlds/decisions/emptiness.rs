@@ -1,6 +1,7 @@
 //! The deletion of a bucket, while clients give it its first version or K2V item ([`trellis_spec::gate::Contents`]).
 //!
-//! A gate and the rows behind it are atomic here; claims C12 and K6 check them on replicas. Items are in two partitions.
+//! A *gate* is a row that blocks writes to a partition during the deletion. A gate and the rows that it guards are
+//! atomic here; claims C12 and K6 check them on replicas. Items are in two partitions.
 //!
 //! | Letter | Actor |
 //! |---|---|
@@ -32,7 +33,7 @@ const ITEM_PARTITIONS: usize = 2;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Bucket {
     state: BucketState,
-    /// What the bucket's row records now, and what it recorded when the deletion claimed it.
+    /// What the bucket's row records now, and what it recorded when the deletion started.
     contents: Contents,
     claimed_contents: Contents,
     index_gate: Gate,
@@ -47,7 +48,8 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    /// The check of the partition `choice` is inconclusive, if there is such a partition.
+    /// Takes the next step of the deletion. The check of the partition `choice` is inconclusive, if there is such a
+    /// partition.
     fn delete(&mut self, choice: usize, findings: &mut Findings) -> Option<&'static str> {
         let swapped = self.deletion.on_swapped(SwapOutcome::Under(Stamp::ZERO));
         Some(match self.deletion.step() {

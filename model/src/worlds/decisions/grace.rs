@@ -1,8 +1,8 @@
 //! The grace period on a node that is low on space ([`trellis_spec::block::UnreadableSince`]).
 //!
-//! All versions share the same blocks, whose number is the initial state. The node tracks only one shared block. A
-//! download can start until its version is replaced, so every state is checked for data that could be deleted earlier than
-//! a grace period after that.
+//! All versions share the same blocks. The script's initial state gives the number of blocks. The node tracks only one
+//! shared block. A download can start until its version is replaced, so every state is checked for data that could be
+//! deleted earlier than a grace period after that.
 //!
 //! | Letter | Actor |
 //! |---|---|
@@ -40,7 +40,7 @@ pub(super) struct Node {
     references: usize,
     marks: Vec<Option<Mark>>,
     unreadable: UnreadableSince,
-    /// When the version with the manifest page was found dead.
+    /// When the version with the manifest page was proved unable to become current again.
     dead_since_ms: Option<u64>,
 }
 
@@ -109,7 +109,7 @@ impl Node {
         let age_ms = |version: &Version| self.now_ms - version.replaced_ms;
         let is_removable = |mark: &Mark| removable(ReferenceState::Marked(*mark), self.now_ms, grace_ms);
         if self.marks.iter().flatten().any(is_removable) {
-            // A replica that still returns a version is at least as stale as the version's replacement is old.
+            // A replica that still returns a replaced version has been stale at least since that version was replaced.
             let staleness_ms = self.versions.iter().map(age_ms).min().unwrap_or_default();
             findings.require(KEEPS_BLOCKS, staleness_ms >= grace_ms);
             findings.require(

@@ -22,7 +22,7 @@ const END_US: u64 = 13;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Upload {
     now_us: u64,
-    /// When the row was written, by its writer's clock. Every renewal changes it.
+    /// When the row was written, by its writer's clock. A part that renews the upload changes this time.
     row_us: u64,
     /// When the newest part was written: by its writer's clock, and by the true one.
     part_us: Option<(u64, u64)>,
@@ -33,11 +33,11 @@ pub(super) struct Upload {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Progress {
     Waiting,
-    /// A part is in flight, through a node with this choice of clock, until that clock shows this time.
+    /// A part is in flight. Holds the choice of its node's clock, and the part's deadline by that clock.
     Uploading(usize, u64),
     /// The worker has read its clock and the row.
     Evaluating(u64, u64),
-    /// The worker has found the row with this time expired.
+    /// The worker has found the upload expired. Holds the time in the row that it read.
     Aborting(u64),
     Done,
 }

@@ -47,7 +47,7 @@ trait System {
     fn facts(&self) -> Vec<String>;
 }
 
-/// What the last step showed.
+/// The first invariant that the last step violated, and the first required situation that it reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Findings {
     violated: Option<&'static str>,

@@ -1,7 +1,7 @@
 //! Listings across two versioned keys on three replicas ([`trellis_spec::version::page`]).
 //!
-//! Each operation reaches any two replicas. A key that a page cannot resolve is read by an operation, which claims V1 and
-//! V4 cover, so only the other keys are checked.
+//! Each operation reaches any two replicas. If the replicas' pages do not determine a key's versions, a separate
+//! operation reads that key. Claims V1 and V4 cover that operation, so only the other keys are checked here.
 //!
 //! | Letter | Actor |
 //! |---|---|
@@ -37,7 +37,7 @@ pub(super) struct Replicas {
     keys: [[KeyRows<Object>; REPLICAS]; KEYS],
     /// The stamps of the live versions of each key, newest first.
     versions: [Vec<Stamp>; KEYS],
-    /// The number of operations on each key, which is its clock.
+    /// The number of operations on each key, which serves as that key's clock.
     operations: [u64; KEYS],
     is_done: Vec<bool>,
 }

@@ -1,8 +1,9 @@
 //! One partition with one replica, which up to four layouts assign to three nodes.
 //!
 //! A node's *tenure* is a sequence of layouts in which it is the owner, and each tenure has its own rows. The world of
-//! rows checks the requests during a transition. This one checks the decisions between them, with the functions that nodes
-//! call: which layout can follow, which announcements count, and which rows are obsolete.
+//! rows checks the requests during a transition. This world checks the decisions between transitions, with the
+//! functions that nodes call: which layout can follow, which announcements of a finished *sync* (a copy of the
+//! partition) count, and which rows are obsolete.
 //!
 //! | Letter | Actor |
 //! |---|---|

@@ -12,11 +12,12 @@ use super::state::{OBJECT, State, VERSION, default_map, is_locked, live};
 /// A name, and a situation that must be reachable for a size to be meaningful.
 pub(super) type Witness = (&'static str, fn(&RecoveryWorld, &State) -> bool);
 
-/// A rebuilt map skips many versions, so only such a map can reach this one.
+/// A rebuilt map skips many versions, so only a rebuilt map can reach this version.
 const REBUILT_VERSION_MIN: u64 = 100;
 
 impl State {
-    /// The first guarantee that this state violates. Every read that a reconciled node could start is checked.
+    /// The first guarantee that this state violates. Every read is checked that a node could start once it has
+    /// *reconciled* (repaired) the bucket after a force.
     pub(super) fn violation(&self) -> Option<&'static str> {
         if self.failure.is_some() {
             return None;

@@ -101,8 +101,8 @@ impl RecoveryWorld {
 
 /// Each step returns whether its operation has finished.
 impl State {
-    /// The shards that accept a write; empty if a gate has rejected it, and the node has written the gates of its
-    /// bucket.
+    /// The shards that accept a write. If a gate rejects the write, the node rewrites the bucket's gates, and the
+    /// result is empty.
     fn admit(&mut self, node: usize) -> Option<Vec<usize>> {
         let (recovery, is_rolled_back) = (self.nodes[node].recovery, self.system.is_damaged(node));
         if recovery.is_pending() {
@@ -130,8 +130,8 @@ impl State {
         }
     }
 
-    /// Writes the gates from the bucket's row. It waits while that row may have been rolled back, because the row, once
-    /// settled, would have a higher ballot than the versioned gates.
+    /// Writes the gates from the bucket's row. This waits while a forced layout may have rolled that row back. Reading
+    /// the stale row could give it a new, higher ballot, with which it would override the gates that record versioning.
     fn reopen_gates(&mut self, node: usize) -> Option<()> {
         let is_allowed = self.nodes[node]
             .recovery
@@ -226,7 +226,7 @@ impl State {
         Some(true)
     }
 
-    /// Inquires about the objects of the first `writes` writes.
+    /// Checks whether the blocks of the first `writes` writes can be collected.
     fn collect(&mut self, node: usize, writes: u8) -> Option<bool> {
         let route = self.send_request(node)?;
         let rows = self.read(&route);

@@ -21,7 +21,8 @@ fn shard_party(shard: usize) -> Party {
     Party::Node(char::from(b'a' + shard as u8))
 }
 
-/// The partitions in the order in which a failure decides them.
+/// The participant that represents a partition. Partitions are numbered in the order in which the effect of a failure
+/// on them is decided.
 fn partition_party(partition: usize) -> Party {
     let others = [BUCKET, ITEMS].into_iter();
     others.chain((0..).map(shard_party)).nth(partition).unwrap_or(BUCKET)

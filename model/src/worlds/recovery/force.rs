@@ -22,7 +22,7 @@ const SYSTEM: usize = 0;
 const ITEMS: usize = 1;
 const SHARDS: usize = 2;
 
-/// Settling the bucket's row raises its ballot by this much, which exceeds every gate.
+/// A Paxos round on the bucket's row raises its ballot by this much, so that it exceeds the ballot of every gate.
 const SETTLE_BALLOT_GAP: u64 = 100;
 
 /// The progress in deciding which partitions survive a failure.
@@ -35,8 +35,9 @@ pub(super) struct Failure {
 }
 
 impl Partition<Shard> {
-    /// What a minority may hold. Each row can be stale or absent independently, but a replica stores the header of a
-    /// request before its row, so no row is newer than the fence and the gate.
+    /// The states in which a surviving minority of the shard's replicas may be. Each row can be stale or absent
+    /// independently, but a replica stores the header of a request before its row, so no row is newer than the fence
+    /// and the gate.
     fn survivors(&self) -> Vec<Shard> {
         let mut survivors = Vec::new();
         for (position, header) in self.history.iter().enumerate() {
@@ -142,7 +143,8 @@ impl State {
                 (node.map, node.has_items) = (default_map(), false);
             }
         }
-        // A mover's progress shows that no row is missing from the destination.
+        // The mover's progress implies that the destination has all rows. If the force may have invalidated that, the
+        // mover starts its stage again.
         if !Recovery::proves_absence::<MutantRules>(before, self.nodes[0].recovery) {
             self.mover = 0;
         }
@@ -156,7 +158,8 @@ impl State {
     fn lower_expectations(&mut self) {
         let (map, is_rolled_back) = (&self.row().map, self.system.damaged_for != 0);
         let fence = |shard: usize| self.shards[shard].current.fence.as_deref();
-        // A proposal to abandon a move counts as chosen if it survives, unless the destination has seen its rival.
+        // A proposal to abandon a move counts as chosen if it survives, unless the destination has seen a competing
+        // map.
         let abandoned = map.current_move().filter(|moving| moving.stage == Stage::Abandoned);
         let is_abandoned = |shard: usize| {
             let is_proposed = abandoned.is_some_and(|moving| index(moving.destination) == shard);
@@ -164,8 +167,8 @@ impl State {
                 .is_some_and(|fence| fence.end == KeySpan::EMPTY.to || (is_proposed && fence.version < map.version()))
         };
         let remaining_owners = Vec::from_iter(self.owners.iter().copied().filter(|shard| !is_abandoned(*shard)));
-        // Without the owner's claim, a rebuild cannot detect that a damaged former owner has rows whose tombstones were
-        // purged.
+        // Unless the owner's fence covers the key, a rebuild of the map cannot detect that a former owner, which was
+        // rolled back, has rows whose tombstones were purged.
         let is_claimed = fence(self.owners[0])
             .is_none_or(|fence| fence.stable != KeySpan::EMPTY && *fence.stable.from <= *self.key());
         let is_damaged = |shard: usize| self.shards[shard].damaged_for != 0;

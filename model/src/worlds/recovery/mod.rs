@@ -1,18 +1,18 @@
 //! One bucket whose partitions are rolled back by a forced layout, and the [reconciliation](trellis_spec::recovery)
 //! that follows.
 //!
-//! Each partition is a set of atomic registers, as claims C1 to C6 allow. A force leaves a partition intact, or
-//! replaces each of its rows with any earlier value, as the other sizes of C13 allow. The world follows one object key,
-//! which can be on either side of every boundary, and one K2V item. The shard map, the fences, the gates and the
-//! reconciliation are those of `spec`.
+//! Each partition is a set of atomic registers, as claims C1 to C6 allow. A *force* (a layout that an operator imposes
+//! after a loss of nodes) leaves a partition intact, or replaces each of its rows with any earlier value, as the other
+//! sizes of C13 allow. The world follows one object key, which can be on either side of every boundary, and one K2V
+//! item. The shard map, the fences, the gates and the reconciliation are those of `spec`.
 //!
 //! A bucket's index is divided into *shards*, which its *map* lists. Each shard stores a *fence* (its range and a
 //! version of the map) and a *gate* (whether the bucket is versioned or being deleted), and a request's *header*
 //! carries both. The *mover* transfers a range between shards, after which the source's rows have *departed*. See
 //! `docs/design/sharding.md` and `docs/design/forced-layouts.md`.
 //!
-//! All nodes learn of a force at once. A request under the new view makes its replicas reject the old one, so the steps
-//! of a node that learns of the force later can be reordered to precede it.
+//! All nodes learn of a force at once. A request under the forced layout makes its replicas reject the old layout, so
+//! the steps of a node that learns of the force later can be reordered to precede it.
 //!
 //! In a script, `;` separates the operations of one client, `|` separates clients, and the operations before a `:` run
 //! first. Clients are assigned to the nodes round-robin. A force can occur between any two steps.
@@ -209,7 +209,8 @@ impl Model for RecoveryWorld {
     type State = State;
     type Action = Action;
 
-    /// A rebuild breaks ties by shard ID, so later shards have either higher or lower IDs.
+    /// A rebuild of the map breaks ties by shard ID, so both cases are explored: later shards have higher IDs, or lower
+    /// ones.
     fn init_states(&self) -> Vec<State> {
         self.select_rules();
         let orders = [false, true].into_iter().take(1 + usize::from(self.setup.moves > 0));

@@ -104,8 +104,8 @@ impl State {
                     self.send_header(&map, destination)?;
                     self.shards[destination].current.rows = self.read(&[source, destination]);
                 }
-                // A merge brings the rows of another object, so that a rebuild also replaces the shard that owns this
-                // one.
+                // If the key is already in the destination, the move brings in the rows of another object. This covers
+                // a rebuild of the map that replaces the shard which owns the key.
                 if map.route::<MutantRules>(self.key()).shard == moving.destination {
                     self.send_header(&map, destination)?;
                     self.shards[destination].current.other_key = KEYS.iter().position(|key| **key == *moving.keys.from);
@@ -148,7 +148,7 @@ impl State {
             && (fence.as_ref()).is_none_or(|fence| fence.allows_purge::<MutantRules>(fence.version, self.key()))
     }
 
-    /// Purges the object's tombstone. Every replica has reported it, so none can return to an earlier value.
+    /// Purges the object's tombstone. Every replica has reported it, so no rollback can restore an earlier value.
     pub(super) fn purge(&mut self, shard: usize) {
         let Partition { current, history, .. } = &mut self.shards[shard];
         self.purged = self

@@ -18,13 +18,13 @@ use crate::worlds::rules::MutantRules;
 /// The progress of one node. Each step freezes a shard, runs a merge, or replaces the bucket's row.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Rebuild {
-    /// The row that is replaced, and the record of the new one.
+    /// The bucket's row that the rebuild replaces. `record` is the content of the new row.
     row: BucketRow,
     record: BucketRecord,
     fences: Vec<Fence>,
-    /// The reports of the first shards of `fences`.
+    /// The reports of the shards that are frozen so far, in the order of `fences`.
     frozen: Vec<FrozenShard>,
-    /// The result, with the merges that are left.
+    /// The new map, with the merges that have yet to run.
     rebuilt: Option<Rebuilt>,
 }
 
@@ -68,7 +68,7 @@ impl State {
         self.write_record(node, rebuild.record);
         self.write_map(node, rebuilt.map);
         if !self.is_reconciled {
-            // The key is handed over, and the other shards become former owners.
+            // From now on, only the shards to which the new map routes the key count as its owners.
             self.owners = self.route(&self.row().map);
         }
         Some(Reconciliation::fencing(self.row().map.clone(), &rebuild.fences))

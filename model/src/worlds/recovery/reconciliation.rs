@@ -119,7 +119,7 @@ impl State {
             *damaged_for &= !(1 << node);
         }
         if !self.is_reconciled && self.row().state != BucketState::Deleted {
-            // Whatever is readable now must stay so.
+            // The values that are readable now must remain readable.
             let route = self.route(&self.row().map);
             let readable = self.read(&route);
             self.expected = [OBJECT, VERSION, LOG].map(|row| self.expected[row].max(readable[row]));

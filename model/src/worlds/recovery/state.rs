@@ -18,14 +18,14 @@ use crate::worlds::rules::MutantRules;
 
 /// The possible object keys, which are also the keys at which a move can start.
 pub(super) const KEYS: [&[u8]; 3] = [b"", b"b", b"c"];
-/// The byte of the bucket's ID. That of another shard differs from it by the shard's index.
+/// The byte from which the bucket's ID is built. The byte of a shard's ID differs from it by the shard's index.
 const BUCKET: u8 = 100;
 
 /// The row of the unversioned object or the null version. The K2V item also has this index, in its own partition.
 pub(super) const OBJECT: usize = 0;
 /// The row of the newest version.
 pub(super) const VERSION: usize = 1;
-/// The attempt log of that version.
+/// The row that lists the attempts to write the newest version.
 pub(super) const LOG: usize = 2;
 
 /// The rows [`OBJECT`], [`VERSION`] and [`LOG`] of the key.
@@ -118,7 +118,8 @@ pub struct State {
     pub(super) writes_at_force: u8,
     /// Whether any force has damaged the system partition.
     pub(super) was_rolled_back: bool,
-    /// Whether a reconciliation, and the audit that follows it, have finished since the last force.
+    /// Whether a reconciliation, and the search for locked versions that follows it, have finished since the last
+    /// force.
     pub(super) is_reconciled: bool,
     pub(super) is_audited: bool,
     /// What a read must return. Between a force and the first reconciliation, this is a lower bound.

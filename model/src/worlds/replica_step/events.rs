@@ -28,11 +28,11 @@ const ENABLED: GateState = GateState {
 /// Something that happens to the replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// A versioned request, with the gate that it carries.
+    /// A versioned request, with the bucket's versioning state (*gate*) as its sender knows it.
     Key(GateState, version::Request<RowValue>),
     /// A request for a single row.
     Row(RowId, Request<Value>),
-    /// A copy from a sync, or from a mover with this fence version.
+    /// A row that is copied from another replica or, with this version of the shard map, from another shard.
     Copy(RowId, Accepted<Value>, Option<u64>),
     /// A request from a node that has another layout with the same version.
     RivalLayout,

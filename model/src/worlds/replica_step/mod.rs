@@ -37,7 +37,8 @@ const CLOCK: Clock = Clock {
     skew_us: 10,
     due_ms: 0,
 };
-/// A ceiling between the ballots of the versions and those of their repairs.
+/// The durable upper bound on the replica's ballots. It lies between the ballots of the versions and those of their
+/// repairs.
 const CEILING: Stamp = Stamp::new(5, 9);
 
 /// The events of a script, and the guard that is missing, if any.
@@ -171,7 +172,8 @@ impl State {
     ) -> Option<&'static str> {
         let served = outcome.as_ref().ok()?;
         let changes = (served.transaction.as_ref()).map_or(&[][..], |transaction| transaction.changes.as_slice());
-        // Until the gate is versioned, the null version's row is that of an ordinary object.
+        // Until the replica has recorded that the bucket is versioned, the null version's row is that of an ordinary
+        // object.
         let is_versioned = |changed: RowRef| {
             changed != RowRef::Target || row != RowId::Version(VersionId::Null) || self.gate.gate.is_versioned()
         };
@@ -216,7 +218,7 @@ impl State {
         properties.into_iter().find(|(_, holds)| !holds).map(|(name, _)| name)
     }
 
-    /// Whether the rule of the key gives the same response and rows if it has all rows of `last`.
+    /// Whether the versioning rules give the same response and rows when all rows of `last` are loaded in advance.
     fn matches_all_rows(&self, last: &State, event: &Event, reply: &Reply<Value, RowValue>) -> bool {
         let (Event::Key(_, request), Reply::Key(response, _), None) = (event, reply, last.lost_head) else {
             return true;

@@ -32,7 +32,7 @@ pub struct BlockReplica {
 /// A step that concerns the block, and has no counterpart in a row world. Nodes are numbered from zero, by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlockAction {
-    /// The collector inquires whether the version of this operation is dead.
+    /// The garbage collector checks whether the version of this operation is *dead*: unable to become current again.
     Inquire(OpIndex),
     /// A node receives a request to store the block, and crashes after the first step.
     Cut {
@@ -77,7 +77,7 @@ pub enum Program {
     Abort,
     /// Resumes a stalled completion of an upload that has since been aborted, and writes the row.
     Resume,
-    /// Has already claimed the upload for completion, and writes the row.
+    /// Has already recorded its completion in the upload's row, and writes the object's row.
     Finish,
     /// Deletes the bucket.
     DropBucket,

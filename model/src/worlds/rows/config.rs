@@ -105,9 +105,9 @@ pub enum Stamps {
 pub enum Witness {
     /// The exact specification of [`crate::search::history`].
     History,
-    /// By stamps: a read that starts after a write was acknowledged returns no older version.
+    /// Compares only stamps: a read that starts after a write was acknowledged returns no older version.
     AfterWrites,
-    /// By stamps: a read that starts after another read has returned returns no older version.
+    /// Compares only stamps: a read that starts after another read has returned returns no older version.
     AfterReads,
 }
 

@@ -40,7 +40,7 @@ fn is_linearizable(world: &World, state: &State) -> bool {
     history::is_valid(&world.entries(state), world.script.keys(), WriteMode::Strict)
 }
 
-/// For the script `W;R`: the read returns the write if that was acknowledged and a survivor holds it.
+/// For the script `W;R`: the read returns the write if the write was acknowledged and a surviving replica holds it.
 fn reads_surviving_write(world: &World, state: &State) -> bool {
     let is_lost = |column: u8| world.force.as_ref().is_some_and(|force| force.lost.contains(&column));
     let mut survivors = (0..).zip(&state.columns).filter(|(column, _)| !is_lost(*column));

@@ -150,7 +150,7 @@ pub struct World {
     pub deadlines: Deadlines,
     /// Whether objects have bodies.
     pub body: Body,
-    /// How the deletion of a bucket treats the suspects of its listing.
+    /// How the deletion of a bucket treats listed rows on which no majority agrees.
     pub suspects: Suspects,
     /// Whether listings try to skip tombstones before each page.
     pub skips: bool,
@@ -244,7 +244,8 @@ impl World {
         World { sorted: false, ..self }
     }
 
-    /// The same world, unsorted and with replies received in separate steps, as a [search] in strides requires.
+    /// The same world, unsorted and with replies received in separate steps, as a [search] in *strides* (sequences of
+    /// steps that are taken as one) requires.
     pub fn with_separate_replies(self) -> Self {
         World {
             fusion: Fusion::Apart,
@@ -306,7 +307,8 @@ impl World {
     }
 }
 
-/// With a single layout, epoch fencing gives the same result for every request, so it is evaluated only once.
+/// With a single layout, the check of a request's view gives the same result for every request, so it is evaluated only
+/// once.
 fn admitted(knowledge_by_view: &BTreeMap<View, Knowledge>) -> Admitted {
     let (view, knowledge) = knowledge_by_view.iter().next().expect("there is a layout");
     knowledge

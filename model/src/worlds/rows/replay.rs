@@ -181,7 +181,7 @@ type Delayed = (char, View, Key, Request<RowValue>);
 impl World {
     /// The plan for these steps from the initial state with index `start`. Fails if a step is not enabled.
     pub(crate) fn replay_plan(&self, start: usize, steps: &[Action]) -> Result<ReplayPlan, ReplayPlanError> {
-        // The model starts after the prelude, but a replay must perform it too.
+        // The search starts after the world's fixed first steps (`prelude`), but a replay must perform those too.
         let world = World {
             prelude: &[],
             ..self.clone()

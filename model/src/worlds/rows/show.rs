@@ -1,6 +1,6 @@
 //! Describes the states and steps of a row world as text.
 //!
-//! [`show_rows`](crate::worlds::rows) defines *column*, *slot*, *seat*, *view*, *floor* and *late request*.
+//! [`rows`](crate::worlds::rows) defines *column*, *slot*, *seat*, *view*, *floor* and *late request*.
 
 use std::fmt;
 

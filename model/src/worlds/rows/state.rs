@@ -93,7 +93,7 @@ pub struct LayoutState {
     pub synced: LayoutVersion,
     /// Its newest layout when it dropped its rows; zero if it has not dropped them.
     pub dropped: LayoutVersion,
-    /// The value of `entered` for which a sync has raised its purge watermark.
+    /// The value that `entered` had when a sync last raised the node's purge watermark.
     pub raised: LayoutVersion,
     /// Whether it may have lost rows.
     pub standing: Disk,
@@ -107,7 +107,7 @@ pub enum Disk {
     Whole,
     /// Rows may be missing, so the node serves no request.
     Damaged,
-    /// The first row is corrupt. Its cell is the substitute that `spec` defines.
+    /// The first row is corrupt. It is stored as the placeholder that `spec` defines for a corrupt row.
     CorruptRow,
 }
 

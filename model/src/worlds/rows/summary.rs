@@ -26,7 +26,7 @@ pub enum RequestKind {
     WriteBack,
     /// Promise a ballot for a new value.
     Prepare,
-    /// Promise a ballot for settling the existing value.
+    /// Promise a ballot under which the existing value will be accepted again.
     Settle,
     /// Accept a value under a promised ballot.
     Accept,
@@ -55,7 +55,7 @@ pub enum ReplySummary {
     Accept,
     /// The request was rejected because of a higher ballot.
     Nack,
-    /// The gate is closed.
+    /// The write was rejected because the bucket is being deleted.
     Gated,
     /// The stamp is too far ahead.
     TooFarAhead,

@@ -81,7 +81,7 @@ pub(super) struct StepContext<'a> {
     pub(super) endpoint: &'a mut Endpoint,
 }
 
-/// The ID of a shard. That of shard 0 is the bucket's.
+/// The ID of a shard. Shard 0 has the bucket's ID.
 pub(super) fn shard_id(shard: usize) -> ShardId {
     BucketId([shard as u8; 16])
 }
@@ -105,7 +105,8 @@ impl Job {
 }
 
 impl Actor {
-    /// An idle actor. Incarnations are even, so the ballot of a pending row is never the stamp of another coordinator.
+    /// An idle actor. Incarnations are even, because a version that is proposed but not yet live is stored under the
+    /// stamp just below its own, which must not be the stamp of another coordinator.
     pub(super) fn new(index: usize) -> Self {
         Actor::idle(Issuer::new(Incarnation(2 * (index as u64 + 1))), 0)
     }

@@ -55,7 +55,8 @@ impl ShardWorld {
 
     fn row_violation(&self, state: &State, script: &Script, records: &[Option<Record>]) -> Option<&'static str> {
         let mut entries = entries(script, records);
-        // The gates keep a read from returning a minority's value.
+        // During and after a deletion, closed gates prevent a read from returning a value that only a minority holds,
+        // so only the history is checked.
         if state.bucket != BucketState::Active {
             let holds = history::is_valid(&entries, script.keys(), WriteMode::Available);
             return (!holds).then_some("no object is acknowledged in a deleted bucket");
@@ -129,8 +130,8 @@ impl ShardWorld {
             && (0..self.operations()).all(|op| state.history.is_definite(op) == Some(true))
     }
 
-    /// Whether two layouts are active in the joint stage. Trivially true if no layout changes, if nothing moves, or
-    /// after an opening.
+    /// Whether two layouts are active in the joint stage. Trivially true if no layout changes, if no range moves, or if
+    /// the world starts with a fixed sequence of steps.
     pub(super) fn has_overlap(&self, state: &State) -> bool {
         let is_joint = state
             .map()

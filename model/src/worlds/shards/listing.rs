@@ -28,7 +28,7 @@ pub(super) struct Lister {
     reply_filter: ReplyFilter,
     /// The first key of the current page.
     from: RowKey,
-    /// The end of that page's route.
+    /// The end of the key range that the current page's shard serves.
     end: Option<RowKey>,
     objects: Vec<(Key, OpIndex)>,
     phase: Phase,
@@ -47,7 +47,7 @@ enum Phase {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Deleter {
     deletion: Deletion,
-    /// The shards of the claimed map that have gates.
+    /// The shards that have gates, according to the map at the start of the deletion.
     gates: Vec<usize>,
     /// The number of gates that are set, and the replicas that hold the next one.
     gates_set: usize,

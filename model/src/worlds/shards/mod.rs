@@ -104,7 +104,8 @@ struct Partition {
     /// The index of node 0 among all replicas.
     first: usize,
     replication: usize,
-    /// The knowledge and the quorum of each view that the partition can reach.
+    /// For each view that the partition can reach, what a node knows about the layouts, and the replica sets of a
+    /// quorum.
     views: Vec<(Knowledge, ReplicaSets)>,
 }
 
@@ -131,7 +132,7 @@ pub enum Action {
         #[serde(skip)]
         stores_fence_last: bool,
     },
-    /// A replica starts to collect reports about a tombstone.
+    /// A replica starts to purge a tombstone, by checking that all replicas hold it.
     StartPurge {
         /// The actor.
         actor: usize,

@@ -1,4 +1,5 @@
-//! The node that drives one stage of a move. It stops when a replica rejects its map.
+//! The node that drives one stage of a *move*, which transfers a key range to another shard. It stops when a replica
+//! rejects its map.
 //!
 //! [`shards`](crate::worlds::shards) defines *map*, *stage*, *fence*, *floor* and *view*.
 
@@ -119,8 +120,8 @@ impl Mover {
         self.start_step(context)
     }
 
-    /// Starts the current step of the stage. The mover does not await the removal, so the next move can start while
-    /// departed rows remain anywhere.
+    /// Starts the current step of the stage. The mover does not wait for the source to remove the moved rows, so the
+    /// next move can start while any replica still has them.
     fn start_step(&mut self, context: &mut StepContext<'_>) -> bool {
         let moving = current_move(context);
         let phase = match moving.stage.steps::<MutantRules>().get(self.step) {

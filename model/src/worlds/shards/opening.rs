@@ -89,13 +89,14 @@ impl ShardWorld {
         state
     }
 
-    /// The positions at which a shuffle of the clocks swaps, each with its number of choices.
+    /// The swaps of a shuffle of the clocks: the position of each swap, and its number of choices.
     fn clock_swaps(&self) -> impl Iterator<Item = (usize, usize)> {
         let positions = (self.prelude + 1..self.roles.len()).filter(|_| self.setup.skews_clocks);
         positions.map(|position| (position, position - self.prelude + 1))
     }
 
-    /// Draws an order of all actors' clocks. Its digits, in a mixed radix, are the choices of a shuffle.
+    /// Draws an order of all actors' clocks. The order is encoded as a mixed-radix number, with one digit for each swap
+    /// of a shuffle.
     pub(super) fn random_clock_order(&self, rng: &mut Rng) -> usize {
         let (mut order, mut scale) = (0, 1);
         for (_, choices) in self.clock_swaps() {

@@ -1,4 +1,5 @@
-//! Layout syncs and repairs. Both are a [`Sync`], which pulls from the older layout or, if there is none, from its own.
+//! Layout syncs and repairs. Both are a [`Sync`], which copies rows from the replicas of the older layout or, if there
+//! is none, of the current layout. If it cannot copy a row, it *settles* the row with a Paxos round.
 //!
 //! A node stores the rows of a page in any order, so the fence and the gate are stored after the object row of their
 //! page. A sync whose view is rejected stops, and can start again.
@@ -33,7 +34,8 @@ pub(super) struct Repair {
     phase: Phase,
 }
 
-/// The progress of a repair. `Settling` and `Storing` concern a row that is settled through the map.
+/// The progress of a repair. `Settling` and `Storing` concern a row that is settled on the shards to which the map
+/// routes it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Phase {
     /// The sync pulls a page, or settles a row without a header.

@@ -86,7 +86,7 @@ pub(super) enum Call {
     Scan(RowKey),
     SetGate(GateState),
     Floor,
-    /// A mover's request for a page of a range. Every page has one row.
+    /// A request for a page of a range that is moving to another shard. Every page has one row.
     Pull(Option<Row>, KeySpan),
     Copy(Row, Accepted<Value>),
     /// A comparison's request for the fence.
@@ -132,7 +132,7 @@ impl Message {
         self.header.as_ref().map_or(0, |header| header.fence.version)
     }
 
-    /// The request to the replica's step. Calls that are not about one key only pass its first stages.
+    /// The request to the replica's step. For a call that is not about one key, the step runs only its initial checks.
     fn step_request(&self) -> StepRequest<'_> {
         let header = self.header.as_deref();
         let (row, operation) = match &*self.call {

@@ -43,7 +43,7 @@ pub(super) const CONTROL_SLOTS: Range<Slot> = Slot::Fence..Slot::Object(Row {
 const SHORT_PAGE_NODE: NodeId = NodeId(3);
 
 impl Slot {
-    /// The row of a slot that is being settled.
+    /// The object row that this slot names, for a sync that runs a Paxos round on it.
     pub(super) fn object(self) -> Row {
         match self {
             Slot::Object(row) => row,

@@ -49,7 +49,7 @@ pub struct State {
     /// The client that started in the last step.
     pub(super) starting: Option<usize>,
     pub(super) history: Arc<History>,
-    /// Whether the collector has proved the objects of key 0 dead.
+    /// Whether the collector has proved that no object of key 0 can become current again.
     pub(super) is_dead: bool,
     pub(super) violated: Option<&'static str>,
 }

@@ -29,7 +29,8 @@ pub(super) type Position<'a> = (&'a Partition, NodeId);
 #[derive(Clone, Copy)]
 pub(super) struct StepRequest<'a> {
     pub(super) view: View,
-    /// Whether the request needs an open replica, rather than being part of a sync.
+    /// Whether the replica must have obtained its floor before it serves the request. The requests of a sync do not
+    /// need that.
     pub(super) needs_floor: bool,
     pub(super) header: Option<&'a Header>,
     /// The row that the request addresses, and that the fence applies to.
@@ -83,7 +84,7 @@ impl Replica {
     }
 
     /// Calls the step, and stores what it adopts and changes. The replica learns a layout from the request that needs
-    /// it. An adoption is returned only if the replica `crashes_before_fence`.
+    /// it. If the replica `crashes_before_fence`, the step's request to store a newer fence is returned instead.
     pub(super) fn step(
         &mut self,
         position: Position<'_>,
@@ -117,7 +118,8 @@ impl Replica {
         }
     }
 
-    /// Stores a settled value for the replica's own sync, or returns the promise that prevents it.
+    /// Stores a chosen value that the replica has copied from its peers, or returns the higher promise that prevents
+    /// this.
     pub(super) fn copy(&mut self, position: Position<'_>, row: Row, value: &Accepted<Value>) -> Result<(), Stamp> {
         let request = StepRequest {
             view: self.view,

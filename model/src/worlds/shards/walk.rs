@@ -26,7 +26,7 @@ const BURST_LENGTHS: [usize; 12] = [1, 1, 2, 2, 3, 3, 4, 5, 7, 10, 16, 40];
 /// The upper bounds of a pause.
 const PAUSES: [u64; 12] = [4, 4, 4, 4, 4, 4, 32, 32, 32, 256, 256, STALL];
 const STALL: u64 = 2048;
-/// While a write of an actor is outstanding, it stalls after one in this many steps.
+/// An actor with an outstanding write stalls after a step with a probability of one in this number.
 const STALL_ODDS: u64 = 10;
 
 /// Runs `walks` walks, or stops at the first violation.

@@ -31,7 +31,8 @@ pub enum Guarantee {
     /// V5: a version with an acknowledged lock is live and locked on every quorum, unless a client lifts or bypasses
     /// the lock.
     Locked,
-    /// V2: a new owner can settle any row of the key, regardless of the rows that it has obtained so far.
+    /// V2: a replica that joins in a new layout can *settle* (complete a Paxos round on) any row of the key, regardless
+    /// of the rows that it has copied so far.
     Syncable,
 }
 

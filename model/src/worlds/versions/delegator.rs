@@ -1,4 +1,4 @@
-//! The driver of an operation that [delegates](Operation::delegating) its repairs, as those of a node do.
+//! The driver of an operation that [delegates](Operation::delegating) its repairs, as the operations of a real node do.
 //!
 //! The repairs of a batch take turns, one round each. The first run of tombstones that a search finds is skipped down
 //! to the oldest row, whatever the rows hold, to show that no result depends on a skip.

@@ -57,8 +57,8 @@ impl Change<Legacy> for Replace {
 }
 
 impl Sender {
-    /// The state in which a coordinator would run this operation. With `suspends_last`, versioning is enabled before it
-    /// is suspended.
+    /// The bucket state that a coordinator must assume in order to run this operation. With `suspends_last`, versioning
+    /// is enabled before it is suspended.
     pub(super) fn of(kind: Kind, suspends_last: bool) -> Self {
         if matches!(kind, Kind::Unversioned(_)) {
             return Sender::Unversioned;
@@ -72,7 +72,7 @@ impl Sender {
         Sender::Versioned(GateState { gate, ballot })
     }
 
-    /// The row that a request addresses, and the operation of the replica's step as which this sender sends it.
+    /// Converts a request of this sender into the row that it addresses and the operation for the replica's step.
     pub(crate) fn operation(self, request: &Request<Object>) -> (RowId, Operation<'_, Legacy, Object>) {
         match (self, request) {
             (Sender::Versioned(gate), _) => (RowId::Current, Operation::Key(gate, request)),
@@ -108,8 +108,8 @@ impl StaleOperation {
         }
     }
 
-    /// `gate` combines the gates in all replies so far. A request that has to be repeated as a versioned one ends here.
-    /// `ballot` receives the ballot of the row that was written or read.
+    /// Handles an input. `gate` combines the gates in all replies so far. If the request would have to be repeated as a
+    /// versioned request, the operation ends instead. `ballot` receives the ballot of the row that was written or read.
     pub(super) fn on(
         &mut self,
         input: register::Input<Legacy>,

@@ -1,7 +1,8 @@
 //! A layout change from the replicas ABC to BCD, in which D obtains the rows of the key one at a time, in any order.
 //!
 //! Claims C6 and C7 check the transition itself, so its steps are atomic here: all coordinators and replicas adopt a
-//! view at once, and D copies or settles a row in one step. Operations run between these steps.
+//! view at once, and D copies or *settles* (runs a Paxos round on) a row in one step. Operations run between these
+//! steps.
 //!
 //! [`versions`](crate::worlds::versions) defines *view* and *floor*.
 

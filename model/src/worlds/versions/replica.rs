@@ -67,7 +67,8 @@ impl Replica {
             register::Request::Read(_) => false,
             register::Request::Prepare { ballot, .. } => *ballot > promised,
             register::Request::Write(new) | register::Request::WriteBack(new) | register::Request::Accept(new) => {
-                // The activation of a null version changes that version's row, although it addresses the current row.
+                // The request that makes a proposed null version live (its *activation*) addresses the current row, but
+                // changes the null version's row.
                 let is_activation = matches!(request, register::Request::Write(_))
                     && new.content.live().is_some_and(|version| !version.is_live());
                 is_activation || (new.ballot >= promised && new.ballot > stored)

@@ -157,7 +157,7 @@ impl VersionWorld {
         }
     }
 
-    /// The state after the prelude.
+    /// The state after the *prelude*: the operations that run before the search starts.
     pub(super) fn initial_state(&self, ranks: &[u64]) -> State {
         let mut state = self.empty_state(ranks, self.nodes());
         for op in 0..self.script.prelude {
@@ -232,7 +232,8 @@ impl VersionWorld {
         })
     }
 
-    /// The row that an operation settles. Maintenance finds rows whose IDs no response has revealed.
+    /// The row on which a maintenance operation runs a Paxos round. Unlike a client, it can address a row whose ID no
+    /// response has revealed.
     fn settled_row(&self, state: &State, op: usize) -> Option<RowId> {
         let Kind::Settle(target) = self.script.lines[op].kind else {
             return None;
@@ -376,7 +377,8 @@ impl VersionWorld {
         let Some(machine) = self.invoke(state, op, view.sets()) else {
             return;
         };
-        // Incarnations are even, so the ballot of a pending row is never the stamp of another coordinator.
+        // A version that is proposed but not yet live is stored under the stamp just below its own. Incarnations are
+        // even, so that ballot is never the stamp of another coordinator.
         let mut issuer = Issuer::new(Incarnation(2 * (op as u64 + 1)));
         let stamp = issuer.issue(clock_us, Stamp::ZERO);
         state.calls[op].progress = Progress::Running(Arc::new(Coordinator {

@@ -14,8 +14,8 @@ use super::gate::{StaleOperation, map_outcome};
 use super::script::{Expect, Object};
 use crate::worlds::rules::MutantRules;
 
-/// A client's command, the maintenance of one row, or an unversioned operation with the gates that it has encountered
-/// and the ballot of its result.
+/// A client's command, the maintenance of one row, or an unversioned operation. An unversioned operation also records
+/// the gates that it has encountered, and the ballot of its result.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Task {
     Command(Box<Operation<Object, Expect, MutantRules>>),

@@ -61,7 +61,7 @@ pub(super) async fn create(
         false => RightChange::AllowRead,
     };
     if let Err(error) = store.change_permission(&bucket.name, &key.id, change).await {
-        // If this fails too, the key is harmless: its secret is never shown.
+        // If the deletion fails too, the leftover key is harmless, because its secret is never shown.
         let _ = store.delete_key(key.id.as_str()).await;
         return Err(error.into());
     }
@@ -72,7 +72,8 @@ pub(super) async fn create(
     }))
 }
 
-/// Deletes a key that can use this bucket and nothing else. Only operators may delete a key that was not created for it.
+/// Deletes a key that can use this bucket and nothing else. Only operators may delete a key that was not created for
+/// this bucket.
 pub(super) async fn delete(
     context: &AdminContext,
     actor: &Actor,

@@ -53,8 +53,8 @@ pub(super) async fn forget(
     })
 }
 
-/// Resolves an ID prefix. Listed nodes take precedence over former ones, because the operator chose the prefix from the
-/// list.
+/// Resolves a prefix of a node ID. Nodes that `trellis node list` shows take precedence over former nodes, because the
+/// operator chose the prefix from that list.
 fn find_node(context: &AdminContext, knowledge: &Knowledge, prefix: &str) -> Result<NodeName, AdminError> {
     let membership = context.membership();
     let members = |layout: &Layout| layout.members.iter().map(NodeName::of).collect::<Vec<_>>();

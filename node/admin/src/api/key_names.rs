@@ -42,7 +42,8 @@ pub(super) fn find<'k>(
     }
 }
 
-/// Like [`find`], but the keys that were created for the bucket take precedence, as its owner expects.
+/// Like [`find`], but the keys that were created for the bucket take precedence over global names, as the bucket's
+/// owner expects.
 pub(super) fn find_for_owner<'k>(
     keys: &'k [KeySummary],
     id_or_name: &str,

@@ -95,7 +95,7 @@ pub fn serve(env: &Env, data_dir: &Path, context: AdminContext) -> Result<AdminS
 
 impl Drop for AdminServer {
     fn drop(&mut self) {
-        // If this fails, the next start replaces the stale socket.
+        // If the removal fails, the node replaces the stale socket when it next starts.
         let _ = socket::remove(&self.socket);
     }
 }

@@ -1,10 +1,12 @@
 //! Removes a content-addressed bucket that does not allow deletion, together with its objects.
 //!
-//! No client can empty such a bucket, so this is the only way to free its space. Each request deletes one page of objects, and the
-//! last one deletes the bucket. The node keeps no state between requests.
+//! In a content-addressed bucket, every key ends in the hash of its object. If deletion is not allowed, no client can
+//! empty the bucket, so this is the only way to free its space. Each request deletes one page of objects, and the last
+//! request deletes the bucket. The node keeps no state between requests.
 //!
-//! K2V items, or the reconciliation after a forced layout, would keep the bucket from being deleted. Each request checks for
-//! both before it changes anything, and the first one also checks that every shard has a quorum.
+//! A bucket cannot be deleted while it has items of the K2V key-value API, or while the cluster reconciles its buckets
+//! with the data that survived a forced layout (`docs/design/forced-layouts.md`). Each request checks for both before
+//! it changes anything. The first request also checks that every shard (key range) of the bucket has a quorum.
 
 use std::ops::Bound;
 
@@ -135,14 +137,16 @@ async fn delete_page(
     Ok(PurgePage { objects, cursor })
 }
 
-/// Changes the settings for the purge, or leaves them unchanged if a K2V item is written before every node applies them.
+/// Disables local reads, sets a quota of zero objects, and waits until every node applies these settings. If a K2V item
+/// was written in the meantime, restores the previous settings and fails.
 async fn stop_writes(
     store: &ClusterStore,
     origin: &Origin,
     bucket: &BucketInfo,
     settings: &Settings,
 ) -> Result<(), AdminError> {
-    // Local reads assume that objects never disappear, and new objects or items would keep the bucket from becoming empty.
+    // Local reads, which one replica serves without a quorum, assume that objects never disappear. New objects or K2V
+    // items would keep the bucket from becoming empty.
     let mut change = Consistency::default().change(settings);
     let no_objects = Quota {
         objects: Some(0),

@@ -86,7 +86,8 @@ impl From<&Sample> for TrafficTotals {
 
 pub(super) async fn show(context: &AdminContext) -> Traffic {
     let coordinator = context.coordinator();
-    // The time is read first, because a slow peer must not make the last interval appear longer than its samples.
+    // The end time is read before the peers are queried. Otherwise a slow peer would make the last interval appear
+    // longer than the period that its samples cover.
     let end_ms = context.now_ms();
     let local_reply = TrafficReply::History(NodeHistory::of(&coordinator.replica));
     let peers = traffic_of_peers(coordinator).await.into_iter();

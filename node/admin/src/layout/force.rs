@@ -1,5 +1,6 @@
-//! Forces a layout that excludes permanently lost nodes. This is needed if the remaining nodes cannot elect a layout,
-//! if a partition has lost its quorum, or if a transition waits for data that only the lost nodes may have.
+//! Forces a layout that excludes permanently lost nodes. This is needed if the remaining nodes cannot elect a layout
+//! (agree on it with Paxos), if a partition has lost its quorum, or if a *transition*, the data migration to a new
+//! layout, waits for data that only the lost nodes may have.
 //!
 //! A request is rejected if forcing is unnecessary, if a node to be declared lost may still be running, or if the
 //! forced layout would depend on unreachable nodes.
@@ -59,8 +60,8 @@ pub async fn force(context: &AdminContext, force: Force) -> Result<ForceReport, 
     }
 }
 
-/// The error message for a lost election. The winner may have been forced by an earlier request whose response was
-/// lost.
+/// The error message if the nodes elected another layout, `winner`, instead of the proposed one. An earlier request
+/// whose response was lost may have forced `winner`.
 fn lost_election_message(winner: &Layout) -> String {
     let version = winner.version.0;
     match &winner.forced {
@@ -76,8 +77,8 @@ fn lost_election_message(winner: &Layout) -> String {
     }
 }
 
-/// The error for a failed attempt to force. If a majority of the storage nodes remains, it has to elect even a forced
-/// layout.
+/// The error for a failed attempt to force a layout. If a majority of the storage nodes remains, even a forced layout
+/// needs the votes of that majority.
 fn force_error(error: &ElectError, node_names: &BTreeSet<NodeName>) -> AdminError {
     let next_step = match error {
         ElectError::Unreached => {

@@ -41,8 +41,8 @@ fn version_report(snapshot: &LayoutSnapshot, layout: &Layout) -> VersionReport {
     }
 }
 
-/// The nodes that are still copying partitions for the newest layout, according to a survey of all nodes. A node is
-/// omitted if it has announced completion since the survey.
+/// The nodes that are still copying partitions for the newest layout, according to the last time that all nodes were
+/// queried (the *survey*). A node is omitted if it has announced completion since then.
 pub(crate) fn node_migrations(
     survey: &RedundancySurvey,
     snapshot: &LayoutSnapshot,
@@ -67,7 +67,7 @@ pub(crate) fn node_migrations(
     syncing.filter_map(migration).collect()
 }
 
-/// The sync progress of a layout, summed over its nodes.
+/// How many partition replicas of a layout have been copied to their assigned nodes, summed over all its nodes.
 pub(super) fn progress(snapshot: &LayoutSnapshot, layout: &Layout) -> Progress {
     layout.members.iter().fold(Progress::default(), |sum, member| {
         let Progress { synced, shares } = progress_of(snapshot, layout, member.id);

@@ -1,4 +1,6 @@
 //! Error messages for layout changes. They name the affected nodes and the next step.
+//!
+//! Layout changes are *staged* when an operator has requested them on one node, but has not applied them yet.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -79,7 +79,7 @@ pub async fn show(context: &AdminContext) -> Result<LayoutReport, AdminError> {
     })
 }
 
-/// Verifies the optimality proof of the layout.
+/// Verifies the layout's proof that no placement has more capacity, or the same capacity with less data to migrate.
 fn verify_proof(snapshot: &LayoutSnapshot, newest: &Layout) -> Placement {
     match newest.check(snapshot.predecessor(newest)) {
         Ok(()) => Placement::Proven,
@@ -250,8 +250,8 @@ fn require_election_quorum(context: &AdminContext, newest: &Layout) -> Result<()
     Err(admin_error(StatusCode::SERVICE_UNAVAILABLE, message))
 }
 
-/// Fails if a partition has no quorum. It could not migrate to any new layout, and client requests would still need a
-/// quorum in the old one.
+/// Fails if a partition has no quorum. Such a partition could not migrate to any new layout, and client requests would
+/// still need a quorum in the old layout.
 fn require_no_stuck_partitions(context: &AdminContext) -> Result<(), AdminError> {
     let Some(Stuck {
         partitions,

@@ -1,4 +1,6 @@
 //! Plans the next layout, and converts the plan to a [`Preview`].
+//!
+//! Layout changes are *staged* when an operator has requested them on one node, but has not applied them yet.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +24,7 @@ use crate::plan::{
 use crate::status::context::AdminContext;
 use crate::status::transition::Role;
 
-/// Creates a planner that uses this node's view of the cluster.
+/// Creates a planner that uses the layouts that this node knows, and its connections to other nodes.
 pub(super) fn planner(context: &AdminContext) -> Planner<'_, impl Fn(&Member) -> bool + Sync> {
     let is_reachable = |member: &Member| context.is_connected(PeerId(member.key));
     Planner::new(context.coordinator(), is_reachable)
@@ -138,7 +140,8 @@ impl Draft {
     }
 }
 
-/// A hash of the layout that omits the fields which change during a migration, so that a preview remains valid.
+/// A hash of the layout without the optimality proof and without the nodes that are ineligible for each partition.
+/// Those fields change as a migration progresses, which must not invalidate the hash that a preview showed.
 fn assignment_hash(next: &Layout) -> LayoutHash {
     let stable = Layout {
         barred: BTreeMap::new(),

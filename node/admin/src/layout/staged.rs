@@ -1,5 +1,7 @@
 //! Staged layout changes: those that an operator has requested but not yet applied. They are stored in a file on this
 //! node only.
+//!
+//! A node's *role* is its zone and capacity in the layout, or its designation as a gateway, which stores no data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -28,7 +30,7 @@ pub struct Staged {
     pub replication_factor: Option<u8>,
     /// The new number of zones that the replicas of each partition span.
     pub zone_redundancy: Option<Redundancy>,
-    /// How to treat nodes that have been offline for a long time. If `None`, they are left out.
+    /// How to treat nodes that have been offline for a long time. If `None`, their data is assigned to other nodes.
     pub away: Option<OfflinePolicy>,
 }
 
@@ -69,7 +71,7 @@ pub enum StagedError {
         /// The matching nodes.
         candidates: Vec<NodeName>,
     },
-    /// The node has the key of a node in the layout, but a different disk.
+    /// The node has the public key of a node in the layout, but a different disk ID. A node ID consists of both.
     #[error(
         "node {} has the key of node {}, which is in the layout with a different disk; create a new node with \
          `trellis node init` in an empty directory, or remove the old node from the layout and retry",

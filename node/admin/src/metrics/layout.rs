@@ -1,4 +1,5 @@
-//! Metrics for active layouts, migration progress and staged changes.
+//! Metrics for the layouts that quorums must still include (*active* layouts), for migration progress, and for the
+//! layout changes that are not applied yet (*staged* changes).
 
 use super::gauges::Gauges;
 use crate::layout::{LayoutReport, StagedReport};

@@ -175,7 +175,7 @@ struct Snapshot {
     inodes: Vec<(String, Inodes)>,
     uploads: Option<UploadsStatus>,
     layout_version: u64,
-    /// `None` if the staged changes cannot be read.
+    /// `None` if the file with the unapplied layout changes cannot be read.
     layout: Option<LayoutReport>,
     nodes: Vec<NodeStatus>,
     uplink: Uplink,
@@ -194,8 +194,8 @@ struct Snapshot {
 impl Snapshot {
     async fn of(context: &AdminContext, metrics: &Metrics) -> Self {
         let cluster = async {
-            // The status refreshes the cached survey of all nodes, which the health report and the layout report then
-            // use.
+            // Computing the status refreshes the cached replica reports of all nodes, which the health report and the
+            // layout report then reuse.
             let status = context.recent_status().await;
             (status, join(context.health_report(), layouts::show(context)).await)
         };

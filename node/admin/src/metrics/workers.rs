@@ -11,7 +11,8 @@ struct WorkerLabels {
 }
 
 pub(super) fn register(gauges: &mut Gauges<'_>, workers: &[WorkerReport]) {
-    // The membership worker never finishes, and its peers already have their own metrics.
+    // The membership worker is omitted. It never finishes, and its progress only counts connected peers, which have
+    // their own metrics.
     let workers = workers.iter().filter(|report| report.worker != Worker::Membership);
     let labelled_reports = || workers.clone().map(|report| (worker_labels(report.worker), report));
     let in_state =

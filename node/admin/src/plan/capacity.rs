@@ -2,7 +2,8 @@
 //! not be undone.
 //!
 //! The total that each node would store is compared with its capacity. The size of a single partition proves nothing,
-//! because partitions are uneven: all rows of a shard, including its small objects, are in one partition.
+//! because partitions are uneven: all rows of a shard (a range of a bucket's keys), including its small objects, are in
+//! one partition.
 
 use std::collections::BTreeMap;
 

@@ -87,7 +87,7 @@ impl Draft {
         })
     }
 
-    /// The storage nodes that the draft leaves out because they are offline.
+    /// The storage nodes to which the draft assigns no partitions because they are offline.
     pub fn left_out(&self) -> impl Iterator<Item = &Member> {
         let stored_data = |member: &&Member| {
             self.newest

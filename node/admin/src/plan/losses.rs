@@ -1,8 +1,10 @@
-//! Estimates which buckets lose data when a layout is forced.
+//! Estimates which buckets lose data when a layout is *forced*, which means that an operator declares nodes permanently
+//! lost.
 //!
-//! Data is lost by partition, but operators think in buckets. The rows of each shard of a bucket are in one partition,
-//! while the blocks of large objects are spread over all partitions. A shard therefore loses either all its objects, or
-//! those that have a block in a lost partition. The fraction of those is estimated from a sample of rows.
+//! Data is lost by partition, but operators think in buckets. The rows of each shard (key range) of a bucket are in one
+//! partition, while the blocks of large objects are spread over all partitions. A shard therefore loses either all its
+//! objects, or only the objects that have a block in a lost partition. The fraction of such objects is estimated from a
+//! sample of rows.
 //!
 //! Buckets, bucket names and access keys share one partition. If it is lost, no object is readable, and the affected
 //! buckets cannot be named.
@@ -170,8 +172,8 @@ impl LossEstimator<'_> {
         }
     }
 
-    /// Calls `visit` for the surviving rows that start with `prefix`. It can stop the scan, or skip to another key.
-    /// Returns `None` if no surviving replica responds.
+    /// Calls `visit` for the surviving rows that start with `prefix`. `visit` can stop the scan, or skip to another
+    /// key. Returns `None` if no surviving replica responds.
     async fn scan_rows(
         &self,
         partition: Partition,

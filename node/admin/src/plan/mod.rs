@@ -1,8 +1,8 @@
 //! Plans the best next layout for the operator's requirements and the current state of the cluster. Planning changes
 //! nothing: only an [election](trellis_cluster::transition::elect) commits a layout.
 //!
-//! The partitions of nodes that have been offline for a long time move to other nodes, if those can take them. Nodes
-//! that were left out get partitions again once they are back.
+//! Nodes that have been offline for a long time are *left out*: their partitions move to other nodes, if those can take
+//! them. A node that was left out gets partitions again once it is back.
 
 mod capacity;
 pub mod draft;
@@ -87,8 +87,8 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
             self.long_offline_nodes(requirements)
         };
         let all_nodes = [long_offline.clone()];
-        // First try to leave out all of them, because the nodes of a site go offline together. Then try each one
-        // separately, because there may be capacity for only some.
+        // First try to leave out all long-offline nodes, because the nodes of a site go offline together. Then try each
+        // node separately, because the other nodes may have capacity for the data of only some.
         let single_nodes = long_offline
             .iter()
             .map(|node| vec![*node])

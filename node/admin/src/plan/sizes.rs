@@ -1,4 +1,7 @@
 //! Counts the data that a layout would move, so that operators know the cost before they apply it.
+//!
+//! A *draft* is a candidate for the next layout. The rows (metadata and small objects) and the blocks of a partition
+//! are counted separately, as a *row partition* and a *block partition*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +56,8 @@ impl PartitionSizes {
         self.counts.get(&partition).map(|count| count.amount.bytes)
     }
 
-    /// The average size in bytes of the counted ones among these partitions, or `None` if none has been counted.
+    /// The average size in bytes of these partitions, ignoring any that have not been counted. `None` if none has been
+    /// counted.
     pub(super) fn average(&self, partitions: impl Iterator<Item = Partition>) -> Option<u64> {
         let counted: Vec<u64> = partitions.filter_map(|partition| self.bytes(partition)).collect();
         let sum = counted.iter().fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));

@@ -1,4 +1,7 @@
 //! [`AdminContext`], through which the admin API, `/health` and the metrics access a running node.
+//!
+//! A *survey* queries every node for the state of its replicas. The *layout knowledge* is the set of layouts that this
+//! node knows, with the progress of the migrations between them.
 
 mod replacement;
 mod report;
@@ -357,8 +360,8 @@ impl AdminContext {
         }
     }
 
-    /// The time at which the age of a survey is evaluated: the present, less the extra age that the size of the
-    /// cluster allows.
+    /// The time at which the age of a survey is evaluated. In a large cluster, this time lies in the past, so that a
+    /// survey counts as fresh for longer.
     fn survey_time(&self) -> Duration {
         let extra = survey::CACHE_TTL * (fanout::rotation_rounds(self.layouts().peer_count()) - 1);
         self.inner.components.env.clock.monotonic().saturating_sub(extra)

@@ -176,7 +176,8 @@ impl Disks {
             };
             return (state, Some(fault.to_string()));
         }
-        // The reserve is for the row store, which is in danger only when other files have used up much of it.
+        // Block writes leave a reserve of inodes for the row store. The row store is therefore in danger only when
+        // other files have used up much of that reserve.
         if let Some(inodes) = inodes(&self.data).filter(|inodes| inodes.free < Inodes::RESERVE / 2) {
             return (DiskState::Full, Some(out_of_inodes(inodes)));
         }
@@ -201,7 +202,8 @@ fn block_disk_report(directory: BlockDirectoryInfo) -> DiskReport {
         FolderState::Emptied(reason) => (DiskState::Resting, Some(reason)),
     };
     DiskReport {
-        // For an empty mount point, this would be the size of the parent file system.
+        // The size is omitted while the directory is unavailable, because an empty mount point would report the size of
+        // the parent file system.
         size_bytes: space(&directory.path)
             .map(|(size, _)| size)
             .filter(|_| directory.free_bytes.is_some()),

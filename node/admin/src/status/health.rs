@@ -1,6 +1,9 @@
 //! The `/health` report: whether a node can serve requests, and whether the cluster has full redundancy.
 //!
 //! The report is public, so it must not identify any node, address or file.
+//!
+//! A *survey* queries every node for the state of its replicas. A layout is *active* while quorums must include its
+//! replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -184,8 +187,8 @@ impl Quorums {
         let mut sets: Vec<(ReplicaSets, usize)> = Vec::new();
         let newest_layout = knowledge.newest().into_iter();
         for (rows, blocks) in newest_layout.flat_map(|newest| newest.row_partitions().zip(newest.block_partitions())) {
-            // The view of the block partition can lag behind that of the row partition, so use the range that covers
-            // both.
+            // A view is the range of layouts that are active for a partition. The block partition can still need an
+            // older layout than the row partition, so use the range that covers both.
             let view = View {
                 lo: knowledge.view(rows).lo.min(knowledge.view(blocks).lo),
                 ..knowledge.view(rows)

@@ -75,8 +75,8 @@ impl ClusterSetting {
     }
 }
 
-/// Determines whether this node is the misconfigured one. Except for the clock, it is not if any node with a role is
-/// connected to it.
+/// Determines whether this node is the misconfigured one. A wrong clock is always reported. Any other setting is
+/// reported only if no other node of the layout is connected to this node.
 pub(crate) fn find_mismatch(nodes: &[NodeStatus], is_clock_wrong: bool) -> Option<SettingMismatch> {
     let others = || {
         let has_role = |node: &&NodeStatus| node.role != NodeRole::None && node.state != LinkState::ThisNode;
@@ -93,7 +93,7 @@ pub(crate) fn find_mismatch(nodes: &[NodeStatus], is_clock_wrong: bool) -> Optio
     let also_differing = differing.filter(|other| *other == setting).count();
     match (also_differing, others().count()) {
         (0, 1) => Some(mismatch_with(setting, "that of the other node")),
-        // With only one differing peer, it is unclear which of the two nodes is wrong.
+        // If only one of several peers differs, it is unclear whether that peer or this node is wrong.
         (0, _) => None,
         _ => Some(mismatch_with(setting, "that of all nodes that respond")),
     }

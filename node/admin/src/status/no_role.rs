@@ -1,4 +1,7 @@
 //! Explains why a running node stores no data, and what its operator can do about it.
+//!
+//! A node's *role* is its zone and capacity in the layout, or its designation as a gateway, which stores no data. A
+//! node is *left out* if it had been offline for so long that the layout assigns it no partitions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,7 +89,7 @@ impl NoRole {
                  status{options}` shows that all replicas are in sync, stop it and delete its directories. To add it \
                  again, run: {assign}"
             ),
-            // A running node keeps collecting unreferenced blocks, including those whose rows were lost.
+            // The node must be stopped, because its garbage collector would delete the blocks whose rows were lost.
             NoRole::Kept => {
                 "is no longer in the layout, but may hold data that was lost when a layout was forced: stop it and \
                  keep its directories; see docs/operate/disaster-recovery.md"
@@ -104,7 +107,8 @@ pub async fn log_removal(env: Env, peer_trust: Arc<PeerTrust>, layouts: Arc<Layo
     let (mut changes, mut logged) = (layouts.changes(), None);
     loop {
         env.clock.sleep(LOG_DELAY).await;
-        // A node that was rejected for an outdated disk has already logged its advice, and must not be added again.
+        // If the peers reject this node, for example because its data directory is an outdated copy, it has already
+        // logged other advice. It must not be given a role again.
         let no_role =
             NoRole::of(&layouts.now().peer.knowledge, own_name.id()).filter(|_| peer_trust.refusal_message().is_none());
         if let Some(reason @ (NoRole::LeftOut | NoRole::Leaving | NoRole::Removed | NoRole::Kept)) =

@@ -214,7 +214,7 @@ fn differing_setting(lane: &LaneStatus) -> Option<ClusterSetting> {
 /// A unique display name for each node: its zone, or `ZONE/HOST` if several nodes share the zone. A node without a role
 /// is named by its host. `None` if no such name is unique.
 pub fn names(nodes: &[NodeStatus]) -> Vec<Option<String>> {
-    // Each node gets the first of its candidates that no other node has.
+    // Each node gets the first of its candidate names that no other node has.
     let names: Vec<[Option<String>; 2]> = nodes.iter().map(candidates).collect();
     let is_unique = |name: &&String| names.iter().flatten().flatten().filter(|other| other == name).count() == 1;
     names

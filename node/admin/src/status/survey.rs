@@ -15,7 +15,8 @@ use crate::sync::{Mutex, MutexGuard, Notify, PoisonError};
 pub(super) const CACHE_TTL: Duration = Duration::from_secs(5);
 /// How long a load balancer's request waits for a new survey.
 pub(super) const HEALTH_CHECK_WAIT: Duration = Duration::from_secs(1);
-/// How long a status request waits for a new survey. This is long enough for one in which some node does not respond.
+/// How long a status request waits for a new survey. This is long enough for a survey to finish even if some node does
+/// not respond.
 pub(super) const STATUS_WAIT: Duration = Duration::from_secs(3);
 
 /// The result of a survey, and the time at which it started.

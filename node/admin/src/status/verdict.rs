@@ -1,9 +1,9 @@
 //! The overall verdict on the cluster, and the problems behind it.
 //!
-//! `trellis status`, the console and the metrics all show this one assessment. It is a pure function of [`Status`]
-//! and of the partitions that have no quorum. Every
-//! entry of `Status::warnings` and every reason for which a replica is incomplete becomes a problem, so that nothing which
-//! the status reports as wrong can appear under the verdict "healthy".
+//! `trellis status`, the console and the metrics all show this one assessment. It is a pure function of [`Status`] and
+//! of the partitions that have no quorum. Every entry of `Status::warnings` and every reason for which a replica is
+//! incomplete becomes a problem, so that nothing which the status reports as wrong can appear under the verdict
+//! "healthy".
 //!
 //! In the status, each entry of `copies.lacks` is the data that one node is missing for one reason, `odd` is a setting
 //! in which this node differs from the others, and `storage.taking` is the set of writes that it accepts.
@@ -82,7 +82,8 @@ pub enum ProblemKind {
     Warning,
 }
 
-/// The consequences of failures for partitions. A status does not show them, because it omits the layout.
+/// The quorums that failures have cost the cluster. They cannot be derived from a status, which does not list the nodes
+/// of each partition.
 #[derive(Debug, Default)]
 pub(super) struct Outage {
     /// The IDs of the unreachable replicas of the buckets and access keys, if those have no quorum.
@@ -137,7 +138,8 @@ impl Verdict {
 }
 
 impl Assessment {
-    /// Assesses a status. Older nodes send no `overall`, and only newer ones can report that writes have no quorum.
+    /// Assesses a status. The verdict is recomputed, because older nodes send no `overall`. A reported `Unavailable` is
+    /// kept, because the other fields do not show whether writes have a quorum.
     pub fn of(status: &Status) -> Self {
         match status.overall.state {
             Verdict::Unavailable if !status.overall.problems.is_empty() => status.overall.clone(),

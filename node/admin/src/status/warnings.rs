@@ -14,7 +14,8 @@ use super::context::AdminContext;
 /// The interval between checks for new warnings.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Whether the host had the data directory mounted at the same path as the node, when the node started.
+/// Whether the path of the data directory led to the same mount on the host as in the node's own mount namespace, when
+/// the node started.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HostMount(bool);
 
@@ -89,7 +90,7 @@ pub(super) fn missing_objects(losses: LossRecords<'_>) -> Option<String> {
     (!losses.missing_keys(None, 1).is_empty()).then(|| warning.to_owned())
 }
 
-/// Names an older node if this node rejects its requests.
+/// The warning about a node that runs an older version, if this node rejects its requests.
 pub(super) fn rejected_node(older: &OlderNode) -> Option<String> {
     older.is_rejected.then(|| {
         format!(

@@ -36,8 +36,8 @@ pub(crate) fn cluster_workers(context: &AdminContext) -> Vec<WorkerReport> {
     workers
 }
 
-/// Reports membership as a worker that is always running. Its steps are the other nodes, and the connected ones count
-/// as done.
+/// Reports membership as a worker that is always running. Its total number of steps is the number of other nodes, and
+/// each connected node counts as a completed step.
 fn membership_report(context: &AdminContext) -> WorkerReport {
     let nodes = context.nodes();
     let peers = nodes.iter().filter(|node| node.state != LinkState::ThisNode);

@@ -10,12 +10,13 @@ use super::{DiskReportState, LinkState, Status};
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Data {
     Rows,
-    /// Blocks, and their references, which are rows.
+    /// Blocks, and the rows that record which object versions use them.
     Blocks,
 }
 
-/// Describes the writes that cannot reach a quorum, if there are any. `count_blocked` returns the number of partitions
-/// that have no quorum among the nodes whose IDs satisfy its argument, unless that is zero.
+/// Describes the writes that cannot reach a quorum, if there are any. `count_blocked` receives a predicate that selects
+/// nodes by ID. It returns the number of partitions that have no quorum among the selected nodes, or `None` if that
+/// number is zero.
 pub(super) fn write_outage(
     status: &Status,
     count_blocked: impl Fn(&dyn Fn(&str) -> bool) -> Option<usize>,
@@ -48,7 +49,8 @@ fn writable_nodes(status: &Status, data: Data) -> BTreeSet<&str> {
     }
     for missing in &status.copies.lacks {
         let reason = missing.exact_reason();
-        // A node's report on its disks is more recent than the last write that it rejected.
+        // A write that a node rejected for a full disk counts only if the node has not reported its disks, because such
+        // a report is more recent.
         let is_full = reason == Reason::DiskFull && !has_disk_report.contains(&missing.id);
         if is_full || matches!(reason, Reason::OldCopy | Reason::Failing | Reason::Clock) {
             nodes.remove(missing.id.as_str());
@@ -61,7 +63,7 @@ fn can_store(disks: &[DiskReport], data: Data) -> bool {
     let is_usable = |disk: &&DiskReport| matches!(disk.state, DiskState::InUse | DiskState::Other);
     let (block_disks, data_disks): (Vec<&DiskReport>, Vec<&DiskReport>) =
         disks.iter().partition(|disk| disk.holds == DiskContents::Blocks);
-    // A node avoids a block disk that fails, but not one that stalls.
+    // A node writes blocks to its other disks if one disk fails, but keeps waiting for a disk that stalls.
     let is_stalled = block_disks.iter().any(|disk| disk.state == DiskState::Stalled);
     let stores_blocks = block_disks.is_empty() || (block_disks.iter().any(is_usable) && !is_stalled);
     data_disks.iter().all(is_usable) && (data == Data::Rows || stores_blocks)

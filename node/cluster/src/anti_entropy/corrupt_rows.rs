@@ -108,7 +108,8 @@ async fn repair(coordinator: &Coordinator, physical_key: &[u8]) -> Result<Corrup
             references::restore(coordinator, partition, block, version).await?;
             return replica.row_repair().examine(physical_key);
         }
-        // Settling could spread the altered body.
+        // The body is copied instead of settling the row, because settling could spread the altered body to other
+        // replicas.
         Corrupt::Altered(epoch, key) => {
             if !replica.row_repair().restore_body_locally(*epoch, key)? {
                 let place = coordinator.place_of(epoch.partition, Spread::Majorities);
@@ -117,7 +118,8 @@ async fn repair(coordinator: &Coordinator, physical_key: &[u8]) -> Result<Corrup
             return replica.row_repair().examine(physical_key);
         }
         Corrupt::Body(epoch, key, accepted) => (*epoch, key, accepted.ballot),
-        // The cell that stands in for a corrupt row promises the microsecond after the ceiling.
+        // A corrupt row behaves as if it had promised the microsecond after the ceiling, so the repair must exceed that
+        // ballot.
         Corrupt::Head(epoch, key, ceiling) => (*epoch, key, Stamp::new(ceiling.time.saturating_add(1), 0)),
     };
     if let Some(shard) = derived_rows::shard_of(key) {

@@ -169,7 +169,8 @@ impl Repairer {
             .is_err()
         {
             let row_partitions = self.coordinator.replica.partitions_of_rows();
-            // Rows can become due faster than they are checked, and no blocks are checked before the next round.
+            // Rows can become due faster than they are checked. These checks therefore stop when the round has
+            // finished, or they would delay the next round, in which blocks are checked.
             let is_eligible =
                 |partition| !is_finished.load(Ordering::Relaxed) && row_partitions.binary_search(&partition).is_ok();
             let retries = self.check_until_none_due(&is_eligible).await;
@@ -271,7 +272,8 @@ impl Repairer {
         let mut differing_leaves = difference.doubtful;
         // Read before the repair, which can be slow: a disk scan during the repair is not part of this comparison.
         let age = self.repairs().disk_scans.age(partition, now);
-        // With a single replica, missing block data causes no difference between digests.
+        // With a single replica, missing block data causes no difference between digests, so those leaves are added
+        // here.
         differing_leaves.extend(self.repairs().copies.missing_leaves(partition).iter());
         if differing_leaves.is_empty() {
             self.repairs().copies.lost().remove(&partition);

@@ -20,8 +20,8 @@ use crate::common::keyspace::CellsError;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Spread;
 
-/// Copies the reference from another replica. If none has it, and those that replied are a majority with this one, the
-/// reference is replaced by one that keeps the block permanently.
+/// Copies the reference from another replica. If none has it, and those that replied form a majority together with this
+/// node, the reference is replaced by one that keeps the block permanently.
 #[boxed]
 pub(super) async fn restore(
     coordinator: &Coordinator,

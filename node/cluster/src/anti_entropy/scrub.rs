@@ -32,7 +32,7 @@ use crate::inventory::repair_state::RepairState;
 use crate::inventory::workers::Worker;
 use crate::replica::digest::BETWEEN_STEPS;
 
-/// The maximum interval between two scrubs of the rows. Otherwise they have the same interval as blocks.
+/// The maximum interval between two scrubs of the rows. Up to this limit, rows are scrubbed as often as blocks.
 const ROWS_INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The delay before a retry if the blocks could not be listed.
 const RETRY_DELAY: Duration = Duration::from_secs(3600);
@@ -135,7 +135,7 @@ impl Scrubber {
                     let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
                     workers.failed(env, Worker::Scrub, &error);
                     match error {
-                        // The other partitions are in the same failed store.
+                        // The row store has failed, so the other partitions cannot be read either.
                         CellsError::Rows(_) if !error.is_corrupt() => return,
                         CellsError::Rows(_) | CellsError::Damaged(_) | CellsError::NoBody => {
                             replica.digests().discard_totals(partition)

@@ -1,4 +1,4 @@
-//! Limits on background traffic between zones, and the throughput of links.
+//! Limits on background traffic between zones, and the throughput of *links*, the connections between nodes.
 //!
 //! The scarce resource is the sender's uplink, which several nodes may fetch from at once. Before a background
 //! transfer, the receiver therefore reserves its size in the sender's [`Budget`], and waits until the earlier
@@ -25,7 +25,7 @@ use budget::{Budget, TransferSize};
 pub use cache::LimitsCache;
 use throughput::{Samples, Throughput};
 
-/// The tag of a [`BandwidthRequest`], and the link version that introduced it.
+/// The tag of a [`BandwidthRequest`], and the version of the peer protocol that introduced it.
 pub(crate) const BANDWIDTH_MESSAGE: (u8, u16) = (BANDWIDTH, SINCE_BANDWIDTH);
 /// A node reports only its busiest links, so that the report of a cluster grows linearly with its size.
 const REPORTED_LINKS_MAX: usize = 16;

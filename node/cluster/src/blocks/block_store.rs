@@ -485,7 +485,7 @@ impl Inner {
         }
         self.durable(state.written_at).await?;
         match self.blocks.remove(block).await {
-            // An unavailable disk may also hold the data, and a read-only one keeps it, so the mark stays.
+            // An unavailable disk may also hold the data, and a read-only one keeps it, so the deletion mark stays.
             Err(BlocksError::Away { .. } | BlocksError::Closed(_)) => return Ok(DeleteOutcome::Kept),
             removed => removed?,
         }

@@ -8,6 +8,9 @@
 //!
 //! The node's own changes to its blocks are known without a scan. A loss that is caused by another process or a disk is
 //! detected when the block is read, when a status request samples the blocks, or by the next scan.
+//!
+//! A *reference* is the record, stored with a block, that an object version uses the block. A *suspect* block is one
+//! that is referenced, but whose data is still being stored or was not found.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

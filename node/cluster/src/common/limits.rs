@@ -11,7 +11,8 @@ use trellis_storage::BLOCK_MAX_BYTES;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// How an unconditional write handles a newer stamp: `available` retries, and `strict` never does.
+    /// How an unconditional write handles a replica that has seen a newer stamp (version number): `available` retries,
+    /// and `strict` never does.
     pub unconditional_writes: WriteMode,
     /// The maximum time that an operation on a row waits for replicas.
     pub request_deadline_ms: u64,
@@ -254,8 +255,8 @@ impl Limits {
         usize::try_from(self.tombstone_age_s).unwrap_or(usize::MAX)
     }
 
-    /// The minimum tombstone age in seconds. Stamps from a slow clock must stay above the purge watermarks, or each
-    /// such write would need another round trip.
+    /// The minimum tombstone age in seconds. Replicas reject stamps that are older than the tombstones they have
+    /// purged. With a lower age, each write from a node with a slow clock would therefore need another round trip.
     fn tombstone_age_min(&self) -> usize {
         let min_s = self
             .clock_skew_max_ms

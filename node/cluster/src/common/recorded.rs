@@ -4,7 +4,7 @@ use trellis_spec::trace;
 
 use crate::trace::Recorder;
 
-/// A state machine, with its record if it is being traced.
+/// A state machine, with the record of its inputs and outputs if it is being traced.
 pub(crate) type Recorded<'a, M, R> = trace::Recorded<'a, M, R, Recorder>;
 
 /// The recorder, if there is one and its sample includes this row or block.

@@ -15,7 +15,7 @@ pub fn describe(key: Option<&[u8]>, bucket_name: Option<&str>) -> String {
     let id = bucket_of(key);
     let bucket = bucket_name.map_or_else(|| hex(&id.unwrap_or_default().0), str::to_owned);
     let path = |object: &[u8]| format!("s3://{bucket}/{}", printable(object));
-    // The shard does not affect the keys of rows.
+    // The shard number does not affect the keys of rows, so 0 is passed.
     if let Some((versioned, row)) = VersionedKey::of_row(key, 0) {
         let path = path(&versioned.key);
         return match row {

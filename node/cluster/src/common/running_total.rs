@@ -1,8 +1,8 @@
 //! Running totals over the entries of a table, such as digests and sizes.
 //!
-//! A change subtracts the old entry and adds the new one. After a start, the entries are scanned once, in steps. A
-//! change to an entry that the scan has passed updates the total, and any other entry is counted when the scan reaches
-//! it. Every change is therefore counted exactly once.
+//! A change subtracts the old entry and adds the new one. After the node starts, the entries are scanned once, in
+//! steps. A change to an entry that the scan has passed updates the total, and any other entry is counted when the scan
+//! reaches it. Every change is therefore counted exactly once.
 //!
 //! Later scans compute a second total in the same way. If it differs from the running total, the entries on disk are
 //! not those that were written.

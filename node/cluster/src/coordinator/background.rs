@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const CONFIGURED_TTL: Duration = Duration::from_secs(10);
 /// A reservation covers at least this fraction of a second, so that a small row does not cost a round trip.
 const RESERVATIONS_PER_S: u64 = 4;
-/// The maximum of unused reservations, which is also the largest burst that they allow.
+/// The maximum number of bytes that stay reserved without being used. It is also the largest burst that they allow.
 const CREDIT_MAX_BYTES: u64 = 4 << 20;
 
 /// The reservations of this node, by sender.
@@ -43,7 +43,7 @@ struct Account {
     large_lock: tokio::sync::Mutex<()>,
     /// The bytes that were reserved and not used.
     credit_bytes: AtomicU64,
-    /// Replaces the sender's budget if it runs an earlier release, or does not reply.
+    /// A local budget that is used instead of the sender's if the sender runs an earlier release, or does not reply.
     budget: Mutex<Budget>,
 }
 
@@ -168,7 +168,7 @@ impl Coordinator {
         if self.env.clock.monotonic() >= cached.1 {
             let request = BandwidthRequest::Configured;
             let reply: Option<Option<u64>> = self.calls.query(sender, BANDWIDTH_MESSAGE, &request, TIMEOUT).await;
-            // An earlier release has no such configuration key, so this node's limit applies to it.
+            // A sender that runs an earlier release has no configured limit, so this node's limit applies to it.
             *cached = (
                 reply.unwrap_or(cached.0.or(own_limit)),
                 self.env.clock.monotonic() + CONFIGURED_TTL,

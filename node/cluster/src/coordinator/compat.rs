@@ -31,7 +31,7 @@ pub enum ReleasedError {
     /// The write may take effect at any time, or never.
     #[error("the outcome of the write is unknown")]
     Unknown,
-    /// The bucket's gate is closed.
+    /// The bucket is being deleted or has been deleted, so its replicas reject the request.
     #[error("the bucket is being deleted")]
     Gated,
     /// Too many disks are full or cannot be written. Nothing was acknowledged.

@@ -33,8 +33,9 @@ impl Coordinator {
         self.replica.dates().due_us
     }
 
-    /// The current time, erring on the late side. It is that of the fastest peer while this node's clock is
-    /// unconfirmed, so new data takes its time from [`creation_ms`](Self::creation_ms) instead.
+    /// The current time, erring on the late side. Until the peers have confirmed this node's clock, this is the time of
+    /// the peer whose clock is furthest ahead, so new data takes its time from [`creation_ms`](Self::creation_ms)
+    /// instead.
     pub fn creation_us(&self) -> u64 {
         self.replica.dates().creation_us
     }
@@ -69,9 +70,9 @@ impl Coordinator {
 
     /// Issues a unique stamp above `above`. If clocks agree, it is also above every stamp that this node has accepted.
     ///
-    /// An issuer that is further ahead than replicas accept is replaced by a new incarnation, as in a restart.
-    /// Otherwise, one row with a ballot from the future, or a clock that was corrected, would keep this node from
-    /// writing all other rows.
+    /// If this node's stamps have advanced further than replicas accept, it starts again from its clock under a new
+    /// issuer ID (*incarnation*), as after a restart. Otherwise, one row with a ballot from the future, or a clock that
+    /// was corrected, would keep this node from writing all other rows.
     pub fn stamp(&self, above: Stamp) -> Stamp {
         let (now_us, lead_us) = (self.replica.dates().stamp_us, self.lead_max_us());
         let latest_us = now_us.saturating_add(lead_us);

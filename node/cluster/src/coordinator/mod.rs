@@ -82,7 +82,7 @@ pub struct Coordinator {
     pub shard_maps: ShardMaps,
     pub recovery: Arc<RecoveryState>,
     issuer: Mutex<Issuer>,
-    /// When a replica last reported a ballot from the future.
+    /// When a replica last reported a ballot that is far ahead of this node's clock.
     last_future_ballot: EventTime,
     dots: Dots,
     /// Held while a write reads a full K2V item to replace its equal values. Partitions share the locks.

@@ -53,7 +53,8 @@ impl Coordinator {
         }
     }
 
-    /// Whether this node may give a row of an object key a new ballot in this partition.
+    /// Whether this node may *settle* a row of an object key in this partition: have its value accepted again under a
+    /// new ballot.
     pub(crate) fn allows_settle(&self, partition: Partition) -> bool {
         let may_be_outdated = self.recovery.is_metadata_suspect() && self.recovery.damaged().contains(&partition);
         self.recovery.now().allows_write::<NodeRules>(may_be_outdated)

@@ -144,7 +144,7 @@ impl Peers {
         self.silent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Converts the outcome of a query into replies. Returns none while delivery must keep waiting for the node.
+    /// Converts the outcome of a query into replies. Returns no replies while delivery must keep waiting for the node.
     fn interpret(&self, node: NodeId, outcome: QueryOutcome, query_count: usize, now_ms: u64) -> Vec<OrderReply> {
         match outcome {
             QueryOutcome::Replies(replies) if replies.len() == query_count => {

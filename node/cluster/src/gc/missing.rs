@@ -166,7 +166,8 @@ pub(crate) async fn bucket_name(coordinator: &Coordinator, id: BucketId) -> Resu
     Ok(matches!(name_row, Some(Row::Name(name)) if name.bucket == id).then(|| bucket.name.clone()))
 }
 
-/// Whether no client has written or deleted the row. Settling an absent row stores a tombstone without an operation.
+/// Whether no client has written or deleted the row. A tombstone without an operation ID does not count, because it
+/// only records that a quorum found the row absent.
 #[boxed]
 async fn is_unwritten(coordinator: &Coordinator, address: Address) -> Result<bool, ClusterError> {
     let found = coordinator.read_row(&Target::of(address), Fetch::Head).await?;

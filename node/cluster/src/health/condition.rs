@@ -1,8 +1,8 @@
 //! The messages by which nodes query each other's *condition*, such as the state of their disks and workers, and report
 //! missed writes.
 //!
-//! They are JSON, so that later versions can add fields, which older versions ignore. Nodes with link version 7 do not
-//! support these messages, and are not queried.
+//! They are JSON, so that later versions can add fields, which older versions ignore. Nodes with version 7 of the peer
+//! protocol do not support these messages, and are not queried.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;

@@ -87,8 +87,8 @@ pub struct AffectedRange {
     pub has_surviving_replica: bool,
 }
 
-/// The JSON header of a page. The keys follow in the body of the message. An earlier version replies without this
-/// header's field.
+/// The JSON header of a page. The keys follow in the body of the message. The reply of an earlier release has no
+/// `missing_keys` field.
 #[derive(Debug, Serialize, Deserialize)]
 struct PageHead {
     missing_keys: usize,

@@ -52,7 +52,7 @@ pub(crate) async fn leaves_without_data(
 pub(crate) async fn detect_lost_blocks(coordinator: &Coordinator) -> Result<Vec<Partition>, BlockStoreError> {
     let mut lost = Vec::new();
     for partition in coordinator.replica.partitions_of_blocks() {
-        // The other partitions are due for a comparison anyway.
+        // A partition that is not in sync is due for a comparison anyway.
         if !coordinator.replica.repairs().copies.is_in_sync(partition) {
             continue;
         }

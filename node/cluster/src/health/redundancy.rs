@@ -164,7 +164,8 @@ async fn assess(coordinator: &Coordinator, is_brief: bool) -> Redundancy {
         let request_report = || query_replicas(coordinator, member.id, is_brief);
         let condition = coordinator.calls.inquire(member.id, &Inquiry::Condition);
         let (mut report, condition) = join(request_report(), coordinator.env.timeout(QUERY_TIMEOUT, condition)).await;
-        // A first comparison that finishes between the two responses would look like one that found a difference.
+        // If the node's first comparison finished between the two responses, the report is outdated and would suggest
+        // that the comparison found a difference. It is therefore requested again.
         if let (Some(first), Ok(ConditionReply::Condition(condition))) = (&report, &condition)
             && first
                 .doubtful

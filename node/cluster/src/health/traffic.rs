@@ -36,7 +36,7 @@ pub enum TrafficReply {
 }
 
 impl TrafficReply {
-    /// Decodes a node's reply. Older releases reply to an unknown inquiry with their condition, which has no body.
+    /// Decodes a node's reply. Older releases reply to an unknown query with their general status, which has no body.
     pub fn decode(reply: &Message) -> TrafficReply {
         serde_json::from_slice(&reply.body).map_or(TrafficReply::Unsupported, TrafficReply::History)
     }

@@ -1,4 +1,7 @@
 //! Estimates how much space garbage collection will reclaim and when, for operators who are waiting for free space.
+//!
+//! A *reference* records that an object version uses a block. A block that loses its last reference gets a *deletion
+//! mark*, and is deleted after a grace period.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

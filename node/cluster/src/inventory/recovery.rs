@@ -1,4 +1,7 @@
 //! The progress of the reconciliation after a forced layout, for status reports.
+//!
+//! A *forced layout* replaces lost nodes without their quorum, and can lose data. The *reconciliation* then makes the
+//! rows of buckets consistent with the surviving data (`docs/design/forced-layouts.md`).
 
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// A stage of the reconciliation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecoveryStage {
-    /// Reading the fences and gates.
+    /// Reading the rows in which shards record their key ranges (*fences*) and the state of their bucket (*gates*).
     Survey,
     /// Reconciling the rows of buckets.
     Buckets,

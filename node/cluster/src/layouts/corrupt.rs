@@ -38,7 +38,7 @@ fn replacement(snapshot: &LayoutSnapshot, key: &[u8]) -> Option<Change> {
         layout_record::SYNCED => Change::Put(encode(&snapshot.synced(partition?, NodeId(number?)))),
         layout_record::DATES => Change::Put(encode(&snapshot.dates(version?))),
         layout_record::ELECTIONS if version? <= snapshot.newest() => Change::Remove,
-        // The reconciliation is repeated at the next start.
+        // Without this record, the node repeats the reconciliation that follows a forced layout at its next start.
         layout_record::RECOVERY => Change::Remove,
         // These records serve only reports.
         layout_record::DAMAGED_RANGES | layout_record::MISSING_KEYS => Change::Remove,

@@ -63,7 +63,8 @@ impl LayoutSnapshot {
             forced.is_some_and(|forced| forced.lost.contains(&self.peer.me))
         };
         if !self.peer.knowledge.lost().contains(&self.peer.me) {
-            // This node may since have learned a newer forced layout from its own side.
+            // The conflict no longer counts if this node has since learned a forced layout whose decree is at least as
+            // high.
             let overruled = self.overruled.filter(|overruled| overruled.theirs > self.decree);
             return overruled.map(Fenced::Overruled);
         }

@@ -420,7 +420,7 @@ impl Layouts {
 fn load(rows: &dyn Rows, configured: &Peer) -> Result<Option<LayoutSnapshot>, LayoutsError> {
     let (me, mut knowledge) = (configured.me, None::<Knowledge>);
     for (key, content) in scan_table(rows, CONTENTS)? {
-        // The first layout also follows from the configuration.
+        // A corrupt record of the first layout is replaced from the configuration.
         let mut first = configured.knowledge.newest_first();
         let first = first.find(|layout| key == contents_key(layout.version));
         let layout: Layout = match (decode(&content), first) {

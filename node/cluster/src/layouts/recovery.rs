@@ -27,7 +27,7 @@ const KEY: &[u8] = &[LAYOUTS, layout_record::RECOVERY];
 struct Record {
     /// See [`Recovery::reconciled`].
     reconciled: LayoutVersion,
-    /// No write from before that layout has a later deadline. In microseconds since the Unix epoch.
+    /// No write that started before the reconciled layout has a later deadline. In microseconds since the Unix epoch.
     deadline_us: u64,
     /// Whether the node's objects must be checked for lost data, because no check has yet found all of them intact.
     needs_audit: bool,
@@ -148,7 +148,8 @@ impl RecoveryState {
         };
         let snapshot = self.layouts.now();
         let forced = snapshot.peer.knowledge.layout(run.recovery.forced);
-        // A node that joins later only receives rows that have been checked.
+        // Only members of the forced layout need an audit. A node that joins later receives rows that have been
+        // checked.
         state.record.needs_audit |= forced.is_some_and(|layout| layout.member(snapshot.peer.me).is_some());
         (state.record.reconciled, state.record.deadline_us) = (run.recovery.forced, deadline_us);
         self.store(state);

@@ -1,8 +1,8 @@
 //! The file `start-history`, which holds the [`History`] of a data directory.
 //!
-//! It has a line `NONCE NUMBER OPENED_AT` for each start, and a line `rejected COMMIT` if the directory is an older
-//! copy. The rejection has no file of its own, so that it disappears if the current directory is copied over the stale
-//! one.
+//! It has a line `NONCE NUMBER OPENED_AT` for each start of the node, and a line `rejected COMMIT` if the directory is
+//! an older copy. The rejection has no file of its own, so that it disappears if the current directory is copied over
+//! the stale one.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

@@ -3,7 +3,8 @@
 //!
 //! It also records whether a copy of this node's own data directory is known to be running elsewhere.
 //!
-//! An *incarnation* is one run of a node's process, identified by a random ID.
+//! A *commit position* is the number of the last durable commit in a node's log. An *incarnation* is one run of a
+//! node's process, identified by a random ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -43,7 +44,7 @@ pub struct PeerLogs {
     /// The commit that another process with this node's key reported, and that this node's log had not reached.
     pub duplicate_commit: Option<u64>,
     pub is_duplicate_unsaved: bool,
-    /// The starts of this node, against which it checks the positions that its peers have recorded.
+    /// The history of this node's process starts, against which it checks the positions that its peers have recorded.
     pub history: StoredHistory,
 }
 

@@ -281,7 +281,8 @@ impl PeerTrust {
         if matches!(decode::<(Greeting, bool)>(encoded), Ok((_, true))) {
             self.greet_soon(from);
         }
-        // If a copy of the peer's data directory has started, the original must greet again to detect that.
+        // The peer has restarted, or a copy of its data directory has started. In the second case the original must
+        // detect the copy, so this node becomes active, which makes its peers greet it again.
         let recorded = self.peer_logs().position_of(from);
         if recorded.is_some_and(|recorded| recorded.incarnation != greeting.life) {
             self.record_activity();
@@ -332,7 +333,8 @@ impl PeerTrust {
             .and_then(|reply| decode(&reply.head).ok());
         let wall_us = greeting_reply.as_ref().map(|greeting_reply| greeting_reply.wall_us);
         self.clock.on_reply(peer, sent_at, wall_us);
-        // The reading of a wrong clock must not outlive its correction, even if the peer cannot announce that.
+        // A peer with a wrong clock is greeted again soon, so that this node notices a correction even if the peer
+        // cannot announce it.
         if wall_us.is_some_and(|wall_us| wall_us.abs_diff(self.env.clock.wall_us()) > self.skew_max_us) {
             self.greet_soon(peer);
         }

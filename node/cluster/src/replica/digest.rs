@@ -324,7 +324,7 @@ impl Digests<'_> {
         let Some(block) = self.first_without_data(partition).await else {
             return false;
         };
-        // The block may be in flight to the disk, or may have arrived meanwhile.
+        // The block is checked again, because its data may have been on its way to the disk.
         self.replica.block_store().suspect(block) && self.first_without_data(partition).await.is_some()
     }
 

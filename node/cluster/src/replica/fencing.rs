@@ -286,7 +286,7 @@ impl Replica {
                 Ok(()) => CallReply::Refused(refusal),
                 Err(_) => CallReply::Failed,
             },
-            // The exchange of layouts logs the peer and the remedy.
+            // Nothing is logged here, because the gossip about layouts logs the peer and the remedy.
             ReplicaError::OtherLayouts => CallReply::Failed,
             // The peer retries later.
             ReplicaError::ScanRunning | ReplicaError::Declined => CallReply::Failed,

@@ -14,12 +14,13 @@ use crate::wire::{SINCE_EXTENDED_ROWS, SINCE_VERSIONING, format_for};
 impl Replica {
     /// Whether this replica serves a peer that reads formats up to `readable`.
     pub(crate) fn admits_format(&self, readable: u32, check: Check) -> bool {
-        // A store without a disk reports a format that no version reads.
+        // A store without a disk reports a format above all real ones, so the format is capped at the newest one.
         admits::<NodeRules>(readable, self.rows_format().min(FOLDER_FORMAT), check)
     }
 
-    /// Raises the format if a bucket has versioning. Earlier versions did so only on the replicas of the bucket's
-    /// index, which leaves its row and the encryption keys of its locked versions unprotected.
+    /// Raises the format if a bucket has versioning. Earlier releases did so only on the replicas of the bucket's
+    /// objects. An older binary could therefore still open the bucket's own row and the encryption keys of its locked
+    /// versions.
     pub(super) fn enter_format_of_buckets(&self) -> Result<(), CellsError> {
         let snapshot = self.layouts.now();
         let newest = snapshot.peer.knowledge.newest();

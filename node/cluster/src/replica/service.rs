@@ -56,7 +56,7 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
         Some((&STORE_FROM, request)) => match decode::<StoreFrom>(request) {
             Ok(request) => {
                 let reply = Box::pin(request.serve(replica)).await;
-                // The fetch may have taken long.
+                // The fetch may have taken long, so the peer's access is checked again.
                 let is_served = may_serve(replica, from, readable).await;
                 message_of(if is_served { &reply } else { &CallReply::Failed })
             }

@@ -57,12 +57,13 @@ impl<'a> ShardClient<'a> {
         }
     }
 
-    /// A client that addresses shards under their frozen fences, during a rebuild of the map.
+    /// A client that addresses shards under their *frozen* fences, which reject all clients, during a rebuild of the
+    /// map.
     pub(crate) fn with_fences(self, fences: &'a [Fence]) -> Self {
         ShardClient { fences, ..self }
     }
 
-    /// The same client, whose requests carry the watermark and the gate of another map.
+    /// The same client, whose requests carry the purge watermark and the bucket state (*gate*) of another map.
     pub(super) fn with_map(self, map: &'a ShardMap) -> Self {
         ShardClient { map, ..self }
     }
@@ -154,7 +155,8 @@ impl<'a> ShardClient<'a> {
 
     /// Makes the nodes that are responsible for the bucket start its move now, rather than in their next round.
     pub async fn wake(self) -> Result<(), ClusterError> {
-        // They find the bucket by this fence.
+        // The request carries the fence, because the nodes find the buckets that they are responsible for by their
+        // fences.
         self.send_fenced(self.map.bucket(), Request::Wake).await.map(drop)
     }
 

@@ -16,8 +16,9 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::wire::encode;
 
-/// The map that must replace `map`, if the surviving data contradicts it. The shards then have their rows, and reject
-/// all clients until the caller has stored it. `surviving` must have been read before `map`.
+/// The map that must replace `map`, if the surviving data contradicts it. On return, the shards of the new map have
+/// their rows, and reject all clients until the caller has stored that map. `surviving` must have been read before
+/// `map`.
 #[boxed]
 pub async fn rebuild<'a>(
     coordinator: &'a Coordinator,

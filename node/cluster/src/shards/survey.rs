@@ -145,8 +145,8 @@ async fn read_partition(
             rows.extend(page.rows);
             bounds.extend(page.bound);
         }
-        // A replica that its peers do not trust yet returns no page. One with a corrupt row is repaired from the
-        // others.
+        // The local rows are read directly, because this replica returns no page until its peers trust it. An error is
+        // ignored, because a corrupt row is repaired from the other replicas.
         if let Ok(local_rows) = coordinator
             .replica
             .rows()

@@ -43,7 +43,7 @@ const BATCH_MAX_BYTES: u64 = 512 << 10;
 const CONCURRENT_BATCHES: usize = 4;
 /// The number of rows that are settled concurrently.
 const CONCURRENT_SETTLES: usize = 32;
-/// The number of attempts to copy a row of a frozen shard.
+/// The number of attempts to copy a row of a *frozen* shard, which rejects all clients while its map is rebuilt.
 const MERGE_ATTEMPTS: usize = 3;
 
 /// The pages that the replicas of the source returned.

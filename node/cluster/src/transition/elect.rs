@@ -84,7 +84,7 @@ pub async fn elect(coordinator: &Coordinator, next: Layout) -> Result<ElectionRe
 /// Makes `next` the next layout without the nodes that it declares lost.
 ///
 /// If a majority of the electors survives, they elect it as usual, because they may already be voting on another
-/// layout. Otherwise it takes effect by decree. Gossip spreads it to the other nodes.
+/// layout. Otherwise this node adopts it without an election. Gossip spreads it to the other nodes.
 pub async fn force(coordinator: &Coordinator, next: &Layout) -> Result<ElectionResult, ElectError> {
     let Some(forced) = &next.forced else {
         return Err(ElectError::Changed);

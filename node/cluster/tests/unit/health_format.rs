@@ -29,6 +29,6 @@ fn new_format_waits_for_all_members_unless_one_already_uses_it() {
         "the node does not report its supported format"
     );
     assert_eq!(waits_for(&[ConditionReply::Nothing]), [false]);
-    // All nodes could read the new format when its first row was written.
+    // One node already stores the new format, so all nodes could read it when its first row was written.
     assert!(waits_for(&[ConditionReply::Nothing, condition(4, 4)]).is_empty());
 }

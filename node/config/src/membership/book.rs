@@ -26,7 +26,8 @@ use crate::address::{Hint, is_address};
 pub const CONTACTS_MAX: usize = 1_024;
 /// The maximum number of tombstones, and of expired entries, that are tracked.
 const FORGOTTEN_MAX: usize = CONTACTS_MAX;
-/// The low bits of a tombstone's number. A node's own changes never reach this count.
+/// An entry is a tombstone if all these bits of its number are set. A node never changes its own entry often enough to
+/// reach such a number.
 const TOMBSTONE_BITS: u64 = 0xffff_ffff;
 /// The entry of a node that no layout needs expires after it has not been seen for this long. A restart resets the
 /// timer.
@@ -35,8 +36,8 @@ const UNSEEN_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 const ADDRESSES_MAX: usize = 4;
 
 const HOST_MAX_BYTES: usize = 64;
-/// A node that has had to supersede its own entry this many times has a running duplicate. Entries from earlier runs of
-/// the node account for only one time, or two if peers hold different ones.
+/// If a node has had to supersede its own entry this many times, another process is running with its key. Entries from
+/// earlier runs of the node cause only one such conflict, or two if peers hold different entries.
 const DUPLICATE_MIN_CONFLICTS: u32 = 3;
 
 /// A node's entry in the address book, written by the node itself.
@@ -344,9 +345,9 @@ impl AddressBook {
         self.expired.iter().any(is_match)
     }
 
-    /// Publishes the address at which a peer observes this node, after its configured addresses. It replaces an earlier
-    /// observation of the same kind, such as the previous public IPv4 address. `port` applies if no address is
-    /// configured.
+    /// Adds the address at which a peer observes this node to the node's own entry, behind the configured addresses. It
+    /// replaces an earlier observation of the same kind, such as the previous public IPv4 address. `port` applies if no
+    /// address is configured.
     pub fn record_observed_address(&mut self, observed: IpAddr, port: u16) {
         if observed.is_unspecified() || observed.is_loopback() && !self.own_addresses.is_empty() {
             return;
@@ -370,8 +371,8 @@ impl AddressBook {
         }
     }
 
-    /// Whether the configuration gives no address of this node, so that it has to publish that of its network
-    /// interface.
+    /// Whether the configuration gives no address of this node, so that the node has to publish the address of its
+    /// network interface.
     pub(super) fn needs_local_address(&self) -> bool {
         self.own_addresses.is_empty()
     }

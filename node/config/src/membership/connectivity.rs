@@ -1,9 +1,9 @@
 //! Finds running nodes that cannot connect to each other, so that the status can name the missing connection.
 //!
 //! An unreachable peer may be stopped, or may be behind a router that accepts no connections. To tell these apart, a
-//! node periodically sends the list of its unreachable peers to some other peers, the *witnesses*. They reply with
-//! those from which they have received data since. Both ends then know of the missing connection. Nothing is sent while
-//! all peers are connected.
+//! node periodically sends the list of its unreachable peers to some other peers, the *witnesses*. Each witness replies
+//! with the listed peers from which it has received data since they became unreachable. The node and the witness then
+//! both know of the missing connection. Nothing is sent while all peers are connected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -26,7 +26,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// Data from a peer shows that it is running only if it arrived at least this long after the connection was lost.
 const EVIDENCE_MARGIN: Duration = Duration::from_secs(5);
-/// The interval at which an unchanged list is sent again.
+/// The interval at which an unchanged list of unreachable peers is sent to the witnesses again.
 const QUERY_INTERVAL: Duration = Duration::from_secs(10);
 /// A report expires after this long, because its sender may have stopped.
 const REPORT_TTL: Duration = Duration::from_secs(25);
@@ -56,9 +56,9 @@ pub(super) struct UnreachablePeer {
 enum State {
     Connected,
     Unreachable,
-    /// An older peer has dialed this node, but cannot be dialed.
+    /// A peer of an older version has dialed this node, but cannot be dialed.
     IncomingOnly,
-    /// An older peer has been dialed, but has not dialed this node.
+    /// A peer of an older version has been dialed, but has not dialed this node.
     OutgoingOnly,
 }
 
@@ -235,7 +235,8 @@ impl Membership {
     }
 }
 
-/// The peers to query: those that follow this node in the order of keys, which spreads the load in a large cluster.
+/// The peers to query: those whose public keys follow the key of this node in sorted order, which spreads the load in a
+/// large cluster.
 fn witnesses(me: PeerId, directions: &[Directions]) -> Vec<PeerId> {
     let is_suitable =
         |direction: &&Directions| direction.has_outgoing && direction.version >= SINCE_REVERSED_CONNECTIONS;

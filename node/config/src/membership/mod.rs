@@ -217,7 +217,7 @@ impl Membership {
         is_needed: impl Fn(PeerId) -> bool,
         on_change: impl Fn(&[NodeName]),
     ) {
-        // A process has only one mesh.
+        // This is set only once, because a process has only one mesh (set of peer connections).
         let _ = self.mesh.set(Arc::downgrade(&mesh));
         let (mut applied_revision, mut recipients) = (None, Recipients::default());
         let (mut rounds, mut connections) = (Rounds::default(), 0);
@@ -328,8 +328,9 @@ impl Membership {
         }
     }
 
-    /// Returns the peers that can be called. Most peers are not called for a long time, so a connection counts as
-    /// having seen them. In a large cluster, an incoming one does too.
+    /// Returns those of `peers` to which this node can send requests, and records them as seen. A connection is enough
+    /// for that, because most peers exchange no gossip with this node for a long time. In a large cluster, a peer that
+    /// only has an incoming connection is also recorded as seen.
     fn record_connected_as_seen(&self, mesh: &Mesh, mut peers: Vec<PeerId>, is_large: bool) -> Vec<PeerId> {
         let (mut book, now) = (self.book(), self.env.clock.monotonic());
         peers.retain(|peer| {

@@ -13,7 +13,8 @@ use trellis_link::{PeerId, fanout};
 pub(super) struct Recipients(BTreeMap<PeerId, u64>);
 
 impl Recipients {
-    /// Selects among the connected peers, when this node's entry has this number.
+    /// Selects the connected peers that have not acknowledged version `number` of this node's entry, and a few random
+    /// others.
     pub(super) fn select(&self, env: &Env, connected: Vec<PeerId>, number: u64) -> Vec<PeerId> {
         let is_outdated = |peer: &PeerId| self.0.get(peer) != Some(&number);
         let (mut selected, others): (Vec<_>, Vec<_>) = connected.into_iter().partition(is_outdated);

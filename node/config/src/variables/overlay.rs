@@ -10,8 +10,8 @@ use super::{Key, PREFIX, Step, Variables, all_keys, find, invalid, items};
 use crate::ConfigError;
 use crate::renamed::RENAMED;
 
-/// Values from variables get spans from here on, beyond the end of any file, so that the span of an error identifies
-/// them.
+/// The TOML parser identifies a value by its *span*, a range of byte offsets in the file. Values from variables get
+/// spans from this offset on, beyond the end of any file, so that the span of an error identifies the variable.
 const FIRST_SPAN: usize = usize::MAX / 2;
 /// Each variable has one span for each level of its key.
 const DEPTH_MAX: usize = 16;
@@ -22,7 +22,7 @@ pub(crate) struct Overlay(Vec<Assignment>);
 struct Assignment {
     variable: String,
     key: Key,
-    /// Exactly one, unless the key is a list.
+    /// The values of the variable. There is exactly one, unless the key is a list.
     values: Vec<String>,
 }
 
@@ -165,7 +165,7 @@ fn scalar(text: &str, kind: Scalar) -> Result<DeValue<'_>, String> {
             "false" | "0" | "no" | "off" => Ok(DeValue::Boolean(false)),
             _ => Err(format!("{text:?} is neither true nor false")),
         },
-        // Absolute, so that it is not resolved against the directory of the configuration file.
+        // The path is made absolute, so that it is not resolved against the directory of the configuration file.
         Scalar::Path => match std::path::absolute(text) {
             Ok(path) => Ok(DeValue::String(path.to_string_lossy().into_owned().into())),
             Err(error) => Err(format!("cannot resolve the path {text:?}: {error}")),

@@ -33,7 +33,7 @@ pub(super) fn keys_of<T: DeserializeOwned>() -> Vec<(&'static str, Shape)> {
     }
 }
 
-/// The step from a list to its elements.
+/// The path component that leads from a list to its elements.
 const ELEMENT: &str = "";
 
 fn shape_at<T: DeserializeOwned>(path: &[&'static str]) -> Shape {
@@ -89,7 +89,8 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     scalars!(Integer: deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64);
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RequestedType> {
-        // Only its description distinguishes the visitor of a `PathBuf` from that of a `String`.
+        // The visitors of a `PathBuf` and of a `String` can be distinguished only by their descriptions of the expected
+        // value.
         let is_path = (&visitor as &dyn Expected).to_string().contains("path");
         Err(RequestedType::Scalar(if is_path { Scalar::Path } else { Scalar::Text }))
     }

@@ -1,4 +1,5 @@
-//! The tasks of one incarnation of a node. The seed determines their order, and a crash cancels them all.
+//! The tasks of one *incarnation* of a node, which lasts from a start to the next crash. The seed determines their
+//! order, and a crash cancels them all.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -1,7 +1,7 @@
-//! Limited uplinks, and the meters of the simulated network.
+//! Limited uplinks, and the traffic counters of the simulated network.
 //!
-//! The nodes of a site share one uplink. As in a mesh, each connection sends its long messages in order, short ones
-//! overtake them, and an abandoned message stops after the current fragment.
+//! The nodes of a site share one uplink. As on real connections, messages above a size limit (*long* ones) are sent in
+//! order and in fragments, short ones overtake them, and an abandoned message stops after the current fragment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::{Path, SimulatedNetwork};
 use crate::traffic::{MEASURED_MIN_BYTES, Meters, Traffic};
 use crate::{Lane, LinkError, PeerId};
 
-/// A fragment takes this fraction of a second, but has at least [`FRAGMENT_MIN_BYTES`].
+/// A fragment takes 1/N of a second to send, but has at least [`FRAGMENT_MIN_BYTES`].
 const FRAGMENTS_PER_SECOND: u64 = 20;
 const FRAGMENT_MIN_BYTES: usize = 16 << 10;
 /// The send rate that a node sees on a path without a limit.
@@ -24,7 +24,7 @@ pub(super) struct Bandwidth {
     uplinks: BTreeMap<PeerId, Uplink>,
     /// The send queues, for short and for long messages. The mutex is fair.
     queues: BTreeMap<(Leg, bool), Arc<tokio::sync::Mutex<()>>>,
-    /// The meters that the first node keeps for the second.
+    /// For each pair of nodes, the counters that the first keeps of its traffic with the second.
     meters: BTreeMap<Path, Arc<Meters>>,
 }
 

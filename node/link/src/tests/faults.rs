@@ -79,7 +79,7 @@ async fn silent_peer_is_detected_and_reconnected_when_it_recovers() {
         };
         let proxy = Proxy::in_front_of(&node2.address).await;
         let first = node1.start(listener1, vec![(node2.id(), proxy.address.clone())], echo());
-        // The second node has no peers, so it opens no connection around the proxy.
+        // The second node has no peers, so it opens no connection that would bypass the proxy.
         let _second = node2.start(listener2, Vec::new(), echo());
         connected(&first).await;
         proxy.flow.send_replace(Flow::Nothing);

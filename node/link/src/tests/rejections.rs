@@ -85,7 +85,7 @@ async fn dialing_backs_off_when_a_different_node_responds() {
         let mut dials = 0;
         while dials < 6 {
             let (socket, _) = listener2.accept().await.unwrap();
-            // A connection that only proves the secret succeeds.
+            // Only failed handshakes are dials. The extra connection with which the dialer proves the secret succeeds.
             dials += usize::from(handshaker(&node2).respond(socket).await.is_err());
         }
         let total_backoff = Duration::from_millis((2 + 4) * node1.timing.reconnect_max_ms);
@@ -290,7 +290,7 @@ async fn a_member_that_breaks_the_protocol_loses_its_connection() {
     .await;
 }
 
-/// The caller must respect the window. If it sends more requests, the connection is closed.
+/// The caller must respect the flow-control window. If it sends more requests, the connection is closed.
 #[tokio::test]
 async fn a_member_that_floods_loses_its_connection() {
     with_timeout(async {

@@ -1,4 +1,5 @@
-//! Plans the read modes and the content addressing of a bucket.
+//! Plans the read modes of a bucket, which determine whether reads need a quorum, and its content addressing, which
+//! requires every key to end in the hash of its object (`docs/use/read-modes.md`).
 
 use trellis_admin::BucketSummary;
 use trellis_s3api::settings::SettingsChange;

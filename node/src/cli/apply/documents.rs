@@ -1,4 +1,4 @@
-//! Plans the changes to the policy and to the CORS, lifecycle and website configurations of a bucket.
+//! Plans the changes to the *documents* of a bucket: its policy and its CORS, lifecycle and website configurations.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +40,7 @@ pub(super) fn plan(
     let stored = stored_documents.documents.present();
     let stored = |kind: Kind| stored.iter().find(|(other, _)| *other == kind).map(|(_, text)| *text);
     let text = |document: &Option<Document>| document.as_ref().map(|document| document.text.clone());
-    // Writing paused lifecycle rules again resumes them.
+    // Lifecycle rules are paused after a forced layout (disaster recovery). Writing them again resumes them.
     let must_write = |kind: Kind, document: &Option<Document>| {
         document.is_some() && (kind == Kind::Policy || (kind == Kind::Lifecycle && stored_documents.lifecycle_paused))
     };
@@ -77,7 +77,8 @@ pub(super) fn plan(
     })
 }
 
-/// A policy is bound to the keys that had its names when it was set, so it is set again if a name now refers to another key.
+/// Whether the stored policy matches the declared one. A policy's key names are resolved to key IDs when it is set, so
+/// the policy also differs if a name now refers to another key.
 fn is_same_policy(policy: &Document, keys: &BTreeSet<String>, stored_documents: &BucketDocuments) -> bool {
     let json = |text: &str| serde_json::from_str::<Value>(text).ok();
     stored_documents.documents.policy.as_deref().and_then(json) == json(&policy.text)
@@ -127,7 +128,7 @@ fn check_source_buckets(policy: &Document, declared: &DeclaredState, current: &C
     }
 }
 
-/// How a bucket that has only these documents is public.
+/// The settings through which a bucket would be public if it had only these documents.
 fn exposure(name: &str, documents: SettingsChange) -> Result<Vec<PublicThrough>, String> {
     let (bucket, settings) = bucket_with(name, &documents)?;
     Ok(public_through(&bucket, &settings))

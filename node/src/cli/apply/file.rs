@@ -1,4 +1,6 @@
 //! The description of a cluster that `trellis apply` reads.
+//!
+//! The *documents* of a bucket are its policy and its CORS, lifecycle and website configurations.
 
 use std::path::PathBuf;
 

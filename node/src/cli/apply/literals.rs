@@ -2,6 +2,8 @@
 //!
 //! Deserialisation loses the spelling of a value without quotes: `2024.10` becomes 2024.1, and `2024_10` becomes 202410. As the
 //! prefix of a lifecycle rule, either would delete other objects than the file names. This check therefore reads the source text.
+//!
+//! The *documents* of a bucket are its policy and its CORS, lifecycle and website configurations.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -40,7 +42,7 @@ fn check_value<'t>(text: &str, path: &mut Vec<&'t str>, value: &'t Spanned<DeVal
         DeValue::Array(_) if TABLES.contains(&path.as_slice()) => Some("must be a table, not a list".to_owned()),
         DeValue::Array(items) => return items.iter().try_for_each(|item| check_value(text, path, item)),
         DeValue::String(_) | DeValue::Boolean(_) => None,
-        // Also in a numeric field, where `1.000` may mean a thousand.
+        // A float is checked even in a numeric field, because the author of `1.000` may have meant a thousand.
         DeValue::Float(number) => misread_error(serde_json::json!(number.as_str().parse::<f64>().ok()).to_string()),
         DeValue::Integer(_) | DeValue::Datetime(_) if !is_text(path) => None,
         DeValue::Integer(number) => {

@@ -274,8 +274,8 @@ async fn apply_layout(node: &mut Client) -> Result<u64, ClientError> {
     }
 }
 
-/// Discards the staged changes, which would block the next run, and returns `error`. Nothing was staged before this
-/// run.
+/// Discards the staged (not yet applied) layout changes, which would block the next run, and returns `error`. No other
+/// changes are lost, because nothing was staged before this run.
 async fn revert(node: &mut Client, error: ClientError) -> ClientError {
     let reverted: Result<Value, ClientError> = node.delete_for("/v1/layout/staged").await;
     drop(reverted);

@@ -1,4 +1,6 @@
 //! Plans the edits that take a cluster from its current state to the desired one.
+//!
+//! The *documents* of a bucket are its policy and its CORS, lifecycle and website configurations.
 
 use std::collections::BTreeMap;
 
@@ -321,8 +323,8 @@ fn plan_bucket(
     if let Some(edit) = versioning::plan(bucket, state).map_err(PlanError::Rejected)? {
         steps.push(Edit::Versioning(name.clone(), edit));
     }
-    // Documents are set after versioning, without which lifecycle rules delete permanently. They are set before `public
-    // = false`, which fails while a public document exists.
+    // Documents are set after versioning, because lifecycle rules delete objects permanently in a bucket without
+    // versioning. They are set before `public = false`, which fails while a document makes the bucket public.
     let planned = inputs
         .documents
         .get(name)
@@ -371,7 +373,7 @@ fn node_step(declared: &DeclaredNode, layout: &LayoutReport) -> Result<Option<Ed
             tags: declared.tags.clone(),
         })));
     };
-    // A node that was left out while offline regains its role automatically.
+    // A node that lost its partitions because it was offline for a long time regains them automatically.
     let assigned_role = match existing.role {
         Role::Absent { capacity_bytes } => Role::Storage { capacity_bytes },
         role @ (Role::Storage { .. } | Role::Gateway) => role,

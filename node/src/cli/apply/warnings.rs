@@ -13,8 +13,8 @@ use super::plan::CurrentState;
 use crate::cli::CliResult;
 use crate::cli::bucket::warn_about_policy;
 
-/// Prints the warnings for the buckets for which the file declares a policy or versioning. The other of the two may
-/// already be set.
+/// Prints the warnings for each bucket for which the file declares a policy or versioning. The warnings depend on both
+/// settings, so the bucket's current value is used for a setting that the file omits.
 pub(super) async fn print(
     node: &mut Client,
     declared: &DeclaredState,

@@ -86,7 +86,7 @@ pub(in crate::cli) fn max_stale(text: &str) -> Result<u32, String> {
     })
 }
 
-/// Parses an offline period.
+/// Parses the value of `--offline`: how long beyond the staleness bound a site without a quorum keeps serving reads.
 pub(in crate::cli) fn offline(text: &str) -> Result<u32, String> {
     if matches!(text, "none" | "0") {
         return Ok(0);

@@ -116,7 +116,8 @@ impl Join {
                 ));
                 return Ok(());
             }
-            // A new node starts with the initial layout, and must not plan on top of that.
+            // A new node knows only the initial layout at first, and must receive the current one before it plans the
+            // next.
             let outdated = |status: &Status| {
                 let is_outdated = status.layout.version < welcome.layout_version;
                 is_outdated.then(|| format!("this node has not received layout {} yet", welcome.layout_version))

@@ -61,7 +61,8 @@ impl ListenOptions {
     }
 }
 
-/// The value of an option or of its variable. They must agree, because the variable overrides the file that the option writes.
+/// The value of an option or of its environment variable. If both are set, they must agree, because the variable would
+/// override the value that the option writes to the configuration file.
 fn choose<T: PartialEq, E: ToString>(
     variables: &Variables,
     section: &str,

@@ -1,4 +1,7 @@
 //! The layout that `trellis join` proposes: new nodes are added, or one replaces an existing node.
+//!
+//! A node's *role* is its zone and capacity in the layout, or its designation as a gateway, which stores no data.
+//! Layout changes are *staged* when an operator has requested them on one node, but has not applied them yet.
 
 use std::error::Error;
 use std::path::Path;
@@ -44,7 +47,8 @@ impl Proposal {
             tags: None,
         };
         let mut changes: Vec<Change> = newcomers.iter().map(assign).collect();
-        // Only the replication factor that `trellis up` chose is raised. A later one is the operator's decision.
+        // The replication factor is raised only if it is still the one that `trellis up` chose. A value that was set
+        // later is the operator's decision.
         let replicas = (members(&status).len() + newcomers.len()).min(REPLICAS);
         if status.layout.version == 1 && usize::from(status.layout.replication_factor) < replicas {
             changes.push(Change::Config {
@@ -56,7 +60,8 @@ impl Proposal {
         self.propose(node, &changes).await.map(drop)
     }
 
-    /// Proposes that this node takes over the role of `old`. `capacity` is the requested one and the size of the disk.
+    /// Proposes that this node takes over the role of `old`. `capacity` is the requested capacity, if there is one, and
+    /// `disk_bytes` is the size of this node's disk.
     pub(super) async fn replace(
         &self,
         node: &mut Client,

@@ -23,8 +23,8 @@ pub(super) fn cannot_move(stuck: &Stuck) -> String {
     )
 }
 
-/// Lists the nodes that the layout leaves out because they have been offline for too long. `retained` explains why
-/// other such nodes are not left out.
+/// Lists the nodes that the layout *leaves out*: it assigns them no partitions, because they have been offline for too
+/// long. `retained` explains why other such nodes are not left out.
 pub(super) fn left_out(offline: &[String], retained: Option<&str>) -> String {
     let nodes: Vec<&str> = offline.iter().map(|id| short_id(id)).collect();
     let left_out = match nodes.as_slice() {
@@ -75,8 +75,8 @@ pub(super) fn returned_nodes(layout: &LayoutReport, options: &str) -> String {
     }
 }
 
-/// Describes the unreachable nodes that still have to sync, and the next step. Until they have synced, removed nodes
-/// hold the missing replicas.
+/// Describes the unreachable nodes that still have to copy their newly assigned partitions, and the next step. Until
+/// they have done so, the nodes that were removed from the layout hold the missing replicas.
 pub(super) fn waiting_for(offline: &[RoleReport], options: &str) -> String {
     let nodes: Vec<&str> = offline.iter().map(|role| short_id(&role.id)).collect();
     let shares = offline

@@ -5,6 +5,10 @@
 //!
 //! Where a function takes `options`, they are the command-line options that select the queried node, and are appended
 //! to the commands that it suggests.
+//!
+//! Layout changes are *staged* when an operator has requested them on one node, but has not applied them yet. A node
+//! *syncs* a newly assigned partition by copying it. A layout is *forced* when an operator declares nodes permanently
+//! lost, which can lose data (`docs/design/forced-layouts.md`).
 
 use trellis_admin::layout::{
     CapacityCheck, CapacityShortfall, History, LayoutReport, LayoutState, MigrationSize, NewRole, NodeMigration,

@@ -297,7 +297,7 @@ async fn wait_for_migration(node: &mut Client, version: u64) -> Result<Vec<RoleR
         }
         let workers = || layout.moving.iter().filter_map(|migration| migration.work.as_ref());
         progress.show(&Step {
-            // The report counts the rows and the blocks of a partition replica as two shares.
+            // The report counts the rows and the blocks of a partition replica separately, so its figures are halved.
             done: layout.shares_synced as u64 / 2,
             total: layout.shares as u64 / 2,
             unit: "partition replicas",

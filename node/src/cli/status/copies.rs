@@ -40,7 +40,7 @@ pub(super) fn copies(status: &Status, names: &Names<'_>, options: &str) -> Strin
             ),
         };
     }
-    // Do not report that other nodes may have missed the writes of a node that is already reported as offline.
+    // Omit an entry whose only cause is that its node cannot reach nodes which are already reported as offline.
     let is_offline = |id: &String| {
         copies
             .lacks
@@ -115,7 +115,8 @@ fn isolation_message(status: &Status) -> Option<&'static str> {
     (others().count() > 1).then_some("this node cannot reach any other node: check its network, then start the others")
 }
 
-/// The line about the scrub, which is shown because a block that is present can still be corrupt.
+/// The line about the scrub, which verifies the checksums of stored blocks. It is shown because a block that is present
+/// can still be corrupt.
 fn scrub_line(since_seconds_ago: Option<u64>) -> String {
     match since_seconds_ago {
         Some(ago) => format!(

@@ -218,7 +218,8 @@ fn migration_summary(layout: &LayoutStatus, names: &Names<'_>, options: &str) ->
         // The first release reports only the layout versions, and not the state of the transition.
         Transition::Done if layout.oldest_active == layout.version => return String::new(),
         Transition::Done | Transition::Moving => format!("migrating from layout {}", layout.oldest_active),
-        // The report counts the rows and the blocks of a partition replica as two shares.
+        // `shares` counts the rows and the blocks of a partition replica separately, so it is twice the number of
+        // replicas.
         Transition::Copying { shares } => {
             let replicas = counted(shares.div_ceil(2) as u64, "partition replica", "partition replicas");
             format!("{replicas} left to copy")
@@ -295,8 +296,8 @@ fn is_unwritable(storage: &StorageStatus) -> bool {
     storage.taking == WriteAdmission::Nothing && storage.free_bytes > storage.min_free_bytes
 }
 
-/// The writes that the node accepts. `data_dir_state` is the state of its data directory, which can show a fault before
-/// the row store meets it.
+/// Describes the writes that the node accepts. `data_dir_state` is the state of its data directory, which can show a
+/// fault before a write to the row store has failed.
 fn accepted_writes(storage: &StorageStatus, data_dir_state: Option<DiskState>) -> &'static str {
     let is_unusable =
         |directory: &BlockFolderStatus| directory.how != FolderState::InUse || directory.free_bytes == Some(0);

@@ -21,7 +21,8 @@ pub(super) fn work(nodes: &[NodeWork], names: &Names<'_>) -> String {
 }
 
 fn line(node: &str, work: &WorkProgress) -> String {
-    // Workers count the rows and the blocks of a partition separately, which would contradict the layout's figure.
+    // A count of partitions is omitted. Workers count the rows and the blocks of a partition separately, so their total
+    // would contradict the layout's number of partitions.
     let steps = match work.unit.as_str() {
         "partitions" => String::new(),
         unit => format!(" ({} of {} {unit})", work.steps_done, work.steps),

@@ -110,7 +110,8 @@ pub(crate) fn amount(amount: &Amount) -> String {
         .collect();
     match (counted.is_empty(), amount.bytes) {
         (true, 0) => "nothing".to_owned(),
-        // Two replicas can have the same number of rows, but of different sizes.
+        // The amount can be the difference between two replicas that have the same number of rows, but rows of
+        // different sizes.
         (true, size) => bytes(size),
         (false, _) => format!("{} ({})", counted.join(" and "), bytes(amount.bytes)),
     }

@@ -26,7 +26,8 @@ impl Choices {
         self.0.any()
     }
 
-    /// One value of the sequence in which `next` computes each value from the previous one.
+    /// Picks one value of a sequence, such as the variants of an enum. `next` maps `None` to the first value, each
+    /// value to the following one, and the last value to `None`.
     pub fn one_of<T>(&mut self, next: impl Fn(Option<&T>, &mut Self) -> Option<T>) -> T {
         self.0
             .one_of(|last, generator| with_wrapper(generator, |choices| next(last, choices)))
@@ -49,7 +50,7 @@ impl Choices {
     }
 }
 
-/// Calls `generate` with the generator in its wrapper.
+/// Calls `generate` with `generator` temporarily wrapped in a `Choices`.
 fn with_wrapper<T>(generator: &mut Generator, generate: impl FnOnce(&mut Choices) -> T) -> T {
     let mut choices = Choices(mem::replace(generator, Generator::from_bytes(Vec::new())));
     let value = generate(&mut choices);

@@ -181,7 +181,8 @@ impl BlockDir {
         let content = match self.read(&path) {
             Ok(content) => content.and_then(|content| form.unpack(content)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-            // The file may be intact, and a rewrite that fails would remove it.
+            // After a temporary error the file may well be intact. It is not rewritten, because a failed rewrite would
+            // remove it.
             Err(error) if StorageFault::temporary(&error).is_some() => return Err(self.handle_write_error(error)),
             Err(error) => {
                 tracing::error!(name = %block.name(), %error, "cannot read an existing block; rewriting it");
@@ -218,7 +219,7 @@ impl BlockDir {
             file.sync_data()?;
             self.unsynced().insert(block.name());
             self.files.rename(&incoming, &self.path(block.name(), form))?;
-            // An unreadable file may exist in the other form.
+            // The block may also have an unreadable file in the other form (raw or compressed).
             self.remove_if_exists(&self.path(block.name(), form.other()))
         });
         match written {
@@ -365,7 +366,7 @@ impl BlockDir {
         }
     }
 
-    /// The space for new blocks, which is 0 without inodes for them.
+    /// The free space for new blocks. It is 0 if no inodes are left for their files.
     pub(crate) fn free_bytes(&self) -> Result<u64, BlocksError> {
         if self.is_out_of_inodes() {
             return Ok(0);
@@ -396,7 +397,7 @@ impl BlockDir {
                 form.suffix(),
                 self.counter.fetch_add(1, Ordering::Relaxed)
             ));
-            // Files quarantined by earlier processes may have this name.
+            // Skip names that are taken, because an earlier process may have quarantined a file under the same name.
             if !matches!(self.files.size(&path), Ok(Some(_))) {
                 return path;
             }

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use super::{Block, BlockName, Urgency};
 
-/// How long a block waits for others. Its upload continues in the meantime.
+/// How long a block waits for other blocks to fill a batch. The client's upload continues in the meantime.
 const BATCH_DELAY: Duration = Duration::from_millis(12);
 
 /// The hash of `data`. It equals [`BlockName::of`].

@@ -163,7 +163,8 @@ impl BlocksError {
     /// The cause to report to clients, if the storage is at fault.
     pub fn fault(&self) -> Option<StorageFault> {
         match self {
-            // A temporary fault is at the end of the text, because these public variants cannot gain a field.
+            // These public variants cannot gain a field for the fault, so a temporary fault is recognised by its
+            // description at the end of `reason`.
             BlocksError::Closed(reason) | BlocksError::Unreadable(reason) => {
                 let mut temporary = [StorageFault::ReadOnly, StorageFault::NoDescriptors].into_iter();
                 let fault_in_text = temporary.find(|fault| reason.ends_with(&fault.to_string()));

@@ -211,7 +211,7 @@ fn create_durably(dir: &Path) -> io::Result<()> {
     };
     let synced = missing.iter().try_for_each(sync);
     if synced.is_err() {
-        // Remove them, or the next start would assume that they are durable.
+        // Remove the new directories. Otherwise the next start would find them and assume that they are durable.
         missing.iter().for_each(|created| _ = fs::remove_dir(created));
     }
     synced

@@ -1,8 +1,8 @@
 //! Converts the sled 0.34.7 index of earlier versions at the first start, which avoids reading the entire log.
 //!
 //! sled's files are reliable only after a clean shutdown, and opening them modifies them. They are therefore moved
-//! aside first, and read at most once. After any failure, the index is rebuilt from the log. An earlier version that
-//! finds the current index also rebuilds its own.
+//! aside first, and read at most once. After any failure, the index is rebuilt from the log. After a downgrade, the
+//! earlier version likewise rebuilds its sled index from the log.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Where and how a node stores its blocks.
 #[derive(Debug, Clone, Default)]
 pub struct BlockSetup {
-    /// The node's disk ID, which is written to the marker of each block directory.
+    /// The node's disk ID, which is written to the marker file that identifies each block directory.
     pub node: [u8; 16],
     /// The block directories. If this is empty, blocks are stored in the data directory.
     pub folders: Vec<BlockFolderConfig>,

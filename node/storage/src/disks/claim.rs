@@ -342,8 +342,8 @@ fn inspect(path: PathBuf, capacity_bytes: Option<u64>) -> Result<InspectedDir, B
     })
 }
 
-/// Checks that a new directory is empty. Only the default one may be missing: the existence of any other shows that its
-/// disk is mounted.
+/// Checks that a new directory is empty. Only the default one may be missing: any other must already exist, as evidence
+/// that its disk is mounted.
 fn check_new(path: PathBuf, default_dir: &Path) -> Result<(), BlockFolderError> {
     match RealFiles.list(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound && path == default_dir => Ok(()),
@@ -361,8 +361,8 @@ fn check_new(path: PathBuf, default_dir: &Path) -> Result<(), BlockFolderError> 
     }
 }
 
-/// Writes the marker if it is missing. This precedes the update of the record; after a power failure in between, the
-/// marker is sufficient.
+/// Writes the marker if it is missing. The marker is written before the record is updated. If the power fails in
+/// between, the marker alone identifies the directory at the next start.
 fn ensure_marker(claimed: &ClaimedDir) -> Result<(), BlockFolderError> {
     let path = &claimed.path;
     if !path.exists() {

@@ -7,7 +7,8 @@
 //! because the kernel's cache of a failed file system is unreliable until then. A directory that was merely mounted
 //! read-only accepts writes as soon as it is writable.
 //!
-//! A directory's *marker* is the file that identifies it; see [`super::claim`].
+//! A directory's *marker* is the file that identifies it, and a directory is *claimed* once its marker has shown that
+//! it belongs to this node; see [`super::claim`].
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -43,8 +44,8 @@ pub(super) struct Disk {
     open: Arc<OpenFiles>,
     min_free_bytes: u64,
     packing: Packing,
-    /// Whether the host saw the same directory at this path at startup. Only then does a later difference indicate an
-    /// unmount: in a container, for example, the two mount namespaces never agree.
+    /// Whether, at startup, the host (PID 1) saw the same directory at this path as this process. Only then does a
+    /// later difference indicate an unmount: in a container, for example, the two mount namespaces never agree.
     is_host_mount: bool,
     state: Mutex<State>,
 }
@@ -122,7 +123,7 @@ impl Disk {
     /// Opens a claimed directory.
     pub(super) fn open(claimed: ClaimedDir, open: Arc<OpenFiles>, setup: &BlockSetup) -> Result<Self, OpenError> {
         let files = open(&claimed.path).map_err(OpenError::io(&claimed.path))?;
-        // The claim was checked by path. Check it again through the handle, which is used from now on.
+        // The marker was read through the path. Check it again through the directory handle, which is used from now on.
         if let Err(mount_error) = check(&claimed, &files) {
             return Err(OpenError::io(&claimed.path)(io::Error::other(mount_error.to_string())));
         }

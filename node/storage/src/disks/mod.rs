@@ -1,9 +1,9 @@
 //! Combines the disks of one node into one block store.
 //!
-//! A block's *preferred* disk is the first in its `order`. While that disk is full or offline, the block is stored on
-//! the next one. Reads try all disks in that order, and almost always succeed on the first. `Disks::rebalance` moves
-//! a block to its preferred disk. The scrub calls it for every block, because it reads them all anyway, at a rate that
-//! does not affect clients.
+//! A block's *preferred* disk is the first in an order of the disks that the `order` module derives from the block's
+//! hash. While that disk is full or offline, the block is stored on the next one. Reads try all disks in that order,
+//! and almost always succeed on the first. `Disks::rebalance` moves a block to its preferred disk. The scrub calls it
+//! for every block, because it reads them all anyway, at a rate that does not affect clients.
 //!
 //! These methods block, and [`crate::BlockFiles`] calls them from a thread pool. The caller must hold a lock per block,
 //! so that its puts, removals and moves never overlap.

@@ -1,10 +1,11 @@
-//! The cleaner, which compacts the commit log: it reclaims space at the old end. [`crate::log::format`] defines
-//! segments and groups, and [`crate::dirty`] the stages of a batch.
+//! The cleaner, which compacts the commit log by removing its oldest segments. [`crate::log::format`] defines segments
+//! and groups, and [`crate::dirty`] the stages of a batch.
 //!
 //! Once more than half of the log is garbage, the cleaner reads the oldest segment, and appends each row that the index
-//! still points to as an ordinary batch. It then records the newest assigned position as a *barrier*: every write that
-//! supersedes a row of the segment is at or before it. Once the barrier is indexed, nothing points to the segment, and
-//! it is removed. Removals need not be copied, because no older segment can hold the removed rows.
+//! still points to as an ordinary batch. It then records the newest assigned position (batch sequence number) as a
+//! *barrier*: every write that supersedes a row of the segment is at or before it. Once the barrier is indexed, nothing
+//! points to the segment, and it is removed. Removals need not be copied, because no older segment can hold the removed
+//! rows.
 //!
 //! From the first corrupt group on, the rows of a segment are [found through the index](super::corrupt) instead.
 //!
@@ -161,7 +162,8 @@ impl Engine {
                 group => group.map_err(|error| self.fail(error))?,
             };
             let Some((header, payload)) = group.filter(|(header, _)| header.kind != GroupKind::Seal) else {
-                // The segment is complete only if its positions reach the start of the next segment.
+                // If the groups that were read stop short of the next segment's first position, a group is corrupt, and
+                // the remaining rows must be found through the index.
                 let sweep_key = (copying.next != copying.end).then(Bytes::new);
                 return self.rewrite_and_continue(copying, candidates, sweep_key).map(Some);
             };
@@ -178,7 +180,8 @@ impl Engine {
         Ok(Some(Cleaning::Copying(copying)))
     }
 
-    /// Appends the candidates, and continues through the index at `sweep_key`. Without that key, the segment is done.
+    /// Appends the candidates, and continues through the index at `sweep_key`. If `sweep_key` is `None`, all live rows
+    /// of the segment have been copied.
     fn rewrite_and_continue(
         &self,
         mut copying: Copying,
@@ -279,8 +282,8 @@ impl Engine {
         }
     }
 
-    /// Waits until the indexed position or the merge budget differs from `last_progress`. Returns whether there may be
-    /// more to do.
+    /// Waits until the indexed position or the index's merge budget (how much it may merge to speed up scans) differs
+    /// from `last_progress`. Returns whether there may be more to do.
     fn await_cleaner_work(&self, last_progress: (Position, u64)) -> bool {
         let mut table = locked(&self.table);
         while table.state == State::Open && (table.dirty.indexed(), self.index.merge_budget()) == last_progress {

@@ -23,8 +23,8 @@ const GROUP_MAX_BYTES: usize = 4 << 20;
 const INDEX_STEP_MAX_ROWS: usize = 4096;
 /// The maximum number of rows that are added to the index while scans are locked out.
 const INDEX_CHUNK_ROWS: usize = 64;
-/// A checkpoint is due when the log has grown by this many segments, however few rows they hold, because a start
-/// replays them.
+/// A checkpoint is due when the log has grown by this many segments, however few rows they hold, because the store must
+/// replay those segments when it restarts.
 const CHECKPOINT_SEGMENTS: u64 = 4;
 
 impl Engine {
@@ -176,8 +176,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Builds a checkpoint. Call this only between steps of the indexer, when the segments' live counts match a
-    /// position.
+    /// Builds a checkpoint. Call this only between steps of the indexer, because only then do the segments' counts of
+    /// live bytes correspond exactly to the position `indexed`.
     pub(super) fn checkpoint_at(&self, indexed: Position) -> Checkpoint {
         let segments = self.log.segments();
         let live = segments.iter().map(|segment| (segment.header.segment, segment.live()));

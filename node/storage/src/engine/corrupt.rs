@@ -23,13 +23,13 @@ const SWEEP_ROWS: usize = 4096;
 type SweepPage = (Vec<(Bytes, Entry)>, Option<Bytes>);
 
 impl Engine {
-    /// Lists the key as corrupt, and returns the error for reads of it.
+    /// Adds the key to the table of corrupt keys, and returns the error for reads of it.
     pub(super) fn report_corrupt(&self, key: &[u8], reason: &str) -> RowsError {
         let list_key = corrupt_key(key);
         let is_listed = self.get(&list_key).is_ok_and(|row| row.value.is_some());
         if !is_listed && let Ok(mut table) = self.open_table() {
             tracing::error!(key = %key.escape_ascii(), why = reason, "a row is corrupt; check the disk");
-            // On a full disk the next read or scrub finds the row again.
+            // A full disk has no space for the entry. The next read or scrub of the row then reports it again.
             if table.admission != WriteAdmission::Nothing {
                 table.dirty.copy(vec![(list_key, Change::Put(Bytes::new()))]);
                 self.to_write.notify_one();
@@ -113,9 +113,9 @@ impl Engine {
     }
 
     /// Returns the changes that move the next rows out of a corrupt segment, and the key at which to continue. A lost
-    /// value is replaced by a marker, because the row must not become absent. A lost inline body (the content of a
-    /// small object) is removed, because versions that do not know the marker would serve it; the row's metadata shows
-    /// that the body is missing.
+    /// value is replaced by the placeholder `CORRUPT_VALUE`, because the row must not become absent. A lost inline body
+    /// (the content of a small object) is removed, because older releases would serve the placeholder as the object's
+    /// content; the row's metadata shows that the body is missing.
     pub(super) fn rescue_rows(&self, segment: u64, from: &[u8]) -> Result<(Vec<Candidate>, Option<Bytes>), RowsError> {
         let (entries, next) = self.sweep(from, |number| number == segment)?;
         let mut candidates = Vec::with_capacity(entries.len());

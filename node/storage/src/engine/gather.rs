@@ -1,8 +1,8 @@
 //! Decides how many batches a group commit gathers before it is written.
 //!
 //! A sync writes entire pages and costs as much CPU time as a small request, and on a fast disk few batches arrive
-//! during one. With many concurrent writers, the log therefore waits for three quarters of them. The rest keep the CPUs
-//! busy during the sync.
+//! during one. With many concurrent writers, the log therefore waits for the batches of three quarters of the writers.
+//! The other writers keep the CPUs busy during the sync.
 
 use std::time::Duration;
 

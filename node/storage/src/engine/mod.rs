@@ -6,14 +6,15 @@
 //! - The *writer* appends the queued batches as one group, syncs it, and wakes the callers that wait for durability.
 //! - The *indexer* moves durable rows from the table to the index, coalescing rapid updates of a row, and writes
 //!   checkpoints.
-//! - The *cleaner* performs compaction: it merges the runs of the index. It also copies the live rows of the oldest
-//!   segment to the end of the log, and then removes that segment.
+//! - The *cleaner* performs compaction: it merges the sorted runs of the index, which is an LSM tree. It also copies
+//!   the live rows of the oldest segment to the end of the log, and then removes that segment.
 //!
 //! Each worker is a step function that does a bounded amount of work and returns whether there was any.
 //! [`crate::DiskRows`] runs each on a thread, [`crate::MemoryRows`] runs them as simulated tasks, and tests call them
 //! directly.
 //!
-//! The index contains only rows that are durable in the log. A start replays the log from the index's last checkpoint.
+//! The index contains only rows that are durable in the log. At startup, the engine replays the log from the index's
+//! last checkpoint.
 
 mod clean;
 mod commit;
@@ -95,7 +96,7 @@ impl RowsConfig {
         }
     }
 
-    /// The effective segment length. A start after a crash rewrites the last segment, so `min_free_bytes` must hold
+    /// The effective segment length. Recovery from a crash rewrites the last segment, so `min_free_bytes` must hold
     /// several segments. The length is below 8 MiB only if it is configured that way.
     pub(crate) fn log_segment_bytes(&self) -> u64 {
         self.segment_bytes

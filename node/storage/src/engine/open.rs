@@ -40,8 +40,8 @@ const CLOSED_FORMAT: u8 = 1;
 pub struct OpenReport {
     /// The number of times that the store has been opened, including this time. No number is used twice.
     pub start_counter: u64,
-    /// The newest position in the log. It never decreases, so a peer that has seen a greater one knows that this disk
-    /// is a stale copy.
+    /// The newest position (batch sequence number) in the log. It never decreases, so a peer that has seen a greater
+    /// one knows that this disk is a stale copy.
     pub commit_counter: u64,
     /// How the index was recovered.
     pub index: IndexStart,
@@ -116,7 +116,8 @@ impl Engine {
         let (mut recovered, index_start) = replay(files.as_ref(), &log_dir, &index)?;
         check_newest_segments(dir, extent.as_ref(), &recovered)?;
         check_end(files.as_ref(), &log_dir, &recovered)?;
-        // The last segment and its length are recorded with the start, after the segment has been made durable.
+        // The extent does not get the last segment's number and length yet. They are recorded when this start is
+        // appended to the log, after that segment has been made durable.
         let previous = extent.unwrap_or_default();
         let extent = Extent {
             oldest: recovered.segments.keys().next().copied().unwrap_or(1),
@@ -200,7 +201,7 @@ fn check_oldest_segments(files: &dyn Files, dir: &Path, extent: Option<&Extent>)
     let Some(extent) = extent.filter(|extent| numbers.first().is_some_and(|first| *first > extent.oldest)) else {
         return Ok(());
     };
-    // The last segment may be empty or torn, in which case the one before it has the last start.
+    // The last segment may be empty or torn, so scan from the previous segment to find the latest start count.
     let (segment, indexed) = (numbers[numbers.len().saturating_sub(2)], u64::MAX);
     let recovered = recover(files, &log_dir, Scan::From { segment, indexed }, &mut |_| Ok(()))?;
     fail_if_missing(dir, extent.missing_oldest(&recovered))

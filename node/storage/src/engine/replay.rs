@@ -1,7 +1,8 @@
 //! Replays the log into the index at startup.
 //!
-//! The cleaner does not wait for checkpoints, so a checkpoint may point into removed segments. The copies of their rows
-//! then follow it in the log. A checkpoint whose own segment was removed is useless, because the entire log follows it.
+//! The cleaner (log compaction) does not wait for checkpoints of the index, so a checkpointed entry may point into a
+//! segment that has been removed. The cleaner's copy of that row is then later in the log, and the replay corrects the
+//! entry. A checkpoint whose own segment was removed is useless, because the entire log is newer than it.
 
 use std::io;
 use std::path::Path;
@@ -104,10 +105,12 @@ impl Replay<'_> {
             return Ok(());
         }
         let live = &mut self.checkpoint.live;
-        // This commit may exist only in the page cache, but it proves that all earlier ones are durable.
+        // Checkpoint only up to the previous commit. This commit may exist only in the page cache, but its existence
+        // proves that all earlier ones are durable.
         if self.index.is_memtable_full() {
             let previous_checkpoint = Checkpoint::new(commit.first - 1, &commit.segment, live.clone());
-            // A merge step writes several times as much as a checkpoint. A start must not wait for an entire merge.
+            // Run at most two merge steps, so that startup does not wait for an entire merge. Each step writes several
+            // times as much as a checkpoint.
             if self.index.checkpoint(previous_checkpoint)? && self.index.merge_step()? {
                 self.index.merge_step()?;
             }

@@ -22,7 +22,7 @@ const UNINDEXED_MAX_BYTES: usize = 32 << 20;
 /// `apply` blocks above this limit, which bounds the memory of callers that did not await `ready`.
 const UNINDEXED_HARD_MAX_BYTES: usize = 2 * UNINDEXED_MAX_BYTES;
 
-/// Whether a step found something to do.
+/// Whether one step of a worker (the writer, the indexer or the cleaner) found something to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
     Worked,

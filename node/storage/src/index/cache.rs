@@ -13,7 +13,7 @@ const SET_PAGES: usize = 4;
 /// The number of a table, and the checksum and offset of a page in it.
 pub(super) type PageId = (u64, u32, u32);
 
-/// The most recently used page comes first.
+/// One set of the cache, with its most recently used page first.
 type Set = [Option<(PageId, Page)>; SET_PAGES];
 
 pub(super) struct Cache(Vec<Mutex<Set>>);

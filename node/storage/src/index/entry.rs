@@ -10,7 +10,7 @@ use crate::log::RecordLocation;
 /// Values up to this size are also stored in the index. The metadata of most rows is smaller.
 const INDEX_VALUE_MAX_BYTES: usize = 512;
 
-/// Bits of the first byte of a slot.
+/// Flags in the first byte of a slot (an encoded entry or removal).
 const LIVE: u8 = 1;
 const HAS_VALUE: u8 = 2;
 const SHADOWS: u8 = 4;
@@ -34,8 +34,8 @@ impl Entry {
     }
 }
 
-/// An encoded entry or removal, with a flag for whether it shadows an entry of an older run. A removal that shadows
-/// nothing is not stored.
+/// An encoded entry or removal, with a flag for whether it *shadows* (overrides) an entry with the same key in an older
+/// run of the LSM tree. A removal that shadows nothing is not stored.
 #[derive(Clone, Copy)]
 pub(super) struct Slot<'a>(pub(super) &'a [u8]);
 

@@ -1,7 +1,7 @@
 //! The manifest, which lists the tables of the index and the log position that they cover.
 //!
-//! It is replaced atomically, after new tables are durable and before obsolete ones are removed. Files that it does not
-//! list were left by a crash.
+//! It is replaced atomically, after new tables are durable and before obsolete ones are removed. Any table file that
+//! the manifest does not list was left behind by a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,7 +31,7 @@ pub(crate) struct Checkpoint {
     pub position: u64,
     /// All later changes are in this segment or after it.
     pub segment: u64,
-    /// The salt of that segment, which distinguishes this log from others.
+    /// The random salt in that segment's header, which distinguishes this log from others.
     pub salt: [u8; 16],
     /// The live bytes of each segment at that position.
     pub live: BTreeMap<u64, u64>,

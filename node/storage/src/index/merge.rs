@@ -29,7 +29,8 @@ const GARBAGE_RATIO: u64 = 3;
 /// The maximum number of tables that a step writes, and of keys that it reads.
 const STEP_TABLES: u64 = 4;
 const STEP_KEYS: usize = 1 << 20;
-/// Stale reads count in multiples of this number, so that scans rarely wake the thread that merges.
+/// The count of stale slots that scans have read is rounded down to a multiple of this number, so that scans rarely
+/// wake the thread that merges.
 const STALE_READS_STEP: u64 = 4096;
 
 /// The runs that a step works on: the output, and the `inputs` runs after it.
@@ -72,7 +73,7 @@ impl Index {
         let mut oldest = None;
         let (mut newer_bytes, mut slots, budget) = (0, 0, self.merge_budget());
         for at in (in_progress.map_or(0, |in_progress| in_progress.output + in_progress.inputs + 1)..runs.len()).rev() {
-            // A small run costs a reader as much as a larger one.
+            // Count each run as at least half a table, because a lookup in a tiny run costs as much as in a larger one.
             let bytes = runs[at].bytes().max(self.sizes.table_bytes / 2);
             slots += runs[at].slots();
             let helps_scans = at + 1 < runs.len() && slots <= budget;

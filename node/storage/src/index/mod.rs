@@ -1,8 +1,9 @@
 //! The ordered index that maps each row's key to its location in the commit log.
 //!
 //! It is a log-structured merge tree. Changes go to the *memtable*. A *checkpoint* writes the memtable as a *run* of
-//! sorted tables, and records in the *manifest* which log position the runs cover, so that a start replays only the
-//! rest. A lookup searches the memtable, and then the runs from newest to oldest. Runs are merged in the background.
+//! sorted tables, and records in the *manifest* which log position the runs cover, so that only the rest of the log is
+//! replayed at startup. A lookup searches the memtable, and then the runs from newest to oldest. Runs are merged in the
+//! background.
 //!
 //! The index can always be rebuilt from the log, and is rebuilt if its files are corrupt. It also stores small values,
 //! so that a listing reads one ordered structure instead of one log location per row.
@@ -74,7 +75,8 @@ pub(crate) struct Index {
     /// before `layers`.
     manifest: Mutex<Option<Checkpoint>>,
     next_table: AtomicU64,
-    /// The number of stale slots that scans have read since the last checkpoint.
+    /// The number of stale slots (entries or removals that a newer run overrides) that scans have read since the last
+    /// checkpoint.
     stale_reads: AtomicU64,
 }
 
@@ -222,7 +224,7 @@ impl Index {
         let mut layers = self.layers_mut();
         layers.runs = runs.into();
         let written = std::mem::replace(&mut layers.memtable, empty);
-        // Readers need not wait until its memory is freed.
+        // Release the lock first, so that readers do not wait while the old memtable is freed.
         drop(layers);
         drop(written);
         Ok(())

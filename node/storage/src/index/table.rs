@@ -76,8 +76,8 @@ pub(super) struct Summary {
     pub(super) first: Vec<u8>,
     pub(super) last: Vec<u8>,
     pub(super) slots: u64,
-    /// The number of slots that a full merge would drop because of this table: its removals, and the slots that it
-    /// shadows.
+    /// The number of slots that a full merge would drop because of this table: its removals, and the slots of older
+    /// runs that it overrides.
     pub(super) garbage: u64,
     root: Link,
     /// The number of branches between the root and a leaf, including the root.

@@ -1,6 +1,7 @@
 //! Reading past [groups](super::format) of the commit log that were durable and no longer match their checksums.
 //!
-//! A later group header, or the next segment, proves that a group was durable: that distinguishes corruption from the
+//! A *group* is the unit of one append and one sync, and each of its batches has a *position* (a sequence number). A
+//! later group header, or the next segment, proves that a group was durable: that distinguishes corruption from the
 //! torn write of a power cut. Group headers are found by search. Their checksums are salted, so no object body can
 //! imitate one.
 
@@ -32,7 +33,8 @@ pub(super) struct Span {
 pub(super) enum Content {
     /// One group of rows, all of whose keys are known.
     Rows(Rebuilt),
-    /// The record of a start of the store, with the start count unless that is corrupt.
+    /// The record that is appended each time the store is opened. It holds the number of openings, unless that number
+    /// is corrupt.
     Start(Option<u32>),
     /// Changes of unknown rows.
     Unknown,

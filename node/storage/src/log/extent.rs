@@ -2,8 +2,8 @@
 //!
 //! The log alone cannot reveal the loss of its oldest or newest segment, or of its tail: what remains looks like a log
 //! that was cleaned, or cut off by a crash. This record is synced before a segment is removed or shortened, and before
-//! a commit in newly reserved space is acknowledged. The newest durable position is also written to it, but without a
-//! sync, so the recorded position may lag behind.
+//! a commit in newly reserved space is acknowledged. The newest durable position (batch sequence number) is also
+//! written to it, but without a sync, so the recorded position may lag behind.
 //!
 //! The record fits into one sector and is overwritten in place while the store runs, so that needs no free space. Older
 //! versions do not maintain the record, but they do count each start of the store in the log. A higher count there
@@ -73,8 +73,8 @@ impl Extent {
             return Ok(Some(describe_missing(self.oldest, self.newest)));
         };
         let bytes = segment.file.size()?;
-        // The next commit overwrites the seal that marks the end of the log, so if a seal is present, nothing is
-        // missing.
+        // A *seal* is an end-of-log record that the next commit overwrites. If the log ends with one, no commit is
+        // missing, even if the file is shorter than recorded.
         let is_truncated = self.is_current(log) && last == self.newest && bytes < self.newest_bytes && !log.is_sealed();
         Ok(if last < self.newest {
             Some(describe_missing(last + 1, self.newest))
@@ -91,7 +91,8 @@ impl Extent {
         })
     }
 
-    /// Whether every run that wrote to the log maintained the record.
+    /// Whether this record is up to date. It is not if an older release, which does not maintain it, has opened the
+    /// store since.
     pub(crate) fn is_current(&self, log: &Recovered) -> bool {
         log.starts <= self.starts
     }

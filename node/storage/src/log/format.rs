@@ -8,7 +8,8 @@
 //! Each segment has a random salt, which is part of the checksum of its group headers. Clients choose the bodies, so
 //! without the salt a body could imitate a group, and a torn tail would be mistaken for corruption.
 //!
-//! All numbers are little-endian.
+//! A batch's *position* is its sequence number in the log. A *start* is one opening of the store. All numbers are
+//! little-endian.
 
 use bytes::Bytes;
 use crc32fast::Hasher;

@@ -276,7 +276,7 @@ impl Log {
     /// Durably creates an empty segment with `reserve` bytes preallocated, and adds it to the chain.
     fn add_segment(&self, header: SegmentHeader, reserve: u64) -> Result<Arc<Segment>, AppendError> {
         let path = segment_path(&self.dir, header.segment);
-        // An earlier attempt cannot remove its file if the file system has become read-only.
+        // An earlier attempt may have left its file behind, because the file system had become read-only.
         if self.newest_created.load(Ordering::Relaxed) == header.segment && self.files.size(&path)?.is_some() {
             self.files.remove(&path)?;
         }
@@ -289,7 +289,8 @@ impl Log {
             .map_err(AppendError::from)
             .and_then(|()| self.sync_dir_entry());
         if let Err(error) = created {
-            // The next attempt needs a new file, so a failure to remove this one takes precedence.
+            // The next attempt must create this file again. If it cannot be removed, that error is more important than
+            // the original one.
             return Err(match (self.files.remove(&path), error) {
                 (Err(cause), AppendError::Temporary(_)) => cause.into(),
                 (_, error) => error,

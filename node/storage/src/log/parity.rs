@@ -6,8 +6,8 @@
 //! parts: all of a small record, and the header and key of a large one. One protected part in a group can be rebuilt
 //! from the others. Any number of large values can be corrupt, and their keys are still known.
 //!
-//! The parity record has the form of a removal of a key that no row has, so versions without parity read it and change
-//! nothing.
+//! The parity record is encoded as the removal of a key that no row has. Older releases, which do not know parity,
+//! therefore replay it without any effect.
 
 use std::ops::Range;
 

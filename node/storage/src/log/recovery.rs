@@ -1,4 +1,4 @@
-//! Reads the commit log's chain of segments at startup. [`super::format`] defines groups and seals.
+//! Reads the commit log's chain of segments at startup. [`super::format`] defines groups, seals and positions.
 //!
 //! A power failure can tear the last group, or the header of a new segment. Neither was acknowledged, so both are
 //! discarded. A corrupt group that was durable is [skipped or rebuilt](super::damage) if the keys that it changed are

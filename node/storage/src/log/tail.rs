@@ -1,5 +1,5 @@
-//! Appending to the commit log. [`super::format`] defines groups and seals, and [`super::extent`] the record of the
-//! log's length.
+//! Appending to the commit log. [`super::format`] defines groups, seals and positions, and [`super::extent`] the record
+//! of the log's length.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -100,9 +100,10 @@ impl Tail {
         Ok(appended_rows)
     }
 
-    /// Appends the record of a start of the store.
+    /// Appends a *start* record, which counts this opening of the store.
     pub(crate) fn append_start(&mut self, log: &Log) -> Result<(), AppendError> {
-        // A new segment must not count this start before its commit exists: peers rely on one commit for each start.
+        // Rotate before incrementing `starts`. Otherwise a new segment's header would count this start before its
+        // commit exists, and peers rely on one commit for each start.
         self.rotate_if_full(log)?;
         self.starts += 1;
         self.group.clear();
@@ -200,8 +201,9 @@ impl Tail {
     }
 }
 
-/// The batches of a group without the changes that later ones replace. A group is atomic, so they can never be
-/// observed. They are common, because every write to a bucket changes its usage row.
+/// The batches of a group, without the changes that a later change in the group overwrites. A group is atomic, so
+/// recovery can never observe the omitted changes. They are common, because every write to a bucket updates the row
+/// that counts its usage.
 fn last_changes(batches: &[(Position, Arc<Batch>)]) -> Vec<Batch> {
     let mut later_keys = BTreeSet::new();
     let mut filtered = vec![Batch::new(); batches.len()];

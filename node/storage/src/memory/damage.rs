@@ -47,7 +47,7 @@ impl SimDisk {
             return Ok(None);
         };
         let mut data = read_file(self, &path)?.unwrap_or_default();
-        // Space that is reserved and unused would absorb most of the damage.
+        // Ignore the preallocated zeros at the end of the file. Otherwise most damage would hit them instead of data.
         let Some(last) = data.iter().rposition(|byte| *byte != 0) else {
             return Ok(None);
         };

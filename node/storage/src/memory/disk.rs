@@ -23,7 +23,7 @@ use crate::rows::{Batch, Change, KEYS_END};
 /// The number of newest segments that [`MemoryDisk::flip_bit_in_older_commit`] never corrupts. Only later data proves
 /// that a commit was durable, so corruption of the last one could pass as a torn write.
 const PROTECTED_SEGMENTS: usize = 2;
-/// An injected failure hits one of this many next operations. A commit performs two.
+/// An injected failure occurs within this number of disk operations. A commit performs two operations.
 const FAILS_WITHIN: usize = 4;
 
 /// The row storage that survives a simulated crash. Clones refer to the same disk.
@@ -77,7 +77,7 @@ impl MemoryDisk {
         self.contents().format
     }
 
-    /// Sets the data format, which later rows raise as in a real directory.
+    /// Sets the data format. As in a real data directory, it is upgraded when a row needs a newer format.
     pub fn set_format(&self, format: u32) {
         self.contents().format = format;
     }

@@ -168,7 +168,8 @@ impl SimDisk {
         inner.reload_cache();
     }
 
-    /// Folds the durable steps into the base state. A power failure can then no longer precede them.
+    /// Folds the durable steps into the base state. A power failure can then no longer be simulated at a point before
+    /// those steps.
     pub(crate) fn compact_steps(&self) {
         let inner = &mut *self.inner();
         let synced = sync_outcomes(&inner.steps).synced;

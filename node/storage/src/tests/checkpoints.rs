@@ -89,7 +89,8 @@ fn lost_oldest_segment_is_detected_after_crash() {
     }
 }
 
-/// The cleaner has to copy all older rows first, and each copy is one more entry in the index.
+/// To reclaim the newest rows, the cleaner (log compaction) has to copy all older rows first, and each copy is one more
+/// entry in the index.
 #[test]
 fn deleting_newest_small_rows_frees_space_on_full_disk() {
     let disk = SimDisk::new();

@@ -91,7 +91,8 @@ fn marked_but_unrecorded_directory_is_accepted() {
     drop(fixture.open());
     fixture.add("b");
     put_all(&fixture.open(), 0..10);
-    // Simulate a crash before the second directory was recorded. Its marker means that it is no longer empty.
+    // Simulate a crash before the second directory was recorded. That directory already has its marker, and must be
+    // accepted although it is not empty.
     let record = fixture.path("data/block-folders.json");
     let text = fs::read_to_string(&record).unwrap();
     let mut parsed: serde_json::Value = serde_json::from_str(&text).unwrap();

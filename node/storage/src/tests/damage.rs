@@ -126,7 +126,7 @@ fn any_truncation_that_loses_a_commit_prevents_a_start_even_after_a_power_cut() 
     for path in segments(&disk) {
         let crashed = || disk.after_power_cut(disk.steps(), Loss::Everything, 1);
         let end = used_bytes(&crashed(), &path);
-        // The ends of commits are the hardest, because the rest of the file is a valid log.
+        // Truncation at the end of a commit is the hardest to detect, because what remains is a valid log.
         let data = content(&crashed(), &path);
         let boundaries = (0..end).filter(|at| data[*at..].starts_with(b"TGrp"));
         for bytes in boundaries.chain((0..end).step_by(997)) {

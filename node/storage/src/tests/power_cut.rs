@@ -53,7 +53,8 @@ fn rows_survive_second_power_failure_during_or_after_recovery() {
         let (engine, report) = check(&run, &crashed_disk, run.acknowledged(steps), &context);
         let first_position = report.commit_counter - 1;
 
-        // A second run, which starts with the recovered rows and uses one position for its start.
+        // A second run, which starts with the recovered rows and uses one log position to record that the store was
+        // opened.
         let mut second = Run::after_restart(crashed_disk.clone(), engine, first_position, seed + 1);
         for _ in 0..60 {
             second.step();
@@ -204,7 +205,7 @@ fn a_store_that_was_killed_on_a_disk_that_it_filled_starts_again() {
         }
     }
     assert_eq!(engine.admission(), WriteAdmission::Nothing);
-    // Omit the last step, which writes the seal.
+    // Omit the last step, which writes the seal (the record that proves the last commit durable).
     let killed = disk.after_kill(disk.steps() - 1);
     let (engine, _) = open_engine(&killed, config).unwrap();
     let last = engine.get(format!("key{}", written - 1).as_bytes()).unwrap();
@@ -342,7 +343,8 @@ fn torn_tail_is_distinguished_from_corruption() {
     let used = |disk: &SimDisk| content(disk, path).iter().rposition(|byte| *byte != 0).unwrap() + 1;
     let mut ends = Vec::new();
     for round in 0..3 {
-        // A body that imitates a group header must not be accepted as one. Its author cannot know the salt.
+        // A body that imitates a group header must not be accepted as one. A client cannot know the random salt in the
+        // checksums of real headers.
         let kind = GroupKind::Rows { batches: 1 };
         let forged = GroupHeader {
             first: 9,
@@ -358,7 +360,7 @@ fn torn_tail_is_distinguished_from_corruption() {
     }
     let rows_with = |damage: &dyn Fn(&SimDisk)| {
         let crashed_disk = disk.after_power_cut(disk.steps(), Loss::Nothing, 1);
-        // This file would record the last commit as durable, which a torn commit never is.
+        // Remove the `segments` file, which records the last commit as durable. After a real torn write, it would not.
         crashed_disk.remove(Path::new("/segments")).unwrap();
         damage(&crashed_disk);
         open_engine(&crashed_disk, small_config()).map(|(engine, _)| rows(&engine).len())

@@ -20,7 +20,7 @@ pub(super) struct Run {
     pub(crate) engine: Engine,
     random: SeededRandom,
     pub(crate) applied: Vec<(Position, Batch)>,
-    /// Pairs of a disk step count and the position that was acknowledged by then.
+    /// Pairs of a disk step count and the log position (batch sequence number) that was acknowledged by then.
     acknowledged: Vec<(usize, u64)>,
 }
 

@@ -178,7 +178,7 @@ fn read_segments(
     Box::pin(chunks.try_flatten())
 }
 
-/// Makes a segment ready to be emitted. `prefetch_order` is the download and the segment's position in it.
+/// Makes a segment ready to be emitted. `prefetch_order` identifies the download and the segment's index in it.
 async fn fetch(
     coordinator: Arc<Coordinator>,
     reads: PageReads,
@@ -203,7 +203,8 @@ async fn fetch(
     Ok(FetchedSegment { source, position })
 }
 
-/// Copies a short range of a block. It can be a slice of the whole block, which would otherwise stay in memory.
+/// Copies `bytes` if they are a small part of their block. They can be a slice of the whole block's buffer, which would
+/// otherwise stay in memory.
 fn detach(bytes: Bytes, block: Block) -> Bytes {
     match bytes.len() <= block.length as usize / 4 {
         true => Bytes::copy_from_slice(&bytes),

@@ -4,8 +4,8 @@
 //! memory. The permit is not acquired earlier, because slow clients could then hold all of that memory. While the
 //! memory is exhausted, each upload holds one block at a time.
 //!
-//! On a slow link, the next block is read only when the previous one has been admitted to the link. The reply then
-//! follows the client's last byte closely.
+//! On a slow link, the next block is read from the client only when the previous one has been *admitted*, that is,
+//! allowed to use the link. Few blocks are then queued, so the response follows the client's last byte closely.
 //!
 //! The *manifest* of a large object lists its blocks or parts, and is stored in separate rows, its *pages*.
 
@@ -35,8 +35,8 @@ use crate::write_failed;
 pub(crate) const BLOCKS_IN_ROW_MAX: usize = 64;
 /// The number of blocks that one manifest page lists.
 const BLOCKS_IN_PAGE: usize = 1000;
-/// The number of blocks that are hashed in parallel. An upload with a smaller window must not wait for a full batch,
-/// because it could never supply one.
+/// The number of blocks that are hashed in parallel. An upload that may have fewer blocks in flight could never fill a
+/// batch, so it must not wait for one.
 const HASH_BATCH_BLOCKS: usize = 4;
 /// The longest time for which a slow link pauses the reading of a body. Clients time out if they cannot send for a
 /// minute, and their socket accepts more data only after several blocks have been read.
@@ -140,8 +140,8 @@ pub(super) async fn list_blocks(
     Ok(Body::Paged(PageRef { manifest, page_bytes }))
 }
 
-/// Writes the pages of a manifest, which are immutable and are read only through the row that refers to them. They need
-/// no deadline, because a page that arrives late is collected like any other page of a version that no longer exists.
+/// Writes the pages of a manifest, which are immutable and are read only through the row that refers to them. The
+/// writes need no deadline: if a page arrives after its version was abandoned, the garbage collector removes it.
 pub(crate) async fn write_pages(
     coordinator: &Coordinator,
     manifest: VersionId,

@@ -24,7 +24,7 @@ pub struct StoredPart {
     pub address: Address,
     /// The ID of the operation that wrote the row.
     pub op: OpId,
-    /// Orders the writes of one part number: each exceeds those that had finished before it started.
+    /// Orders the writes of one part number. A write has a higher value than all that had finished before it started.
     pub sequence: u32,
     /// The description of the part as it is stored: the ETag and the checksums may be encrypted.
     pub info: PartInfo,

@@ -60,8 +60,8 @@ pub(super) async fn is_readable_offline(coordinator: &Coordinator, name: BucketN
     }
 }
 
-/// The staleness that the request's bucket tolerates, according to a reachable replica; `None` if the request needs a
-/// quorum.
+/// The staleness that the request's bucket tolerates in an offline read, according to a reachable replica. Returns
+/// `None` if the request needs a quorum.
 async fn offline_limit_ms(coordinator: &Coordinator, candidate: &Candidate) -> Option<u64> {
     for name in &candidate.names {
         let target = Target::of(Address::name(name.as_str()));

@@ -4,9 +4,9 @@
 //! deleted with the bucket, and the garbage collector reclaims the space of their parts
 //! (`trellis_spec::block::Dead::with_bucket`).
 //!
-//! A deletion *claims* the bucket's row, closes the bucket's [gates](trellis_spec::gate), which then reject writes,
-//! checks that the bucket is empty, and records its decision in the row. To *settle* a row is to have a quorum accept
-//! its newest value again.
+//! A deletion *claims* the bucket by recording itself in the bucket's row. It then closes the bucket's
+//! [gates](trellis_spec::gate), so that replicas reject writes, checks that the bucket is empty, and records its
+//! decision in the row. To *settle* a row is to have a quorum accept its newest value again.
 
 use futures_util::future::join_all;
 use trellis_cluster::item_keys::ItemRange;
@@ -34,8 +34,8 @@ use crate::common::index::BucketIndex;
 use crate::common::support::{CoordinatorExt, require_reconciled};
 use crate::{read_failed, write_failed};
 
-/// The maximum number of *unconfirmed* rows, which only a minority of replicas holds, that a deletion settles after
-/// they have blocked it.
+/// The maximum number of *unconfirmed* rows, which only a minority of replicas holds, that are settled after they have
+/// made a deletion fail.
 const UNCONFIRMED_MAX: usize = 8;
 
 impl Buckets {
@@ -114,8 +114,8 @@ impl Buckets {
         Ok((self.swap_row(stored.op, deletion_op, stored.row).await?, contents))
     }
 
-    /// Records the decision in the bucket's row, if the claim still holds. `recovery` is the state at the start of the
-    /// deletion.
+    /// Records the decision in the bucket's row, unless another request has replaced this deletion's claim. `recovery`
+    /// is the state of the recovery from forced layouts when the deletion started.
     async fn decide_bucket(
         &self,
         id: BucketId,
@@ -132,7 +132,7 @@ impl Buckets {
         }
         stored.row.bucket.state = match decision {
             DeletionDecision::Active => BucketState::Active,
-            // A forced layout may have lost the closed gates, or hidden some contents.
+            // An operator has forced a layout, which may have lost the closed gates or hidden some contents.
             DeletionDecision::Deleted if !recovery.proves_absence::<NodeRules>(self.coordinator.recovery.now()) => {
                 return Ok(SwapOutcome::Lost);
             }

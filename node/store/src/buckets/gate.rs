@@ -37,8 +37,8 @@ pub(crate) enum BucketStatus {
 }
 
 impl Buckets {
-    /// Validates a read that treated the bucket as unversioned, like [`Self::check_gate`]. Returns false if it must be
-    /// repeated as a versioned one.
+    /// Like [`Self::check_gate`], for a read that treated the bucket as unversioned. Returns false if the gate shows
+    /// that the bucket has versioning, in which case the read must be repeated.
     pub(crate) async fn check_unversioned_read(&self, bucket: &BucketInfo, gate: Gate) -> Result<bool, StoreError> {
         self.check_gate(bucket, gate).await?;
         Ok(!gate.effect_on_read::<NodeRules>().needs_versioning)
@@ -48,7 +48,7 @@ impl Buckets {
     pub(crate) async fn check_gate(&self, bucket: &BucketInfo, gate: Gate) -> Result<(), StoreError> {
         match gate.effect_on_read::<NodeRules>().checks_bucket {
             false => Ok(()),
-            // Boxed, so that other reads do not carry its state.
+            // The future is boxed, so that it does not enlarge the future of every other read.
             true => match Box::pin(self.reopen(bucket)).await? {
                 Some(BucketStatus::Active) | None => Ok(()),
                 Some(BucketStatus::Deleted) => Err(Box::pin(self.deleted_error(bucket)).await),
@@ -92,8 +92,8 @@ impl Buckets {
         }
     }
 
-    /// The error for a write, under `stamp` or a later one, whose bucket has been deleted. If a reader may have seen
-    /// the write, the outcome is reported as unknown instead of as a failure.
+    /// The error for a write to a bucket that has been deleted. `stamp` is the lowest ballot that the write may have
+    /// used. If a reader may have seen the write, the outcome is reported as unknown instead of as a failure.
     pub(crate) async fn deleted_write_error(&self, bucket: &BucketInfo, target: &Target, stamp: Stamp) -> StoreError {
         match self.coordinator.may_have_been_read(target, stamp).await {
             true => StoreError::OutcomeUnknown,
@@ -150,8 +150,8 @@ impl Buckets {
         }
     }
 
-    /// Writes the gates of all shards under the ballot of the bucket row's state that they follow. This node has read
-    /// or written that state, so its cached shard map is at least as new.
+    /// Writes the gates of all shards. `ballot` is that of the bucket row from which `gate` was derived. This node has
+    /// read or written that row, so its cached list of the bucket's shards is at least as new.
     #[boxed]
     pub(super) async fn set_gate(&self, id: BucketId, gate: Gate, ballot: Stamp) -> Result<(), ClusterError> {
         let shards = self.coordinator.shard_maps.of(id).gates().into_iter();

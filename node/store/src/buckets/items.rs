@@ -28,8 +28,8 @@ const MARK_ATTEMPTS: usize = 5;
 
 /// The marked buckets whose rows this node has read.
 pub(super) struct MarkedBuckets {
-    /// Each bucket with the value of [`RecoveryState::metadata_lost`] when its row was read. A later forced layout may
-    /// roll back the mark, which invalidates the entry.
+    /// Each bucket with the value of [`RecoveryState::metadata_lost`] when its row was read. If an operator later
+    /// forces a layout, the row may be rolled back and lose its mark, so the entry becomes invalid.
     ids: RwLock<BTreeMap<BucketId, LayoutVersion>>,
     recovery: Arc<RecoveryState>,
     /// Held while a bucket is being marked, so that concurrent first writes do not compete for its row.
@@ -45,7 +45,7 @@ impl MarkedBuckets {
         }
     }
 
-    /// Records a bucket's row that a quorum has returned.
+    /// Records that a bucket is marked, if its row shows that. A quorum must have returned the row.
     pub(super) fn observe(&self, row: &Row) {
         if let Some(bucket) = row.bucket().filter(|_| has_items(row)) {
             let mut ids = self.ids.write().unwrap_or_else(PoisonError::into_inner);
@@ -69,8 +69,8 @@ impl Buckets {
         Ok(self.marked.contains(id))
     }
 
-    /// Fails if the bucket has never had items and some node cannot serve them. This explains why a poll found no
-    /// quorum.
+    /// Fails if the bucket has never had items and some node is too old to serve them. The error tells the client why
+    /// its poll found no quorum.
     pub(crate) async fn require_item_support(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
         match self.marked.contains(bucket_id(bucket)) {
             true => Ok(()),

@@ -24,7 +24,7 @@ use crate::common::ids::bucket_id;
 const INTERVAL_WHILE_PAUSED: Duration = Duration::from_secs(10);
 const INTERVAL: Duration = Duration::from_secs(3600);
 
-/// The buckets whose rules were paused at the last search. Only the status uses them.
+/// The buckets whose rules were paused at the last search. The set is used only for status reports.
 pub(super) type PausedLifecycles = Mutex<BTreeSet<BucketName>>;
 
 impl Buckets {
@@ -92,7 +92,7 @@ impl Buckets {
         }
     }
 
-    /// The confirmation of a row after `change` has produced the settings `new_settings`.
+    /// The confirmation to store in `row` after `change` has produced the settings `new_settings`.
     pub(super) fn confirmation_after(
         &self,
         row: &BucketRow,

@@ -27,8 +27,8 @@ const CONCURRENT_READS: usize = 32;
 /// The maximum length of a short page. For longer pages, reading both tables is cheaper than reading buckets one by
 /// one.
 const SHORT_PAGE_MAX_BUCKETS: usize = 1_000;
-/// The number of names that a short page examines beyond its limit, because some are aliases or name the buckets of
-/// other keys.
+/// The number of names that a short page examines beyond its limit, because some names are aliases or belong to buckets
+/// that the caller cannot access.
 const EXTRA_NAMES: usize = 128;
 
 /// A bucket in a listing, which does not include the settings.
@@ -135,7 +135,7 @@ impl Buckets {
             }
             buckets.extend(bucket);
         }
-        // After a full page the next one may be empty: ruling that out would take a read of all remaining buckets.
+        // If this page is full, the next one may be empty. Ruling that out would take a read of all remaining buckets.
         let is_complete = rest == Rest::End || buckets.len() == scan.limit;
         Ok(is_complete.then_some(BucketPage { buckets, rest }))
     }

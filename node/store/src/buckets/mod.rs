@@ -1,8 +1,9 @@
 //! Buckets and their names, which are rows of the *system partition*, the partition for cluster-wide metadata.
 //!
 //! A bucket's row is stored by ID, and is visible to clients only while a name row points to it. After their creation,
-//! both change only by compare-and-swap. Lookups are cached for `limits.control_cache_ms`; the
-//! [gates](trellis_spec::gate) on the replicas keep a stale entry from hiding a deletion.
+//! both change only by compare-and-swap. Lookups are cached for `limits.control_cache_ms`. A stale entry cannot hide a
+//! deletion, because the deletion closes the bucket's [gates](trellis_spec::gate), rows that make replicas reject
+//! writes.
 
 mod aliases;
 pub(crate) mod control;
@@ -162,7 +163,8 @@ impl Buckets {
             .and_then(info))
     }
 
-    /// Records the K2V mark and the shard map of a bucket's row, which outlive the cache. A quorum must hold the row.
+    /// Records whether a bucket has K2V items, and its shard map. Unlike cache entries, these records do not expire. A
+    /// quorum must hold the row.
     fn observe(&self, row: &Row) {
         self.marked.observe(row);
         self.coordinator.shard_maps.observe(row);
@@ -171,7 +173,7 @@ impl Buckets {
     /// Evicts a bucket from the cache, under all of its names.
     fn evict_bucket(&self, id: BucketId) {
         self.cache.remove_where(|cached| cached.info.id.0 == id.0);
-        // Child keys depend on the owner of the bucket.
+        // Keys that the bucket's owner has created for it are valid only while it remains the owner.
         self.credentials.evict_bucket(InfoId(id.0));
     }
 
@@ -190,7 +192,7 @@ impl Buckets {
         let stored = self
             .create_for(&origin.caller, name, origin.invocation.as_deref(), settings)
             .await?;
-        // A repeated invocation finds the bucket of its first attempt, which can have other settings than this one
+        // A retry of an SDK call finds the bucket of its first attempt, which can have other settings than the retry
         // requests.
         if addressing.is_some() && addressing != stored.row.settings.content_addressing() {
             return Err(StoreError::BucketAlreadyOwnedByYou);
@@ -300,8 +302,8 @@ impl Buckets {
         Ok(stored)
     }
 
-    /// The guard for acquiring a name whose row is `current`. Fails if the name is in use. The name of a deleted bucket
-    /// is free.
+    /// The compare-and-swap condition for acquiring a name whose row is `current`. Fails if the name is in use. The
+    /// name of a deleted bucket is free.
     async fn guard_for_name(&self, caller: &AccessKey, current: Option<Accepted<Row>>) -> Result<Guard, StoreError> {
         let Some(current) = current else {
             return Ok(Guard::Absent);
@@ -342,8 +344,8 @@ impl Buckets {
         Ok(Some(StoredBucket { row, op, ballot }))
     }
 
-    /// The row of an active bucket. An abandoned deletion is undone, because its gates may still be open, and then no
-    /// client's request would notice it.
+    /// Reads the row of an active bucket, first undoing an abandoned deletion. Such a deletion may not have closed the
+    /// gates, and in that case no object request would notice and undo it.
     #[boxed]
     async fn active_bucket(&self, id: BucketId) -> Result<StoredBucket, StoreError> {
         let mut stored = self.stored_bucket(id).await?.ok_or(StoreError::NoSuchBucket)?;

@@ -15,17 +15,17 @@ use super::Buckets;
 use super::control::is_readable_offline;
 use super::row::BucketRow;
 
-/// How long a result is reused. Anyone can request it, and finding it reads all buckets.
+/// How long the result of a check is reused. Anyone can trigger a check, and each one reads all buckets.
 const RESULT_TTL: Duration = Duration::from_secs(2);
-/// The number of buckets that are tried. Those with the longest limits come first, so the others matter only if these
-/// have been deleted or changed.
+/// The number of buckets that a check tries. Those that tolerate the most staleness come first, so the others would
+/// matter only if these had been deleted or changed.
 const CANDIDATES_MAX: usize = 4;
 
 /// The buckets that may be readable without a quorum.
 #[derive(Default)]
 pub(super) struct OfflineBuckets {
-    /// The staleness limits in milliseconds of those that this node has looked up. A node without a replica of the
-    /// system partition knows no others.
+    /// The staleness limit in milliseconds of each such bucket that this node has looked up. A node without a replica
+    /// of the system partition knows no other buckets.
     limits_ms: Mutex<BTreeMap<String, u64>>,
     /// The time and the result of the last check.
     last_check: tokio::sync::Mutex<Option<(Duration, bool)>>,

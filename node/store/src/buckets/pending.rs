@@ -41,7 +41,7 @@ struct Count {
     /// The number of unfinished uploads at the time of the count.
     uploads: u64,
     was_slow: bool,
-    /// On the monotonic clock, including suspends.
+    /// When the count expires, on the monotonic clock that includes suspends.
     expires: Duration,
 }
 
@@ -65,8 +65,8 @@ impl PendingParts {
 }
 
 impl Quotas {
-    /// Counts the parts of a bucket with this many unfinished uploads. No admitted write to the bucket may be in flight
-    /// on this node, or the count could miss it.
+    /// Returns the total size of the parts in a bucket that has `uploads` unfinished uploads. No write that has passed
+    /// the bucket's quota check may be in flight on this node, or the count could miss it.
     pub(super) async fn count_parts(&self, pending: &PendingParts, bucket: &BucketInfo, uploads: u64) -> u64 {
         let env = &self.coordinator.env;
         let (started, previous) = (
@@ -106,7 +106,7 @@ impl Quotas {
         while let Some(current) = span {
             let listing = self.coordinator.list_rows(&current, ReplyFilter::All).await;
             let page = listing.map_err(read_failed)?.page;
-            // An upload that is being completed counts as its object.
+            // The parts of an upload that is being completed are skipped, because its object counts instead.
             let open_uploads = page.live().filter_map(|(key, row)| {
                 let is_open = row.upload()?.state == UploadState::Open;
                 index.upload_key(key).filter(|_| is_open).map(|(_, upload)| upload)

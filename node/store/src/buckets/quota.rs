@@ -209,7 +209,7 @@ impl Quotas {
 
     /// Reserves space for writes of K2V items that add `growth` to the bucket.
     pub(crate) async fn admit_items(&self, bucket: &BucketInfo, growth: Usage) -> Result<QuotaPermit, StoreError> {
-        // The bucket's gate row stands in for the replaced row, because its usage is zero.
+        // This write replaces no row, so it names the bucket's gate row, an internal row whose usage is zero.
         self.admit_row(bucket, &Target::of(BucketIndex::of(bucket).gate()), growth)
             .await
     }
@@ -248,7 +248,7 @@ impl Quotas {
         if quota.is_none() {
             return Ok(QuotaPermit::default());
         }
-        // Boxed, so that writes to buckets without a quota do not carry its state.
+        // The future is boxed, so that it does not enlarge the futures of writes to buckets without a quota.
         Box::pin(self.admit_within(&quota, bucket, target, write)).await
     }
 
@@ -275,7 +275,8 @@ impl Quotas {
         let exclusive_guard = writes.admission_lock.clone().write_owned().await;
         let effect = self.effect(quota, bucket, target, write).await?;
         let fits = |part_bytes: &u64| quota.admits(effect.usage_with(*part_bytes), effect.growth).is_ok();
-        // A write is only rejected on a new count, because the estimate may include uploads that have since finished.
+        // A write is rejected only after the parts were counted again, because the cached estimate may include uploads
+        // that have since finished.
         let part_bytes = match (effect.uploads, estimate().filter(fits)) {
             (None, _) => 0,
             (Some(_), Some(estimate)) => estimate,

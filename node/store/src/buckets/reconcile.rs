@@ -4,6 +4,9 @@
 //! quorum; it can lose or roll back rows. The data shows what the row must contain: the [gates](trellis_spec::gate)
 //! record versioning, the [fences](trellis_spec::shard::Fence) record the shard map, and items and locked versions
 //! prove the features that they need. A *survey* is a quorum read of all gates and fences.
+//!
+//! A *move* transfers a range of keys from one shard of the bucket to another. The *survivors* are the facts that the
+//! surviving data proves.
 
 use std::sync::Arc;
 
@@ -34,8 +37,8 @@ use crate::{read_failed, write_failed};
 
 impl Buckets {
     /// Makes the bucket's row agree with `survey`, which must have been read before this call, and restores its fences
-    /// and gates. `may_hide_items` is whether the row may have lost its K2V mark. After an error, the caller needs a
-    /// new survey.
+    /// and gates. `may_hide_items` is whether the row may have lost the flag that shows that the bucket has K2V items.
+    /// After an error, the caller needs a new survey.
     #[boxed]
     pub async fn reconcile(&self, id: BucketId, survey: &Survey, may_hide_items: bool) -> Result<(), StoreError> {
         let stored = match self.stored_bucket(id).await? {
@@ -90,8 +93,8 @@ impl Buckets {
         }
     }
 
-    /// Creates the lost row of a split bucket. It has no name, so no client sees it, but its map routes syncs and
-    /// garbage collection to the surviving shards.
+    /// Recreates the lost row of a bucket that has been split into shards. No name points to the row, so no client sees
+    /// it, but its shard map routes data migration and garbage collection to the surviving shards.
     async fn recreate_row(&self, id: BucketId) -> Result<StoredBucket, StoreError> {
         let row = BucketRow::new(Bucket {
             id,
@@ -181,21 +184,21 @@ impl Buckets {
         Ok(())
     }
 
-    /// Makes the next change of the bucket's row exceed a ballot. The caller verifies the result.
+    /// Ensures that the next change of the bucket's row gets a ballot above `ballot`. The caller verifies the result.
     async fn raise_ballot_above(&self, id: BucketId, ballot: Stamp) {
         let (coordinator, address) = (&self.coordinator, Address::bucket(id));
         if ballot.time < coordinator.latest_us() {
             coordinator.stamp(ballot);
         } else {
-            // Replicas accept a ballot from the future only when a row is settled, which has its newest value accepted
-            // again.
+            // Replicas accept a ballot whose time is in the future only if it proposes the row's newest value again
+            // (*settling*).
             let place = coordinator.place_at(&address);
             (coordinator.settle(place, &address.key, ballot, Contention::Expected)).await;
         }
     }
 
-    /// Opens the gates of the bucket's index and items. A failure is tolerated, because the next request opens a closed
-    /// gate, and carries a versioned one.
+    /// Opens the gates of the bucket's index and items. A failure is tolerated: a request that finds a closed gate
+    /// reopens it, and replicas adopt a gate with versioning from the requests that carry it.
     async fn open_gates(&self, id: BucketId, gate: Gate, ballot: Stamp) {
         let (index_result, items_result) =
             tokio::join!(self.set_gate(id, gate, ballot), self.set_item_gates(id, false, ballot));
@@ -204,7 +207,8 @@ impl Buckets {
         }
     }
 
-    /// Writes the fences of `map` where they may be missing, and advances a move to its joint stage if necessary.
+    /// Writes the fences of `map` where they may be missing. If necessary, also advances the move in progress to its
+    /// *joint* stage, in which both shards serve the range.
     async fn restore_fences(&self, mut map: ShardMap, newest_fences: &[Fence]) -> Result<(), StoreError> {
         loop {
             let (client, mut watermark) = (ShardClient::new(&self.coordinator, &map), Stamp::ZERO);

@@ -71,7 +71,7 @@ impl BucketRow {
         self.fields.contains_key(&ITEMS_FIELD)
     }
 
-    /// The row of the bucket after its first K2V item.
+    /// Records in the row that the bucket has K2V items.
     pub(super) fn with_items(mut self) -> Self {
         self.fields.insert(ITEMS_FIELD, Blob::from(&[][..]));
         self

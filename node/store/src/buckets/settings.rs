@@ -70,7 +70,8 @@ impl Buckets {
             let new_settings = row.settings.changed(change).ok_or(StoreError::EntityTooLarge)?;
             let confirmation = self.confirmation_after(&row, change, &new_settings);
             if new_settings == *row.settings && confirmation == row.lifecycle_confirmation() {
-                // An earlier request with an unknown outcome may have made this change without publishing it.
+                // An earlier request with an unknown outcome may have changed the row, but not told the bucket's
+                // shards.
                 let is_retry = change.contains_key(&Setting::Versioning) || change.contains_key(&Setting::ObjectLock);
                 if is_retry && open_gate(&new_settings).is_versioned() {
                     self.publish_versioning(id, open_gate(&new_settings), stored.ballot)

@@ -22,7 +22,7 @@ impl Buckets {
         map_of(&self.active_bucket(id).await?)
     }
 
-    /// Applies a change to the map, unless it is no longer `current`. Returns the new map.
+    /// Applies a change to the bucket's map, if that map still equals `current`. Returns the new map.
     #[boxed]
     pub(crate) async fn change_shard_map(
         &self,

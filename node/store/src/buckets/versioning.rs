@@ -18,13 +18,14 @@ use trellis_spec::version::lock;
 
 use super::{Buckets, CachedBucket, StoredBucket};
 
-/// How long a request in progress may assume that its bucket has no versioning. The gates correct it in any case.
+/// How long a request may rely on a cached entry that shows no versioning. If the entry is stale, the replicas' gates
+/// reveal that.
 const UNVERSIONED_MAX_AGE: Duration = Duration::from_secs(60);
 
 /// The state of a bucket that has, or has had, versioning.
 #[derive(Debug, Clone, Copy)]
 pub struct VersionedBucket {
-    /// The gate that requests carry.
+    /// The gate that requests send to the replicas, so that a replica with an older gate can adopt it.
     pub gate: GateState,
     pub(crate) has_object_lock: bool,
     pub default_retention: Option<lock::DefaultRetention>,
@@ -35,7 +36,8 @@ impl VersionedBucket {
         let (settings, is_active) = (&stored.row.settings, stored.row.bucket.state == BucketState::Active);
         let gate = GateState {
             gate: Some(open_gate(settings)).filter(|gate| gate.is_versioned())?,
-            // During a deletion, the open gate does not reflect the bucket's row, and no replica may adopt it.
+            // During a deletion, this open gate contradicts the bucket's row. With the lowest ballot, no replica adopts
+            // it.
             ballot: if is_active { stored.ballot } else { Stamp::ZERO },
         };
         let object_lock = settings.object_lock();

@@ -71,11 +71,11 @@ pub(crate) enum CommitMode<'a> {
         condition: &'a WriteCondition,
         until_us: u64,
     },
-    /// Under the stamp that a request chose when it claimed a multipart upload in order to complete it. `first_stamp`
-    /// is the stamp of the request's first claim.
+    /// Under the stamp that a CompleteMultipartUpload request chose when it *claimed* the upload, by recording itself
+    /// in the upload's row. `first_stamp` is the stamp of the request's first claim.
     Claimed { stamp: Stamp, first_stamp: Stamp },
     /// Only if the row is still the one that the operation `current` wrote. The content must keep the version or delete
-    /// it. With a `hold`, the commit takes priority over the row's other writers.
+    /// it. With a `hold`, replicas delay the row's other writers in favour of this commit.
     Replace { current: OpId, hold: Option<&'a Hold<'a>> },
     /// As a new version of a versioned key, or as its null version while versioning is suspended. The content is a
     /// [`Row::Object`] with the requested lock in its headers, or a tombstone for a delete marker.
@@ -93,11 +93,12 @@ pub(crate) enum CommitResult {
     },
     /// The condition failed on an object with this ETag, or on a missing object.
     Rejected(Option<Etag>),
-    /// The gates rejected the write, because versioning has been enabled. This never applies to a version.
+    /// The gates rejected the write, because versioning has been enabled. A commit that adds a version never has this
+    /// result.
     Versioned,
 }
 
-/// The result of a proposal, with its event notification unless the row was written.
+/// The result of a proposal, with its event notification. If the row was written, the event is already released.
 #[must_use]
 pub(crate) struct Outcome {
     pub result: Result<CommitResult, StoreError>,
@@ -221,13 +222,14 @@ impl Committer {
         self.encryption_keys.permit(row, content, until_us).await
     }
 
-    /// Announces a row that a majority has accepted under `stamp`, and returns the decision.
+    /// Calls `announce` for a row that a majority has accepted under `stamp`, and returns the decision.
     fn finish_write(&self, write: &RowWrite<'_>, stamp: Stamp, row: Option<Accepted<Row>>) -> Decision {
         self.announce(write.bucket, &write.target.address, stamp);
         (CommitResult::Done { version: None, row }, Some(stamp))
     }
 
-    /// In a bucket with local reads, confirms a row that a majority has accepted, and gives the client its token.
+    /// In a bucket that allows reads from a single replica, tells the replicas that a majority has accepted the row,
+    /// and gives the client a session token for it.
     fn announce(&self, bucket: &BucketInfo, row: &Address, ballot: Stamp) {
         if self.buckets.allows_local_reads(bucket) {
             self.coordinator.confirm(row, ballot, Replicas::Connected);
@@ -280,7 +282,7 @@ impl Committer {
                     BucketStatus::Active if self.buckets.versioning(write.bucket).await?.is_some() => {
                         return Ok((CommitResult::Versioned, None));
                     }
-                    // A conditional write that may have proposed is not evaluated again.
+                    // The conditional write may have reached some replicas, so its condition is not evaluated again.
                     BucketStatus::Active if !precondition.is_none() => return Err(StoreError::ConditionalConflict),
                     BucketStatus::Active if self.coordinator.limits.unconditional_writes == WriteMode::Strict => {
                         return Err(StoreError::OutcomeUnknown);

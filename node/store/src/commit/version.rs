@@ -32,9 +32,9 @@ use crate::write_failed;
 pub(crate) struct VersionMode {
     /// The condition on the current version.
     pub condition: Option<ObjectChange>,
-    /// The attempt logs that own the object's blocks and annotations.
+    /// The attempt logs that keep the object's blocks and annotations from being collected.
     pub logs: Vec<(row::VersionId, LogUse)>,
-    /// The deadline of the references to those logs.
+    /// The deadline for the commit. After it, blocks that refer to those logs may be collected.
     pub until_us: u64,
     /// The stamp that the version must have, because the client has already received its ID.
     pub reserved_stamp: Option<Stamp>,
@@ -67,8 +67,8 @@ pub(super) fn object_id(content: &Content<Row>) -> row::VersionId {
 }
 
 impl Committer {
-    /// A default retention normally starts at the version's stamp. If the key has a ballot from the future, or the stamp
-    /// was reserved earlier, it starts now instead.
+    /// A default retention normally starts at the time of the version's stamp. If the key has a ballot whose time is in
+    /// the future, or the stamp was reserved earlier, returns a retention that starts now instead.
     #[boxed]
     async fn retention_by_clock<'a>(
         &'a self,
@@ -90,7 +90,7 @@ impl Committer {
         mut mode: VersionMode,
         permit: &Permit,
     ) -> Result<Decision, StoreError> {
-        // The deletion of an encryption key finds the attempts of a write in its log.
+        // The deletion of an encryption key finds this write's attempts through the attempt log, so one is needed.
         let id = object_id(&content);
         if permit.has_intent() && mode.logs.iter().all(|(object, _)| *object != id) {
             mode.logs.push((id, LogUse::New));
@@ -112,7 +112,7 @@ impl Committer {
                 state = self.verify_suspension(bucket, key, state).await?;
             }
             let (target, is_null) = (target(bucket, key, state), state.is_suspended());
-            // The reserved stamp serves one attempt, and a null version has no ID.
+            // A reserved stamp can be used for only one attempt, and not for a null version, which has no ID.
             if is_reserved && (is_null || attempt > 0) {
                 return Err(StoreError::OutcomeUnknown);
             }
@@ -166,7 +166,7 @@ impl Committer {
                 Ok(_) => return Err(unexpected()),
                 Err(ClusterError::Gated) => match Box::pin(self.buckets.resolve_closed_gate(bucket)).await? {
                     BucketStatus::Deleted => return Err(self.buckets.closed_gate_error(bucket).await),
-                    // A conditional write that may have proposed is not evaluated again.
+                    // The conditional write may have reached some replicas, so its condition is not evaluated again.
                     BucketStatus::Active if mode.condition.is_some() => return Err(StoreError::ConditionalConflict),
                     BucketStatus::Active => {}
                 },
@@ -184,8 +184,9 @@ impl Committer {
         Err(StoreError::OutcomeUnknown)
     }
 
-    /// Returns `suspended`, unless the key's null version is locked, which shows that a forced layout has rolled back
-    /// the bucket's row. Object Lock and versioning are then enabled again.
+    /// Returns `suspended`, unless the key's null version is locked. Versioning cannot be suspended under Object Lock,
+    /// so a lock shows that a forced layout has rolled back the bucket's row. Object Lock and versioning are then
+    /// enabled again.
     #[boxed]
     async fn verify_suspension(
         &self,

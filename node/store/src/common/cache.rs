@@ -92,8 +92,8 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
     /// Caches the result of a lookup that started at `read_at`.
     pub fn insert(&self, key: K, value: V, read_at: Duration) {
         const ENTRIES_MAX: usize = 10_000;
-        // // During an offline read, the value comes from a single replica. It may be stale, and must not authorise
-        // other requests.
+        // During a read without a quorum, the value comes from a single replica. It may be stale, and must not
+        // authorise other requests.
         if offline::limit_ms().is_some() {
             return;
         }

@@ -62,7 +62,7 @@ impl ChangeCause {
         )
     }
 
-    /// The type of the event, if the change has one.
+    /// The type of the event notification, if the change causes one.
     pub(crate) fn event_type(self) -> Option<EventType> {
         match self {
             ChangeCause::Put => Some(EventType::Put),

@@ -17,7 +17,7 @@ pub struct CachedKey {
     /// The parent key and the bucket, if this is a child key.
     pub(crate) delegation: Option<Delegation>,
     pub name: Arc<str>,
-    /// The bucket whose namespace the name is in, unless the name is global.
+    /// The bucket to which the key's name is scoped; `None` if the name is global.
     pub(crate) namespace: Option<BucketId>,
 }
 

@@ -70,7 +70,7 @@ impl BucketIndex {
         VersionedKey { bucket, shard, key }
     }
 
-    /// A range of about `limit` keys of a versioned bucket, which start with `prefix` and are not below `from`.
+    /// A request for about `limit` keys of a versioned bucket, which start with `prefix` and are not below `from`.
     pub fn keys(self, gate: GateState, prefix: &str, from: RowKey, limit: usize) -> KeyRange {
         let prefix = prefix.as_bytes().to_vec();
         KeyRange {

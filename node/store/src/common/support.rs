@@ -18,7 +18,7 @@ use crate::{read_failed, write_failed};
 /// The configured minimum rate of an upload applies to links of at least this speed. On a slower link it is lower in
 /// proportion, so that the same number of uploads can share the link.
 const REFERENCE_LINK_BYTES_PER_S: u64 = 2 << 20;
-/// The minimum timeout covers an upload of this size on any supported link.
+/// Uploads up to this size get the minimum timeout, which is long enough for them on any supported link.
 const SMALL_UPLOAD_MAX_BYTES: u64 = 4 << 20;
 
 /// Identifiers, times and background tasks, as the store uses them.
@@ -32,7 +32,7 @@ pub trait CoordinatorExt {
     /// Milliseconds since the Unix epoch, by this node's clock. Never used for ordering, or for anything irreversible.
     fn now_ms(&self) -> u64;
 
-    /// The time by which an irreversible action is [due](trellis_spec::date).
+    /// The current time in milliseconds, for deciding whether an irreversible action is [due](trellis_spec::date).
     fn due_ms(&self) -> u64;
 
     /// The deadline for proposing a row whose blocks are stored from now on. After it, the blocks may be collected
@@ -76,8 +76,8 @@ impl CoordinatorExt for Coordinator {
         };
         let needed_s = size.map(|bytes| limits.upload_least_s.saturating_add(transfer_s(bytes)));
         let valid_s = needed_s.map_or(limits.upload_valid_s, |needed| needed.min(limits.upload_valid_s));
-        // Start from the latest plausible time, because other nodes' clocks, and therefore the row's stamp, may be
-        // ahead.
+        // Start from the latest plausible time, because other nodes' clocks, and therefore the ballot of the row, may
+        // be ahead.
         let latest_us = self.latest_us();
         latest_us.saturating_add(valid_s.saturating_mul(1_000_000))
     }
@@ -92,8 +92,9 @@ impl CoordinatorExt for Coordinator {
     }
 }
 
-/// The [deadline](CoordinatorExt::until_us) for proposing this row, even if it has a ballot from the future. Fails if
-/// this node's clock may be wrong, because references with a deadline from that clock might never be collected.
+/// The [deadline](CoordinatorExt::until_us) for proposing this row, extended if the time of its ballot is in the
+/// future. Fails if this node's clock may be wrong, because blocks with a deadline from that clock might never be
+/// collected.
 #[boxed]
 pub(crate) async fn deadline_for<'a>(
     coordinator: &'a Coordinator,
@@ -131,7 +132,8 @@ pub(crate) async fn system_table(coordinator: &Coordinator, prefix: &[u8]) -> Re
     }
 }
 
-/// Waits briefly for the reconciliation after a forced layout, before which nothing may be deleted.
+/// Waits briefly until the buckets have been reconciled with the data that survived a forced layout. Nothing may be
+/// deleted before that.
 pub(crate) async fn require_reconciled(coordinator: &Coordinator) -> Result<(), StoreError> {
     coordinator
         .await_reconciliation()

@@ -99,7 +99,7 @@ impl EncryptionKeys {
         };
         let deadline_us = self.coordinator.limits.request_deadline_ms.saturating_mul(1000);
         let row = row();
-        // Boxed, so that other writes do not carry its state.
+        // The future is boxed, so that it does not enlarge the futures of writes that need no intent.
         Box::pin(async move {
             let valid_us = deadline_us.saturating_add(self.coordinator.deadline_extension_us(&row).await);
             let until_us = until_us.min(self.coordinator.latest_us().saturating_add(valid_us));
@@ -169,7 +169,8 @@ impl EncryptionKeys {
 
     async fn fence(&self, intent: &Intent) -> Result<(), StoreError> {
         let (coordinator, limits) = (&self.coordinator, &self.coordinator.limits);
-        // Replicas reject stamps that are far ahead of their clocks. The wait affects only whether the fence succeeds.
+        // Fencing uses a stamp above the deadline, and replicas reject stamps far ahead of their clocks. Waiting for
+        // the deadline lets the fencing succeed, but is not needed for safety.
         let mut lead = Duration::from_micros(intent.until_us.saturating_sub(coordinator.env.clock.wall_us()));
         let lead_max = Duration::from_millis(2 * limits.clock_skew_max_ms + limits.request_deadline_ms);
         // Waiting gains nothing if the ballot of the row is already in the future.
@@ -184,7 +185,8 @@ impl EncryptionKeys {
         }
         coordinator.env.clock.sleep(lead).await;
         self.fence_row(&intent.row, intent.until_us).await?;
-        // The intent of a versioned write names its attempt log, to which nothing can be added any more.
+        // The intent of a versioned write names its *attempt log*, the row that lists its attempts. No attempt can be
+        // added any more, so fence those that are listed.
         if VersionedKey::of_attempt_log(&intent.row.key, 0).is_some() {
             let found = coordinator
                 .read_row(&Target::of(intent.row.clone()), Fetch::Head)
@@ -199,8 +201,8 @@ impl EncryptionKeys {
     }
 
     async fn fence_row(&self, row: &Address, until_us: u64) -> Result<(), StoreError> {
-        // The garbage collector's inquiry makes sure that no write up to the deadline can still take effect, unless it
-        // finds the version. No row has this random version, so it always does that.
+        // `inquire` is the garbage collector's check. Unless it finds the given version in the row, it ensures that no
+        // write up to the deadline can still take effect. A random version is never found.
         let (coordinator, version) = (&self.coordinator, self.coordinator.fresh_version());
         match coordinator.inquire(row, version, until_us).await {
             Finding::Dead(_) => Ok(()),

@@ -220,7 +220,7 @@ impl EncryptionKeys {
             true => Scheme::Gcm,
             false => Scheme::Ctr,
         };
-        // Cached from the end of the lookup, which lasts longer than a cache entry if a member does not respond.
+        // The entry's age counts from the end of the lookup, which can outlast the TTL if a member does not respond.
         self.scheme.insert((), scheme, self.scheme.now());
         scheme
     }
@@ -342,7 +342,7 @@ impl EncryptionKeys {
         if self.read_document(name).await?.is_none() {
             return Err(SecretError::NoSuchKey(name.to_owned()));
         }
-        // A rolled-back bucket can hide locked versions.
+        // Until buckets are reconciled after a forced layout, a rolled-back bucket row can hide locked versions.
         crate::common::support::require_reconciled(&self.coordinator).await?;
         let (mut deletion, mut mark_op, mut intents, mut locked) = (Deletion::default(), None, Vec::new(), None);
         loop {
@@ -373,7 +373,7 @@ impl EncryptionKeys {
         }
     }
 
-    /// Removes the mark of this or an interrupted deletion, so that the key encrypts new objects again.
+    /// Clears the flag `is_being_deleted`, whichever deletion set it, so that the key encrypts new objects again.
     async fn unmark_deleting(&self, name: &str) -> Result<(), SecretError> {
         match self.read_document(name).await? {
             Some((mut document, stored)) if document.is_being_deleted => {
@@ -385,7 +385,7 @@ impl EncryptionKeys {
         }
     }
 
-    /// Marks a key as being deleted, and returns the operation that wrote the mark.
+    /// Sets the flag `is_being_deleted` of a key, and returns the operation that wrote it.
     async fn mark_deleting(&self, name: &str) -> Result<OpId, SecretError> {
         let no_such_key = || SecretError::NoSuchKey(name.to_owned());
         let (mut document, stored) = self.read_document(name).await?.ok_or_else(no_such_key)?;

@@ -109,7 +109,7 @@ impl Notifier {
         };
         let result = queue.record_intent(change_cause, recipients).await;
         result.map_err(|error| {
-            // The row store reports its faults as lack of space.
+            // The row store reports every fault as a lack of space, so look up the actual cause.
             let fault = self.coordinator.replica.cells().rows.fault();
             let cause = fault.map_or_else(|| error.to_string(), |fault| fault.to_string());
             StoreError::Unavailable(format!("failed to record the event notification: {cause}"))

@@ -34,11 +34,11 @@ use crate::{ClusterStore, read_failed, write_failed};
 
 /// The number of writes of one batch that are in flight at a time.
 const CONCURRENT_WRITES: usize = 1_000;
-/// The number of items that a batch reads at a time to find the space that it frees. Each can have megabytes.
+/// The number of items that a batch reads at a time to compute the space that it frees. An item can be megabytes long.
 const CONCURRENT_READS: usize = 32;
-/// The number of times that a write is sent if it encounters the gates of a deletion that then fails.
+/// The number of times that a write is sent if a bucket deletion blocks it and then fails.
 const GATED_ATTEMPTS: usize = 3;
-/// The number of locks that the buckets which have almost reached their quota share.
+/// The number of locks for buckets that have almost reached their quota. A bucket's ID selects one of them.
 const NEARLY_FULL_LOCKS: usize = 16;
 
 /// The K2V items of all buckets.
@@ -80,7 +80,8 @@ impl Items {
             true => Some(self.admit(bucket, &writes).await?),
             false => None,
         };
-        // After a failure, the writes in flight still finish. Dropping one would leave a gap in its partition's vector.
+        // After a failure, the writes in flight still finish. The dot of a dropped write would remain a gap in the
+        // version vector of its partition.
         let failure = &OnceLock::new();
         let write = |write| async move {
             if failure.get().is_none()
@@ -91,9 +92,9 @@ impl Items {
         };
         stream::iter(writes).for_each_concurrent(CONCURRENT_WRITES, write).await;
         failure.get().cloned().map_or(Ok(()), Err)?;
-        // A forced layout may meanwhile have rolled back the mark that shows that the bucket has items.
+        // An operator may meanwhile have forced a layout that rolled back the bucket's flag for having items.
         self.buckets.allow_items(bucket).await?;
-        // Closed gates accept tombstones.
+        // Closed gates do not reject deletes of items, so check that the bucket still exists.
         self.buckets.check_gate(bucket, client.gate()).await
     }
 
@@ -160,7 +161,7 @@ impl Items {
                 let freed_bytes: u64 = replaced.filter(is_freed).filter_map(|value| value.entry.length).sum();
                 Ok((1 - siblings.counts().entries, freed_bytes))
             }
-            // The write is the only way to repair such an item.
+            // A write is the only way to repair an unreadable item, so assume that it frees the maximum size.
             Err(ItemError::Unreadable(..)) => Ok((0, ITEM_BYTES_MAX as u64)),
             Err(error) => Err(error),
         };

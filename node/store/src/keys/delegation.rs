@@ -112,8 +112,8 @@ impl KeyRow {
         })
     }
 
-    /// This child key with the limits of its parent, or `None` if it is suspended. `owner` is the current owner of its
-    /// bucket.
+    /// This child key with the limits of its parent, or `None` if it is *suspended*, because the parent no longer
+    /// exists or no longer owns the bucket. `owner` is the current owner of that bucket.
     fn with_parent_limits(mut self, parent: Option<&KeyRow>, owner: Option<&str>) -> Option<KeyRow> {
         let parent = parent.filter(|parent| owner == Some(&parent.key.id) && parent.delegation().is_none())?;
         self.expires_ms = self.expires_ms.into_iter().chain(parent.expires_ms).min();
@@ -148,8 +148,8 @@ impl AccessKeys {
     /// The parent and the bucket of a child key, from the cache.
     #[boxed]
     pub(crate) async fn find_delegation(&self, key: &AccessKey) -> Result<Option<Delegation>, StoreError> {
-        // The key was revoked after the request was authenticated. `None` would lift its restrictions; a retry is
-        // rejected.
+        // The key may have been revoked after the request was authenticated. Returning `None` would lift its
+        // restrictions, so make the client retry; the retry then fails authentication.
         let cached = self.cached_key(key).await?.ok_or(StoreError::SlowDown)?;
         Ok(cached.delegation)
     }
@@ -158,7 +158,7 @@ impl AccessKeys {
     /// ignored.
     #[boxed]
     pub(crate) async fn find_name(&self, key: &AccessKey, bucket: &BucketInfo) -> Result<Option<String>, StoreError> {
-        // As above, `None` could lift a restriction: a Deny that matches the name.
+        // For a revoked key, returning `None` could bypass a Deny statement that matches the name, so fail instead.
         let cached = self.cached_key(key).await?.ok_or(StoreError::SlowDown)?;
         let is_visible = !cached.name.is_empty() && cached.namespace.is_none_or(|namespace| namespace == bucket.id);
         Ok(is_visible.then(|| cached.name.to_string()))

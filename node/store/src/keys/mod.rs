@@ -1,4 +1,7 @@
 //! Access keys. Their secrets are encrypted at rest under a key that is derived from the cluster secret.
+//!
+//! A *child* key is one that the owner of a bucket, its *parent*, has created for that bucket. It is *suspended* while
+//! the parent does not exist or does not own the bucket.
 
 mod delegation;
 mod import;

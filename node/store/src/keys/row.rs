@@ -78,7 +78,7 @@ impl KeyRow {
             provenance: provenance.unwrap_or_default(),
             fields,
         };
-        // An older version, which ignores parents, may have set these.
+        // An older release, which does not know child keys, may have given this one permissions or a rate limit.
         if row.provenance.parent.is_some() {
             (row.is_operator, row.key.rights, row.rate) = (false, KeyRights::None, Rate::default());
         }

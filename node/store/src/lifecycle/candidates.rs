@@ -36,7 +36,7 @@ pub(super) enum Cursor {
     Uploads(RowKey),
     /// At the newest version of this object key.
     Key(RowKey),
-    /// At the versions of this object key that are older than the stamp, after those in the history.
+    /// At the versions of this object key that are older than the stamp. The history describes the newer ones.
     Below(RowKey, Option<Stamp>, Box<History>),
 }
 
@@ -70,7 +70,7 @@ pub(super) fn scan(
         Cursor::Below(from, below, history) => (from, below, *history),
     };
 
-    // A local scan does not check the gate.
+    // A scan of local rows does not check the bucket's state (its *gate*), so any value will do.
     let range = index.keys(GateState::default(), "", from, STEP_ROWS);
     let page = replica
         .versions()
@@ -116,8 +116,8 @@ fn due_row(index: BucketIndex, rules: &Rules, row: &RowKey, cell: &Cell<Row>) ->
     is_due.then_some(Candidate::Upload(key, upload))
 }
 
-/// The live versions of a snapshot, newest first. Every snapshot has the null version, which belongs to only one of
-/// them.
+/// The live versions in a snapshot, which is one page of a key's versions, newest first. Every page includes the null
+/// version, so it is returned only for the page whose range of stamps covers it.
 fn live_versions(snapshot: &Snapshot<Object>, below: Option<Stamp>) -> Vec<&Version<Object>> {
     let window = Window { below, limit: u32::MAX };
     let stored_versions = snapshot.versions.values().filter_map(|row| row.content.live());

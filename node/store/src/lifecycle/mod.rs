@@ -221,7 +221,7 @@ impl LifecycleWorker {
                 Some((Action::Expire | Action::DeleteVersion, _)) => {
                     break (Content::Tombstone, ChangeCause::Expire, accepted.op);
                 }
-                // The row is rewritten with its inline body.
+                // A transition rewrites the whole row, so read it again with its inline body.
                 Some((Action::Transition(_), _)) if fetch == Fetch::Head => fetch = Fetch::Full,
                 Some((Action::Transition(class), object)) => {
                     object.headers.insert(STORAGE_CLASS.to_owned(), class.to_owned());

@@ -72,7 +72,7 @@ pub(super) struct KeyRules<'a> {
 impl Policy for KeyRules<'_> {
     type Action = Action;
 
-    /// The deletion of a locked version is not due; it would be denied anyway.
+    /// The action that is due for a version. A locked version is never due for deletion, which would be denied anyway.
     fn action(&self, version: &Version<Object>, position: lifecycle::Position) -> Option<Action> {
         let position = match position {
             lifecycle::Position::Current { is_only_version } => Position::Current { is_only_version },

@@ -230,7 +230,7 @@ fn uploads_start(index: BucketIndex, from: &UploadBound) -> RowKey {
         UploadBound::Key(Bound::Excluded(key)) => index.uploads_after(key.as_bytes()),
         UploadBound::After(key, upload) => match parse_upload_id(upload) {
             Some(upload) => just_after(index.uploads_from(key.as_bytes(), Some(upload))),
-            // Clients can send any marker. An invalid upload ID sorts before all uploads of the key.
+            // Clients can send any `upload-id-marker`. An invalid one sorts before all uploads of the key.
             None => index.uploads_from(key.as_bytes(), None),
         },
     }

@@ -76,7 +76,7 @@ impl Searcher<'_> {
             }
             page.objects.extend(round.objects);
             let Some(next) = round.next else { break };
-            // A shard can end within a character, and a page cannot.
+            // A shard boundary can fall within a UTF-8 character, but a page must end at a valid string.
             if let Ok(next) = std::str::from_utf8(&next)
                 && (page.objects.len() >= *limit || self.is_past_deadline())
             {

@@ -26,7 +26,7 @@ use crate::common::index::BucketIndex;
 use crate::common::support::CoordinatorExt;
 use crate::{read_failed, write_failed};
 
-/// The annotations of one version.
+/// The annotations (named values that clients attach to an object) of one version.
 #[derive(Clone)]
 pub(crate) struct AnnotationRows {
     /// The common prefix of their rows.
@@ -39,7 +39,7 @@ pub(crate) struct AnnotationRows {
 pub(super) struct AnnotationChange<'a> {
     /// The version, by its ID.
     version: ObjectRef<'a>,
-    /// The object that the version held.
+    /// The ID of the object that the version held when it was read.
     object: VersionId,
     modified_ms: u64,
     pub(super) rows: AnnotationRows,
@@ -135,7 +135,8 @@ impl Objects {
         }
     }
 
-    /// Stores the value of `op` under a new operation ID, unless it has been replaced. The caller reads the row again.
+    /// Seals an annotation: stores the value that `op` wrote under a new operation ID, unless it has been replaced. The
+    /// caller then reads the row again.
     #[boxed]
     async fn seal_annotation<'a>(
         &'a self,
@@ -235,8 +236,8 @@ impl Objects {
         }
     }
 
-    /// Checks the lock if the change replaces the value of an operation, and otherwise the number of annotations.
-    /// Concurrent requests can exceed that limit.
+    /// If the change replaces an existing annotation, checks the version's lock. Otherwise, checks the limit on the
+    /// number of annotations, which concurrent requests can still exceed.
     async fn check_change(&self, change: &AnnotationChange<'_>, replaced_op: Option<OpId>) -> Result<(), ChangeError> {
         let Some(replaced_op) = replaced_op else {
             let scan = AnnotationScan::first(ANNOTATIONS_MAX);
@@ -261,7 +262,8 @@ impl Objects {
         Ok(())
     }
 
-    /// Reads the versions that hold the object again. A PUT can leave an extra version, which shares the annotations.
+    /// Reads again all versions that hold the object. A retried PUT can leave an extra version of the same object,
+    /// which shares its annotations.
     async fn reread_protections(&self, change: &AnnotationChange<'_>) -> Result<Vec<Protection>, StoreError> {
         let ObjectRef { bucket, key, .. } = change.version;
         let other_versions = async {

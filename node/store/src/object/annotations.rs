@@ -1,10 +1,10 @@
-//! Annotations: separate rows, keyed by the version of their object.
+//! Annotations: named values that clients attach to an object. Each is a separate row, keyed by the object's version.
 //!
 //! A request that replaces or deletes an object does not touch them, and the garbage collector removes them once their
 //! version no longer exists. A copy gets its annotations before its own row, so that it is never seen without them.
 //!
 //! The *text* of an annotation is its content, which is stored like an object. Before an annotation of a locked version
-//! is returned, its row is [sealed](super::annotation_rows) against changes in flight.
+//! is returned, its row is [sealed](super::annotation_rows): it is rewritten, so that changes still in flight fail.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use trellis_cluster::{SINCE_ANNOTATIONS, Span};
@@ -176,7 +176,7 @@ impl Objects {
                 write_result.map_err(write_failed)
             }
         };
-        // A rejection also decides the write.
+        // A rejected write can no longer take effect, so its outcome is known too.
         let is_decided = matches!(
             write_result,
             Ok(_) | Err(StoreError::ObjectLocked | StoreError::TooManyAnnotations)

@@ -31,7 +31,9 @@ pub struct VersionDeletion {
     pub id: VersionId,
     pub bypass: Bypass,
     pub condition: Option<ObjectChange>,
-    /// The clause of an expiry. Any other deletion passes on the version's [pin](trellis_spec::version::pin).
+    /// The additional condition of a deletion by a lifecycle rule. Any other deletion first passes the version's
+    /// [pin](trellis_spec::version::pin), a flag that stops the expiry of a version that becomes current, to the next
+    /// older version.
     pub(crate) clause: Option<Clause>,
     pub(crate) cause: ChangeCause,
 }

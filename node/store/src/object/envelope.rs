@@ -149,7 +149,7 @@ impl Envelopes {
         plaintext.map(drop).ok_or_else(altered)
     }
 
-    /// The key that seals envelopes of an upload without the upload's own key.
+    /// The key, derived from the cluster secret, that seals an upload's envelopes when its own key is not used.
     pub(crate) fn upload_key(&self, upload: [u8; 16]) -> AttributeKey {
         AttributeKey::derive(self.encryption_keys.default_key(), &upload)
     }

@@ -25,8 +25,8 @@ use crate::common::support::CoordinatorExt;
 use crate::read_failed;
 use crate::versions::unexpected;
 
-/// After this many lost races, a change no longer competes with the writes that supersede it. Older replicas cannot
-/// hold a key, and a steady writer then wins every race.
+/// After this many lost races, a change no longer competes with the writes that supersede it. Replicas of older
+/// releases cannot delay other writes in its favour, so a steady writer would win every race.
 const LOST_RACES_MAX: u32 = 3;
 
 /// An attempt that was not confirmed as written.
@@ -107,7 +107,8 @@ impl Objects {
     }
 
     /// Changes an object in a bucket without versioning. After losing a race to another write, it
-    /// [holds](trellis_spec::hold) the key and retries. Returns `None` if the bucket turns out to have versioning.
+    /// [holds](trellis_spec::hold) the key, which delays other writes, and retries. Returns `None` if the bucket turns
+    /// out to have versioning.
     async fn swap_headers(
         &self,
         bucket: &BucketInfo,
@@ -149,7 +150,7 @@ impl Objects {
                     attempt.event.report_committed(accepted.ballot);
                     return Ok(Some(attempt.updated));
                 }
-                // Its event stays unresolved, and is delivered like that of any write with an unknown outcome.
+                // The attempt's event stays unresolved, and is delivered as for any write with an unknown outcome.
                 if is_superseded(&attempt.original, current, change) {
                     return Ok(Some(attempt.updated));
                 }

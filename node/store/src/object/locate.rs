@@ -137,7 +137,7 @@ impl Objects {
         {
             return Ok(found_version);
         }
-        // Boxed, so that reads in other buckets do not carry its state.
+        // The future is boxed, so that it does not enlarge the futures of reads in buckets without versioning.
         let (found, row) = Box::pin(
             self.versions
                 .find_chosen(object_ref.bucket, object_ref.key, object_ref.id, fetch),

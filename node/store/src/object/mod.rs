@@ -351,8 +351,7 @@ impl Objects {
         let is_referenced = destination.is_referenced(&object);
 
         if owner.row == BucketIndex::of(bucket).object(key).address {
-            // A row without blocks needs no deadline, so it can be retried above a stamp that a skewed clock has
-            // written.
+            // A row without blocks needs no deadline, so it can be retried above any ballot from a clock that is ahead.
             let until_us = match &object.body {
                 Body::Inline(_) => u64::MAX,
                 Body::Blocks(_) | Body::Paged(_) => owner.until_us,
@@ -374,7 +373,7 @@ impl Objects {
                     return Ok(live_object(accepted).map_or(info, |object| self.envelopes.describe(&object, &[])));
                 }
                 CommitResult::Rejected(current) => return Err(condition_error(current)),
-                // The references name the object's row as their owner, and would not keep a version alive.
+                // The blocks or annotations name the unversioned row as their owner, so a version would lose them.
                 CommitResult::Versioned if is_referenced => return Err(StoreError::OutcomeUnknown),
                 CommitResult::Versioned => {}
             }

@@ -33,7 +33,7 @@ struct ModalRead<'a> {
     fetch: Fetch,
     guarantee: Guarantee,
     settings: &'a Settings,
-    /// The current row in a versioned bucket, and the object's row otherwise.
+    /// In a versioned bucket, the row with a copy of the key's current version. Otherwise, the object's row.
     target: &'a Target,
 }
 
@@ -48,8 +48,8 @@ impl ModalRead<'_> {
         })
     }
 
-    /// The modes in which a single replica may serve the read: that for the target, and that for a legacy version,
-    /// which has its own row and therefore its own tokens.
+    /// The modes in which a single replica may serve the read: the first for `target`, and the second for a legacy
+    /// version, which has its own row and therefore its own session tokens.
     fn modes(self, connectivity: Connectivity) -> Option<(Mode, Mode)> {
         let policy = self.policy()?;
         let mode = |guarantee| policy.mode::<NodeRules>(guarantee, connectivity);

@@ -141,7 +141,7 @@ impl Reconciler {
         Ok(lost_blocks)
     }
 
-    /// The local row may be stale, so a loss is confirmed on a quorum.
+    /// Checks an object from this node's replica. That row may be stale, so a loss is confirmed on a quorum.
     async fn check_local(&self, address: &Address, object: &Object) -> Result<Option<BlockReference>, String> {
         match self.first_missing(object).await? {
             Some(_) => self.check_row(address.clone()).await,
@@ -149,7 +149,7 @@ impl Reconciler {
         }
     }
 
-    /// A reference to the first missing data of the object that a row has now.
+    /// Reads a row from a quorum, and returns a reference to the first missing block, part or page of its object.
     #[boxed]
     async fn check_row(&self, owner: Address) -> Result<Option<BlockReference>, String> {
         let row = self.live_row(owner.clone()).await?;

@@ -22,7 +22,8 @@ pub(super) async fn record_damage(coordinator: &Coordinator) -> Result<(), Store
     let mut damage = Vec::new();
     for layout in layouts.peer.knowledge.since(recorded_layout.next()) {
         let Some(forced) = &layout.forced else { continue };
-        // A member reconciles immediately, but a node that joins later also finds the buckets that were created since.
+        // A node that joins after the forced layout also finds buckets that were created since, and must skip them. A
+        // member of that layout reconciles immediately, so it needs no such limit.
         let decided_ms = layouts.dates(layout.version).decided_ms;
         let decided_ms = decided_ms.filter(|_| layout.member(layouts.peer.me).is_none());
         let latest_ms = decided_ms.map_or(u64::MAX, |ms| ms.saturating_add(coordinator.limits.clock_skew_max_ms));
@@ -47,8 +48,8 @@ pub(super) async fn record_damage(coordinator: &Coordinator) -> Result<(), Store
 }
 
 fn damaged_keys(layout: &Layout, forced: &Forced, map: &ShardMap) -> Vec<DamagedKeys> {
-    // A shard map that was rebuilt from the shards' [fences](trellis_spec::shard::Fence) does not list a shard that was
-    // lost together with its fence.
+    // The shard map may have been rebuilt from the [fences](trellis_spec::shard::Fence), the rows in which shards
+    // record their ranges. It then omits any shard that was lost together with its fence.
     let may_hide_shards = map.version() > 0 && is_damaged(layout, forced, Placement::System);
     let mut ranges: Vec<DamagedKeys> = Vec::new();
     for (index, shard) in map.shards().iter().enumerate() {

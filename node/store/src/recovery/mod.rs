@@ -101,8 +101,8 @@ impl Reconciler {
         }
     }
 
-    /// Reconciles the buckets or audits the objects, whichever is due. Returns only after it has changed the recorded
-    /// progress.
+    /// Reconciles the buckets or checks the objects for lost data, whichever is due. Returns only after it has changed
+    /// the recorded progress.
     #[boxed]
     async fn run_next_stage(&self, run: RecoveryRun) {
         let coordinator = &*self.coordinator;
@@ -167,8 +167,8 @@ impl Reconciler {
         damage_result.map_err(|error| format!("cannot list the buckets: {error}"))
     }
 
-    /// The buckets that have not been deleted, with or without a name, and those of which only the
-    /// [fences](trellis_spec::shard::Fence) of their shards are left.
+    /// The buckets that have not been deleted, with or without a name, and those whose own row is lost but whose shards
+    /// still have their [fences](trellis_spec::shard::Fence), the rows that record their ranges.
     async fn bucket_ids(&self, survey: &Survey) -> Result<BTreeSet<BucketId>, StoreError> {
         let rows = system_table(&self.coordinator, b"b").await?;
         let buckets = rows.iter().filter_map(|(_, row)| row.bucket());

@@ -18,7 +18,7 @@ pub(super) struct KeyHistory {
     pub(super) earlier: Option<ListedVersion>,
 }
 
-/// Lists one page of versions, and returns the keys whose version at the time `restore_time` it determines.
+/// Lists one page of versions, and returns each key for which that page shows the version at `restore_time`.
 pub(super) async fn scan(
     store: &ClusterStore,
     bucket: &BucketInfo,

@@ -201,8 +201,8 @@ impl Restore<'_> {
     /// `modified`.
     async fn expiry(&self, version: &ListedVersion, modified: Timestamp, now: Timestamp) -> Option<RestoreExpiry> {
         let lifecycle = self.lifecycle.as_ref()?;
-        // A warning must not keep a key from being restored, so rules that filter by tags are skipped if this read
-        // fails.
+        // The result is only a warning and must not keep a key from being restored. If this read fails, rules that
+        // filter by tags are skipped.
         let info = match lifecycle.needs_tags() {
             true => self.store.head_version(self.bucket, address(version), None).await.ok(),
             false => None,
@@ -224,7 +224,7 @@ impl Restore<'_> {
     /// Replaces `current` with a copy of `source`, or else with a delete marker.
     async fn write(&self, current: &ListedVersion, source: Option<&ListedVersion>) -> Result<(), KeyFailure> {
         let Restore { store, bucket, .. } = *self;
-        // The time reveals changes before the listing, and the condition reveals changes after it.
+        // The modification time reveals a client's write before the listing, and the write condition one after it.
         if current.modified > self.started {
             return Err(KeyFailure::Modified);
         }

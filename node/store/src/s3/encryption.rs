@@ -30,7 +30,7 @@ impl ObjectReader for OpenObject {
     }
 
     fn unlock(&mut self, key: BodyKey) {
-        // After a failure, `read` fails as well.
+        // The error can be ignored, because `read` then fails as well.
         let _ = self.set_key(key);
     }
 

@@ -95,7 +95,7 @@ impl Sharding {
             Some(boundary) if is_boundary(&map, &boundary) => {
                 return Err(ShardError::BoundaryExists(boundary.to_string()));
             }
-            // The share above the key is unknown, so this is an upper bound.
+            // The size of the rows above the key is unknown, so use that of the whole shard as an upper bound.
             Some(boundary) => (
                 boundary.as_str().into(),
                 loads[map.index_of(boundary.as_str().as_bytes())].bytes,
@@ -215,7 +215,7 @@ fn loads(layout: &Layout, map: &ShardMap, sizes: &[u64]) -> Vec<ShardLoad> {
     loads.collect()
 }
 
-/// The first ID from `random` on that hashes to a partition.
+/// The first shard ID, counting up from `random`, that hashes to `partition`.
 fn shard_in(layout: &Layout, partition: Partition, random: [u8; 16]) -> ShardId {
     let mut number = u128::from_be_bytes(random);
     loop {

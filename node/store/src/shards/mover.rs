@@ -1,4 +1,5 @@
-//! Drives a move through its stages. The map records all progress that matters, so any node can take over at any time.
+//! Drives a move through its stages. The bucket's shard map records all progress that matters, so any node can take
+//! over at any time.
 //!
 //! A *move* transfers a range of keys from a source [shard](trellis_spec::shard) to a destination. To *fence* a shard
 //! is to make its replicas reject requests under an older shard map.
@@ -18,7 +19,7 @@ use trellis_spec::usage::Usage;
 use super::{ShardError, Sharding};
 use crate::common::support::CoordinatorExt;
 
-/// A move whose destination cannot be reached is abandoned when it is this many intervals old.
+/// A move whose destination cannot be reached is abandoned after this many intervals of the balancing worker.
 const ABANDON_AFTER_INTERVALS: u64 = 30;
 /// The number of times that the mover checks whether the rows that have left a shard are removed, before it turns to
 /// other buckets.
@@ -62,11 +63,11 @@ impl Sharding {
         let recovery = self.coordinator.recovery.now();
         let change = self.run_stage(map, moving).await;
         if !recovery.proves_absence::<NodeRules>(self.coordinator.recovery.now()) {
-            // A forced layout may have lost the copies.
+            // An operator has forced a layout meanwhile, which may have lost the copied rows.
             return Err(ClusterError::Unreached.into());
         }
         if change == Err(ClusterError::Gated) {
-            // This reopens the gates if a deletion was abandoned.
+            // A bucket deletion has blocked writes to the shards. If it was abandoned, this unblocks them.
             self.buckets.behind_gate(map.bucket()).await;
         }
         self.change(map, change?).await
@@ -134,8 +135,8 @@ impl Sharding {
         Err(ClusterError::Unreached)
     }
 
-    /// The usage of the range and of the rest of the source. It keeps the range from being counted twice while both
-    /// shards store it.
+    /// The usage of the moving range, and that of the rest of the source shard. Recording both keeps the range from
+    /// being counted twice while both shards store it.
     async fn overlap_of_source(&self, moving: &Move, range: Usage) -> Option<Overlap> {
         let shard = moving.source;
         let total = self.coordinator.usage_of_shards(&[shard]).await.remove(&shard);

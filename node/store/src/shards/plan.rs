@@ -52,7 +52,7 @@ pub fn next_move(layout: &Layout, shards: &[ShardLoad], min_bytes: u64, random: 
     let limit = |node: usize| (balance.share[node] * TOLERANCE).max(min_bytes as f64);
     let trend = Balance::new(layout, shards, |shard| shard.growth);
     let fastest_growing = (0..shards.len()).max_by_key(|index| shards[*index].growth)?;
-    // Nothing is copied to correct what the coming writes can correct.
+    // No rows are moved to correct an imbalance that the expected growth of the shards will correct.
     let is_unbalanced = |node: usize| match balance.excess[node] {
         excess if excess > limit(node) => excess + trend.excess[node] > 0.0,
         excess => -excess > limit(node).max(shards[fastest_growing].growth as f64),

@@ -131,7 +131,8 @@ impl Sharding {
     pub async fn report(&self, map: &ShardMap) -> Result<ShardReport, ShardError> {
         let layout = self.layout()?;
         let ids: Vec<ShardId> = map.shards().iter().map(|shard| shard.id).collect();
-        // Earlier versions cannot decode a request for a size, and only a split proves that no node runs one.
+        // Earlier releases cannot decode a request for a shard's size. Only a bucket that has been split proves that
+        // all nodes are new enough.
         let measured_shards = if map.version() == 0 { Vec::new() } else { map.gates() };
         let measured_shards = measured_shards.into_iter().map(|id| (map, id)).collect();
         let sizes = self.sizes(&layout, measured_shards, SIZES_TIMEOUT);
@@ -251,7 +252,8 @@ impl Sharding {
     }
 }
 
-/// A new destination is not listed until the range has moved, and then has the start time of the move.
+/// Whether the move's destination existed before the move. The map lists a newly created destination only once the
+/// range has moved, and its creation time then equals the start time of the move.
 fn is_merge(map: &ShardMap, moving: &Move) -> bool {
     let destination = map.shards().iter().find(|shard| shard.id == moving.destination);
     destination.is_some_and(|shard| moving.stage.is_open() || shard.created_ms != moving.started_ms)

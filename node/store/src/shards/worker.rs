@@ -1,5 +1,7 @@
 //! The background worker that balances buckets, by moving ranges of keys between [shards](trellis_spec::shard). The
 //! moves of a bucket are chosen by its *planner*, a replica of the partition that the bucket's ID hashes to.
+//!
+//! The worker runs in rounds. Its timeouts are multiples of the *interval* between two rounds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,8 +49,8 @@ struct History {
 /// A move that the planner has started.
 struct StartedMove {
     map: ShardMap,
-    /// Whether it moves only the end of the shard, to which clients are appending, so that its effect shows in later
-    /// rounds.
+    /// Whether the move takes only the end of the shard, to which clients are appending. Its effect on the balance then
+    /// shows only in later rounds.
     is_tail: bool,
 }
 
@@ -71,8 +73,8 @@ impl Sharding {
                 let mut history = previous.remove(&bucket.id).unwrap_or_default();
                 match self.maintain(bucket, &mut history).await {
                     Ok(()) | Err(ShardError::Moving) => {}
-                    // An ID that was found by its size alone can also be a shard whose fence row, which names its
-                    // bucket, has not arrived yet.
+                    // An ID that was found by its size alone may belong to a shard instead of a bucket, if the row that
+                    // names the shard's bucket (its *fence*) has not arrived yet.
                     Err(ShardError::Store(StoreError::NoSuchBucket)) => history.is_deleted = true,
                     Err(error) => {
                         let bucket = hex(&bucket.id.0);

@@ -82,7 +82,8 @@ impl Uploads {
             .collect();
         let pages = parts.chunks(PARTS_IN_PAGE);
         let total_bytes = |page: &[PartRef]| page.iter().map(|part| part.size).sum();
-        // Every completion of an upload uses the upload's ID as the version, so the parts are kept while it is current.
+        // Every completion of an upload uses the upload's ID as the object's version ID, so the garbage collector keeps
+        // the parts while that version is current.
         let mut object = Object {
             version: VersionId(upload.id.0),
             modified_ms: self.coordinator.creation_ms().await.map_err(write_failed)?,
@@ -105,8 +106,9 @@ impl Uploads {
 
     /// The digest by which a retry of this request is recognised.
     ///
-    /// It is stored, so for an encrypted upload it must not confirm a guess of the content: it is keyed with the
-    /// cluster secret, and for SSE-C, which also protects against the holder of that secret, it omits the checksums.
+    /// The digest is stored, so for an encrypted upload it must not let anyone confirm a guess of the content. It is
+    /// therefore keyed with the cluster secret. SSE-C also protects against the holder of that secret, so there the
+    /// digest omits the checksums.
     pub(super) fn request_digest(&self, upload: &StoredUpload, completion: &CompletionBody) -> [u8; 32] {
         if !is_authenticated(&upload.row.headers) {
             return fingerprint(completion);
@@ -123,7 +125,8 @@ impl Uploads {
     }
 }
 
-/// The request as far as it can be validated without the customer key. The ETags still identify each part.
+/// The request without the fields that cannot be validated without the customer key. The ETags still identify each
+/// part.
 fn without_part_checksums(completion: &CompletionBody) -> CompletionBody {
     let mut completion = CompletionBody {
         customer_md5: None,

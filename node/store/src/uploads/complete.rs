@@ -56,7 +56,7 @@ type CompletedObject = (Object, Vec<Manifest>, Option<VersionId>);
 
 /// The planned completion of an upload.
 struct Plan {
-    /// The upload's row: as it was read before the claim, and as the claim wrote it afterwards.
+    /// The upload's row. Until the claim, this is the row that was read; afterwards, the row that the claim wrote.
     upload: StoredUpload,
     completion: Completion,
     /// The pages of the manifest; empty if they are already stored.
@@ -230,8 +230,8 @@ impl Uploads {
         }
     }
 
-    /// Marks the row that a claim will write if the bucket has versioning, so that the collector checks the upload's
-    /// versions.
+    /// If the bucket has versioning, sets a flag in the upload row that a claim will write. The flag makes the garbage
+    /// collector check the upload's versions before it removes the parts.
     async fn mark_if_versioned(&self, bucket: &BucketInfo, upload: &mut StoredUpload) -> Result<(), StoreError> {
         if self.buckets.versioning(bucket).await?.is_some() {
             upload.row.headers.insert(Upload::VERSIONED.to_owned(), String::new());
@@ -345,7 +345,7 @@ impl Uploads {
                         .await
                         .map_err(|_| StoreError::OutcomeUnknown)?;
                 }
-                // A deleted bucket decides all attempts, whereas other errors describe only the last one.
+                // If the bucket was deleted, all attempts have failed. Other errors describe only the last attempt.
                 Err(CompletionError::Failed(error)) if attempt == 0 || error == StoreError::NoSuchBucket => {
                     return Err(error);
                 }

@@ -179,7 +179,7 @@ impl UploadExpiry {
             Ok(_) | Err(StoreError::NoSuchUpload | StoreError::NoSuchBucket) => return Ok(()),
             Err(error) => return Err(error),
         };
-        // The parts are listed after the row was read, so an earlier write that is not found now never will be.
+        // The parts are listed after the row was read, so a part written before that read is either found now or never.
         let (parts, _) = stored_parts(&self.coordinator, candidate.upload, 0, usize::MAX).await?;
         let parts = || parts.values().flatten().map(|part| &part.info);
         let newest_ms = parts().map(|part| part.modified.ms()).max().unwrap_or_default();
@@ -239,7 +239,7 @@ impl Uploads {
             self.coordinator.fresh_op(),
             upload.swap_to_state(upload.row.state.clone()),
         );
-        // This is rare, so the future is boxed to keep other parts from carrying its state.
+        // A rewrite is rare, so its future is boxed to keep the futures of other part uploads small.
         let rewrite = Box::pin(self.coordinator.swap_row(&upload.target, op, swap, u64::MAX));
         match rewrite.await {
             // Either another part has renewed the row, or the upload no longer accepts parts.

@@ -1,8 +1,8 @@
 //! Multipart uploads: creating and aborting them, and storing and listing their parts.
 //!
 //! An upload's row is stored with the object rows of its bucket, and changes state only by compare-and-swap. Each write
-//! of a part is a separate immutable row in the upload's own partition. [`trellis_spec::upload`] makes the decisions, and
-//! defines what it means to *fence* an interrupted completion.
+//! of a part is a separate immutable row in the upload's own partition. [`trellis_spec::upload`] makes the decisions.
+//! To *fence* an interrupted completion is to ensure that it has either taken effect or never will.
 
 pub mod assembly;
 pub(crate) mod complete;
@@ -336,7 +336,7 @@ impl Uploads {
     pub(crate) async fn fence_completion(&self, upload: &StoredUpload) -> Result<FenceOutcome, StoreError> {
         let (version, until) = (VersionId(upload.id.0), upload.row.deadline());
         let skew_us = self.coordinator.limits.clock_skew_max_ms.saturating_mul(1000);
-        // Nothing can wait for a deadline that is far in the future. The inquiries below are safe at any time.
+        // A deadline far in the future is not waited for. Fencing early is safe; it can only make the completion fail.
         if self.coordinator.due_us() <= until.saturating_add(skew_us) && !self.coordinator.is_far_ahead(until) {
             return Err(StoreError::SlowDown);
         }
@@ -372,7 +372,7 @@ impl Uploads {
     }
 }
 
-/// The row of an upload. Versions that do not support encryption cannot read the row of an encrypted one.
+/// The row of an upload. Releases that do not support encryption cannot read the row of an encrypted upload.
 fn upload_row(upload: Upload) -> Row {
     match is_encrypted(&upload.headers) {
         true => extended_row(Base::Upload(upload)),

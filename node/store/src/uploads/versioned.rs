@@ -1,8 +1,8 @@
 //! Completes multipart uploads in a versioned bucket.
 //!
-//! All requests to complete an upload must together create one version. Each therefore first decides the earlier
-//! attempts in the upload's [attempt log](trellis_spec::version::attempts), and appends to the log only if no other
-//! request has done so since.
+//! All requests to complete an upload must together create one version. The upload's [attempt
+//! log](trellis_spec::version::attempts) is a row that lists their attempts. Each request first determines the outcome
+//! of the earlier attempts, and appends to the log only if no other request has done so meanwhile.
 
 use futures_util::future::try_join;
 use trellis_cluster::{Contention, KeyCommand, LogUse, LogVerdict, Target};
@@ -27,7 +27,7 @@ use crate::versions::reservation::take_reserved_stamp;
 pub(super) enum EarlierAttempts {
     /// One of them created this version.
     Stored(VersionId),
-    /// None has created a version that still exists, and none can. This is the log, if there is one.
+    /// No attempt has created a version that still exists, and none can do so later. Holds the log's row, if any.
     Void(Option<Accepted<Row>>),
 }
 
@@ -45,9 +45,9 @@ impl Uploads {
         let skew_ms = self.coordinator.limits.clock_skew_max_ms;
         let earliest_ms = completion.object.modified_ms.saturating_sub(skew_ms);
         let reserved_stamp = take_reserved_stamp().filter(|stamp| stamp.time / 1000 >= earliest_ms);
-        // A later request acknowledges any attempt that it finds stored, even a rejected one. Reading the current
-        // version advances this node's clock, so that no attempt is older than a version that was acknowledged before
-        // this request.
+        // A later request reports success for any attempt that it finds stored, even a rejected one. Reading the
+        // current version advances this node's logical clock, so that no attempt is older than a version that was
+        // acknowledged before this request.
         let read_current = self.committer.versions.run(bucket, key, KeyCommand::Get(Fetch::Head));
         let (earlier, _) = try_join(self.earlier_attempts(bucket, key, object), read_current).await?;
         let log = match earlier {
@@ -99,8 +99,8 @@ impl Uploads {
         }
     }
 
-    /// Ensures that no completion that the attempt log at `address` records, or could record until `until_us`, takes
-    /// effect later.
+    /// Ensures that no attempt can take effect later, whether the attempt log at `address` already lists it or could
+    /// still add it before `until_us`.
     pub(super) async fn fence_attempt_log(
         &self,
         address: &Address,

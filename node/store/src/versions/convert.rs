@@ -36,7 +36,8 @@ pub fn stored_id(id: &S3VersionId) -> Result<VersionId, StoreError> {
         .ok_or(StoreError::InvalidVersionId)
 }
 
-/// The ID of the next higher stamp, after which a listing continues with this version. Released nodes accept it too.
+/// The version ID marker with which a listing resumes at the version `id` itself, rather than after it. It is the ID of
+/// the next higher stamp, which nodes of earlier releases accept too.
 pub(crate) fn marker_before(id: &S3VersionId) -> Option<S3VersionId> {
     let stamp = stored_id(id).ok()?.stamp()?;
     Some(client_id(VersionId::Stamped(Window::at_or_below(stamp, 1).below?)))

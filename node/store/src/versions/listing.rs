@@ -48,7 +48,7 @@ impl Versions {
             if can_skip {
                 match self.coordinator.skip_deleted_keys(&range).await {
                     Some(Some(key)) if key != range.from => range.from = key,
-                    // Delete markers are versions, so only pages get past them.
+                    // Replicas can skip tombstones but not delete markers, so read ordinary pages from here on.
                     Some(Some(_)) | None => can_skip = false,
                     Some(None) => return Ok(empty_page()),
                 }
@@ -132,7 +132,7 @@ impl Versions {
             (Some(stamp), _) => Some(stamp),
             (None, Ok(name)) => match self.find(bucket, &name, Some(id), Fetch::Head).await? {
                 Some(null_version) => Some(null_version.stamp),
-                // A listing returns the marker `null_version` only for the oldest version of a key.
+                // A listing returns `null` as its version ID marker only for the oldest version of a key.
                 None => return Ok((just_after(key.clone().into_bytes()), None)),
             },
             (None, Err(_)) => None,
@@ -152,7 +152,8 @@ fn empty_page<T, P>() -> Page<T, P> {
     Page { entries, resume }
 }
 
-/// A full page. It resumes at a stamp, because the position of a null version would have to be looked up.
+/// Builds a full page. Even after a null version, the listing resumes at a stamp (or at the next key), because the null
+/// version's place among the key's versions would otherwise have to be looked up.
 fn truncated(entries: Vec<(ListedVersion, Stamp)>) -> VersionPage {
     let resume = entries.last().map(|(last, stamp)| match *stamp {
         Stamp::ZERO => VersionBound::Key(Bound::Excluded(last.key.to_string())),
@@ -173,8 +174,8 @@ fn listed_version(
 ) -> ListedVersion {
     let object = version.body.object().cloned();
     let mut modified = modified(&version, |summary| summary.modified_ms);
-    // The time of a delete marker is that of its stamp, which follows the fastest clock in the cluster. Clients merge
-    // markers and versions by time, and would treat a key that was deleted and then rewritten as deleted.
+    // The time of a delete marker is that of its stamp, which follows the fastest clock in the cluster. Clients sort
+    // delete markers and versions by time, so a delete marker must not appear newer than the version that replaced it.
     if let (None, Some(newer)) = (&object, newer) {
         modified = modified.min(Timestamp::from_ms(newer.ms().saturating_sub(1)));
     }

@@ -97,8 +97,8 @@ impl Versions {
         Ok(None)
     }
 
-    /// Decides whether a pending version, whose write has not finished, exists. A listing either activates or aborts
-    /// it.
+    /// Whether a *pending* version, whose write has not finished, takes effect. Listing the version forces that
+    /// decision.
     async fn is_activated(
         &self,
         bucket: &BucketInfo,

@@ -83,7 +83,7 @@ impl Versions {
         Ok(outcome)
     }
 
-    /// Like [`Self::run`], with options. Also returns the last stamp that the operation used.
+    /// Like [`Self::run`], with options. Also returns the last ballot that the operation used.
     pub(crate) async fn run_with(
         &self,
         bucket: &BucketInfo,
@@ -149,7 +149,8 @@ impl Versions {
         Ok((version, result.chosen))
     }
 
-    /// The versions that store an object. None of them is older than the object.
+    /// The versions that store the object with this ID. A retried write can leave several, but none that is older than
+    /// the object.
     pub(crate) async fn versions_of_object(
         &self,
         bucket: &BucketInfo,
@@ -190,7 +191,7 @@ impl Versions {
         if self.coordinator.replica.sole_replica(place.partition).is_none() {
             return Ok(false);
         }
-        // A cached state may predate Object Lock.
+        // Bypass the cache, whose entry may be from before Object Lock was enabled.
         let Some(state) = self.buckets.versioning_uncached(bucket).await? else {
             return Ok(false);
         };
@@ -209,7 +210,7 @@ impl Versions {
     }
 
     /// Updates the current row of a key in the background after one of its versions was changed or deleted. Otherwise,
-    /// the next reader would have to, and the current row would keep a copy of a deleted inline body.
+    /// the next read would have to update it, and until then it would keep a copy of a deleted inline body.
     pub(crate) async fn reconcile_later(self: &Arc<Self>, bucket: &BucketInfo, key: &ObjectKey) {
         let Ok(state) = self.state(bucket).await else { return };
         let target = target(bucket, key, state);

@@ -21,10 +21,10 @@ use crate::common::index::BucketIndex;
 const QUIET_US: u64 = 10_000_000;
 
 impl Versions {
-    /// Issues the ID of a future version of the key, unless that is unlikely to be accepted.
+    /// Issues the ID of a future version of the key. Returns `None` if replicas would probably reject a write with it.
     #[boxed]
     pub(crate) async fn reserve(&self, bucket: &BucketInfo, key: &ObjectKey) -> Option<VersionId> {
-        // The read also advances this node's clock beyond the current version.
+        // The read also advances this node's logical clock beyond the stamp of the current version.
         let current = self.find(bucket, key, None, Fetch::Head).await.ok()?;
         let row = BucketIndex::of(bucket).versioned(key).row(RowId::Current);
         let has_future_ballot = self.coordinator.deadline_extension_us(&row).await > 0;

@@ -142,7 +142,7 @@ fn content_addressed_bucket_verifies_writes_and_is_removed_only_by_a_purge() {
     assert!(node.error("bucket delete blobs --purge").contains("--yes"));
     assert!(node.error("bucket delete photos --purge --yes").contains("S3 client"));
 
-    // More than one page.
+    // Store more objects than one purge request deletes.
     for number in 0..256 {
         node.as_owner(&put_blob(&number.to_string()), &[], &number.to_string());
     }

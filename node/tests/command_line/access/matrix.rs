@@ -88,7 +88,7 @@ const ADMIN_ROUTES: &[Rule] = &[
     (&[Anonymous, OtherKey, Reader, Writer, Child, Owner, Operator, ReadToken, BucketsToken, AllToken], &[
         "GET /v1/openapi.json",
     ]),
-    // These show a key only itself and its own buckets.
+    // These routes show an access key only its own identity and its own buckets.
     (&[OtherKey, Reader, Writer, Child, Owner, Operator, ReadToken, BucketsToken, AllToken], &[
         "GET /v1/me",
         "GET /v1/buckets",
@@ -186,7 +186,7 @@ fn each_role_can_use_exactly_its_operations_and_routes() {
     assert_lists_exactly(S3_OPERATIONS, TABLE.iter().map(|operation| operation.name));
     assert_lists_exactly(ADMIN_ROUTES, routes.iter().map(String::as_str));
 
-    // Keeps DeleteBucket from succeeding, and is the source of copies.
+    // This object keeps DeleteBucket from succeeding, and is the source of copies.
     node.as_owner("PUT /photos/source", &[], "content");
     let mut mismatches = Vec::new();
     let mut check = |name: &str, role: Role, is_expected: bool, Response { status, body, .. }: Response| {

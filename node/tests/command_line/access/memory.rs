@@ -47,7 +47,7 @@ fn stalled_clients_neither_exhaust_memory_nor_starve_others() {
     );
     node.as_owner("PUT /photos/other", &[], &object);
     for stream in &mut stalled {
-        // Every request has been served or evicted once this returns.
+        // Once this read returns, the node has either started its response or closed the connection to free memory.
         let _ = stream.read(&mut [0]);
     }
     assert!(peak_bytes(&node) < 512 * MIB, "{} MiB", peak_bytes(&node) / MIB);

@@ -5,8 +5,8 @@ use crate::access::actions;
 use crate::access::pattern::Pattern;
 
 impl Policy {
-    /// Describes each condition that compares a count with a fraction, or text with a number whose spelling is easily
-    /// lost. A new policy is rejected for it, but a stored one still applies.
+    /// Describes each condition that compares a count with a fraction, or text with an unquoted number such as
+    /// `2024.10`. A new policy with such a condition is rejected, but a stored policy still applies.
     pub(crate) fn ambiguous_numbers(&self) -> impl Iterator<Item = String> {
         self.statements.iter().flat_map(|statement| {
             statement.conditions.iter().filter_map(|condition| {

@@ -57,7 +57,7 @@ pub(super) async fn authorize(
     Ok(authorizer.bucket)
 }
 
-/// A batch request whose caller has the grant, but whose entries have not been authorised yet.
+/// A batch request whose caller has a grant (a per-bucket permission), but whose entries have not been authorised yet.
 pub(super) struct BatchAuthorizer<'c>(Authorizer<'c>);
 
 impl<'c> BatchAuthorizer<'c> {
@@ -68,7 +68,7 @@ impl<'c> BatchAuthorizer<'c> {
         grant: Action,
     ) -> Result<BatchAuthorizer<'c>, S3Error> {
         let authorizer = request.authorizer(server).await?;
-        // No policy has an action with the name of a batch operation.
+        // This checks only the grant, because no policy can name a batch operation as an action.
         authorizer.require_grant(request.body.raw_body.details.operation_name(), grant, None)?;
         Ok(BatchAuthorizer(authorizer))
     }

@@ -50,7 +50,7 @@ struct Session {
     handler: K2v,
     peer: Peer,
     activity: Activity,
-    /// The response to the placeholder, if the connection was parked.
+    /// The response to the placeholder request, if the connection was parked.
     resumed: Mutex<Option<Box<OpenResponse>>>,
     parked: Arc<Mutex<Option<Parked>>>,
 }
@@ -99,7 +99,7 @@ pub(in crate::front) async fn serve_requests(
 
 /// Returns when the client of a parked connection has disconnected.
 async fn disconnected(connection: &mut Rewind<impl AsyncRead + AsyncWrite + Unpin>) {
-    // TLS can still hold the end of the previous response.
+    // Flush first, because the TLS layer can still buffer the end of the previous response.
     if connection.flush().await.is_ok() && connection.peek(READ_AHEAD_MAX_BYTES).await.is_some() {
         pending().await
     }

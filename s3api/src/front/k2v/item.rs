@@ -126,7 +126,7 @@ impl Format {
             .flat_map(|list| list.split(','))
             .filter(|range| !range.trim().is_empty());
         let ranges: Vec<(&str, bool)> = ranges.map(media_range).collect();
-        // The most specific range decides.
+        // The most specific media range in `Accept` takes precedence.
         let accepts = |media_type: &str| {
             let find = |name: &str| ranges.iter().find(|(range, _)| range.eq_ignore_ascii_case(name));
             let range = [media_type, "application/*", "*/*"].into_iter().find_map(find);

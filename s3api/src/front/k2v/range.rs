@@ -71,7 +71,8 @@ impl Cursor {
             return true;
         }
         self.range.start = page.next;
-        // A small limit must not take a round trip for every few entries that a filter skips.
+        // Grow the page size. Otherwise a small limit would cost a round trip for every few entries that a filter
+        // skips.
         self.page_limit = (8 * self.page_limit).min(PAGE_MAX_ENTRIES);
         false
     }

@@ -18,11 +18,12 @@ use crate::http::error::{Code, S3Error};
 use crate::s3::request::S3Request;
 use crate::store::ObjectStore;
 
-/// The interval between two checks of a grant grows by a second for this many grants, to limit the store's load.
+/// The interval between two checks of a grant grows by one second per this many watched grants, to limit the store's
+/// load.
 const CHECKS_PER_S: usize = 20;
 const CHECK_INTERVAL_MAX_S: usize = 10;
 
-/// The facts on which the authorisation of a poll depends.
+/// The access key and the bucket on which the authorisation of a poll depends. This file calls the pair a *grant*.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Grant {
     key: AccessKey,
@@ -38,7 +39,7 @@ type Channels = BTreeMap<Arc<Grant>, watch::Sender<Option<S3Error>>>;
 #[derive(Default)]
 pub(super) struct Grants(Mutex<Channels>);
 
-/// The grant of one poll.
+/// Watches for the revocation of one poll's grant.
 pub(super) struct Revocation {
     grant: Arc<Grant>,
     error: watch::Receiver<Option<S3Error>>,
@@ -89,7 +90,8 @@ impl Revocation {
 }
 
 impl Grant {
-    /// Fails only if the store reports a change. An outage does not end polls.
+    /// Fails only if the store reports that the key, its permission or the bucket is gone. An outage does not end
+    /// polls.
     async fn check(&self, server: &Backend) -> Result<(), S3Error> {
         let denied = |message: &'static str| Err(S3Error::with(Code::AccessDenied, message));
         if let Ok(credential) = server.store.credential(&self.key).await

@@ -50,7 +50,7 @@ pub(super) struct Scan {
     pub(super) cursor: Cursor,
 }
 
-/// The response to ReadBatch. It keeps no page while its client reads.
+/// The response to ReadBatch. It keeps no page of items in memory while it waits for its client to read.
 pub(super) struct ReadBatchResponse {
     server: Arc<Backend>,
     bucket: BucketInfo,

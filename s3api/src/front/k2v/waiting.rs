@@ -1,4 +1,6 @@
 //! The wait of a K2V long poll, which also ends if its grant is [revoked](super::revocation) or the server stops.
+//!
+//! A poll carries the state that its client last saw: a causality *token* for an item, or a seen *marker* for a range.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,8 +78,8 @@ impl Wait {
 }
 
 impl Shutdown {
-    /// Runs a poll. At a shutdown, it starts again with the shortest timeout, because only a poll that has timed out
-    /// shows that nothing has changed.
+    /// Runs a poll. At a shutdown, the poll is restarted with the shortest timeout, because only a poll that has timed
+    /// out shows that nothing has changed.
     async fn poll<F: Future>(&mut self, timeout: Duration, poll: impl Fn(Duration) -> F) -> F::Output {
         tokio::select! {
             biased;

@@ -62,7 +62,7 @@ impl<'r> PageUrl<'r> {
             }
             None => (self.origin, location),
         };
-        // Browsers remove the dot segment that keeps a path from looking like a host.
+        // A redirect starts with `/.` if its path would otherwise look like a host name. Browsers remove that segment.
         let path = path
             .strip_prefix("/.")
             .filter(|rest| rest.starts_with('/'))

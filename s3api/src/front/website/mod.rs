@@ -144,7 +144,7 @@ impl WebsiteServer {
             let error = S3Error::new(Code::MethodNotAllowed).field("Method", parts.method.as_str());
             return Err(error.header("allow", "GET, HEAD, OPTIONS").into());
         }
-        // A client that forges the scheme misdirects only itself.
+        // The header needs no trusted proxy, because a client that forges the scheme misdirects only itself.
         let is_proxied_tls = parts
             .headers
             .get(FORWARDED_SCHEME)
@@ -358,8 +358,8 @@ impl WebsiteServer {
     async fn read(&self, fetch: &Fetch<'_>, key: String, mut headers: HeaderMap) -> Result<S3Response, S3Error> {
         let key = ObjectKey::parse(key).map_err(|_| Code::KeyTooLongError)?;
         self.authorize(fetch, &key).await?;
-        // A `Deny` with conditions on these headers is aimed at visitors but also applies to the owner, so the read
-        // must have them.
+        // Forward these headers. A `Deny` with conditions on them is aimed at visitors, but also applies to this read
+        // on behalf of the owner.
         for name in [REFERER, USER_AGENT] {
             headers.extend(fetch.parts.headers.get(&name).map(|value| (name, value.clone())));
         }

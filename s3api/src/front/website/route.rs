@@ -93,7 +93,7 @@ impl Pages {
             .or_else(error_document)
     }
 
-    /// Applies the first rule that matches the requested path and has not been satisfied already.
+    /// Applies the first rule that matches the requested path, unless the request is already where that rule leads.
     fn apply_first_rule(&self, url: &PageUrl<'_>, error_status: Option<u16>, redirects: Redirects) -> Option<Step> {
         let mut rules = self.rules.iter().filter(|rule| rule.error_status == error_status);
         rules.find_map(|rule| {

@@ -12,7 +12,8 @@ use super::pool::Reservation;
 use super::{reserve, try_grow};
 use crate::error::StoreError;
 
-/// The memory for a byte that a store receives: the message, its decoded form, and its part of the response.
+/// The memory that is charged per byte that a store receives. It covers the message, its decoded form, and its part of
+/// the response.
 const BYTES_PER_RECEIVED_BYTE: usize = 3;
 /// The largest charge for one read. Stores bound their results, so a read that receives more has discarded the rest.
 const READ_MAX_BYTES: usize = 12 << 20;
@@ -60,9 +61,9 @@ pub(crate) fn charge(bytes: usize) {
     });
 }
 
-/// Runs a read, as often as necessary, and returns its result with the memory that covers it.
+/// Runs a read, restarting it whenever it runs out of memory, and returns its result with the memory that covers it.
 ///
-/// `expected_bytes` is reserved in advance, and receives the expectation for the next page of the same range.
+/// `expected_bytes` is reserved in advance. It is then updated to the estimate for the next page of the same range.
 pub(crate) async fn read<T, E: From<StoreError>, F: Future<Output = Result<T, E>>>(
     expected_bytes: &mut usize,
     attempt: impl Fn() -> F,

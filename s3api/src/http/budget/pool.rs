@@ -1,7 +1,7 @@
 //! One share of the [budget](super), and the queue of the requests that wait for it.
 //!
-//! Memory is granted alternately to the oldest and the newest request. The first bounds every wait, and the second lets
-//! a request pass a crowd of slow clients, each of which would hold the memory for seconds.
+//! Memory is granted alternately to the oldest and the newest request. Serving the oldest bounds every wait. Serving
+//! the newest lets a request overtake a crowd of slow clients, each of which would hold the memory for seconds.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -79,7 +79,7 @@ impl Pool {
     }
 
     /// Grows a reservation, or moves it to this pool, if `spare_bytes` stay free. Only a reservation that is already in
-    /// this pool can pass waiting requests.
+    /// this pool can overtake waiting requests.
     pub(super) fn try_resize(&'static self, reservation: &mut Reservation, bytes: usize, spare_bytes: usize) -> bool {
         let is_here = reservation.pool.is_some_and(|pool| std::ptr::eq(pool, self));
         let mut state = self.lock();
@@ -195,7 +195,7 @@ impl State {
         }
     }
 
-    /// Evicts clients that hold this much memory, including those that have been evicted but have not released it yet.
+    /// Evicts clients until `bytes` will be freed. Memory that already evicted clients have yet to release counts too.
     fn evict(&mut self, mut bytes: usize, must_be_slow: bool, now: Instant) {
         let mut candidates = Vec::new();
         for (held_bytes, client) in self.holders.values() {
@@ -228,7 +228,7 @@ impl Reservation {
         self.bytes
     }
 
-    /// Declares that evicting this client ends the reservation.
+    /// Records that `client` holds this reservation, so that evicting the client frees the memory.
     pub(crate) fn held_by(self, client: &Arc<Client>) -> Reservation {
         if let Some(pool) = self.pool {
             pool.lock().holders.insert(self.id, (self.bytes, Arc::clone(client)));

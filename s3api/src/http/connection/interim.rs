@@ -23,7 +23,7 @@ const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 /// Parts of the `User-Agent` of the clients that get interim responses.
 const USER_AGENTS: [&str; 2] = ["Botocore/", "aws-cli/"];
 
-/// Requests interim responses on one connection. Clones share the state.
+/// A handle that makes one connection send interim responses. Clones share the state.
 #[derive(Clone, Default)]
 pub(crate) struct Interim {
     is_due: Arc<AtomicBool>,

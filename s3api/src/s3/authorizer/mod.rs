@@ -52,7 +52,7 @@ pub(crate) struct Authorizer<'c> {
 #[derive(Clone, Copy)]
 struct Permission<'p> {
     action: &'static str,
-    /// The grant that includes the action.
+    /// The permission that a key's grant must include to allow the action.
     grant: Action,
     key: Option<&'p ObjectKey>,
     version: Option<&'p VersionId>,
@@ -397,7 +397,8 @@ impl<'c> Authorizer<'c> {
         self.evaluate_action(permission, Subject::None, None) == Verdict::Allowed
     }
 
-    /// Evaluates an action together with its equivalents: the version action, and MinIO's action for the operation.
+    /// Evaluates an action together with its equivalents: its variant for versions, such as `GetObjectVersion`, and
+    /// MinIO's action for the operation.
     fn evaluate(&self, permission: Permission<'_>, subject: Subject<'_>, object: Option<&ObjectInfo>) -> Verdict {
         let evaluate = |action| self.evaluate_action(Permission { action, ..permission }, subject, object);
         let version_action = permission.version.map(|_| actions::for_version(permission.action));

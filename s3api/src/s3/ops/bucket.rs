@@ -184,7 +184,8 @@ async fn recreate(
     if let Some(acl) = acl::parse_headers(&request.headers)? {
         acl::check(server, authorizer.rules(), &authorizer.bucket.owner, &acl).await?;
     }
-    // A retry completes an interrupted creation, but Object Lock is irreversible for a bucket that is in use.
+    // A retry may complete an interrupted creation. It must not enable Object Lock on a bucket that is in use, because
+    // that cannot be undone.
     if settings.contains_key(&Setting::ObjectLock) && !is_empty(&server.store, &authorizer.bucket).await? {
         let message = "The bucket already exists without Object Lock. Use PutObjectLockConfiguration to enable it.";
         return Err(S3Error::with(Code::BucketAlreadyOwnedByYou, message));

@@ -60,8 +60,8 @@ pub(crate) async fn copy_object(server: &ServerState, request: S3Request) -> Res
     let source_version = VersionId::from_metadata(&source.info().metadata);
     let bucket = request.authorize(server, Action::Write).await?;
     let (key, origin) = (request.object_key()?, request.origin()?);
-    // The request context has the settings from the lookup of the source, if that bucket had the same name. The bucket
-    // may have been replaced since.
+    // Look the settings up again. If the source bucket has the same name, the request context has the settings from
+    // that earlier lookup, and the bucket may have been deleted and recreated since.
     let settings = server.store.settings(&bucket).await?;
     content_addressing::check_copy(&settings, &key, &request.headers, opened.verified_hash)?;
     if source.info().size > PUT_MAX_BYTES {

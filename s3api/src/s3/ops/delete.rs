@@ -129,8 +129,8 @@ impl Preconditions {
         }
     }
 
-    /// The result if the store did not find the object. That fails `If-Match`, unless the request has a unique version
-    /// ID: such a version cannot have been replaced, so the request is a retry.
+    /// The result if the store did not find the object. A missing object fails `If-Match`, unless the request has a
+    /// unique version ID: such a version cannot have been replaced, so the request is a retry.
     fn handle_missing(&self, error: StoreError, address: Address<'_>) -> Result<Deletion, S3Error> {
         let counts_as_deleted = self.condition.is_none() || address.version.is_some_and(|version| !version.is_null());
         match (error, counts_as_deleted) {
@@ -177,7 +177,7 @@ async fn delete_entry(
         version: version.as_ref(),
         ..authorizer.address(&key)
     };
-    // Evaluating a long policy takes time, and other requests wait for this thread.
+    // Yield, because evaluating a long policy takes time, and other requests wait for this thread.
     yield_now().await;
     authorizer.require_delete(server, address, object.text("ETag")).await?;
     preconditions.delete(server, request, authorizer, address).await

@@ -107,7 +107,8 @@ impl<'a> Predictor<'a> {
     /// request has completed it, because its version ID is then fixed.
     pub(super) async fn completion(&self, upload: &UploadId, numbers: &[u16]) -> Option<S3Response> {
         let metadata = self.upload_metadata(upload).await?;
-        // Only lifecycle rules depend on the size, but one page is always read, because a completed upload has none.
+        // The size is needed only for lifecycle rules. The parts are listed at least once anyway, because the listing
+        // fails if the upload has already been completed.
         let needs_size = self.settings.lifecycle().is_some();
         let limit = if needs_size { PAGE_PARTS } else { 1 };
         let (store, mut size, mut after) = (&self.server.store, 0_u64, 0);
@@ -131,7 +132,8 @@ impl<'a> Predictor<'a> {
         metadata.await.ok()
     }
 
-    /// The encryption headers, and the session token that is valid after any write.
+    /// The encryption headers and, if the bucket allows reads without a quorum, a session token that makes the client's
+    /// next read linearizable. That token is valid whatever the write does.
     fn common_headers(&self, metadata: &Metadata) -> S3Response {
         let has_sessions = self.settings.consistency().allows_local_reads();
         let token = has_sessions.then(|| SessionToken::Quorum.to_string());

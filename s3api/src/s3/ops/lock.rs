@@ -148,7 +148,7 @@ fn require_object_lock(authorizer: &Authorizer<'_>) -> Result<(), S3Error> {
         .ok_or_else(|| no_object_lock().into())
 }
 
-/// Adds the lock that the headers of a write request to its metadata, if the caller may set that lock.
+/// Adds the lock that a write's headers specify to its metadata, if the caller may set that lock.
 pub(super) async fn apply_headers(
     server: &ServerState,
     request: &S3Request,

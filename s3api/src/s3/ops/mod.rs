@@ -142,7 +142,7 @@ fn dispatch<'a>(
     }
 }
 
-/// The permission that an operation on a bucket or object setting requires.
+/// The per-bucket permission (*grant*) that an access key needs for an operation on a bucket or object setting.
 fn required_grant(operation: &Operation) -> Action {
     match (operation.method, operation.scope) {
         ("GET", _) => Action::Read,

@@ -66,8 +66,8 @@ const AND: Schema = group(
 #[derive(Clone, Copy)]
 pub(super) enum Source {
     Request,
-    /// The document was stored. Earlier releases stored actions on versions without validating them. If those of a rule
-    /// are invalid, they are skipped, and the rest of the rule still applies.
+    /// The document was stored. Earlier releases stored actions on versions without validating them. If a rule has
+    /// invalid actions on versions, those actions are skipped, and the rest of the rule still applies.
     Stored,
 }
 

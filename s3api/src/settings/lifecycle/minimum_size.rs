@@ -4,8 +4,8 @@ use crate::http::error::{Code, S3Error};
 
 const TRANSITION_MIN_BYTES: u64 = 128 << 10;
 
-/// The XML comment that follows the stored document if the value is not the default. Older versions ignore the comment,
-/// and drop it together with the rules that they replace.
+/// The XML comment that follows the stored document if the value is not the default. Older releases ignore the comment,
+/// and drop it when they replace the rules.
 const COMMENT: &str = "<!--varies_by_storage_class-->";
 
 /// Which objects are too small for transitions unless a rule has its own size filter.

@@ -105,7 +105,8 @@ async fn range_of_several_pages_is_streamed_and_deleted_completely() {
     assert_eq!(response.header("transfer-encoding"), Some("chunked"));
     assert_eq!(sort_keys(&response.json()[0]), keys.collect::<Vec<_>>().join(" "));
 
-    // The searches that follow one with several pages are read again.
+    // After a search with several pages, the server reads the later searches of the batch again. Their results must
+    // still be complete.
     let searches = [
         json!({"partitionKey": "p", "limit": 1}),
         json!({"partitionKey": "p", "start": "1000"}),

@@ -1,5 +1,6 @@
 //! Writes to content-addressed buckets, in which every key ends in the SHA-256 of its object
-//! (`docs/use/content-addressed-buckets.md`). They check claim A1 of `docs/design/claims.md`.
+//! (`docs/use/content-addressed-buckets.md`). The tests check that a successful GET returns bytes that hash to the key
+//! (claim A1 in `docs/design/claims.md`).
 
 use base64_simd::STANDARD;
 use serde_json::json;

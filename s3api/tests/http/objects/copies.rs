@@ -61,7 +61,7 @@ async fn server_with_early_responses() -> Server {
     server
 }
 
-/// Sends a request and blocks the store until the response contains `marker`. Returns the complete response.
+/// Sends a request and blocks the store until the response contains the text `marker`. Returns the complete response.
 async fn send_while_blocked(server: &Server, request: &[u8], marker: &str) -> String {
     send_around(server, request, marker, async {}).await
 }
@@ -244,7 +244,8 @@ async fn early_response_has_the_headers_of_a_fast_one() {
 async fn early_response_fails_unless_its_version_id_is_right() {
     let server = server_with_early_responses().await;
     let request = || copy("bucket/source", "/bucket/copy");
-    // Each change of the versioning state adds or removes the ID.
+    // Each change of the versioning state determines anew whether the copy has a version ID, so the headers that were
+    // sent early become wrong.
     for status in ["Enabled", "Suspended", "Enabled"] {
         let response = send_slowly(&server, request(), set_versioning(&server, status)).await;
         assert_eq!(response.error(), (200, "SlowDown".to_owned()), "{status}");

@@ -101,7 +101,8 @@ async fn ignored_input_satisfies_no_allow() {
     let mut source = statement("Allow", json!({}));
     (source["Action"], source["Resource"]) = (json!("s3:GetObject*"), json!("arn:aws:s3:::bucket/key"));
     let copies = |operation: &Operation| operation.selectors.contains(&"@x-amz-copy-source");
-    // A key that may write learns that the bucket exists, whatever the conditions.
+    // `CreateBucket` is skipped, because it reveals to an access key that may write that the bucket exists, whatever
+    // the policy's conditions.
     for operation in operations().into_iter().filter(|row| row.name != "CreateBucket") {
         let source = copies(operation).then(|| source.clone());
         set_policy(&server, INPUTS.iter().map(allow).chain(source).collect()).await;

@@ -112,7 +112,7 @@ async fn policy_can_refer_to_an_access_key_by_name() {
         .expect(204, "");
     assert_eq!(server.get("/bucket?policy").await.text(), policy_by_name);
     guest(&server, "GET", "/bucket/key").await.expect(200, "");
-    // A name refers to the key that had it when the policy was set.
+    // A name in a policy refers to the access key that had that name when the policy was set.
     store.name_key(KEY, "anna b");
     guest(&server, "GET", "/bucket/key").await.expect(200, "");
     server

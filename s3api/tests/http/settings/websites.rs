@@ -342,7 +342,7 @@ async fn a_policy_that_grants_anonymous_reads_limits_the_website() {
         ),
         (json!("*"), "s3:*", "bucket/*", from("192.0.2.0/24"), all_denied),
         (json!("*"), "s3:*", "bucket/*", from("127.0.0.0/8"), all_served),
-        // These grant no anonymous reads.
+        // The following cases grant no anonymous reads.
         (
             json!({"AWS": GUEST}),
             "s3:GetObject",

@@ -1,4 +1,5 @@
-//! Tests of the log with which a replica finds the K2V items that outdate a [`Marker`].
+//! Tests of the log with which a replica finds the K2V items that have writes that are missing from a [`Marker`], the
+//! set of writes that a polling client has received.
 
 use super::*;
 

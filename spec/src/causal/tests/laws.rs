@@ -40,7 +40,7 @@ fn node_with(writes: &[(Key, Value<Bytes>)], received: u8) -> Node {
     node
 }
 
-/// The durable state, without the early dots that are waiting to be pruned.
+/// The durable state, without the records of writes that were replaced before they arrived, which are pruned later.
 fn state(mut node: Node) -> (VersionVector, BTreeMap<Key, ItemRows<Bytes>>) {
     node.prune();
     (node.replica.vector().clone(), node.rows)

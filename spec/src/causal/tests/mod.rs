@@ -48,7 +48,7 @@ fn token(numbers: impl IntoIterator<Item = u64>) -> Token {
     Token::new(numbers.into_iter().map(|number| dot(1, number)).collect(), true)
 }
 
-/// A live value of process 1 that replaces others of that process.
+/// The value of write `number` of process 1. It replaces the writes of that process whose numbers are in `replaces`.
 fn value(number: u64, replaces: &[u64]) -> Value<Bytes> {
     Value::new(dot(1, number), &token(replaces.iter().copied()), Some(b"v"), number)
 }

@@ -1,4 +1,4 @@
-//! Tests of the text form of causality tokens and markers.
+//! Tests of the text form of causality tokens, and of the markers that record which writes a range poll has returned.
 
 use alloc::string::String;
 

@@ -45,7 +45,7 @@ pub enum Violation {
     Left,
     /// The partition's replicas are not the required number of distinct storage nodes in order of ID.
     Replicas(Partition),
-    /// The partition is on a node that is barred from it.
+    /// The partition is on a node that must not receive it during the current transition.
     Barred(Partition),
     /// The partition is in too few zones.
     Zones(Partition),

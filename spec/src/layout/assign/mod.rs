@@ -2,9 +2,10 @@
 //!
 //! [`assign`] takes [`Requirements`] (nodes, replicas and zones) and a [`History`] (the current placement, and the
 //! assignments that a running transition forbids). Among all placements that put every partition on enough nodes in
-//! enough zones, it first maximises the usable capacity and then minimises the number of moves. These objectives and
-//! their order come from M. Oulamara and A. Auvolat, "An algorithm for geo-distributed and redundant storage in Garage"
-//! (arXiv:2302.13798, sections 1.2 and 2), but the algorithm is different.
+//! enough zones, it first maximises the usable capacity and then minimises the number of *moves*, the replicas that
+//! must be copied to a new node. These objectives and their order come from M. Oulamara and A. Auvolat, "An algorithm
+//! for geo-distributed and redundant storage in Garage" (arXiv:2302.13798, sections 1.2 and 2), but the algorithm is
+//! different.
 //!
 //! The paper computes a maximum flow in a graph with a vertex for every partition and zone, and then cancels negative
 //! cycles. Here, the valid node sets of a partition are treated as the bases of a matroid (`problem`), so the exchange
@@ -67,8 +68,8 @@ pub struct Placement {
 /// The certificate with which [`check`] verifies that a placement is optimal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Proof {
-    /// The partitions that stay on their previous nodes, because they are pinned or barred nodes leave them no legal
-    /// set.
+    /// The partitions that stay on their previous nodes, either because the history requires it or because too many
+    /// nodes are forbidden for them to have another valid set.
     pub left: BTreeSet<Partition>,
     /// The maximum size of each partition, in bytes.
     pub partition_bytes: u64,

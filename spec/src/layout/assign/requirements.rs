@@ -161,8 +161,8 @@ pub enum AssignError {
         /// The requested number of zones.
         wanted: usize,
     },
-    /// The partition is pinned or has no legal set of nodes, but cannot stay unchanged either, because it has no
-    /// previous replicas or one of them is no longer a storage node.
+    /// The partition must stay on its current nodes, because the history requires it or no other set is valid. However,
+    /// it has no previous replicas, or one of them is no longer a storage node.
     Stuck(Partition),
     /// These nodes cannot hold the replicas that they must hold, even at a partition size of one byte.
     CapacityTooSmall {

@@ -1,4 +1,5 @@
-//! Reconciliation in a number of round trips that does not depend on the number of rows.
+//! *Reconciliation*, the repair of a versioned key's rows, in a number of round trips that does not depend on the
+//! number of rows.
 //!
 //! An [`Operation`] on its own repairs one row at a time, and scans every tombstone above the newest live version. A
 //! *delegating* operation leaves both to its driver, which can use several requests at once:
@@ -8,7 +9,8 @@
 //!   current row, which the replicas then verify, so a wrong skip costs time but cannot change a result.
 //!
 //! It also does not depend on repairing a particular replica, which may have promised a higher ballot or be unable to
-//! write. Any quorum among the snapshots that is consistent decides, and a row that a read did not repair is settled.
+//! write. Any quorum whose snapshots are consistent decides the result. If a read did not repair a row, the row is
+//! *settled*: its value is accepted again under a new ballot.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -57,11 +59,11 @@ pub(super) enum Task<P> {
 
 /// Whether some of a scan's snapshots form a consistent quorum.
 pub(super) enum Subset {
-    /// The snapshots of these replicas do.
+    /// The snapshots of these replicas form one.
     Consistent(BTreeSet<NodeId>),
-    /// They may once the outstanding replicas have responded.
+    /// They may form one once the outstanding replicas have responded.
     Undecided,
-    /// They never will.
+    /// They will never form one.
     Missing,
 }
 

@@ -104,9 +104,9 @@ struct Evidence<P> {
     null: Option<Accepted<Version<P>>>,
     /// The time at which locks are evaluated.
     clock_ms: Option<u64>,
-    /// The head of the newest value among the promises for a version row.
+    /// The newest value among the promises for a version row, without its inline body.
     newest: Option<Accepted<Version<P>>>,
-    /// The replicas that hold the version that is being retracted.
+    /// The replicas that hold the version of a rejected PUT attempt that is being discarded.
     holders: BTreeSet<NodeId>,
 }
 
@@ -162,7 +162,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         self
     }
 
-    /// Adds a clause to a command that deletes or amends a version.
+    /// Adds a clause, such as a condition on the revision, to a command that deletes or amends a version.
     #[must_use]
     pub fn with_clause(mut self, clause: Clause) -> Self {
         self.clause = clause;
@@ -186,7 +186,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     ///
     /// A sole replica abstains from reading a row whose inline body is lost, but still
     /// [promises](register::corrupt::promises_without_body). Reconciliation therefore settles the row, and continues
-    /// with its head. In any other case, the operation finishes as it does at its deadline.
+    /// without the inline body. In any other case, the operation finishes as it does at its deadline.
     pub fn on_abstention(&mut self) -> Step<P> {
         let is_repair = matches!(
             self.phase,
@@ -235,8 +235,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             Phase::Starting | Phase::Writing(..) => self.start(),
             Phase::Proposing if matches!(self.command, Command::PutNullIf(..)) => self.reserve_null(),
             Phase::StartingUpdate(row, kind) => self.update(*row, kind.clone()),
-            // `Again` would begin with a read, whose replies neither fence other writers nor count for the lock's
-            // clock.
+            // `Again` would begin with a read, whose replies, unlike promises, neither block other writers nor supply
+            // the time at which locks are evaluated.
             Phase::Updating(..) => self.drive(register::Input::Start(stamp)),
             Phase::Proposing | Phase::Reading(..) => self.drive(register::Input::Again(stamp)),
             Phase::Activating(..) | Phase::ActivatingNull(_) | Phase::Scanning(_) => Step::Wait,
@@ -390,7 +390,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Machine<Input<P>> for Operation<P, C, 
                 if matches!(self.phase, Phase::Scanning(_) | Phase::ActivatingNull(_)) {
                     return self.scan();
                 }
-                // A repair can carry a version that only the previous quorum had, like the write-back of a read.
+                // A repair must not continue under the new view. Like the write-back of a read, it can carry a version
+                // that only the previous quorum had.
                 if self.is_repairing() && !R::lacks(Flaw::WriteBackFollowsMove) {
                     self.repairs.clear();
                     return self.scan();

@@ -11,7 +11,8 @@ use crate::version::row::{RowId, State, Version, VersionId, version_in};
 /// Why a row is read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum ReadGoal<P> {
-    /// To return the current version. Any response that reports disagreement starts reconciliation instead.
+    /// To return the current version. Any response that reports a disagreement with the version rows starts a repair of
+    /// the key instead.
     Current,
     /// To return the version in the row.
     Version,
@@ -19,7 +20,7 @@ pub(super) enum ReadGoal<P> {
     Repair,
     /// To establish that this pending version was chosen for the current row.
     Confirm(Version<P>),
-    /// To return this version, of which a scan returned only the head.
+    /// To return this version, which a scan returned without its inline body.
     Body(Version<P>),
     /// To copy the version, with its inline body, to the current row if that row still has this ballot.
     SetCurrent(Stamp),
@@ -31,7 +32,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         self.drive(register::Input::Start(self.stamp))
     }
 
-    /// Settles a row under a fresh stamp that is greater than `above`. A read that is given a new stamp does just that.
+    /// Settles a row under a fresh stamp that is greater than `above`. Its value is accepted again under that stamp,
+    /// which is what a read does when it is resumed with one.
     pub(super) fn settle(&mut self, row: RowId, above: Stamp) -> Step<P> {
         let read = Read::new(self.sets.clone(), Fetch::Full);
         self.enter(Phase::Reading(row, ReadGoal::Repair, read));

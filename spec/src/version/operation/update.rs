@@ -16,7 +16,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     /// Starts an update under the most recent stamp, which must be unused. Each update has a separate operation ID, so
     /// that it does not mistake the result of an earlier one for its own proposal.
     pub(super) fn update(&mut self, row: RowId, kind: UpdateKind<P, C>) -> Step<P> {
-        // A conditional PUT that is ordered before this update may have activated its null version on a minority.
+        // A conditional PUT that is ordered before this update may have written its null version to only a minority.
         let is_null = row == RowId::Version(VersionId::Null);
         let settles_refusals = is_null && kind.is_from_client() && !R::lacks(Flaw::NullRefusalUnsettled);
         let change = Update {
@@ -48,8 +48,9 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     /// Records the clock and the value of a promise for a version row. Returns a step if the promise must be withheld
     /// from the attempt.
     ///
-    /// A retraction needs a quorum of promises that do not report the version. It discards the others as if they had
-    /// been lost, because the attempt would settle the version that they report, and so make it permanent.
+    /// A retraction, which discards a rejected PUT attempt, needs a quorum of promises that do not report the version.
+    /// It discards the others as if they had been lost, because the attempt would settle the version that they report,
+    /// and so make it permanent.
     pub(super) fn on_version_promise(
         &mut self,
         from: NodeId,

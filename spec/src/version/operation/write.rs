@@ -98,7 +98,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             register::Step::Wait | register::Step::Again { .. } => false,
         };
         if is_blocked && needs_agreement {
-            // If this request has sent no proposal, any that it found is that of an earlier request with the same ID.
+            // If this request has sent no proposal, a proposal that it found under its operation ID belongs to an
+            // earlier request.
             self.proposal.take_if(|_| is_first);
             return self.scan();
         }

@@ -48,7 +48,7 @@ struct Cluster {
     rounds_max: u32,
     /// Instead of this round's request, a forced layout makes the last replica the only one.
     forced_at: Option<u32>,
-    /// The first replica returns at most this number of stamped rows per scan.
+    /// The first replica returns at most this number of rows of non-null versions per scan.
     scan_rows_max: u32,
     /// Whether operations delegate their repairs.
     delegates: bool,

@@ -227,7 +227,8 @@ fn retried_conditional_put_returns_its_version_unless_that_was_deleted() {
     }
 }
 
-/// The first two replicas have a version that needs a repair, and are lost in each round of that repair in turn.
+/// The first two replicas have a version that needs a repair, and a forced layout declares them lost. The test tries
+/// this in each round of the repair.
 #[test]
 fn repair_carries_no_version_to_a_new_quorum() {
     let on_minority = |cluster: &mut Cluster| {

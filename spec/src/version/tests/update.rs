@@ -11,7 +11,7 @@ fn get_returns_the_amended_payload_and_the_changed_lock() {
     let mut versioned = Cluster::new();
     let id = versioned.write(Command::Put(new_version("a")));
     for (mut cluster, id) in [(versioned, id), (Cluster::with_legacy_object(), VersionId::Null)] {
-        // The second pass changes a legacy version that has a current row.
+        // The second pass changes a version from before versioning, which the key's current row now copies.
         for (new_name, has_hold) in [("b", true), ("c", false)] {
             let amended = cluster.run(Command::Amend(id, ExpectName(Some(new_name))));
             assert!(matches!(amended, Outcome::Amended(head) if name(&head) == new_name));

@@ -35,7 +35,7 @@ const PRINTED_FAILURES_MAX: u64 = 20;
 pub(super) struct Clients {
     system: System,
     size: usize,
-    /// In the order of their first write. An object's number is its position here.
+    /// In the order of their first write. An object's number is its index in this list.
     objects: Vec<Object>,
     /// The numbers of the objects, in key order.
     sorted: Vec<usize>,
@@ -154,7 +154,7 @@ impl Clients {
         body(object.seed.get(), self.size)
     }
 
-    /// The objects in key order, from a position on.
+    /// The objects in key order, without the `first` lowest ones.
     fn in_order(&self, first: usize) -> impl Iterator<Item = &Object> {
         self.sorted[first..].iter().map(|number| &self.objects[*number])
     }
@@ -182,7 +182,7 @@ impl Client<'_> {
         }
     }
 
-    /// Checks the keys of the page that starts at a position above 0.
+    /// Checks the keys of the page that starts at index `first` in key order. `first` must be above 0.
     async fn list_from(&mut self, first: usize) {
         let shared = self.shared;
         let after = &shared.objects[shared.sorted[first - 1]].key;

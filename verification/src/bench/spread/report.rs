@@ -14,8 +14,8 @@ use crate::clock::Clock;
 use crate::cluster::Cluster;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of planning intervals for which the shards must stay the same. That no move is in progress is not enough,
-/// because this is also true between two moves.
+/// The number of planning intervals for which the shards must stay the same. It is not enough that no range is moving,
+/// because that is also true between two moves.
 const STABLE_INTERVALS: u32 = 2;
 /// The message that a node logs when it starts a stage of a move.
 const STAGE_MESSAGE: &str = "moving a range between shards";
@@ -51,7 +51,7 @@ pub(super) async fn converge(
     }
 }
 
-/// The IDs of the shards, if no range is moving and every node is near its share.
+/// The IDs of the shards, if no range is moving and every node stores close to an even share of the bucket.
 fn balanced_shards(bucket: &Value) -> Result<Vec<Value>, String> {
     let (report, mut nodes) = (&bucket["sharding"], BTreeMap::<&str, f64>::new());
     let shards = report["shards"].as_array().ok_or("the bucket has not been split")?;

@@ -24,7 +24,8 @@ pub(super) async fn upgrade(
     settings: &str,
     interval: Duration,
 ) -> Result<(), Box<dyn Error>> {
-    // The bucket's replicas go first, so that its planner runs the new binary while another node does not.
+    // The bucket's replicas, which have the longest logs, are upgraded first, so that the task that plans its splits
+    // runs the new binary while another node does not.
     let mut nodes = Vec::new();
     for node in 0..cluster.len() {
         nodes.push((Reverse(cluster.log_bytes(node)?), node));
@@ -34,7 +35,7 @@ pub(super) async fn upgrade(
     for (upgraded, (_, node)) in nodes.into_iter().enumerate() {
         if upgraded + 1 == cluster.len() {
             tokio::time::sleep(interval * MIXED_INTERVALS).await;
-            // A node raises its format before it stores a shard map or a fence.
+            // A node raises its data format before it stores any record of a split, so a new format reveals a split.
             let after = formats(cluster)?;
             if after != before {
                 return Err(format!("the formats changed from {before:?} to {after:?} before the last upgrade").into());

@@ -57,7 +57,7 @@ pub enum Operation {
         span: Span,
         /// Its kind.
         poll: Poll,
-        /// The last response about the item that the token or marker stands for.
+        /// The last response that showed the item to the client, according to the poll's token or marker.
         view: View,
     },
 }
@@ -88,7 +88,7 @@ pub enum Rule {
     ReplacedValueReturned,
     /// A value was returned after a read had found it replaced, or together with its replacement (K3).
     ValueReappeared,
-    /// A poll reported no change, although its client did not know of an earlier one (K4).
+    /// A poll reported no change, although the item had changed since the client's last response (K4).
     MissedChange,
 }
 
@@ -245,7 +245,7 @@ impl<'a> Checker<'a> {
     }
 
     fn check_unchanged(&self, span: Span, poll: Poll, view: &View) -> Option<(Rule, Option<u64>)> {
-        // Only a poll of the item detects that a value was deleted when the tombstone has already been purged.
+        // Once a tombstone has been purged, a range poll can miss the delete. An item poll must still detect it.
         let is_outdated = |write: &&Write<'_>| {
             poll == Poll::Item
                 && write.value.is_some()
@@ -257,8 +257,9 @@ impl<'a> Checker<'a> {
         Some((Rule::MissedChange, missed.value))
     }
 
-    /// Finds a write that was established before `span`, and that `view` does not account for. It accounts for the
-    /// writes that it shows, for tombstones that can be purged by the end of `span`, and for all that those replaced.
+    /// Finds a write that was acknowledged or read before `span`, and that `view` does not account for. A view accounts
+    /// for the writes that it shows, for tombstones that can be purged by the end of `span`, and for every write that
+    /// one of these replaced.
     fn missing_from(&self, view: &View, span: Span) -> Option<&Write<'a>> {
         let (mut replaced, mut tombstones_replaced_until) = (BTreeSet::new(), None);
         for write in self.writes.iter().rev() {

@@ -30,7 +30,7 @@ pub(super) fn apply(history: &History, claim: Claim) -> AdjustedHistory {
     for index in &history.searches {
         ignore(&mut operations[*index]);
     }
-    // A token's operation has a lower index than the read, so it has already been moved.
+    // The operation that returned a read's token has a lower index than the read, so its start is already adjusted.
     for (&index, read) in &history.local_reads {
         let original = &history.operations[index];
         let Some(state) = state_after(original) else { continue };
@@ -60,7 +60,7 @@ pub(super) fn apply(history: &History, claim: Claim) -> AdjustedHistory {
     }
 }
 
-/// The horizon without regard to a token.
+/// The horizon of a read, without regard to its session token.
 fn horizon(start: u64, read: &LocalRead, claim: Claim) -> u64 {
     match read.mode {
         Mode::ContentAddressed if claim >= Claim::A2 => start,

@@ -1,7 +1,7 @@
 //! Turns searches, which are listings with a filter (docs/design/search.md), into plain listings.
 //!
 //! A search cannot distinguish an object that does not match from a missing one. If every such object is replaced by
-//! its absence, a linearization of the history remains one, and a search becomes a listing.
+//! its absence, a linearizable history stays linearizable, and a search becomes a listing.
 
 use super::History;
 use super::horizon::ignore;

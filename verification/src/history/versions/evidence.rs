@@ -1,5 +1,8 @@
 //! What the operations on a key show about its versions, and which writes and deletions can explain that. A version's
 //! *stamp* is the number in its ID, which orders the versions.
+//!
+//! An *attempt* is one try of a write. A write that is retried can leave an additional version, which no response to
+//! that write names.
 
 use std::collections::BTreeMap;
 
@@ -115,7 +118,7 @@ impl<'a> Evidence<'a> {
                 },
             );
         }
-        // No earlier attempt can replace the null version once it has been locked.
+        // Once the null version has been locked, a delayed attempt of an earlier write can no longer replace it.
         let locks = self.history.operations.iter().filter(|operation| {
             matches!(operation.action, Action::ChangeLock(Id::Null, _)) && operation.outcome == Outcome::Done
         });
@@ -269,7 +272,7 @@ impl<'a> Evidence<'a> {
         let age = (self.history.noncurrent_expiry?).saturating_sub(2 * self.history.clock_error);
         let version = &self.versions[&stamp];
         let newer = self.created_after.range(stamp + 1..).map(|(_, start)| *start);
-        // The positions of these writes' versions in the order of versions are unknown.
+        // These writes may have created a version without a known stamp, which can be newer than this one.
         let unordered = self.writes().filter(|write| match write.outcome {
             Outcome::Written(Id::Null, _) | Outcome::Unknown(_) => true,
             _ => matches!(write.action, Action::Write(_, _, None)),
@@ -308,7 +311,7 @@ pub(super) fn null_content(operation: &Operation) -> Option<Option<Content>> {
         (_, Outcome::Written(_, content)) if is_target => Some(Some(content.clone())),
         (_, Outcome::Found(Id::Null, content, _)) => Some(Some(content.clone())),
         (Action::Get(None), Outcome::Missing) => Some(None),
-        // A restore also reports a source that has been replaced as missing.
+        // A failed restore proves nothing, because it also reports its source as missing if that was only replaced.
         (Action::Write(..), _) => None,
         (Action::Delete(..), Outcome::Done) | (_, Outcome::Missing) if is_target => Some(None),
         (Action::ListVersions(window), Outcome::Versions(listed)) => {

@@ -11,7 +11,8 @@ pub(super) type Bound = (u64, usize);
 /// What the responses show about one version.
 pub(super) struct Lifetime<'a> {
     pub(super) content: Option<&'a Content>,
-    /// The write whose response named the version. Without one, the version is from an unacknowledged attempt.
+    /// The write whose response named the version. Without one, the version is from an attempt to write that was not
+    /// acknowledged.
     pub(super) acknowledged: Option<&'a Operation>,
     /// The version existed by this time.
     pub(super) created_by: Bound,

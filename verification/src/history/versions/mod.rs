@@ -119,9 +119,9 @@ pub enum Action {
 /// The part of a key's versions that one page covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Window {
-    /// The page starts after this position.
+    /// The page has only versions with a number below this one, if it starts within the key's versions.
     pub below: Option<u128>,
-    /// The page ends with this position.
+    /// The page ends with the version that has this number, if it ends within the key's versions.
     pub down_to: Option<u128>,
 }
 

@@ -1,5 +1,8 @@
 //! The rules that the evidence about a key must satisfy. A version's *stamp* is the number in its ID, which orders the
 //! versions.
+//!
+//! An *attempt* is one try of a write. A write that is retried can leave an additional version, which no response to
+//! that write names.
 
 use trellis_s3api::object::lock::LockChange;
 use trellis_s3api::settings::versioning::Versioning;
@@ -74,8 +77,8 @@ impl Evidence<'_> {
         is_as_requested && operation.sightings().into_iter().all(is_known)
     }
 
-    /// Whether a write created a version that is newer than all that existed before it started (claim V3). A version
-    /// that has been deleted no longer has a position.
+    /// Whether a write created a version that is newer than all that existed before it started (claim V3). Versions
+    /// that may have been deleted are not compared.
     fn is_in_order(&self, operation: &Operation) -> bool {
         let Outcome::Written(Id::Stamped(stamp), _) = operation.outcome else {
             return true;
@@ -114,7 +117,7 @@ impl Evidence<'_> {
         }
     }
 
-    /// Whether an acceptable version can have been current when the operation took effect.
+    /// Whether a version that satisfies `accepts` can have been current when the operation took effect.
     fn may_be_current(&self, operation: &Operation, accepts: Accepts<'_>) -> bool {
         let span = operation.span;
         let written_stamp = match operation.outcome {
@@ -153,8 +156,8 @@ impl Evidence<'_> {
             .may_hold(span, |null| accepts(null.as_ref().map(|null| (Id::Null, null))))
     }
 
-    /// Whether an attempt with an acceptable ETag can have been current, and have expired before any response named its
-    /// ID.
+    /// Whether an attempt can have left a version whose ETag satisfies `accepts`, which was current during `span`, and
+    /// which a lifecycle rule removed before any response named its ID.
     fn may_be_unobserved(&self, span: Span, accepts: &dyn Fn(Option<&str>) -> bool) -> bool {
         let may_be_current = |write: &Operation| match write.outcome {
             // The acknowledged version is newer than the other attempts of its write.
@@ -178,7 +181,8 @@ impl Evidence<'_> {
             && registers.legal_hold.may_hold(span, |value| *value == lock.legal_hold)
     }
 
-    /// Whether an acknowledged change of a retention was permitted by a retention that it can have replaced.
+    /// Whether an acknowledged change of a retention period was permitted by any retention that the version can have
+    /// had just before.
     fn respects_retention(&self, operation: &Operation) -> bool {
         let (Action::ChangeLock(id, change @ LockChange::Retention(..)), Outcome::Done) =
             (&operation.action, &operation.outcome)

@@ -1,7 +1,8 @@
 //! Checks that the cluster makes progress while one node is still faulty.
 //!
 //! A check that starts by ending all faults cannot notice a step that waits for every node. Here, all faults end except
-//! one. The other nodes must then complete writes, shard moves and a layout change without the faulty one.
+//! one. Without the faulty node, the others must then complete writes, *shard moves* (transfers of a range of a
+//! bucket's keys to another partition), and a change of the *layout* (the assignment of partitions to nodes).
 
 use std::time::Duration;
 
@@ -90,7 +91,8 @@ impl Check<'_> {
         *self.world.sim.pick(&Vec::from_iter(self.healthy()))
     }
 
-    /// Whether the other nodes have all majorities, in the active layouts that any node knows.
+    /// Whether the healthy nodes form every required majority without the faulty one, in all active layouts that any
+    /// node knows.
     fn is_minority(&self) -> bool {
         let cluster = &self.world.cluster;
         let is_healthy = |id| cluster.index_of(id).is_some_and(|node| node != self.faulty);
@@ -132,7 +134,8 @@ impl Check<'_> {
         let world = self.world;
         let deadline = world.sim.now() + relayout::timeout(&world.params);
         while !attempt().await {
-            // An election can complete an earlier proposal, whose layout has too few replicas.
+            // Consensus can choose a layout that was proposed earlier, and that has too few replicas to tolerate the
+            // faulty node.
             if !self.is_minority() {
                 return None;
             }

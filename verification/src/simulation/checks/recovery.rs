@@ -1,7 +1,8 @@
 //! The setup before the faults, and the checks of the recovery phase after them.
 //!
 //! The [simulation module](crate::simulation) describes the phases. *Strict mode* is the setting [`WriteMode::Strict`]
-//! for unconditional writes.
+//! for unconditional writes: a write that encounters a newer *stamp* (version number) reports an unknown outcome
+//! instead of retrying.
 
 use std::time::Duration;
 
@@ -23,9 +24,9 @@ const INSPECTOR: u32 = 0;
 const ATTEMPTS_MAX: usize = 5;
 /// The delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// The delay before keys are overwritten in a run with large clock skew. It exceeds the largest skew. Only after this
-/// time is a row from a clock that was far ahead certain to be overwritten, and an interrupted completion of an upload
-/// treated as abandoned.
+/// The delay before keys are overwritten in a run with large clock skew. It exceeds the largest skew. Until then, a row
+/// that was written with a clock far ahead may not be overwritable, and an interrupted completion of an upload may
+/// still count as in progress.
 const LARGE_SKEW_RECOVERY_TIME: Duration = Duration::from_secs(40 * 60);
 /// The maximum number of existing keys that are overwritten.
 const REWRITTEN_MAX: usize = 12;
@@ -39,7 +40,8 @@ pub(crate) async fn set_up(world: &World) {
     let session = Session::new(INSPECTOR, world, WaitMode::Forever);
     for _ in 0..ATTEMPTS_MAX {
         let created = session.create_bucket(0, MAIN_BUCKET).await;
-        // In strict mode, a write has an unknown outcome if anti-entropy repair settles it before it finishes.
+        // In strict mode, a write has an unknown outcome if anti-entropy repair runs a Paxos round on its row before it
+        // finishes.
         if created != Outcome::Done {
             drop(session.find_bucket(0, MAIN_BUCKET).await);
         }

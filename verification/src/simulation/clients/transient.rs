@@ -1,8 +1,8 @@
 //! Transient buckets, which are created and deleted while clients write to them.
 //!
-//! The history models buckets in two ways. A bucket's *name* is a register, which a creation writes if it is empty and
-//! a deletion clears. An acknowledged *deletion* is also an empty listing: the bucket had no key at some instant during
-//! the request, and never has one afterwards (claim C12 in docs/design/claims.md).
+//! The history models buckets in two ways. A bucket's *name* is treated like a key (a *register*), which a creation
+//! writes if it is empty and a deletion clears. An acknowledged *deletion* is also an empty listing: the bucket had no
+//! key at some instant during the request, and never has one afterwards (claim C12 in docs/design/claims.md).
 
 use std::time::Duration;
 

@@ -22,7 +22,8 @@ impl SimulatedCluster {
         node.set_clock_drift(drift_ppm);
     }
 
-    /// Lets time pass by setting all clocks to `ahead_us`. A single node accepts that only when the date is confirmed.
+    /// Lets time pass by setting all clocks `ahead_us` ahead of the correct time. Also confirms the date on each node,
+    /// as an operator would, because a node without peers does not otherwise trust such a jump.
     pub(crate) fn advance_clocks(&self, ahead_us: i64) {
         for (index, slot) in self.slots.iter().enumerate() {
             self.set_clock(index, ahead_us, 0);

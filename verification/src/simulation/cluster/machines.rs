@@ -1,4 +1,5 @@
-//! Changes of the machine in a position of the cluster, and of the version that it runs.
+//! Snapshots and replaces the machine (the identity and the disks) of a simulated node, and sets its *link version*,
+//! the version of the protocol between nodes.
 
 use std::sync::atomic::Ordering;
 

@@ -244,8 +244,8 @@ impl SimulatedCluster {
         corrupt_rows.is_some_and(|corrupt_rows| !corrupt_rows.value.is_empty())
     }
 
-    /// Sends a request to a node as if it came from the next node. Returns the reply, or `None` if the node is down or
-    /// crashes.
+    /// Sends a request to a node as if it came from the node with the next index. Returns the reply, or `None` if the
+    /// node is down or crashes.
     pub(crate) async fn call_replica(&self, index: usize, envelope: &Envelope) -> Option<CallReply> {
         let process = self.slots[index].process().clone();
         let message = Message {
@@ -359,7 +359,7 @@ impl SimulatedCluster {
         self.introduce_nodes();
     }
 
-    /// Replaces discovery: every running node knows the current machine of every other site.
+    /// Stands in for peer discovery: gives every running node the current identity of every other node.
     fn introduce_nodes(&self) {
         for (index, slot) in self.slots.iter().enumerate() {
             let others = (0..self.len()).filter(|other| *other != index);

@@ -114,7 +114,7 @@ impl Setup {
                 features.insert(feature);
             }
         }
-        // A shard can be split only if there are more nodes than replicas.
+        // A shard (a range of a bucket's keys) can be split only if there are more nodes than replicas.
         if features.contains(&Feature::Shards) && replicas_min(&features) >= self.nodes {
             if is_required(&Feature::Shards) {
                 features.retain(|feature| feature.replicas_min() < self.nodes);

@@ -1,6 +1,8 @@
 //! The limits and intervals with which simulated nodes are configured.
 //!
 //! [`Limits`] documents each field. Those whose names start with `collect` control garbage collection.
+//!
+//! A *layout transition* is the migration of data after partitions have been reassigned to nodes.
 
 use std::time::Duration;
 
@@ -12,8 +14,8 @@ use super::params::{ClockSkew, Params};
 use super::profile::Pace;
 use super::sim::SimHandle;
 
-/// The most flushes that one operation waits for without faults. A read that settles an unacknowledged write takes four
-/// rounds, and each can arrive just after a flush has started.
+/// The most flushes that one operation waits for without faults. A read that has to resolve an unacknowledged write
+/// takes four Paxos rounds, and each can arrive just after a flush has started.
 const FLUSHES_PER_OPERATION_MAX: u32 = 8;
 const DAY_S: u64 = 24 * 3600;
 
@@ -84,10 +86,11 @@ fn adjust_to_pace(sim: &SimHandle, params: &Params, limits: &mut Limits) {
 fn adjust_to_clocks(sim: &SimHandle, params: &Params, limits: &mut Limits) {
     match params.clocks {
         _ if params.inspects_disks => limits.tombstone_age_s = DAY_S,
-        // Nothing is collected until its deadline has passed by this margin.
+        // Garbage collection waits this much longer than each deadline, so a low value lets it run sooner.
         ClockSkew::None => limits.clock_skew_max_ms = 1_000,
-        // Longer than the skew, because a purge watermark in the future rejects objects with blocks until its time has
-        // passed. Only a run with K2V items has no such objects.
+        // Tombstones must be kept for longer than the skew. Otherwise a fast clock could purge one that is dated in the
+        // future, and replicas would reject objects with blocks until that date. Only a run with K2V items has no such
+        // objects.
         ClockSkew::Large if !params.has(Feature::K2v) => limits.tombstone_age_s = DAY_S,
         ClockSkew::Small | ClockSkew::Large => {}
     }
@@ -109,7 +112,7 @@ fn adjust_to_features(sim: &SimHandle, params: &Params, limits: &mut Limits) {
         (limits.collect_pause_ms, limits.collect_grace_ms) = (1_000, 1_000);
     }
     if params.has(Feature::Shards) {
-        // Several moves finish during the faults.
+        // These intervals are short enough for several key ranges to move between shards during the faults.
         limits.shard_interval_ms = *sim.pick(&[250, 1_000]);
         limits.sync_pause_ms = *sim.pick(&[50, 500]);
         if sim.percent(40) {
@@ -117,7 +120,8 @@ fn adjust_to_features(sim: &SimHandle, params: &Params, limits: &mut Limits) {
         }
     }
     if params.local_reads.is_some_and(|reads| reads.has_outage) {
-        // Offline reads also need a recent comparison of the system partition, which only this interval triggers.
+        // Offline reads also need a recent anti-entropy round on the partition of buckets and access keys. Only this
+        // interval triggers one.
         limits.repair_pause_ms = 2_000;
     }
 }

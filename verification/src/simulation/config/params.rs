@@ -279,7 +279,8 @@ impl Params {
         // On the slowest disks, clients write little, and one shard move takes most of a run.
         let mut needs_fast_disks = (self.has(Feature::Shards) || reads) && sim.percent(80);
         if self.has(Feature::WrongClocks) || self.has(Feature::Snapshots) {
-            // These faults last long, and must be noticed within a few seconds.
+            // These faults last long, so the load is reduced. Disks are fast, because nodes must notice the faults
+            // within a few seconds.
             self.think_time = self.think_time.max(Duration::from_millis(sim.between(60, 300)));
             self.key_period = self.key_period.max(KEY_PERIOD);
             self.partitions = self.partitions.min(4);
@@ -318,7 +319,7 @@ impl Params {
         if !self.injects(FaultClass::Clocks) || self.pace == Pace::Storm || self.has(Feature::WrongClocks) {
             return ClockSkew::None;
         }
-        // Recovery from large errors takes hours, which is too expensive if workers run at short intervals.
+        // Recovery from large clock errors takes hours, which is too expensive if workers run at short intervals.
         let is_cheap = self.pace == Pace::Varied
             && self.damage != Some(Damage::Decay)
             && !(self.has(Feature::K2v) && (self.workloads.ordinary || self.workloads.versions))

@@ -1,4 +1,5 @@
-//! The profiles: named filters of the [features](super::features) and the paces that a seed can select.
+//! The profiles: named filters of the [features](super::features) and the *paces* (sets of sizes and timings) that a
+//! seed can select.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -79,7 +80,7 @@ pub(super) struct Filter {
     bounds: (u32, usize, u64),
 }
 
-/// The base of the profiles of single features.
+/// The defaults of the profiles that focus on one feature.
 const FEATURE: Filter = Filter {
     required: &[],
     optional: &[Corruption, Layouts],
@@ -89,7 +90,7 @@ const FEATURE: Filter = Filter {
     bounds: (9, 7, 30),
 };
 
-/// The base of the profiles with ordinary objects.
+/// The defaults of the profiles that use only ordinary objects.
 const ORDINARY: Filter = Filter {
     required: &[Layouts],
     optional: &[],

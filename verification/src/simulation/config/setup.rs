@@ -17,7 +17,7 @@ pub struct Setup {
     pub seed: u64,
     /// The number of nodes.
     pub nodes: usize,
-    /// The filter of the features and paces that the seed can select.
+    /// The filter of the features and paces (sets of sizes and timings) that the seed can select.
     pub profile: FaultProfile,
     /// The injected bug, if any.
     pub sabotage: Sabotage,
@@ -74,7 +74,7 @@ impl Setup {
         Setup::with_profile(FaultProfile::Any, seed, nodes)
     }
 
-    /// A run with the `storm` profile.
+    /// A run with the `storm` profile, in which partitions are reassigned in rapid succession.
     pub fn storm(seed: u64, nodes: usize) -> Self {
         Setup::with_profile(FaultProfile::Storm, seed, nodes)
     }

@@ -12,7 +12,8 @@ const SEEDS_PER_SCALE: u64 = 6;
 /// Returns the smallest run found that fails in the same way as `failed`, or `None` if no smaller run does.
 pub fn shrink(failed: &Run) -> Option<Run> {
     let (mut smallest, mut scale, mut runs_left) = (None, failed.setup.scale.clone(), RUNS_MAX);
-    // Other seeds must have the same features. Object Lock needs versioning, which must therefore not be excluded.
+    // The other seeds that are tried must have the same features as the failed run. Object Lock needs versioning, which
+    // must therefore not be excluded.
     scale.required = failed.setup.features();
     let is_needed = |feature| feature == Feature::Versions && scale.required.contains(&Feature::Locks);
     let unused = Feature::all().filter(|feature| !scale.required.contains(feature) && !is_needed(*feature));

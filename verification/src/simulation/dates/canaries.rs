@@ -169,7 +169,7 @@ impl Canaries {
         let response = self.session.send(self.any_node(), |store| async move {
             store.delete(&origin(), &canary.bucket, &canary.key, delete).await
         });
-        // If it succeeds, the final check reports the missing version.
+        // If the deletion succeeds, the final check reports the missing version.
         if let Response::Received(Err(StoreError::ObjectLocked)) = response.await {
             self.world().counters.count("dates: a lock prevented a deletion");
         }
@@ -317,7 +317,8 @@ fn lifecycle(actions: &str) -> (Setting, Option<String>) {
 async fn create_bucket(session: &Session, name: &str, settings: &[(Setting, Option<String>)]) -> BucketInfo {
     let name = BucketName::parse(name).expect("the name is valid");
     let response = session.send(0, |store| async move {
-        // In strict mode, the outcome of a creation can be unknown without any fault.
+        // If nodes do not retry conflicting writes (`WriteMode::Strict`), the outcome of a creation can be unknown
+        // without any fault.
         for _ in 0..WRITE_ATTEMPTS {
             if store.create_bucket(&origin(), &name).await.is_ok() {
                 break;

@@ -15,8 +15,8 @@ const WRONG_MIN: Duration = Duration::from_secs(3);
 const WRONG_EXTRA_MAX: Duration = Duration::from_secs(6);
 /// The longest time for which all clocks are right between two errors.
 const RIGHT_MAX: Duration = Duration::from_secs(3);
-/// For this long after its correction, peers may still count a clock as wrong. Together with the next minority, it
-/// could form a majority.
+/// For this long after its correction, peers may still count a clock as wrong. If the next error started sooner, the
+/// old and the new wrong clocks could appear to be a majority.
 const READING_AGE_MAX: Duration = Duration::from_secs(4);
 
 /// Injects one clock error after another until `until`.

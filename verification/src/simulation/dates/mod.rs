@@ -31,8 +31,8 @@ const FINAL_WRITER: u32 = 101;
 const WORKER_TIME: Duration = Duration::from_secs(8);
 /// The most keys that are overwritten at the end. Only a large bucket has more.
 const KEYS_MAX: usize = 200;
-/// The number of attempts of a write. One that first learns of a newer stamp (version number) from the replicas can
-/// fail, and then succeeds when it is repeated.
+/// The number of attempts of a write. The first attempt can fail because the replicas have a newer stamp (version
+/// number) than its node has seen. The second then succeeds.
 const WRITE_ATTEMPTS: usize = 2;
 
 /// The data that is exposed to wrong dates.
@@ -67,7 +67,7 @@ impl Dates {
     /// Checks that nothing was deleted early, and that every key is writable.
     pub(super) async fn verify(&self) {
         let world = &self.world;
-        // Upload expiry runs soon after a start, and a restart must not be needed or harmful.
+        // Nodes expire uploads soon after they start. The checks must pass both with and without a restart.
         if world.sim.percent(50) {
             world.journal.log_fault("all nodes restart".to_owned());
             (0..world.cluster.len()).for_each(|node| world.cluster.start(node));

@@ -1,5 +1,5 @@
 //! A PUT that stores its first blocks before the faults, and finishes after them. Until then no row (metadata record)
-//! refers to its blocks (stored chunks), so only their deadline protects them.
+//! refers to its blocks (stored chunks), so only the upload's deadline protects them from garbage collection.
 
 use std::sync::Arc;
 use std::time::Duration;

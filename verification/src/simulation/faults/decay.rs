@@ -39,7 +39,8 @@ const FILES: [StoreFile; 5] = [
 pub(super) async fn run(world: &World, until: Duration) {
     while world.sim.now() < until {
         world.sim.sleep_up_to(world.params.fault_gap).await;
-        // A new machine first needs data. If the layout keeps changing, some transition is always unfinished.
+        // Wait until a replacement machine has received its data. A run that keeps reassigning partitions does not
+        // wait, because some migration is always unfinished.
         let is_filling = || !world.params.has(Feature::Layouts) && relayout::unfinished_transitions(world).is_some();
         if replacement::propose(world).await || is_filling() {
             continue;
@@ -53,12 +54,13 @@ pub(super) async fn run(world: &World, until: Duration) {
 
 async fn damage_rows(world: &World) {
     let (kind, damage) = (*world.sim.pick(&FILES), *world.sim.pick(&DAMAGES));
-    // An older peer detects lost commits only by the length of the log, which grows with each restart.
+    // A peer with an older protocol version detects lost commits only by the length of the log. Each restart lengthens
+    // the log, and could hide the loss.
     if world.params.has(Feature::OlderPeers) && matches!(damage, FileDamage::Truncate | FileDamage::Remove) {
         return;
     }
-    // Corruption of the last commit before a crash is indistinguishable from a torn write. A restart appends a record
-    // after it.
+    // Corruption of the last commit before a crash is indistinguishable from a torn write. The node is therefore
+    // restarted first, which appends a record after that commit.
     let old_id = world.cluster.id(VICTIM);
     world.cluster.start(VICTIM);
     if world.cluster.id(VICTIM) != old_id {

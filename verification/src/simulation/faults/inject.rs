@@ -25,7 +25,8 @@ const BAD_DISK_MAX: Duration = Duration::from_secs(3);
 /// A node crashes after a random number of polls up to this limit, or after [`CRASH_WAIT`] at the latest.
 const POLLS_BEFORE_CRASH_MAX: u64 = 2_000;
 const CRASH_WAIT: Duration = Duration::from_millis(500);
-/// The free space on a full disk: none, enough for a commit or two, part of the reserve, or the entire reserve.
+/// The free space on a full disk: none, enough for a commit or two, or part or all of the space that a node reserves
+/// for deletes and maintenance.
 const FREE_BYTES: [u64; 4] = [0, 20_000, 400_000, 1_000_000];
 /// The maximum clock errors. Two clocks with opposite small errors still differ by less than the bound on skew.
 const SMALL_SKEW_US: u64 = 4_000_000;
@@ -278,7 +279,8 @@ async fn restart(world: &World, node: usize) {
     end_disk_fault(world, node);
 }
 
-/// Corrupt rows can outlast a disk fault, until they are repaired.
+/// Records that a node's disk is healthy again, except on the node whose files are corrupted. Its corrupt rows outlast
+/// the fault until they are repaired.
 fn end_disk_fault(world: &World, node: usize) {
     if node != VICTIM || world.params.damage.is_none() {
         world.cluster.end_impairment(Impairment::Disk(node));

@@ -1,4 +1,5 @@
-//! Nodes that are limited to an older link version, as during a rolling upgrade or downgrade.
+//! Nodes that are limited to an older *link version* (version of the protocol between nodes), as during a rolling
+//! upgrade or downgrade.
 //!
 //! Such a node runs the current code, but it and its peers use only the messages of that version, and its peers assume
 //! that it reads only the data formats of that version (docs/development/format-changes.md).
@@ -15,7 +16,8 @@ use crate::simulation::config::sim::SimHandle;
 use crate::simulation::records::outages::Impairment;
 use crate::simulation::{Feature, World};
 
-/// The data format with which the nodes of a mixed cluster start. Their features raise it.
+/// The data format with which the nodes of a mixed cluster start. A node raises its format when it first uses a feature
+/// that needs a newer one.
 pub(crate) const FIRST_FORMAT: u32 = 3;
 /// The older link versions, repeated by weight, each with the newest data format that it reads.
 const VERSIONS: [(u16, u32); 6] = [
@@ -47,7 +49,7 @@ impl OlderPeers {
         } else {
             readable >= SINCE_ITEMS || newer_features.iter().all(|feature| !params.has(*feature))
         };
-        // The buckets of wrong dates have versions too.
+        // A run with wrong clocks also creates versioned buckets, which need a newer format.
         let is_compatible = is_compatible && (readable >= SINCE_ITEMS || !params.has(Feature::WrongClocks));
         let first = sim.below(params.nodes);
         let nodes = (0..params.nodes).filter(|node| *node == first || is_compatible && sim.percent(40));

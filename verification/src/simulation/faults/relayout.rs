@@ -17,8 +17,8 @@ use crate::simulation::{Feature, World, shards};
 
 /// The time allowed for a transition once the faults have ended.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The limit after large clock skew. A bucket deletion that was started by a clock far ahead is treated as abandoned
-/// only once its time has passed, and the bucket's rows wait until then.
+/// The timeout after large clock skew. A bucket deletion that was dated by a clock far ahead counts as abandoned only
+/// after that date, and the bucket's rows cannot migrate until then.
 const TIMEOUT_AFTER_LARGE_SKEW: Duration = Duration::from_secs(3 * 60 * 60);
 /// The limit on slow uplinks, enough to send every block of a run to every node through the slowest one.
 const TIMEOUT_ON_SLOW_UPLINKS: Duration = Duration::from_secs(20 * 60);
@@ -185,8 +185,8 @@ pub(crate) fn timeout(params: &Params) -> Duration {
     }
 }
 
-/// Waits until every node has completed every transition and reconciliation, which must happen once the faults have
-/// ended.
+/// Waits until every node has completed every transition, and the reconciliation of buckets that follows a forced
+/// layout. Both must finish once the faults have ended.
 pub(crate) async fn await_transitions(world: &World) {
     let (started, limit) = (world.sim.now(), timeout(&world.params));
     while let Some(missing) = unfinished_transitions(world) {

@@ -1,7 +1,8 @@
-//! The permanent loss of a machine, and its replacement by a new one in the same position.
+//! The permanent loss of a machine, and its replacement by a new one with the same node index.
 //!
-//! Only one position ever loses data, whether by corruption, a restored snapshot or the loss of its machine. No layout
-//! has two machines of one position, so each layout misses at most one replica, and no acknowledged data is lost.
+//! Only the node at one index, the *victim*, ever loses data, whether by corruption, a restored snapshot or the loss of
+//! its machine. No layout has two of the victim's machines, so each layout misses at most one replica, and no
+//! acknowledged data is lost.
 //!
 //! A replacement needs a new *layout*, the table that assigns partitions to nodes. The nodes *elect* it by consensus
 //! (docs/design/layouts.md). In a run with forced layouts, it also declares the old machine lost, after which the nodes
@@ -36,7 +37,7 @@ pub(super) async fn lose_machine(world: &World, until: Duration) {
     }
 }
 
-/// Gives a new machine its role, if that was not possible during the faults.
+/// Adds the victim's new machine to the layout, if that was not possible during the faults.
 pub(crate) async fn finish(world: &World) {
     for _ in 0..ELECTIONS_MAX {
         if !propose(world).await {

@@ -1,4 +1,5 @@
-//! The network faults of a storm: each link gets its own delay, and the delays change frequently.
+//! The network faults of the `storm` profile, in which layouts change rapidly. Each link gets its own delay, and the
+//! delays change frequently.
 //!
 //! Bugs in layout transitions need two things at once: a message that is delayed for as long as a transition takes, and
 //! another one that is not.

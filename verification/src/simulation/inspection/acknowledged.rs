@@ -1,5 +1,5 @@
-//! Records the acknowledged values in the [ledger](crate::simulation::records::ledger), with the ballots under which
-//! the disks store them.
+//! Records the acknowledged values in the [ledger](crate::simulation::records::ledger), with the Paxos ballots under
+//! which the disks store them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

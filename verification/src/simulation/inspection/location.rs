@@ -1,8 +1,8 @@
 //! Finds the shard that stores a row, from the shard maps and fences on the simulated disks.
 //!
 //! A *shard* is a range of a bucket's keys, and the *shard map* lists them. A *fence* is a row in each shard that
-//! records its range. In the *joint stage* of a move, requests go to both the source and the destination
-//! (docs/design/sharding.md).
+//! records its range. A *move* transfers a range to another shard. In its *joint stage*, requests go to both the source
+//! and the destination (docs/design/sharding.md).
 
 use trellis_node::cluster::{LayoutSnapshot, decode, shard_map_in};
 use trellis_s3api::bucket::BucketInfo;
@@ -40,8 +40,8 @@ impl Location {
     }
 }
 
-/// The newest map on any disk, under the layouts in `state`. The map may not have been chosen yet. Its shards have all
-/// acknowledged writes nevertheless, because a range is handed over only after it has been transferred.
+/// The newest map on any disk, under the layouts in `state`. Paxos may not have chosen that map yet. Its shards
+/// nevertheless have all acknowledged writes, because a range is handed over only after it has been transferred.
 pub(super) fn stored_map(world: &World, state: &LayoutSnapshot, bucket: &BucketInfo) -> ShardMap {
     let id = BucketId(bucket.id.0);
     let Some(layout) = state

@@ -64,8 +64,8 @@ pub(crate) struct Inspection {
     oldest: BTreeMap<Partition, LayoutVersion>,
     /// The newest layout for which each node has reported itself synced.
     synced: BTreeMap<(Partition, NodeId), LayoutVersion>,
-    /// Maps a row, its holder and the layout at which the holder entered to the newest layout that the holder knew when
-    /// it was last seen with the row.
+    /// The key is a row, a node that stores it, and the layout with which that node entered the partition. The value is
+    /// the newest layout that the node knew when it was last seen with the row.
     holders: BTreeMap<(RowKey, usize, LayoutVersion), LayoutVersion>,
     changes: u64,
     idle_polls: u32,
@@ -308,8 +308,8 @@ impl Inspection {
                 self.holders.insert(holder, state.newest());
                 continue;
             }
-            // If the node has learned a layout in the meantime, it may have dropped the row earlier, because of an
-            // older one.
+            // If the node has learned a layout since it was last seen with the row, it is unknown under which layout it
+            // dropped the row, so nothing is checked.
             if let Some(last_layout) = self.holders.remove(&holder) {
                 world.counters.count("a former owner dropped a row");
                 if last_layout == state.newest() {

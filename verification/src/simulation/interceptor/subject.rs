@@ -41,7 +41,8 @@ pub(crate) struct Rows {
 }
 
 impl Subject {
-    /// Summarises a request and returns its view, if the request concerns the subject.
+    /// Summarises a request and returns its view (the range of layouts that its sender considers active), if the
+    /// request concerns the subject.
     pub(crate) fn request(&self, message: &Message) -> Option<(RequestSummary, View)> {
         match self {
             Subject::Rows(rows) => rows.request(message),
@@ -53,8 +54,8 @@ impl Subject {
         }
     }
 
-    /// The response to a request that the model's syncs do not send. If it were delivered, the replica would adopt its
-    /// view earlier than in the model.
+    /// A substitute reply to a request that a node sends while it copies a partition, but that the model does not have.
+    /// If the request were delivered, the replica would learn the sender's layouts earlier than in the model.
     pub(crate) fn intercept(&self, message: &Message) -> Option<CallReply> {
         let Subject::Rows(rows) = self else { return None };
         let block_partition = rows.block.map(|(_, partition)| partition);
@@ -62,14 +63,14 @@ impl Subject {
         if request.partition != rows.partition && Some(request.partition) != block_partition {
             return None;
         }
-        // The model's new replicas start with their first page of rows, which also has the gate and the purge
-        // watermark.
+        // A node pulls the gates separately first. The model has no such pull: its first page of rows also carries the
+        // gate and the limit up to which tombstones were purged.
         if matches!(&request.call, Call::Pull { from: Some(from), .. } if *from == gate_and_fence_keys().start) {
             return Some(CallReply::Pulled(pulled_rows([], Stamp::ZERO, 0)));
         }
-        // Without digests, a sync pulls everything.
+        // If the request for digests fails, the node pulls all rows, as in the model.
         let digest = (request.call == Call::Digest(DigestScope::Everything)).then_some(CallReply::Failed);
-        // This request replaces the sync of K2V items with a peer that has none.
+        // A node sends this request instead of copying K2V items, if the peer's version predates them.
         digest.or_else(|| (request.call == Call::Leaves(Digest::default())).then_some(CallReply::Leaves(None)))
     }
 
@@ -113,8 +114,8 @@ impl Rows {
                     row: Some(row),
                     deed: RequestKind::of(&request),
                 };
-                // A node reads the bucket before it claims it or decides its deletion, whereas the model already knows
-                // it.
+                // A node reads the bucket's row before it starts or decides a deletion. The model has no such read, so
+                // the request passes.
                 let is_lookup = row.0 >= self.object_count
                     && matches!(
                         request.deed,

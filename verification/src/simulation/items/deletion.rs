@@ -35,7 +35,7 @@ pub(super) async fn race_repeatedly(world: &World, until: Duration) {
 
 async fn race(session: &Session, bucket: &BucketInfo) {
     let world = &session.world;
-    // Otherwise the racing write is also the first one, which prepares the bucket for items.
+    // The first write prepares a bucket for items. Usually that happens here, and otherwise during the race.
     if world.sim.percent(70) {
         write(session, bucket, None).await;
     }

@@ -32,7 +32,7 @@ impl Items {
     pub(super) async fn create(world: &World, bucket: BucketInfo) -> Self {
         let (world, log) = (world.clone(), Log::default());
         let items = Items { world, bucket, log };
-        // Under faults, the first write can take most of a run.
+        // Under faults, the first write can take most of a run, so it is usually sent before they start.
         if items.world.sim.percent(80) {
             items.verifier().initialize().await;
         }
@@ -70,8 +70,8 @@ impl Items {
         self.verifier().with_waiting_polls(faults).await
     }
 
-    /// Writes and reads an item through a node, and returns whether both succeeded. The first use of a data format
-    /// needs every node, so this does nothing before the first acknowledged write.
+    /// Writes and reads an item through a node, and returns whether both succeeded. The first K2V write raises the data
+    /// format, which needs every node, so this does nothing until a write has been acknowledged.
     pub(super) async fn write_once(&self, node: usize) -> bool {
         !self.log.has_acknowledged_write() || self.session(WaitMode::Forever, Some(node)).write_once().await
     }
@@ -103,7 +103,7 @@ impl Items {
         for (event, times) in log.events() {
             world.counters.add(event, times);
         }
-        // One clock dates a tombstone, and another one measures its age.
+        // The error counts twice, because one node's clock dates a tombstone and another's measures its age.
         let clock_error = 2 * inject::clock_error_max(&world.params);
         let purge_age = Duration::from_secs(world.params.limits.tombstone_age_s).saturating_sub(clock_error);
         let problems = log.problems(purge_age).into_iter();

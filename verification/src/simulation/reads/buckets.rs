@@ -77,7 +77,7 @@ impl Bucket {
     }
 }
 
-/// The body that has the address of a content-addressed key, and its ETag.
+/// The body whose hash a content-addressed key contains, and its ETag.
 pub(super) fn addressed_body(world: &World, path: &ObjectPath) -> (Bytes, String) {
     let body = content(path.key.split_inclusive('/').next().unwrap_or_default());
     let etag = Etag::of_md5(Md5::digest(&body).into()).as_str().to_owned();
@@ -125,7 +125,8 @@ pub(super) async fn create(world: &World) -> Vec<Bucket> {
         };
         let mut change = bucket.consistency.change(&Settings::default());
         if kind == Kind::Versioned {
-            // An object from before versioning has no separate row that points to its current version.
+            // Write one object before versioning is enabled, to cover keys that have no separate row for their current
+            // version.
             let (path, node) = (bucket.current_key(world), 0);
             session.put(node, &path, Size::Small, Condition::Always).await;
             change.insert(Setting::Versioning, Versioning::Enabled.document());
@@ -133,7 +134,7 @@ pub(super) async fn create(world: &World) -> Vec<Bucket> {
         configure(&session, &bucket.info, change).await;
         buckets.push(bucket);
     }
-    // The bounds apply once no node has older settings in its cache.
+    // The staleness bounds apply once no node has older settings in its cache.
     let cache_ttl = Duration::from_millis(world.params.limits.control_cache_ms);
     world.sim.sleep(cache_ttl).await;
     buckets

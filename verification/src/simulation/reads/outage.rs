@@ -16,8 +16,8 @@ use crate::simulation::faults::inject;
 /// The numbers of the additional clients, above those of all others.
 const READER: u32 = 100;
 const WRITER: u32 = 101;
-/// The time in which replicas finish their first anti-entropy comparison, and the time by which the outage exceeds the
-/// offline limit.
+/// The time allowed for the replicas' first anti-entropy comparison. The outage also lasts this much longer than a node
+/// may serve reads without a quorum.
 const MARGIN: Duration = Duration::from_secs(2);
 /// The time in which a write reaches the node's own replica.
 const WRITE_DELAY: Duration = Duration::from_millis(100);

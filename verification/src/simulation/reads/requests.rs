@@ -179,7 +179,7 @@ impl Requester {
         }
         let is_in_outage = || self.world().cluster.is_in_outage(node, Duration::from_nanos(call));
         let mode = match read {
-            // Without an entry in the history, the read must be linearizable.
+            // A read that is not recorded as local is checked as a linearizable one.
             Read::Linearizable => return outcome,
             Read::Session => Mode::Session {
                 after: previous.map(|previous| previous.index),

@@ -57,7 +57,8 @@ pub(super) async fn page(workload: &Workload, session: &Session, node: usize, pa
     outcome
 }
 
-/// A string that separates the workload's keys before a position from the others. They consist of ASCII characters.
+/// A string that sorts before `position`, but after every key of the workload that precedes `position`. This works
+/// because the keys are ASCII.
 fn last_key_before(position: &str) -> String {
     let mut key = position.to_owned();
     if let Some(lower) = key

@@ -20,8 +20,8 @@ pub(crate) struct Acknowledged {
     pub(crate) etag: String,
     /// The version that stores it, if only one is known.
     pub(crate) version: Option<VersionId>,
-    /// The lowest ballot under which any disk was seen to hold it. Settling the row assigns higher ballots, which were
-    /// not acknowledged.
+    /// The lowest ballot under which any disk was seen to hold it. Later Paxos rounds can accept the same value under
+    /// higher ballots, but those were not acknowledged.
     pub(crate) ballot: Stamp,
     /// The newest layout that any node knew at the time. The value was acknowledged under this layout or an older one.
     pub(crate) newest_layout: LayoutVersion,

@@ -1,5 +1,5 @@
 //! The faults that can keep a node from reaching a quorum, and when they last applied. Only during such an *outage* may
-//! a node serve an offline read.
+//! a node serve an *offline read*, which is a read from its own replica without a quorum.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,7 +19,7 @@ pub(crate) enum Impairment {
     Start(usize),
     /// A disk of a node is full, failing or corrupt.
     Disk(usize),
-    /// The clock of a node is too wrong for its peers to confirm it.
+    /// The clock of a node differs too much from its peers' clocks to be trusted.
     Clock(usize),
     /// A node cannot read the data format of its peers.
     Version(usize),

@@ -23,11 +23,13 @@ use crate::simulation::sabotage::MessageSabotage;
 
 /// The tag of a request to store a block from another replica. The envelope and the source follow it.
 const STORE_FROM: &[u8] = b"s";
-/// The tag of a call that holds its key. The ID of the hold and the envelope follow it.
+/// The tag of a call that *holds* its key, which delays other writes to that key. The ID of the hold and the envelope
+/// follow the tag.
 const HOLD: &[u8] = b"o";
 /// The event that counts the requests of nodes with an older link version.
 pub(crate) const OLDER_PEER_REQUEST: &str = "older peers: a request used an older link version";
-/// The event that counts violations of the claim `older-peers`.
+/// The event that counts requests that were served although their sender cannot read the node's data format. That
+/// violates the property `older-peers`.
 pub(crate) const OLDER_PEER_SERVED: &str = "a replica served a peer that cannot read its data format";
 
 /// Wraps a node's service to count its requests and replies, and to apply any message sabotage.
@@ -36,7 +38,7 @@ pub(crate) struct CountingService {
     pub(crate) counters: Counters,
     pub(crate) sabotage: MessageSabotage,
     pub(crate) rows: Arc<dyn Rows>,
-    /// The link version of this node.
+    /// This node's version of the protocol between nodes.
     pub(crate) version: u16,
 }
 

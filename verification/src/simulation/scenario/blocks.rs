@@ -20,8 +20,8 @@
 //!   time, whereas a node adopts them once a majority has replied. The object's row is on an additional node, and its
 //!   messages are not held, because the model writes it in one step.
 //! - The replay diverges if a step checks the data without holding the block's lock.
-//! - Multipart uploads are not replayed. A node settles an object's row before it abandons the upload, so it never
-//!   reaches the initial state of the model's worlds with such an upload.
+//! - Multipart uploads are not replayed. A node resolves the writes in flight on an object's row before it abandons the
+//!   upload, so it never reaches the state in which the model's scenarios with such an upload start.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,7 +46,7 @@ use crate::simulation::interceptor::subject::Rows;
 use crate::simulation::interceptor::{Interceptor, MessageAge, node_name};
 use crate::stored;
 
-/// The time allowed for a node to take the first half of a step.
+/// The time allowed for a node to start writing or fetching the block.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
 /// The polling interval during that time. It is shorter than a block write.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -63,7 +63,7 @@ pub(crate) struct Blocks {
     pub(crate) name: BlockName,
     pub(crate) partition: Partition,
     replicas: usize,
-    /// The collector's node, which follows those of the clients.
+    /// The index of the garbage collector's node, which comes after the clients' nodes.
     collector: usize,
     /// The pending copy or inquiry at each node. Scenarios of rows have no such requests.
     client_requests: BTreeMap<usize, ClientRequest>,

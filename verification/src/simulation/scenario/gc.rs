@@ -1,9 +1,9 @@
 //! Block garbage collection in a scenario: inquiries into whether versions are dead, and the resulting deletions.
 //!
 //! A version is *dead* once it can never be read again, and its *references* to blocks may then be dropped
-//! (docs/design/blocks.md). The inquiry runs on a dedicated node, and its proof is handed to the node that must drop a
-//! reference. In production, each node runs its own inquiries. To delete the data, a node runs a collection round with
-//! its clock set far ahead. Each node applies its usual guards.
+//! (docs/design/blocks.md). An *inquiry* is the check that establishes this. It runs on a dedicated node, and its proof
+//! is handed to the node that must drop a reference. In production, each node runs its own inquiries. To delete the
+//! data, a node runs a collection round with its clock set far ahead. Each node applies its usual safety checks.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -86,7 +86,7 @@ impl Harness {
             return Err("it has more operations than there are nodes to coordinate them");
         }
         let (sim, interceptor) = (SimHandle::new(simulation), Interceptor::new(simulation));
-        // A ledger of what each disk must hold is needed if layouts change or blocks can be deleted.
+        // The disks are compared with the acknowledged values only if layouts change or blocks can be deleted.
         let inspects_disks = plan.layouts.len() > 1 || plan.block.is_some();
         let params = Params::for_scenario(nodes, plan.replicas, inspects_disks, limits::shared_limits(plan));
         let limits = (0..nodes).map(|node_index| limits::node_limits(plan, node_index));
@@ -256,8 +256,8 @@ impl Harness {
         self.received.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Compares a client's outcome with the model's. If the model's operation gives up because it has run out of stamps
-    /// or rounds, its coordinator is crashed.
+    /// Compares a client's outcome with the model's. If the model's operation gives up because it has reached the
+    /// model's limit on ballots or rounds, its coordinator is crashed.
     pub(crate) async fn expect_outcome(&mut self, op: OpIndex, model_outcome: &ModelOutcome) -> Result<(), String> {
         let is_abandoned = matches!(model_outcome, ModelOutcome::Unknown | ModelOutcome::Nothing);
         if is_abandoned && self.received(op).is_none() {

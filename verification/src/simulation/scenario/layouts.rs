@@ -1,5 +1,7 @@
-//! The layouts of a [scenario](super), and how nodes learn them. docs/design/layouts.md explains *views*, *syncs*,
-//! *announcements* and *certificates*.
+//! The layouts of a [scenario](super), and how nodes learn them. A *view* is the range of layouts that a node considers
+//! active. In a *sync*, a node copies a partition for a new layout, and then *announces* that it has finished. A
+//! *certificate* proves that enough nodes have synced to retire the older layouts (docs/design/layouts.md).
+//! docs/concepts/glossary.md defines *gate*, *settle* and *purge watermark*.
 //!
 //! In each layout, the partition with the scenario's rows has the same replicas as in the model. All other partitions,
 //! including those of bucket names and blocks, are always on one additional *auxiliary* node, so data that the model
@@ -17,8 +19,9 @@
 //!
 //! - A sync starts as soon as it is due, and restarts when its node's view changes. A node that has raised its purge
 //!   watermark continues immediately.
-//! - A node's requests to itself are not held. The reply with its own rows passes at the step in which the model's node
-//!   pulls from itself (at all such nodes), and a request to settle a row passes immediately.
+//! - A node's requests to itself are not held. The reply with its own rows arrives at the step in which the model's
+//!   node pulls from itself, and every other node that waits for such a reply then receives it too. A request to settle
+//!   a row passes immediately.
 //! - A node derives the certificate that follows from its own announcement. If a replica rejects a request or does not
 //!   know its layout, the coordinator exchanges layout state with it. Both then know the other's sync announcements,
 //!   whereas the model's nodes learn only the view.

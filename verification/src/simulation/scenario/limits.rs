@@ -31,8 +31,8 @@ pub(crate) fn node_limits(plan: &ReplayPlan, node_index: usize) -> Limits {
     let (Some(scenario), Some(operation)) = (&plan.block, operation) else {
         return limits;
     };
-    // The deadline for proposing a version matters here. It is computed from the node's clock plus the maximum skew, so
-    // the skew is set to zero.
+    // An upload's deadline for writing its object must match the model's. A node adds the maximum clock skew to that
+    // deadline, so the skew is set to zero.
     let valid_s = scenario.valid * CLOCK_UNIT.as_secs();
     Limits {
         clock_skew_max_ms: 0,

@@ -6,8 +6,8 @@
 //! all messages about the scenario's rows until a step delivers them.
 //!
 //! After each step, the requests, replies and client responses are compared with the model. If they differ, the replay
-//! has *diverged*, as correct nodes must at some step of a mutant's counterexample. All held messages are then
-//! released, and the history checkers validate the clients' responses.
+//! has *diverged*, as correct nodes must at some step of a counterexample for a deliberately broken protocol. All held
+//! messages are then released, and the history checkers validate the clients' responses.
 //!
 //! In the model's [`ReplayPlan`], `deeds` are the operations and `beats` are the steps. The `cue` of a step is its
 //! action, and `told` lists the responses that clients receive in it.
@@ -17,11 +17,12 @@
 //! - No timer fires. Deadlines and intervals are hours long, unless an operation times out in the scenario. A minute
 //!   then passes, for all operations that time out in it.
 //! - A coordinator that gives up in the model crashes: its client gets no response, and its messages stay in flight.
-//! - Reads of a bucket's row and gate are not held, because the model's deletion already knows the bucket whereas a
-//!   node must read it. The contents of these rows are not compared. Scans of uploads, which the model does not have,
-//!   are not held either.
-//! - The replay diverges at a step that a node cannot be made to take: losing unflushed writes, taking a stamp at a
-//!   given moment, reading for a pull before adopting the view, or purging a row that the scenario does not name.
+//! - Reads of a bucket's row and *gate* (the row that blocks writes during its deletion) are not held, because the
+//!   model's deletion already knows the bucket whereas a node must read it. The contents of these rows are not
+//!   compared. Scans of uploads, which the model does not have, are not held either.
+//! - The replay diverges at a step that a node cannot be made to take: losing unflushed writes, choosing a ballot at a
+//!   given moment, reading rows for a new replica before adopting that replica's layouts, or purging a row that the
+//!   scenario does not name.
 //! - Lost disks are not replayed. Nodes detect them through their periodic status messages, which the interceptor does
 //!   not hold.
 
@@ -208,7 +209,8 @@ impl<'a> Replay<'a> {
                 self.harness.crash(*op);
                 Ok(())
             }
-            // No node knows of a layout when it is decided, and a coordinator continues without being prompted.
+            // Neither step needs an action: nodes learn a decided layout only in later steps, and a coordinator
+            // continues automatically.
             ReplayAction::Decide | ReplayAction::GoOn(_) => Ok(()),
             ReplayAction::Force => {
                 self.harness.crash_lost_nodes();

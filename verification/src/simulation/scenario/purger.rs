@@ -1,7 +1,7 @@
 //! Purges tombstones when a step of the [scenario](super) requires it.
 //!
 //! The harness replaces the tombstone collector, which would query all replicas at once and then order all of them to
-//! purge. Each node applies its usual guards.
+//! purge. Each node applies its usual safety checks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(super) struct Purger {
     world: World,
     partition: Partition,
     rows: BTreeMap<Key, RowKey>,
-    /// The replicas' reports for each view and row.
+    /// The replicas' reports for each row and *view*, the range of layouts that a node considers active.
     reports: BTreeMap<(View, Key), Reports>,
 }
 

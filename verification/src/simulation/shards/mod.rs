@@ -34,8 +34,8 @@ pub(super) fn count_if_moving(world: &World, event: &'static str) {
     }
 }
 
-/// Counts the moves that have finished since the last map without a move. The counts are lower bounds, because a
-/// boundary can appear and disappear between two maps.
+/// Counts the moves that have finished since the last observed map in which nothing was moving. The counts are lower
+/// bounds, because a boundary between shards can appear and disappear between two maps.
 fn count_finished(world: &World, bucket: &BucketInfo, map: &ShardMap) {
     if map.current_move().is_some() {
         return;

@@ -1,4 +1,6 @@
 //! An operator who requests splits and merges of [shards](super) through random nodes.
+//!
+//! Each split or merge is a *move* of a range of keys, which a background task, the *planner*, carries out.
 
 use std::time::Duration;
 
@@ -69,7 +71,8 @@ impl<'a> Operator<'a> {
             return false;
         };
         count_finished(world, &bucket, &map);
-        // A request notifies the planner of the move in progress, and would hide it if no node took that move over.
+        // Requests are rare during a move. A request notifies the planner of that move, which would hide a bug in which
+        // no node resumes it automatically.
         if map.current_move().is_some() && sim.percent(90) {
             return true;
         }
@@ -144,8 +147,8 @@ impl<'a> Operator<'a> {
         Some((bucket, key))
     }
 
-    /// The boundary to remove, if the next request is a merge. The last one is preferred, because clients use the
-    /// highest keys.
+    /// The boundary between two shards to remove, if the next request is a merge. The last one is preferred, because
+    /// clients use the highest keys.
     fn boundary(&self, map: &ShardMap) -> Option<ObjectKey> {
         let (sim, shards) = (&self.session.world.sim, map.shards());
         let (last, others) = shards.get(1..)?.split_last()?;

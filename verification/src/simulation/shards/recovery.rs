@@ -35,8 +35,8 @@ struct Snapshot {
     usage: Option<Usage>,
 }
 
-/// In a run with shards, waits until all checks pass, and then stops the balancers. Later checks require a definite
-/// outcome of every conditional write, with which a move could conflict.
+/// In a run with shards, waits until all checks pass, and then stops the background workers that move ranges. Later
+/// checks require a definite outcome of every conditional write, with which a move could conflict.
 pub(crate) async fn verify(world: &World) {
     if !world.params.has(Feature::Shards) {
         return;
@@ -117,8 +117,8 @@ async fn check_bucket(world: &World, node: usize, name: &str) -> Result<(), Stri
 
 async fn snapshot(store: ClusterStore, name: BucketName) -> Result<Snapshot, StoreError> {
     let bucket = store.bucket(&name).await?;
-    // This refreshes the node's cached map. The listing then stores the fences, by which the planner finds a small
-    // bucket.
+    // This refreshes the node's cached map. The listing then stores the fences, without which the background task that
+    // plans moves would not find a small bucket.
     let map = store.shard_map(&bucket).await?;
     let (mut listed, mut next) = (
         items::usage(&store, &bucket).await?,

@@ -62,7 +62,7 @@ pub(super) async fn create(operator: &Requester) -> Buckets {
     }
     if world.params.has(Feature::Locks) {
         let bucket = locked.insert(create_with_objects(operator, "locked").await);
-        // Under faults, this can take most of a run.
+        // Under faults, enabling Object Lock can take most of a run, so it is usually done before they start.
         if world.sim.percent(80) {
             enable_object_lock(operator, bucket, world.sim.now() + SETUP_TIMEOUT).await;
         }

@@ -115,7 +115,8 @@ impl Requester {
 
 /// The versions of `key` that a page covers, if any.
 fn window(key: &str, from: &VersionBound, resume: Option<&VersionBound>) -> Option<Window> {
-    // Whether a position precedes all versions of the key, or else the version after which it is.
+    // For a bound of the page, returns whether it precedes all versions of the key and, if it lies among them, the
+    // number of the version that it follows.
     let position = |bound: &VersionBound| match bound {
         VersionBound::Key(Bound::Unbounded) => (true, None),
         VersionBound::Key(Bound::Included(other)) => (other.as_str() <= key, None),

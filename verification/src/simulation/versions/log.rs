@@ -155,7 +155,8 @@ impl Log {
     }
 }
 
-/// The operations that started before the violation was complete, and that are the latest ones or concern its version.
+/// Formats the operations that started before the wrong response ended: the latest ones, and all that concern the
+/// violation's version.
 fn format_history(operations: &[Operation], violation: &Violation) -> String {
     let culprit = &operations[violation.operation];
     let mut shown: Vec<&Operation> = operations

@@ -29,8 +29,8 @@ use crate::stored;
 
 /// The time that the garbage collectors need to remove an attempt log, the parts that it owns, and their blocks.
 const COLLECTION_TIME: Duration = Duration::from_secs(8);
-/// The number of rounds within which all data must be reclaimed. A replica whose own row is stale examines an owner
-/// only in some rounds.
+/// The number of rounds within which all data must be reclaimed. A replica whose own row is stale checks the owner of a
+/// block only in some rounds.
 const RECLAIM_ROUNDS: u32 = 12;
 /// The tables of annotations, current rows, attempt logs, manifests, null versions, parts and versions.
 const OBJECT_TABLES: &[u8] = b"aclmopv";
@@ -169,8 +169,8 @@ impl Verifier<'_> {
         }
     }
 
-    /// Checks that pagination neither skips nor repeats a version. All replicas are in sync, so no earlier attempt can
-    /// still appear.
+    /// Checks that pagination neither skips nor repeats a version. All replicas are in sync, so no version from an
+    /// earlier attempt of a write can still appear.
     async fn compare_listings(&self) {
         let names = |versions: Vec<(ObjectPath, Id)>| versions.into_iter().map(|(path, id)| (path.name(), id));
         let unpaginated: Vec<_> = names(self.versions(1000).await).collect();
@@ -266,7 +266,8 @@ impl Verifier<'_> {
                 let key = row.map(|(.., key)| key).unwrap_or_default();
                 let accepted = decode::<Cell<Row>>(&value).ok().and_then(|cell| cell.accepted);
                 let is_object = key.first().is_some_and(|table| OBJECT_TABLES.contains(table)) && is_own(&key);
-                // The destination of an abandoned move keeps its copies if its last fence never arrived.
+                // Rows that no shard map points to are ignored. If the move of a key range was abandoned and the
+                // destination shard never learned that, the shard keeps its copies.
                 if let Some(accepted) = accepted
                     .filter(|accepted| is_object && !is_unrouted(&maps, &key) && accepted.content.live().is_some())
                 {

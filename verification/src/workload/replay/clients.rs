@@ -51,7 +51,8 @@ impl Replay<'_> {
         let key = format!("{PREFIX}{:02}", operation.key.0);
         self.last_start = Clock::start();
         match &self.plan.block {
-            // The operation after the clients' is the collector. It needs no request, because each node runs its own.
+            // The last operation, after those of the clients, is the garbage collector. It needs no request, because
+            // each node runs its own.
             Some(scenario) => {
                 if let Some(program) = scenario.programs.get(usize::from(op.0)) {
                     self.clients.spawn(send_block_request(session, *program, op, key));

@@ -48,7 +48,7 @@ use crate::history::{self, Action, Condition, Operation};
 use crate::s3client::{Recorder, Session, Target};
 use clients::{Candidates, PREFIX, SOURCE, source_body};
 
-/// The straggler timeout, which a step waits for if an operation times out in the scenario.
+/// How long a coordinator waits for slow replicas. A step waits this long if an operation times out in the scenario.
 const STRAGGLER_TIMEOUT_MS: u64 = 1_000;
 /// How long after its start an upload may refer to its blocks. No scenario takes longer to store them.
 const UPLOAD_DEADLINE: Duration = Duration::from_secs(5);

@@ -78,7 +78,7 @@ impl Replay<'_> {
 
     async fn take_block_step(&mut self, action: blocks::BlockAction) -> Result<StepResult, ExperimentError> {
         match action {
-            // A version can be dead only after the deadline for referring to its blocks.
+            // The garbage collector can declare a version unreachable only after its upload's deadline has passed.
             blocks::BlockAction::Inquire(_) => {
                 tokio::time::sleep(UPLOAD_DEADLINE.saturating_sub(self.last_start.elapsed())).await
             }
@@ -86,7 +86,8 @@ impl Replay<'_> {
             blocks::BlockAction::Delete { .. } => tokio::time::sleep(OPEN_TIME).await,
             blocks::BlockAction::Fetch { node } => self.connect(node.into(), OPEN_TIME).await,
             blocks::BlockAction::Cut { op, node } => self.crash_during_write(op, node.into()).await?,
-            // Nodes hold a block's lock from the check until the deletion.
+            // Real nodes cannot take this step separately, because they lock a block from checking it until deleting
+            // it.
             blocks::BlockAction::Notice => return Ok(StepResult::Unsupported),
         }
         Ok(StepResult::Performed)

@@ -78,8 +78,8 @@ fn waiting_worker_is_woken_when_a_partition_is_due() {
     });
 }
 
-/// Scans the partition. A scan of the old state takes 2 s and is cached until 42 s. For the new state, both times are
-/// halved.
+/// Scans the partition. A scan of the old state takes 2 s and is cached until 42 s. A scan of the new state takes 1 s
+/// and is cached until 21 s.
 fn scan(scans: &DiskScans, state: &AtomicU64) {
     if let ScanDecision::Scan(in_progress) = scans.try_scan(PARTITION, Duration::ZERO) {
         let observed_state = state.load(Ordering::SeqCst);

@@ -12,7 +12,7 @@ mod calls;
 pub(crate) use trellis_node::link::{Lane, LinkError, Message};
 
 pub(crate) mod limits {
-    //! A stub window with unlimited credit.
+    //! A stub of the flow-control window, which never blocks a sender.
 
     use super::Message;
 

@@ -85,8 +85,8 @@ fn row_is_readable_while_the_cleaner_moves_it() {
     });
 }
 
-/// This test detects the following bugs: a check of the last segment that is not retried, or that compares the number
-/// of segments.
+/// This test detects the following bugs: the check that the log's last segment still exists is not retried after
+/// cleaning, or compares the number of segments.
 #[test]
 fn cleaned_log_is_not_mistaken_for_a_deleted_one() {
     explore(3, || {

@@ -1,8 +1,8 @@
 //! The node's complete row store on an in-memory disk, and directory syncs.
 //!
 //! A *row* is a key with a value. A batch of changes first enters an in-memory *table*. The *writer* thread appends it
-//! to the commit log, the *settler* thread then moves (*settles*) it into the index, and the *cleaner* thread compacts
-//! the log (docs/design/storage-engine.md).
+//! to the commit log, the *indexer* thread then moves it into the index, and the *cleaner* thread compacts the log
+//! (docs/design/storage-engine.md).
 
 #[path = "../../../../node/storage/src/blocks/dir_syncs.rs"]
 mod dir_syncs;

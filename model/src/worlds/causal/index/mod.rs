@@ -73,7 +73,7 @@ pub struct State {
     calls: Vec<Call>,
     /// The requests of finished rounds that can still arrive.
     late: BTreeSet<(usize, Key, Request<Bytes>)>,
-    /// The token of each client's last read of each item, and the values that this read returned.
+    /// The causality token of each client's last read of each item, and the values that this read returned.
     reads: BTreeMap<(usize, Key), (Token, Writes)>,
     history: History,
     was_found_empty: bool,
@@ -271,7 +271,7 @@ impl IndexWorld {
         }
     }
 
-    /// Passes a node's response to the operation, or else the timeout.
+    /// Passes a node's response to the operation. Without a response, the operation's straggler timeout expires.
     fn advance(&self, state: &mut State, op: usize, from: Option<usize>) {
         let Call::Running(mut task, round, mut outstanding) = state.calls[op].clone() else {
             return;
@@ -335,7 +335,8 @@ impl IndexWorld {
     /// Checks that the counts of each key are those of the acknowledged writes, plus any others that have started.
     fn check_page(&self, state: &mut State, start: Key, acknowledged: Writes, page: &IndexPage<Key>) {
         for key in start..page.bound.unwrap_or(KEYS) {
-            // The items of a key without counts are read, which K1 and K2 cover.
+            // If the page has no counts for a key, the coordinator reads its items instead. Claims K1 and K2 cover such
+            // reads.
             let Some(page_counts) = page.counts.get(&key).copied().unwrap_or(Some(Counts::default())) else {
                 continue;
             };
@@ -425,7 +426,7 @@ impl Model for IndexWorld {
                 next.nodes[node].gate = GateState { gate, ballot };
             }
         }
-        // Replicas only advance and gates stay closed, so a request that would change nothing never will.
+        // Replicas never lose a write and gates stay closed, so a request that changes nothing now cannot do so later.
         (next.late).retain(|(node, key, request)| !next.nodes[*node].evaluate(*key, request).1.is_empty());
         (next != *last).then_some(next)
     }

@@ -135,7 +135,7 @@ fn next_action(world: &World, state: &State, op: u8) -> Option<Action> {
     let deadline = Action::GiveUp { op };
     let action = actions.iter().copied().find(is_delivery);
     let action = action.or(actions.contains(&timeout).then_some(timeout));
-    // An operation that waits only for lost nodes can only reach its deadline.
+    // If an operation waits only for lost nodes, its only possible step is to reach its deadline.
     action.or((world.force.is_some() && actions.contains(&deadline)).then_some(deadline))
 }
 

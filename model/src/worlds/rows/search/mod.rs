@@ -37,8 +37,8 @@ pub fn search(world: &World, search: Search) -> Report<FailureTrace> {
 
 /// As [`search`], with a counterexample that can be saved.
 ///
-/// The steps of a search in strides may not be a path in single steps. Single steps are then searched instead, breadth
-/// first, until they reach a violation too.
+/// A counterexample that was found in strides cannot always be replayed in single steps. In that case, a breadth-first
+/// search in single steps runs until it also finds a violation.
 pub(crate) fn search_trail(world: &World, strategy: Search) -> Report<Trail<Action>> {
     let in_single_steps = |_| {
         let failure = explore(world.clone(), Search::Nearest(usize::MAX), |path| path).failure;

@@ -64,7 +64,7 @@ pub enum Action {
     ForgetOther { column: u8 },
 }
 
-/// The distance of a far stamp from the highest time in the world.
+/// How far the stamp of a `Restamp` with `far` is above the highest time in the world.
 const FAR_STAMP_GAP: u64 = 50;
 
 impl World {

@@ -26,7 +26,7 @@ impl World {
         }
         self.end_round(state, op);
         let Some(running) = state.running(op) else { return };
-        // An outcome that rests on earlier replies from lost nodes may be lost with those nodes.
+        // If the outcome depends on replies from nodes that have since been declared lost, it may be undone.
         let is_futile = self.is_futile(state, running);
         if let (Evidence::At(stamp), true, false) = (evidence, self.has_transitions(), is_futile) {
             let (key, hi) = (self.script.ops()[op].key, running.view.hi);
@@ -127,7 +127,8 @@ impl World {
         }
     }
 
-    /// The effect of an operation that clients can observe. To a search, a write that does not match is a delete.
+    /// The effect of an operation that clients can observe. If listings are searches, a write that does not match the
+    /// search counts as a delete.
     fn observable_kind(&self, op: OpIndex) -> Kind {
         let kind = self.script.kind(op);
         let is_hidden = kind == Kind::Write && self.matching.is_some_and(|matching| matching != op);

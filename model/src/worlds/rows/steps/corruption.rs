@@ -22,7 +22,7 @@ impl World {
         }
     }
 
-    /// Only the ceiling survives. It has no headroom here, which is the least that a node may keep.
+    /// Corrupts the first row, so that only the ceiling survives. The ceiling is as low as the protocol allows.
     pub(super) fn corrupt_row(&self, state: &mut State, column: usize) {
         self.protocol.activate();
         state.lost += 1;
@@ -32,7 +32,8 @@ impl World {
         replica.seat.standing = Disk::CorruptRow;
     }
 
-    /// Whether the replica sends no reply to this call. A page or a digest that covers the row has to read it.
+    /// Whether the replica sends no reply to this call. That includes a request for a page or a digest that covers the
+    /// corrupt row.
     pub(super) fn abstains(&self, index: usize, replica: &Column, view: View, call: &Call) -> bool {
         replica.seat.standing == Disk::CorruptRow
             && match call {
@@ -49,7 +50,8 @@ pub(super) fn is_corrupt(replica: &Column, key: Key) -> bool {
     replica.seat.standing == Disk::CorruptRow && key == Key(0)
 }
 
-/// The ceiling of the corrupt row. The column stores the row's substitute, which has promised the next time.
+/// The ceiling of the corrupt row. The replica stores a placeholder for that row, whose promise is one time unit above
+/// the ceiling.
 pub(super) fn ceiling(replica: &Column) -> Stamp {
     Stamp::new(replica.rows[0].promised.time.saturating_sub(1), 0)
 }

@@ -63,7 +63,8 @@ impl World {
         (view.lo.0..view.hi.0).map(LayoutVersion).any(has_survivor)
     }
 
-    /// Whether an operation started under a view from before the force. It may wait for lost nodes until its deadline.
+    /// Whether an operation is *stranded*: it started under a view from before the force, and may wait for lost nodes
+    /// until its deadline.
     pub(super) fn is_stranded(&self, state: &State, running: &Running) -> bool {
         let force = self.force.as_ref().filter(|force| state.decided >= force.layout);
         running.after.is_some() && force.is_some_and(|force| running.view.hi.0 < u64::from(force.layout))

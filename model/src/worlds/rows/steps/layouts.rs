@@ -35,7 +35,7 @@ use crate::worlds::rules::{MutantRules, PARTITION};
 /// The version of the first layout.
 pub(super) const FIRST_LAYOUT: LayoutVersion = LayoutVersion(1);
 
-/// The knowledge that corresponds to each reachable view.
+/// What a node knows about the layouts, for each reachable view.
 pub(crate) fn knowledge(replicas: u8, layouts: &[Vec<u8>], force: Option<&Force>) -> BTreeMap<View, Knowledge> {
     let first = initial((0..replicas).map(member).collect(), replicas, 1).expect("there is one member per replica");
     let mut previous_knowledge: Option<Knowledge> = None;
@@ -95,7 +95,7 @@ impl World {
             .expect("views are made of the world's layouts")
     }
 
-    /// The electors of the layout after this view's newest one. The members include the gateways.
+    /// The nodes that vote on the layout after this view's newest one. Gateways count as members of the cluster.
     pub(super) fn electors(&self, view: View) -> ReplicaSets {
         let mut newest = self.knowledge(view).newest().expect("a view has layouts").clone();
         let gateways = (self.replicas..self.replicas + self.gateways).map(|index| Member {
@@ -148,7 +148,8 @@ impl World {
         }
     }
 
-    /// Applies the first stages of the replica's step, epoch fencing and openness, to any call.
+    /// Applies a replica's first two checks to any call: epoch fencing, and whether the replica serves the partition
+    /// yet.
     pub(crate) fn fence_request(
         &self,
         index: usize,

@@ -32,8 +32,8 @@ impl World {
         Some((reply, after != **replica))
     }
 
-    /// Whether a replica that rejects a request will always reject it. Purges, lost rows, gates and repairs rule this
-    /// out.
+    /// Whether a replica that rejects a request will always reject it. This is false in worlds with purges, lost rows,
+    /// gates or repairs.
     pub(crate) fn is_monotone(&self) -> bool {
         let keeps_rows = self.disks == Disks::Immediate && self.disk_loss == DiskLoss::Never;
         keeps_rows && self.collection == Collection::Off && !self.script.has_gate() && self.entropy == AntiEntropy::Off

@@ -72,7 +72,8 @@ impl World {
         };
         reply.unwrap_or_else(|rejection| match rejection {
             Rejection::Refused(refusal) => CallReply::Refused(refusal),
-            // The replica abstains. As with this refusal, the request stays open.
+            // A replica sends no reply about a corrupt row. `Refusal::Entering` models that, because it also leaves the
+            // request open.
             Rejection::Unreadable(_) => CallReply::Refused(Refusal::Entering),
             Rejection::OtherLayouts
             | Rejection::Resharded(_)
@@ -173,7 +174,8 @@ impl World {
         replica::serve::<_, MutantRules>(&mut store, &request)
     }
 
-    /// The effect of the row's rule alone, with which a search discards requests that would change nothing.
+    /// Applies only the register's rule to a row, without the replica's other checks. The search uses the result to
+    /// discard requests that would change nothing.
     pub(crate) fn evaluate(&self, stored: &StoredRow<RowValue>, request: &Request<RowValue>) -> Served<RowValue> {
         if self.script.is_election() {
             self.protocol.serve_elector(&stored.cell, request)
@@ -287,7 +289,8 @@ impl World {
                 (cell, floor) = (Cell::default(), future.floor);
             }
             if self.script.keys() > 1 || self.collection == Collection::OthersToo {
-                // A sync can copy a value from below a watermark that other rows have raised.
+                // Other rows may have raised the purge watermark, and a sync can still copy in a value below it. The
+                // watermark is therefore ignored.
                 floor = Stamp::ZERO;
             }
         }

@@ -159,7 +159,7 @@ impl World {
         }
     }
 
-    /// Copies settled rows to the syncing node, and returns those that a promise has blocked.
+    /// Copies chosen values to the syncing node, and returns the rows that it rejects because of a higher promise.
     pub(super) fn copy(&self, state: &mut State, op: usize, rows: &[(Key, Accepted<RowValue>)]) -> Vec<(Key, Stamp)> {
         let Some(column) = self.sync_column(op) else {
             return Vec::new();

@@ -1,8 +1,8 @@
 //! The claims L1 to L4 and A2, as predicates on a state and its history.
 //!
-//! A local read is added to the history as an ordinary read that started earlier: by its staleness bound, but after the
-//! operation whose token it carries. The extended history must be linearizable, so the rules are not checked against
-//! themselves. A read that falls back to a quorum is covered by the other claims.
+//! A local read is added to the history as an ordinary read whose start is moved back by its staleness bound, but not
+//! to before the operation whose token it carries. The extended history must be linearizable, so the rules are not
+//! checked against themselves. A read that falls back to a quorum is covered by the other claims.
 //!
 //! The [parent module](super) describes tokens and the logical time.
 
@@ -177,7 +177,7 @@ impl Reads<'_> {
         }
     }
 
-    /// The read with the lowest staleness bound that accepts the report.
+    /// The read with the lowest staleness bound that this replica's report can satisfy.
     fn read<'a>(&self, candidate: &'a ReplicaReport, mode: impl Fn(u64) -> Mode) -> Option<Read<'a>> {
         let now_ms = self.state.now_ms();
         let bound = (0..=now_ms).find(|bound| mode(*bound).accepts::<_, MutantRules>(&candidate.report))?;
@@ -243,7 +243,8 @@ impl Reads<'_> {
         earlier.any(|(_, outcome)| outcome == Some(&Outcome::Dropped))
     }
 
-    /// L2 for a value that may not be chosen, and so has no place in the history. Its ballot orders it instead.
+    /// Checks L2 for a value that may not be chosen. Such a value has no place in the history, so its ballot is
+    /// compared instead.
     fn is_newest(&self, row: Row, read: Read<'_>) -> bool {
         let earlier = self
             .state

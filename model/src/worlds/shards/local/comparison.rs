@@ -1,6 +1,7 @@
 //! An anti-entropy comparison: digests, a repair of the leaves that differ, and the fences of a quorum.
 //!
-//! A digest is divided into *leaves*. A finished comparison *renews* the replica's ledger.
+//! A digest is divided into *leaves*. A finished comparison *renews* the replica's ledger, which records that the
+//! replica was up to date when the comparison started.
 //!
 //! [`shards`](crate::worlds::shards) defines *fence*, *gate* and *ledger*.
 
@@ -26,7 +27,8 @@ const WITHOUT_TOMBSTONES: DigestScope = DigestScope::Values {
     tombstones_since_us: u64::MAX,
 };
 
-/// The digests with the fewest rows that renew a ledger. A comparison that does not renew it is an ordinary repair.
+/// The smallest scope of digests with which a comparison renews a ledger. Other comparisons need no model, because they
+/// are ordinary repairs.
 fn weakest_digests() -> DigestScope {
     match Ledger::is_renewed_by::<MutantRules>(WITHOUT_TOMBSTONES) {
         true => WITHOUT_TOMBSTONES,

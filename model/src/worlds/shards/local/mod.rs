@@ -34,7 +34,7 @@ use crate::worlds::versions::script::Object;
 /// The part of a world's configuration that concerns local reads.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalReads {
-    /// The number of comparisons, in addition to one on every replica before the first operation.
+    /// The number of anti-entropy comparisons, in addition to one on every replica before the first operation.
     pub comparisons: u8,
     /// Ignored.
     #[deprecated(note = "the digests that renew a ledger cover tombstones of any age")]
@@ -80,7 +80,7 @@ impl Replica {
 impl StepContext<'_> {
     /// Records that the actor's operation has a definite result.
     pub(super) fn complete(&mut self, token: Option<(Row, Token)>) {
-        // The collector's inquiry is not part of the history.
+        // The garbage collector's operation is not part of the history.
         if self.world.setup.local.is_some() && self.actor < self.world.operations() {
             self.state.completions.push(Completion { op: self.actor, token });
         }

@@ -53,7 +53,8 @@ impl State {
 }
 
 impl ShardWorld {
-    /// The distinct reports about a key, from every replica that some map routes it to. A former owner is among them.
+    /// The distinct reports about a key, from every replica that some map routes it to. That includes the replicas of
+    /// shards that no longer own the key.
     pub(super) fn replica_reports(&self, state: &State, key: u8) -> Vec<ReplicaReport> {
         let mut candidates: Vec<ReplicaReport> = Vec::new();
         for (shard, partition) in self.partitions.iter().enumerate() {
@@ -73,8 +74,8 @@ impl ShardWorld {
         candidates
     }
 
-    /// The reports with which one replica would serve each kind of coordinator under each header. What the replica
-    /// adopts is not stored, because a local read is not a step of the world.
+    /// The reports with which one replica would serve each kind of coordinator under each header. Newer state that the
+    /// replica takes from a header is not stored, because a local read is not a step of the world.
     fn reports_of(&self, state: &State, index: usize, key: u8, headers: &[Option<Header>]) -> Vec<ReplicaReport> {
         let (replica, versions) = (&state.replicas[index], self.versions());
         let partition = &self.partitions[replica.shard];

@@ -1,7 +1,8 @@
 //! The [attempt log](trellis_spec::version::attempts) of one object, with its writers and both collectors.
 //!
 //! The log lists the *attempts* (stamps under which a PUT was sent) whose versions may use the object's blocks. One
-//! collector removes the log once all of them are dead, and the other one then deletes the blocks.
+//! collector removes the log once all of those versions are *dead* (can never be read again), and the other collector
+//! then deletes the blocks.
 //!
 //! A script lists the attempts that store the object. The first writer uploads the blocks, and each later one restores
 //! the first version of the writer before it. All writers run concurrently.
@@ -72,7 +73,7 @@ enum Progress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Blocks {
     Kept,
-    /// The legacy object is dead in its row, and its log has yet to be read.
+    /// The object from before versioning is dead according to its row, but its log has yet to be read.
     Unreferenced,
     Dead,
 }
@@ -85,7 +86,7 @@ pub struct State {
     attempts: Vec<Progress>,
     /// The versions that were deleted, as a bit set.
     deleted: u8,
-    /// The log that its collector has read, and the proofs so far.
+    /// The log as its collector has read it, and the proofs so far that its attempts are dead.
     collection: Option<(Accepted<Row>, Vec<Dead>)>,
     collections: u64,
     blocks: Blocks,

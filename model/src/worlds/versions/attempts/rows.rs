@@ -154,7 +154,8 @@ impl Replicas {
         }
     }
 
-    /// Runs an inquiry on a version row, and also returns the gates of the quorum.
+    /// Runs an *inquiry* on a version row, which checks whether the version is *dead*: whether it can never be read
+    /// again. Also returns the gates of the quorum.
     pub(super) fn inquire(
         &mut self,
         excluded: usize,

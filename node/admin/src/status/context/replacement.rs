@@ -24,7 +24,8 @@ impl AdminContext {
         }
     }
 
-    /// Whether an active layout relies on another node at this node's address.
+    /// Whether a layout that is still in use relies on another node at this node's address, which this node has
+    /// therefore replaced.
     fn has_predecessor(&self) -> bool {
         let (membership, snapshot) = (&self.inner.components.membership, self.layouts());
         let own_addresses = membership.own_contact().addresses;

@@ -37,8 +37,8 @@ impl AdminContext {
         status
     }
 
-    /// The status for frequent callers. It uses the cached survey of all nodes, and omits lost objects, older nodes and
-    /// moves between shards.
+    /// The status for frequent callers. It reuses the cached replica reports of all nodes. It omits lost objects, nodes
+    /// that run an older version, and transfers of key ranges between shards.
     pub(crate) async fn recent_status(&self) -> Status {
         let (survey, storage) = join(self.survey_within(survey::STATUS_WAIT), self.storage()).await;
         let redundancy = survey.map(|survey| survey.redundancy.clone());

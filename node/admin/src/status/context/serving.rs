@@ -1,7 +1,8 @@
 //! Whether a node can serve at least some requests, which `/health/serving` reports.
 //!
-//! Every request needs the *system partition*, which stores all buckets and access keys. While that has a quorum, an
-//! outage affects only the objects in the other partitions. Without it, only buckets with local reads can be served.
+//! Every request needs the *system partition*, which stores all buckets and access keys. While the system partition has
+//! a quorum, an outage affects only the objects in the other partitions. Without that quorum, a node can serve only the
+//! buckets that allow reads from a single replica (`docs/use/read-modes.md`).
 
 use std::collections::BTreeSet;
 
@@ -47,7 +48,7 @@ impl AdminContext {
         }
     }
 
-    /// The IDs of the unreachable nodes that store the system partition. Empty while that has a quorum.
+    /// The IDs of the unreachable nodes that store the system partition. Empty while the partition has a quorum.
     pub(super) fn system_outage(&self) -> Vec<String> {
         let snapshot = self.layouts();
         let connected = self.connected_nodes(&self.inner.components.mesh.status());

@@ -334,8 +334,8 @@ impl<T> Drop for Fetch<'_, T> {
 }
 
 impl<T> Attempt<'_, T> {
-    /// Updates `is_delivering`. Progress is known only for each peer, so it counts for this request until the source
-    /// has sent much more than was due before the reply.
+    /// Updates `is_delivering`. Received bytes are counted per peer, not per request. They count as progress of this
+    /// request until the peer has sent much more than this reply and those that were queued before it.
     fn check(&mut self, coordinator: &Coordinator) {
         let (bytes, elapsed) = self.sample.advance(&coordinator.calls);
         self.received_bytes += bytes;

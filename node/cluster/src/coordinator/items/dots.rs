@@ -1,7 +1,8 @@
 //! Issues the *dots* of this process, which are the unique names of its writes to K2V items (`docs/design/k2v.md`).
 //!
-//! A dot that reaches no replica is a gap in the partition's vector, and every gap enlarges the markers of range polls.
-//! If a rejected write cannot be cancelled, similar writes are likely to be rejected too. They get their dots from a spare
+//! A dot that reaches no replica is a gap in the partition's version vector. Every gap enlarges the *markers* of range
+//! polls, which record the writes that a client has seen. A rejected write is normally *cancelled*, which fills its
+//! gap. If that is not possible, similar writes are likely to be rejected too. They get their dots from a spare
 //! sequence, which does not appear in any vector until one of them succeeds.
 
 use std::collections::{BTreeMap, VecDeque};

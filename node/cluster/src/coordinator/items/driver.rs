@@ -60,7 +60,7 @@ pub(super) trait Exchange:
         false
     }
 
-    /// Whether replicas rejected a write because its item is full.
+    /// Whether replicas rejected a write because its item cannot hold another value.
     fn is_item_full(_: &Self::Outcome) -> bool {
         false
     }
@@ -68,7 +68,7 @@ pub(super) trait Exchange:
 
 /// The result of a call to one replica.
 enum Event {
-    /// A watch also returns its subscription.
+    /// The response of a replica. If the request was a watch, its subscription is included.
     Reply(NodeId, ItemResponse, Option<Subscription>),
     /// A watch must be sent again. The flag is `false` if the replica may have lost it.
     Fired(NodeId, bool),

@@ -93,7 +93,8 @@ impl ItemClient<'_> {
         }
     }
 
-    /// Checks whether a bucket has a live value, for the deletion that closed its gates under `ballot`.
+    /// Checks whether a bucket has a live value, for the deletion of the bucket that has blocked further writes under
+    /// `ballot`.
     #[boxed]
     pub async fn emptiness(&self, bucket: BucketId, ballot: Stamp) -> Result<Emptiness, ClusterError> {
         let checks = self.coordinator.item_places(bucket).into_iter().map(|(_, place)| {

@@ -74,13 +74,14 @@ impl<'a> ItemClient<'a> {
     /// Reads an item.
     pub async fn read(&self, key: &RowKey) -> Result<Siblings<Blob>, ItemError> {
         let (place, me) = (self.place(key), self.coordinator.me());
-        // Without a local replica, the nearest one could be slow, and cost the read a second round.
+        // A local replica supplies the content of the values. Without one, all replicas send it, because a single
+        // remote one could be slow and cost the read a second round.
         let is_replica = place.sets.members().contains(&me);
         let command = Command::Read(if is_replica { Audience::One(me) } else { Audience::All });
         siblings_in(self.run(key, place, command, None).await?)
     }
 
-    /// Waits until the item outdates the token, or returns `None` at the timeout.
+    /// Waits until the item has a write that the token does not cover, or returns `None` at the timeout.
     pub async fn poll(
         &self,
         key: &RowKey,

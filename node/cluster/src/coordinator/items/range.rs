@@ -26,7 +26,7 @@ use crate::replica::items::message::{ItemCall, ItemReply, ScanRequest};
 const CONCURRENT_RESOLUTIONS: usize = 128;
 /// The number of returned writes that a range poll remembers individually.
 const RETURNED_DOTS_MAX: usize = 2_000;
-/// The delay before a poll watches again after a report that brought nothing new.
+/// The delay before a poll resumes waiting after a replica has reported a change that turned out not to be new.
 const WATCH_AGAIN_DELAY: Duration = Duration::from_millis(10);
 
 /// Consecutive entries of a range, in its direction.
@@ -83,8 +83,8 @@ impl ItemClient<'_> {
         Ok(page)
     }
 
-    /// Waits until the range has items that outdate the marker, and returns their first page, or `None` at the timeout.
-    /// Without a marker, it returns the first page of the whole range.
+    /// Waits until the range has items with writes that the marker does not cover, and returns their first page, or
+    /// `None` at the timeout. Without a marker, it returns the first page of the whole range.
     pub async fn poll_range(
         &self,
         range: &ItemRange,
@@ -108,7 +108,8 @@ impl ItemClient<'_> {
             match self.record_gate(watch.await) {
                 RangeOutcome::Changed(key, values) => drop(self.resolve(&key, values).await?),
                 RangeOutcome::Unchanged => return Ok(None),
-                // The poll ended between a read of the range and the next watch.
+                // The poll timed out between a read of the range and the next wait for changes, so this is not a
+                // failure.
                 RangeOutcome::Unavailable if has_read && clock.monotonic() >= end => return Ok(None),
                 RangeOutcome::Unavailable => return Err(ClusterError::Unreached.into()),
             }
@@ -122,7 +123,7 @@ impl ItemClient<'_> {
         }
     }
 
-    /// Reads the next items that outdate the marker of a poll.
+    /// Reads the next items with writes that the poll's marker does not cover.
     #[boxed]
     pub async fn read_changes(&self, mut cursor: ChangeCursor) -> Result<ChangedItems, ItemError> {
         loop {

@@ -1,7 +1,8 @@
 //! Writes of K2V items, including those that find their item full.
 //!
 //! Each attempt of a write has a unique name, its *dot*, and a *token* lists the dots of the values that it replaces
-//! (`docs/design/k2v.md`). [`trellis_spec::causal`] has the rules for equal values and for cancellations.
+//! (`docs/design/k2v.md`). [`trellis_spec::causal`] has the rules for equal values and for *cancellations*, which fill
+//! the gap that the dot of a rejected write would leave in the partition's version vector.
 
 use std::time::Duration;
 
@@ -90,7 +91,8 @@ impl ItemClient<'_> {
                 }
             }
             Err(ItemError::ItemFull { is_rejected_by_all }) => self.end_rejected(write, is_rejected_by_all).await,
-            // A cancellation would use the reserve of the disks.
+            // The write is not cancelled, because that would use the space that nearly full disks reserve for
+            // deletions.
             Err(ItemError::Cluster(ClusterError::Full | ClusterError::Unwritable(_))) => {
                 dots.record_full_disks(partition)
             }
@@ -122,8 +124,8 @@ impl ItemClient<'_> {
         let _ = self.run(key, self.place(key), command, None).await;
     }
 
-    /// Retries a write in place of the item's equal values. Only one write at a time reads the item, because it makes
-    /// room for many others.
+    /// Retries a write to a full item so that it replaces the item's values with the same content. Only one write at a
+    /// time reads the item, because that write makes room for many others.
     #[boxed]
     async fn write_to_full_item(&self, write: &mut PendingWrite) -> Result<(), ItemError> {
         let Coordinator {

@@ -56,12 +56,13 @@ impl Loads {
         let slow_replicas: Vec<(NodeId, u64)> = replicas.iter().filter_map(rate).collect();
         let best_rate = slow_replicas.iter().map(|(_, rate)| *rate).max()?;
         let can_fetch = |node| calls.supports(node, SINCE_RELAYS);
-        // A peer that has not been measured yet must get its turn.
+        // A peer whose rate has not been measured yet stays a candidate, so that it can be measured.
         let is_measured = |node| calls.traffic(node).sent.bytes_per_second.is_some();
         let candidates = slow_replicas
             .iter()
             .filter(|(node, rate)| *rate >= best_rate / SLOWER_MAX || !is_measured(*node));
-        // An older node needs the data from this node in any case.
+        // A node of an older release cannot fetch from other replicas. It is preferred as the source, because this node
+        // must send it the data in any case.
         let source = candidates
             .map(|(node, _)| *node)
             .min_by_key(|node| (can_fetch(*node), self.load_of(*node).copies))?;

@@ -35,8 +35,8 @@ const SOURCE_STALL_TIMEOUT: Duration = Duration::from_millis(1_500);
 const BUFFERED_BYTES: u64 = 384 << 10;
 /// The interval at which the connection to a source is checked.
 const CONNECTION_CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// A replica times out its own fetch, and this node cannot see the progress. It gives up on the replica only after this
-/// many block timeouts without any reply to a relay.
+/// A replica times out its own fetch, and this node cannot see the progress. This node gives up on the replica only
+/// after this many block timeouts without any reply to a relay.
 const RELAY_TIMEOUTS: u32 = 6;
 
 enum Event {

@@ -38,10 +38,11 @@ use delivery::{Delivery, store_reply};
 pub use pacing::Admission;
 use pacing::Pacer;
 
-/// Once a replica needs the data, a reference waits at most this long for an unresponsive one.
+/// When a reference is sent without data and one replica has replied that it needs the data, the coordinator waits at
+/// most this long for the other replicas.
 const REFERENCE_STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The remaining copies of blocks must leave this fraction of the memory for lingering messages free, for the use of
-/// rows.
+/// Copies of blocks that the majority did not need must leave this fraction of `limits.linger_bytes` free, for the use
+/// of rows.
 const ROW_RESERVE_DIVISOR: usize = 8;
 
 /// The state that the uploads of a node share.
@@ -58,7 +59,8 @@ impl Uplink {
         self.pacer.is_active()
     }
 
-    /// Whether uploads offer each block by reference before they send its data.
+    /// Whether uploads first send only the reference to each block, and send its data only if the replicas do not have
+    /// it.
     pub fn deduplicates(&self) -> bool {
         self.deduplicates.load(Ordering::Relaxed)
     }

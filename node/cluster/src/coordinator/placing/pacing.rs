@@ -72,7 +72,8 @@ impl Pacer {
             .bytes_per_second()
             .unwrap_or(0)
             .saturating_mul(ADMITTED_SECONDS);
-        // The excess lets the rate grow even if a block takes longer than the budget allows for.
+        // One block may exceed the budget, so that the measured rate can grow even if the budget is smaller than a
+        // block.
         let has_capacity = state.blocks < ADMITTED_BLOCKS_MIN
             || state.bytes as u64 <= budget.saturating_add(bytes as u64)
             || state.is_failing;

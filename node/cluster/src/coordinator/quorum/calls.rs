@@ -73,7 +73,8 @@ impl Calls {
         self.call_holding(node, lane, envelope, payload, None)
     }
 
-    /// Like [`Self::call`]. If `holder` is set, the call holds its key on a node that supports holds.
+    /// Like [`Self::call`]. If `holder` is set, the call *holds* its key on a node that supports this: the node delays
+    /// other writes of the key.
     pub(in crate::coordinator) fn call_holding(
         &self,
         node: NodeId,
@@ -84,7 +85,8 @@ impl Calls {
     ) -> Boxed<'static, ReplyWithBody> {
         let is_refused = self.replica.peer_trust().is_some_and(PeerTrust::is_refused);
         if is_refused || self.layouts().now().fenced().is_some() {
-            // Using only the other replicas would be safe, but a visible failure moves clients to a healthy node.
+            // This node must not serve. Coordinating with only the other replicas would be safe, but a visible failure
+            // moves clients to a healthy node.
             return Box::pin(std::future::ready((CallReply::Failed, Bytes::new())));
         }
         let partition = envelope.partition;
@@ -114,8 +116,8 @@ impl Calls {
             })
         });
         Box::pin(async move {
-            // The request's view may depend on this node's own sync announcements. They raise the peer's view, so a
-            // crash here must not undo them.
+            // The request's view may depend on this node's own announcements that it has synced a partition. The peer
+            // adopts that view, so the announcements must be durable first.
             if calls.layouts().durable().await.is_err() {
                 return (CallReply::Failed, Bytes::new());
             }
@@ -191,8 +193,8 @@ impl Calls {
         reply
     }
 
-    /// Sends a request with a tag that link version `since` introduced, once. Returns `None` without a valid reply
-    /// within `timeout`, which does not count as a sign that the node is unreachable.
+    /// Sends a request with a tag that version `since` of the peer protocol introduced, once. Returns `None` without a
+    /// valid reply within `timeout`, which does not count as a sign that the node is unreachable.
     pub(crate) async fn query<T: DeserializeOwned>(
         &self,
         node: NodeId,

@@ -60,10 +60,10 @@ pub(in crate::coordinator) enum Timeout {
 /// The state of an attempt's deadline. Each stage is created only when it is reached, because most attempts end early.
 enum Deadline {
     Stopped,
-    /// It started at this monotonic time, and the attempt has not had to wait yet.
+    /// The deadline started at this monotonic time, and the attempt has not had to wait yet.
     Started(Duration),
     FirstHalf(Boxed<'static, ()>),
-    /// This half is extended while a slow link is busy.
+    /// The second half of the deadline, which is extended while a slow link is busy.
     SecondHalf(Boxed<'static, ()>),
     Expired,
 }
@@ -270,7 +270,7 @@ impl<'a> Quorum<'a> {
     /// Ends the attempt.
     pub(in crate::coordinator) fn finish<O>(self, outcome: O) -> AttemptResult<O> {
         let (gate, rejections) = (self.tracker.gate, self.tracker.rejections(&self.place.sets));
-        // Otherwise the outstanding requests carry no value, so their replicas miss nothing.
+        // If no value was proposed, the replicas of the outstanding requests miss nothing, so there is no need to wait.
         if self.tracker.has_proposed() {
             self.linger();
         }

@@ -1,5 +1,6 @@
-//! The coordinator's side of [holds](trellis_spec::hold), with which a read, a listing or a change of headers takes
-//! priority over the writers of its key.
+//! The coordinator's side of [holds](trellis_spec::hold), with which a read, a listing or a change of an object's
+//! headers takes priority over the writers of its key: replicas delay their writes until the hold is released or
+//! expires.
 //!
 //! A *place* is a partition with its replicas in the active layouts.
 
@@ -43,7 +44,7 @@ pub(in crate::coordinator) struct Holder {
 pub(in crate::coordinator) struct NextTry {
     /// How it continues if it is a read.
     pub(in crate::coordinator) retry: Retry,
-    /// Whether it has lost although it held the key, so that an older holder may need time to finish.
+    /// Whether the operation was preempted although it held the key, so that an older holder may need time to finish.
     pub(in crate::coordinator) needs_backoff: bool,
 }
 

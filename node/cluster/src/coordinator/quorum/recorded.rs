@@ -94,7 +94,7 @@ pub(crate) fn listing<'a, V: Listable>(
     })
 }
 
-/// Wraps a sync. It is sampled by partition, at the same rate as rows.
+/// Wraps a sync, which copies a partition's rows to this node. It is sampled by partition, at the same rate as rows.
 pub(crate) fn sync(
     recorder: Option<&Recorder>,
     sync: Sync<RowKey, Row, NodeRules>,

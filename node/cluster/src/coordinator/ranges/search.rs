@@ -84,7 +84,8 @@ impl Coordinator {
         Ok(None)
     }
 
-    /// Whether all replicas know the requests of searches. Those that do may not be a majority that is online.
+    /// Whether all replicas support search requests. A majority is not enough, because some of its members may be
+    /// offline.
     pub(in crate::coordinator) fn supports_search(&self, place: &Place) -> bool {
         let mut members = place.sets.members().into_iter();
         members.all(|member| self.calls.supports(place.node_of(member), SINCE_SEARCH))

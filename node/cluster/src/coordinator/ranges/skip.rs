@@ -46,7 +46,7 @@ impl Coordinator {
     /// if no majority responds; the caller can still read pages.
     pub async fn skip_deleted(&self, span: &Span) -> Option<RowKey> {
         let place = self.place_row(&span.placement, &span.from, Spread::Majorities);
-        // Digests include the stored keys, so two shards never agree.
+        // Digests cover the stored keys, which contain the shard's ID, so the two shards of a joint place never agree.
         if place.is_joint() {
             return None;
         }
@@ -114,7 +114,7 @@ impl Coordinator {
     }
 
     /// The arguments of [`Operation::skip`](trellis_spec::version::Operation::skip), for a search that has reached the
-    /// versions below `below`. It only guides a repair, so each shard of a joint place is queried separately.
+    /// versions below `below`. The result only guides a repair, so each shard of a joint place is queried separately.
     #[boxed]
     pub(in crate::coordinator) async fn skip_in_key(&self, key: &VersionedKey, below: Stamp) -> (Stamp, bool) {
         let span = Span {

@@ -40,7 +40,8 @@ pub struct Subject<'a> {
     pub key: &'a RowKey,
     /// The gate that writes to it must pass.
     pub gate: Option<&'a RowKey>,
-    /// The hold with which the attempt takes priority over writers once it has lost to them.
+    /// The *hold* with which the attempt makes replicas delay other writes of the key, once such a write has preempted
+    /// it.
     pub hold: Option<&'a Hold<'a>>,
 }
 
@@ -66,12 +67,13 @@ pub struct Place {
     pub(in crate::coordinator) spread: Spread,
     /// Set for the rows of a bucket that has shards. While they move, `sets` include the replicas of the destination.
     pub(in crate::coordinator) route: Option<Arc<ShardRoute>>,
-    /// Set if the requests to this place hold their key.
+    /// Set if the requests to this place hold their key, so that replicas delay other writes of it.
     pub(in crate::coordinator) holder: Option<Arc<Holder>>,
 }
 
 impl Place {
-    /// The context in which epoch fencing checks this node's own sync of the partition.
+    /// The context in which this node's replica checks the view of this node's own sync, which copies the partition to
+    /// it.
     pub fn sync_context(&self) -> RequestContext {
         RequestContext::of_sync(self.partition, self.view, self.newest)
     }

@@ -109,7 +109,8 @@ impl Place {
         key
     }
 
-    /// The views and the fence under which requests are sent. Replies can be combined only if these are the same.
+    /// The views and the version of the shard map under which requests are sent. Replies can be combined only if these
+    /// are the same.
     fn identity(&self) -> (Partition, View, Option<(&Fence, Option<View>)>) {
         let route = self.route.as_ref().map(|route| {
             let destination = route.destination.as_ref();
@@ -185,7 +186,8 @@ impl Coordinator {
             return self.changed_place(place);
         };
         if place.view.hi < self.recovery.now().forced {
-            // The operation started before a forced layout, so no fence may be left to reject its map.
+            // The operation started before a forced layout, which can lose data. The replicas may therefore no longer
+            // have the map version that would make them reject a stale map.
             if place.view.hi < self.recovery.metadata_lost() {
                 return None;
             }
@@ -257,7 +259,8 @@ fn relocated(mut call: Call, shard: ShardId) -> Call {
         if (to.first(), shard_of_row(to)) == (from.first(), shard_of_row(from)) {
             relocate(to, shard);
         } else {
-            // The end of a table is not a key of the bucket.
+            // The range ends at the end of the table, which is not a key of the bucket, so it is replaced by the end of
+            // the shard.
             let all_keys = KeySpan {
                 from: RowKey::new(),
                 to: None,

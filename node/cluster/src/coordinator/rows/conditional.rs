@@ -63,8 +63,8 @@ impl Coordinator {
         self.run_swap(target, op, until_us, pending_swap, None)
     }
 
-    /// Like [`Self::swap_row`], but holds the row once it has lost to a writer. It does not take the key's lock, whose
-    /// owner may be waiting for that hold.
+    /// Like [`Self::swap_row`], but *holds* the row once a writer has preempted it: replicas then delay other writes.
+    /// It does not take the key's lock, whose owner may be waiting for that hold.
     #[boxed]
     pub async fn swap_row_holding<'a>(
         &'a self,
@@ -116,7 +116,8 @@ impl Coordinator {
         let is_object = target.address.versioned_key().is_some() && target.gate.is_some();
         match result.outcome.behind_gate::<NodeRules>(result.gate, is_object) {
             ConditionalOutcome::Written(accepted) => {
-                // A site that loses its quorum authorises requests only by confirmed rows.
+                // A site that loses its quorum authorises requests only with buckets and keys that its replicas know to
+                // be on a majority, so the replicas are notified of that now.
                 if target.address.placement == Placement::System {
                     self.confirm(&target.address, accepted.ballot, Replicas::Connected);
                 }

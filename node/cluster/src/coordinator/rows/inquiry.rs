@@ -117,7 +117,8 @@ impl Coordinator {
     ) -> AttemptResult<Finding<Row>> {
         let recovery = self.recovery.now();
         if !recovery.allows_deletion::<NodeRules>() {
-            // The inquiry itself would write a tombstone, possibly to a shard that does not own the key.
+            // A forced layout has not been reconciled yet. The inquiry must wait, because it would write a tombstone,
+            // possibly to a shard that does not own the key.
             let (outcome, gate, rejections) = (Finding::Unreached, Gate::default(), Rejections::default());
             return AttemptResult {
                 outcome,

@@ -1,5 +1,5 @@
-//! The coordinator's side of [local reads](trellis_spec::local): requests for reports, confirmations, and the detection
-//! of a lost quorum.
+//! The coordinator's side of [local reads](trellis_spec::local): requests for a single replica's *report* of a row,
+//! *confirmations* that a majority has accepted a value, and the detection of a lost quorum.
 //!
 //! A *place* is a partition with its replicas in the active layouts.
 
@@ -127,7 +127,8 @@ impl Coordinator {
         self.env.spawner.spawn("confirm", Box::pin(task));
     }
 
-    /// The replicas that can serve local reads, nearest first. There are none in the joint stage of a move.
+    /// The replicas that can serve local reads, nearest first. There are none while a shard move requires quorums of
+    /// both shards.
     fn local_replicas(&self, place: &Place, replicas: Replicas) -> Vec<NodeId> {
         let mut nodes = self.nearest_first(place.sets.members());
         nodes.retain(|node| {

@@ -25,8 +25,9 @@ use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::{Place, Spread, Subject, Target};
 use crate::coordinator::{AttemptResult, Contention, Coordinator};
 
-/// Replicas can reveal the outcome of a write only for the tombstone age divided by this. The row may be deleted as
-/// soon as it is written, and replicas accept a purge after half the age by their own clocks, which may be skewed.
+/// The outcome of a write can be determined from the replicas only for the tombstone age divided by this number. The
+/// row may be deleted as soon as it is written, and replicas accept a purge after half the age by their own clocks,
+/// which may be skewed.
 const TOMBSTONE_AGE_DIVISOR: u64 = 4;
 
 /// Why an operation on rows failed.
@@ -83,7 +84,8 @@ impl Coordinator {
         self.read_row_holding(target, fetch, &Hold::new(self)).await
     }
 
-    /// Like [`Self::read_row`], for an operation that keeps its hold across several steps.
+    /// Like [`Self::read_row`], for an operation that keeps its *hold*, which delays other writes of the key, across
+    /// several steps.
     pub async fn read_row_holding(
         &self,
         target: &Target,

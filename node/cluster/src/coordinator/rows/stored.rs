@@ -104,7 +104,8 @@ impl Coordinator {
                 && let Content::Value(mut row) = accepted.content
                 && let Some(body) = row.detach().filter(|body| BlockName::of(body) == digest)
             {
-                // The request makes each replica verify its copy, and repair it if it is altered.
+                // The remaining calls continue, because the request makes each replica verify its copy, and repair it
+                // if it is altered.
                 self.linger(calls, self.limits.inline_max_bytes, drop);
                 return Some(body);
             }

@@ -117,7 +117,7 @@ impl AttemptLogs {
         let fresh = coordinator.stamp(above);
         self.spare.retain(|spare| *spare > fresh);
         if self.spare.is_empty() {
-            // Their incarnation is random, so that the issuer need not advance to them.
+            // The spare stamps get a random issuer ID, so that this node's own issuer need not advance to their times.
             let incarnation = coordinator.env.random_u64();
             let offsets = self
                 .append_us
@@ -213,7 +213,7 @@ impl Log {
                         })
                     })
                 }
-                // The caller may hold the key lock of the current row.
+                // This variant takes no key lock, because the caller may hold that of the key's current row.
                 false => coordinator.swap_row_when(&row, op, until_us, async { Ok(swap) }).await,
             };
             match appended {

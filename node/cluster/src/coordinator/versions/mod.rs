@@ -56,7 +56,7 @@ pub struct KeyOptions<'a> {
     pub until_us: u64,
     /// Whether every replica must take part, rather than a quorum.
     pub needs_all_replicas: bool,
-    /// The addition to a command that deletes or amends a version.
+    /// An additional condition or effect for a command that deletes or changes a version.
     pub clause: Clause,
     /// Whether a read or a listing [holds](trellis_spec::hold) the key from its first request.
     pub is_contended: bool,
@@ -89,7 +89,7 @@ pub struct KeyResult {
     pub gate: Gate,
     /// The last stamp that the operation used.
     pub stamp: Stamp,
-    /// The attempts of a PUT that were abandoned, and should be retracted.
+    /// The stamps of a PUT's abandoned attempts, whose versions should be removed.
     pub rejected: Vec<Stamp>,
     /// The row that holds the current version and its ballot, if a quorum is known to hold them.
     pub chosen: Option<(RowId, Stamp)>,
@@ -103,7 +103,7 @@ struct Driver<'a> {
     operation: KeyOperation,
     quorum: Quorum<'a>,
     contention: Contention,
-    /// Set if the operation takes priority over writers once it has lost to them.
+    /// Set if the operation takes priority over writers once they have preempted it.
     hold: Option<&'a Hold<'a>>,
     escalation: Escalation,
     /// The command, if it only reads and can therefore start again.
@@ -244,7 +244,8 @@ impl<'a> Driver<'a> {
             coordinator,
             target,
             operation,
-            // A key that is reconciled again and again must not postpone the deadline.
+            // The deadline is strict, because an operation that repairs its key again and again would otherwise
+            // postpone it.
             quorum: Quorum::new(coordinator, place).with_strict_deadline(),
             contention: Contention::Expected,
             hold: None,
@@ -319,8 +320,8 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Backs off after a rejection, unless the key is about to be held. A read may be replaced by a new one, which the
-    /// next stamp starts.
+    /// Backs off after a rejection, unless the key is about to be held. A read may instead be replaced by a new read,
+    /// which starts when the next stamp is supplied.
     async fn prepare_retry(&mut self, retries: &mut Retries) {
         let next = (self.hold).and_then(|hold| hold.on_rejection(&mut self.escalation, &self.quorum.place));
         if next.is_none_or(|next| next.needs_backoff) {

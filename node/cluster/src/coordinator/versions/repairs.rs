@@ -14,7 +14,8 @@ use crate::coordinator::routing::place::Place;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::coordinator::{Coordinator, REPAIR_BATCH_ROWS};
 
-/// A repair that loses more often is abandoned. The next scan shows whether the winner has made it unnecessary.
+/// A repair that is preempted more often than this is abandoned. The next scan shows whether the competing operation
+/// has made it unnecessary.
 const REPAIR_RETRIES_MAX: u32 = 2;
 
 impl Driver<'_> {
@@ -49,7 +50,8 @@ impl Driver<'_> {
 }
 
 impl Coordinator {
-    /// Runs repairs concurrently, under the view and the hold of `place`.
+    /// Runs repairs concurrently on the replicas of `place`. If its requests delay other writes of the key, so do
+    /// theirs.
     #[boxed]
     async fn run_repairs<'a>(
         &'a self,

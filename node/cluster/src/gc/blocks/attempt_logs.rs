@@ -15,7 +15,7 @@ use crate::coordinator::versions::attempt_log::LogVerdict;
 use crate::coordinator::{Contention, Coordinator};
 
 impl Collector {
-    /// Examines those of these local rows that may be logs without a live version.
+    /// Examines the attempt logs among these local rows that may no longer have a live version.
     pub(super) async fn collect_attempt_logs(
         &mut self,
         partition: Partition,
@@ -53,8 +53,8 @@ impl Collector {
         Ok(())
     }
 
-    /// Whether the log's writer has finished, and no local row stores its object. A local row can be stale, so some
-    /// other logs are examined as well.
+    /// Whether the log's writer has finished, and no local row stores its object. A local row can be stale, so this
+    /// also returns true for a random sample of the logs that appear to be in use.
     fn may_be_unused(&mut self, address: &Address, log: &AttemptLog, written_us: u64) -> Result<bool, BlockStoreError> {
         let deadline_us = self.coordinator.limits.request_deadline_ms.saturating_mul(1000);
         let inquiries = log.inquiries::<NodeRules>(address);
@@ -77,14 +77,15 @@ impl Collector {
     }
 }
 
-/// Removes a log whose attempts are all dead. Returns whether it was removed, or `None` if it is in use. `local_log` is
-/// this node's copy of the log. If it is stale, the removal's guard fails.
+/// Removes a log if none of its attempts stores the object or ever can. Returns whether it was removed, or `None` if it
+/// is in use. `local_log` is this node's copy of the log. If it is stale, the removal's guard fails.
 async fn remove_if_unused(coordinator: &Coordinator, address: Address, local_log: Accepted<Row>) -> Option<bool> {
     let log = local_log.content.live().and_then(Row::attempt_log)?;
     let proofs = match coordinator.examine_attempts(&address, log, Contention::Yielding).await {
         LogVerdict::Stored(_) => return None,
         LogVerdict::Dead(proofs) => proofs,
-        // The version rows of a deleted bucket may never be decided.
+        // The attempts in a deleted bucket may stay undecided forever, so the bucket's deletion serves as the proof
+        // instead.
         LogVerdict::Undecided => {
             let mut proofs = Vec::new();
             for inquiry in log.inquiries::<NodeRules>(&address) {

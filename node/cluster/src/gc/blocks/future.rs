@@ -1,8 +1,9 @@
 //! Garbage whose deadline is far in the future, because of clock skew or because its row has a ballot from the future.
 //!
 //! No clock reaches such a deadline for years. A write had the time between its row's ballot and its deadline, so the
-//! collector waits that long on the monotonic clock instead. This only decides when an inquiry, which proves a version
-//! dead, is worth trying. After a restart, the wait starts over.
+//! collector waits that long on the monotonic clock instead. This only decides when to try an *inquiry*: the quorum
+//! operation that proves a version *dead*, so that no row refers to it or ever can. After a restart, the wait starts
+//! over.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,7 +71,7 @@ impl Collector {
             return Ok(false);
         };
         let is_live = row.content.live().is_some_and(|row| row.names(version.1));
-        // An inquiry would move the ballot of any other row into the future.
+        // If the row's ballot is not in the future already, an inquiry would move it there.
         if is_live || row.ballot.time <= self.coordinator.latest_us() {
             return Ok(false);
         }

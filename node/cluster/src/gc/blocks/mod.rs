@@ -311,7 +311,7 @@ impl Collector {
             let proof = match finding {
                 Finding::Dead(proof) => Some(proof),
                 Finding::Alive(_) => None,
-                // An inquiry may never finish behind a permanently closed gate.
+                // The replicas of a deleted bucket reject its requests, so the inquiry may never finish.
                 Finding::Unreached => deleted_with_bucket(coordinator, &version.0, version.1).await,
             };
             if let Some(proof) = proof {

@@ -1,8 +1,9 @@
 //! Skips the checks of live versions while nothing changes, because they would be most of an idle node's traffic.
 //!
-//! A version can die only if a row changes or its deadline passes. If a round finds every version alive, later rounds
-//! are *quiet* until some node stores a row, a deadline passes, or this node's references change. A quiet round still
-//! scans the local disk, but does not query other nodes. Skipping a check can only delay a deletion.
+//! An object version can become garbage (*dead*) only if a row changes, or if the deadline for writing it passes. If a
+//! round finds every version alive, later rounds are *quiet* until some node stores a row, a deadline passes, or this
+//! node's references change. A quiet round still scans the local disk, but does not query other nodes. Skipping a check
+//! can only delay a deletion.
 
 use std::time::Duration;
 

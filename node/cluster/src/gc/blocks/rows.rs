@@ -77,7 +77,8 @@ impl Collector {
                 if let Some(part) = row.and_then(Row::part)
                     && let Some(address) = Address::of_key(key.clone())
                 {
-                    // The part's blocks are read only through the dead version.
+                    // The part's blocks can be read only through the dead version, so their grace period started when
+                    // it was found dead.
                     let elapsed = self.coordinator.env.clock.monotonic().saturating_sub(since);
                     let elapsed_us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
                     let since_us = self.coordinator.env.clock.wall_us().saturating_sub(elapsed_us);

@@ -19,7 +19,7 @@ use crate::peers::logs::{locked, persist_periodically};
 /// The delay before a failed greeting is retried.
 pub const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// An idle node greets two peers in this many intervals, and no peer more often.
+/// An idle node greets two peers per this many intervals, and greets no peer more than once in that time.
 const IDLE_INTERVALS: u32 = 5;
 
 /// The signals that bring the next greeting of one peer forward.
@@ -102,7 +102,7 @@ impl PeerTrust {
     /// Greets a peer ahead of the rotation if it has sent a message and has not yet accepted this node.
     pub(super) fn greet_unless_accepted(&self, peer: PeerId) {
         let state = self.state();
-        // Two rejected nodes would trigger each other without end.
+        // A rejected node does not greet in return, because two rejected nodes would trigger each other without end.
         if state.accepted_by.contains(&peer) || state.refusal.is_some() {
             return;
         }

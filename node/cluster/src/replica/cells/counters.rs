@@ -4,8 +4,8 @@
 //! counters, because an older release wrote it, gets them from a full scan. That scan runs after each start and once a
 //! day ([`super::totals`]), and also verifies existing counters.
 //!
-//! Older releases do not update the counters. Every start is therefore recorded, and an unrecorded start invalidates
-//! them.
+//! Older releases do not update the counters. This release therefore records every start of the node, and discards the
+//! counters if it finds that a start was not recorded.
 //!
 //! A partition's *epoch* is the layout in which this node last became its replica; its rows are stored under that
 //! epoch.
@@ -194,7 +194,7 @@ impl Writer<'_> {
     pub(in crate::replica) fn discard_counters(&mut self, epoch: PartitionEpoch) -> Result<(), CellsError> {
         self.state.counted.remove(&epoch);
         self.discard_totals(epoch);
-        // The mark comes first: without it, the other rows are ignored.
+        // The mark that declares the counters complete is removed first, because without it the other rows are ignored.
         let start = physical(TALLIES, epoch, &[]);
         let keys = self.cells.rows.keys(&start, &end_of(&start), usize::MAX)?.value;
         for keys in keys.chunks(BATCH_ROWS) {
@@ -231,7 +231,7 @@ impl Writer<'_> {
         let updates = recounted
             .iter()
             .map(|(bucket, usage)| counters_change(epoch, *bucket, *usage));
-        // The mark comes last: without it, the other rows are ignored.
+        // The mark that declares the counters complete is written last, because until then the other rows are ignored.
         let rows: Batch = removals.chain(updates).chain([completeness_mark(epoch)]).collect();
         let mut written_at = Position::default();
         for rows in rows.chunks(BATCH_ROWS) {

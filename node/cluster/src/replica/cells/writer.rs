@@ -151,7 +151,8 @@ impl<'a> Writer<'a> {
                     Change::Put(Bytes::copy_from_slice(&body)),
                 ));
             }
-            // The sole replica has lost the body. An earlier one must not take its place.
+            // The new value comes without its body, because the sole replica has lost it. The body of an earlier value
+            // must not take its place.
             None if !same_value && has_separate_body(after) => {
                 if body_digest(before) != body_digest(after) {
                     let body = physical(INLINE_BODIES, epoch, key);
@@ -221,7 +222,7 @@ impl<'a> Writer<'a> {
         let (mut removed, mut changes, absent) = (Vec::with_capacity(keys.len()), Batch::new(), Cell::default());
         for key in keys {
             let (before, has_body) = match self.cells.load(epoch, key, Fetch::Head) {
-                // The recount that follows corrects the digests and counters.
+                // The totals are discarded, so that a recount corrects the digests and counters.
                 Err(error) if error.is_corrupt() => {
                     self.discard_totals(epoch);
                     (Cell::default(), true)
@@ -237,7 +238,7 @@ impl<'a> Writer<'a> {
         for (key, before) in &removed {
             self.stage_counters(epoch, key, before, &absent, &mut changes)?;
         }
-        // Only the last value of a counter is written.
+        // A counter can have several changes, and the map keeps only the last one.
         let changes: BTreeMap<Bytes, Change> = changes.into_iter().collect();
         let position = self.apply_counted(epoch, changes.into_iter().collect(), SpaceClass::Upkeep)?;
         for (key, before) in &removed {

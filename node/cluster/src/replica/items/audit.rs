@@ -106,7 +106,8 @@ impl ItemReplica<'_> {
         })
     }
 
-    /// Replaces a corrupt row of the vector. Anti-entropy restores the dots that are not in memory either.
+    /// Replaces a corrupt row of the vector from the copy in memory. Anti-entropy repair restores any dots that this
+    /// copy lacks.
     pub(crate) fn restore_vector(&self, context: RequestContext, physical_key: &[u8]) -> Result<(), ReplicaError> {
         self.writing_items(context, |writer| {
             writer.rewrite_vector()?;
@@ -136,8 +137,9 @@ impl ItemWriter<'_> {
                 step.incomplete.push(key.clone());
             }
             let mut sums = loaded.sums;
-            // Otherwise a replica that never received a lost value could have the same digest. It would then skip the
-            // pages of a sync, which report the loss, and take the value for replaced.
+            // Lost values must change the digest. Otherwise a replica that never received such a value could have the
+            // same digest. That replica would skip the pages of a sync, which report the loss, and assume that the
+            // value was replaced.
             if !loaded.rows.lost().is_empty() {
                 sums.row_digest = sums
                     .row_digest

@@ -71,8 +71,8 @@ impl ChangeLogs {
         }
     }
 
-    /// The first `limit` keys of a range, in its direction, whose items may outdate the marker. Returns `None` if the log
-    /// does not reach back to the marker. `vector` is the partition's current vector.
+    /// The first `limit` keys of a range, in its direction, whose items may have writes that the marker does not cover.
+    /// Returns `None` if the log does not reach back to the marker. `vector` is the partition's current vector.
     pub(super) fn keys_since(
         &self,
         (epoch, vector): (PartitionEpoch, &VersionVector),

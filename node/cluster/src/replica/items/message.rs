@@ -38,7 +38,7 @@ pub(crate) enum ItemCall {
     Item(RowKey, Request<Blob>),
     /// Requests a page of a range.
     Scan(ScanRequest),
-    /// Requests an item of the range that outdates the marker, as soon as there is one.
+    /// Requests an item of the range with a write that the marker does not cover, as soon as there is one.
     WatchRange(ItemRange, Marker),
     /// Requests the totals of at most this many partition keys.
     Index(ItemRange, u32),

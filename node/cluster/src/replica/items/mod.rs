@@ -153,7 +153,8 @@ impl ItemReplica<'_> {
             true => Some(slots.acquire().await),
             false => None,
         };
-        // The size of other replies is known only afterwards. Every request can be repeated.
+        // The size of other replies is known only once they are built. If a large one finds no free slot, the request
+        // is executed again after waiting for one, which is safe for every request.
         let served = loop {
             let served = self.execute(context, call, watch).await?;
             let has_values = matches!(served.reply, ItemReply::Item(Response::Values(_)) | ItemReply::Range(_));
@@ -268,7 +269,8 @@ impl ItemReplica<'_> {
                 digests,
                 response: response.redact(),
             });
-            // Deletes and the offers that reads depend on may use the reserve of a disk that is nearly full.
+            // Deletes, and the read repairs (*offers*) that reads depend on, may use the reserve of a disk that is
+            // nearly full.
             let is_insert = matches!(request, Request::Write(value) if value.is_live());
             writer.commit(&batch, if is_insert { SpaceClass::New } else { SpaceClass::Upkeep })?;
             let reply = match (response, watch) {

@@ -149,8 +149,9 @@ impl ItemReplica<'_> {
                 if own_items.get(key).and_then(LoadedItem::digest) == Some(digest) {
                     own_items.remove(key);
                 } else {
-                    // The item has changed here since the request. The source still has it as it was. The snapshot has
-                    // no content, so its values are exported as lost, which leaves them as they are here.
+                    // The item has changed here since the request. The source omitted it because it has the earlier
+                    // state, so the snapshot stands in for the source's copy. The snapshot has no content, so its
+                    // values are exported as lost, which leaves the local values unchanged.
                     page.rows.insert(key.clone(), earlier.rows.export::<NodeRules>());
                 }
             }

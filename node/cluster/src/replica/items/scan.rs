@@ -121,8 +121,8 @@ impl ItemReplica<'_> {
         })
     }
 
-    /// Watches a range, and searches it for a change that outdates the marker. The watch is registered first, so that
-    /// it reports the changes that the search has already passed.
+    /// Watches a range, and searches it for a change that the marker does not cover. The watch is registered first, so
+    /// that it reports the changes that the search has already passed.
     pub(super) async fn watch_range(
         &self,
         context: RequestContext,

@@ -177,7 +177,8 @@ impl RowRepair<'_> {
         let change = match physical_key.first() {
             Some(&(CEILINGS | DISAGREEMENTS | FLOORS | TALLIES)) => return self.rewrite_in_partition(physical_key),
             Some(&LAYOUTS) if self.replica.layouts.rewrite(physical_key)? => return Ok(Corrupt::Resolved),
-            // A mark has no effect while the block has a reference.
+            // A block's deletion mark can be rewritten safely, because it has no effect while the block has a
+            // reference.
             Some(&BLOCK_MARKS) => Change::Put(encode(&derived::mark(self.replica.env.clock.wall_us()))),
             // The scrub starts over, the next start counts the usage again, and the date is recorded again.
             Some(&(SCRUB | COUNTED_AT | CLOCK)) => Change::Remove,
@@ -210,7 +211,8 @@ impl RowRepair<'_> {
                 let watermark = derived::watermark::<NodeRules>(now_us, rows.ceiling(partition)?);
                 Change::Put(encode(&watermark))
             }
-            // Only the presence of a mark matters, and a superfluous one is harmless.
+            // This row flags a key whose current row may disagree with its versions. Only its presence matters, and a
+            // superfluous one is harmless.
             _ => Change::Put(encode(&())),
         };
         let row = (Bytes::copy_from_slice(physical_key), change);
@@ -284,7 +286,7 @@ impl RowRepair<'_> {
         {
             tracing::error!(key = %altered.escape_ascii(), "an inline body does not match its digest; check the memory and the disk");
             let listed = corrupt_key(&physical(INLINE_BODIES, epoch, altered));
-            // After a failure, the next read lists it.
+            // If this write fails, the next read lists the body as corrupt.
             let _ =
                 (self.replica.cells.rows).apply_within(vec![(listed, Change::Put(Bytes::new()))], SpaceClass::Upkeep);
         }

@@ -108,9 +108,9 @@ impl RowReplica<'_> {
 
     /// Reports the stamp that this node holds for each of these rows.
     ///
-    /// An absent row is not reported with the purge watermark, which the purges of other rows may have raised just as
-    /// high. A sync that started before the tombstone was written could still copy the deleted value below the
-    /// watermark.
+    /// The purge watermark does not stand in for the stamp of an absent row, because the purges of other rows may have
+    /// raised it without this replica ever holding the tombstone. A sync that started before the tombstone was written
+    /// could still copy the deleted value below the watermark.
     pub async fn report(&self, context: RequestContext, keys: &[RowKey]) -> Result<CallReply, ReplicaError> {
         if keys.len() > REQUEST_MAX_ROWS {
             return Ok(CallReply::Failed);

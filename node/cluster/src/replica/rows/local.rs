@@ -47,7 +47,8 @@ impl RowReplica<'_> {
                     operation: Operation::Report(fetch),
                 };
                 let reply = self.replica.serve_step(request).await?;
-                // The next comparison should end before this one is too old for the reader.
+                // Schedules a comparison early, so that it finishes before the result of the last one is too old for
+                // this reader.
                 if let CallReply::Local(Response::Report { report, .. }) = &reply
                     && report.staleness_ms.is_none_or(|ms| ms > max_stale_ms / 2)
                 {

@@ -43,7 +43,8 @@ impl RowReplica<'_> {
             operation: Operation::Row(request),
         };
         let call_reply = self.replica.serve_step(step_request).await?;
-        // Clients read objects through their gate. A read without it is a repair, or follows a failed authentication.
+        // Clients name the gate when they read an object. A read without it is a repair, or follows a body's failed
+        // authentication, so the stored body is verified.
         if let (None, Request::Read(Fetch::Full), CallReply::Row { reply, .. }) = (gate, request, &call_reply)
             && let Reply::Row {
                 accepted: Some(accepted),

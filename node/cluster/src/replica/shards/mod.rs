@@ -59,7 +59,8 @@ impl ShardReplica<'_> {
         mut context: RequestContext,
         header: &Header,
     ) -> Result<RequestContext, ReplicaError> {
-        // This target has no shard, so the fence rejects nothing yet. A scan checks it after it has read its rows.
+        // The request addresses the fence's own row, which belongs to no shard, so the fence rejects nothing yet. A
+        // scan checks the fence after it has read its rows.
         let fence_key = Fence::key(header.fence.shard);
         let request = StepRequest {
             context,

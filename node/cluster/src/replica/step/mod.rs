@@ -33,8 +33,9 @@ use super::versions::gate_row;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use stored::{Keys, Lock, StoredKey};
 
-/// The number of adoptions after which a request fails. It can need one each for its view, its purge watermark, its
-/// fence and two gates. More mean that a malformed row is in the way.
+/// The number of *adoptions* after which a request fails. An adoption stores newer state that the request carries. A
+/// request can need one each for its view, its purge watermark, its fence and two gates. More mean that a malformed row
+/// is in the way.
 const ADOPTIONS_MAX: usize = 5;
 
 /// A request about one row or one object key.

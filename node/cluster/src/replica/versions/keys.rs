@@ -1,6 +1,7 @@
 //! The keys under which a replica stores the [marks](trellis_spec::replica#marks) and the versions of an object key.
 //!
-//! A partition's *epoch* is the layout in which this node last became its replica.
+//! A *mark* records that a key's current row may not point to its newest version. A partition's *epoch* is the layout
+//! in which this node last became its replica.
 
 use trellis_spec::row::VersionedKey;
 use trellis_spec::stamp::Stamp;

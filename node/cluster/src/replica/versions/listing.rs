@@ -184,7 +184,7 @@ impl VersionReplica<'_> {
     ) -> Result<Versioned<Range<V>>, CellsError> {
         let from = start.unwrap_or_else(|| table(range.bucket, &range.from));
         let to = successor(&table(range.bucket, &range.prefix));
-        // A current row and a null version can accompany every version.
+        // Each table gets half of the size limit, because a current row and a null version can accompany every version.
         let max_bytes = self.replica.limits.scan_max_bytes.div_ceil(2);
         let limit = self.replica.pull_limit(range.limit);
         self.replica

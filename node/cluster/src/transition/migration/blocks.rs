@@ -149,7 +149,8 @@ impl<S: Scope> PartitionSync<'_, S> {
     ) -> Result<Option<UnavailableBlock>, Interrupted> {
         let PendingReference { reference, holders } = pending;
         let (block_store, partition, name) = (self.block_store(), self.place.partition, reference.block);
-        // The reference is checked first, because referenced data cannot be deleted before the second check.
+        // The reference is checked before the data, because data that has a reference cannot be deleted between the two
+        // checks.
         let refers = block_store.refers(partition, &reference)?;
         let is_here = block_store.data(name).await == Data::Verified;
         if refers && is_here || !refers && self.is_dead_in_repair(&reference).await {
@@ -203,7 +204,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                 }
                 Ok(CallReply::Full) => return Err(Interrupted::Full),
                 Ok(_) => {}
-                // The next holder's copy could not be stored either.
+                // The local disks are unavailable, so another holder's copy could not be stored either.
                 Err(error @ BlockStoreError::Blocks(BlocksError::Away { .. } | BlocksError::Closed(_))) => {
                     return Err(Interrupted::BlockStore(error));
                 }

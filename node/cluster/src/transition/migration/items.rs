@@ -113,7 +113,8 @@ impl<S: Scope> PartitionSync<'_, S> {
             };
             return Some(state);
         }
-        // An older version has no items. It must still adopt the view, or it could accept some after an upgrade.
+        // A node of an older release has no items. It must still adopt the view, or it could accept items under an
+        // older view after an upgrade.
         let envelope = self.place.envelope(Call::Leaves(Digest::default()));
         let call = calls.call(node, Lane::Control, envelope, Payload::Nothing);
         let (reply, _) = self.coordinator.env.timeout(self.step_timeout(), call).await.ok()?;
@@ -155,7 +156,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         tokio::select! {
             biased;
             received = calls.transfer(node, Lane::Bulk, self.step_timeout(), pending_reply) => received?.reply,
-            // The page could not be imported, so it is not worth transferring.
+            // After a view change the page could not be imported, so it is not worth transferring.
             () = self.until_view_changes() => None,
         }
     }

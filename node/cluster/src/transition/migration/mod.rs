@@ -108,8 +108,8 @@ impl Interrupted {
 
 /// Resolves bucket deletions that block a sync.
 pub trait Gatekeeper: Send + Sync {
-    /// Determines whether a bucket is deleted, when its gate prevents a row from being settled. An abandoned deletion
-    /// is undone, so that the row does not wait forever.
+    /// Determines whether a bucket is deleted, when replicas reject the repair of a row because of its deletion. An
+    /// abandoned deletion is undone, so that the row does not wait forever.
     fn behind_gate(&self, bucket: BucketId) -> Boxed<'_, GatedRow>;
 }
 
@@ -196,7 +196,7 @@ impl Migrator {
             changes.mark_unchanged();
             let remaining = self.work().await;
             let changed = changes.changed();
-            // An idle run removes data that arrived after its partition was deleted.
+            // Runs continue while idle, to remove data that arrived after its partition was deleted.
             let delay = if remaining == 0 { idle } else { delay };
             let _ = self.coordinator.env.timeout(delay, changed).await;
         }

@@ -46,8 +46,8 @@ impl<S: Scope> PartitionSync<'_, S> {
         let bucket = loop {
             match router.route::<NodeRules>(shard, &object, fence.as_ref()) {
                 RepairRoute::InPartition => return Ok(false),
-                // A rolled-back map would skip rows that the shard serves, and the previous owners would then drop
-                // them.
+                // A forced layout may have rolled back the shard map. Such a map would make the sync skip rows that the
+                // shard serves, and the previous owners would then drop them.
                 _ if !coordinator.allows_deletion() && self.place.view.lo < coordinator.recovery.metadata_lost() => {
                     return Err(Interrupted::Unreached);
                 }

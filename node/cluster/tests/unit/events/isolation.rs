@@ -101,7 +101,7 @@ async fn rejected_events_do_not_block_other_buckets_and_are_not_lost() {
     change_in(&queue, "healthy", "first", STUCK).await;
     start_senders(&[Some(queue.clone())]);
     assert_eq!(receiver.next().await, "healthy/first");
-    // More failures than one attempt has lanes, so the first attempt has been recorded.
+    // One attempt sends at most eight requests at once, so after nine failures the first attempt has been recorded.
     receiver.wait_for_failures(9).await;
     change_in(&queue, "healthy", "second", STUCK + 1).await;
     assert_eq!(receiver.next().await, "healthy/second");
@@ -146,7 +146,7 @@ async fn bucket_that_waits_for_another_node_does_not_block_other_buckets() {
     assert_eq!(receiver.next().await, "healthy/key");
     receiver.wait_for_failures(1).await;
 
-    // Dropping the older event also releases the other node.
+    // Dropping the older event also lets the other node deliver the events that were waiting for it.
     assert_eq!(first.drop_events(NAME, "stuck", None).await.unwrap().dropped, 1);
     receiver.is_fixed.store(true, Ordering::Relaxed);
     for _ in 0..BATCH_EVENTS {

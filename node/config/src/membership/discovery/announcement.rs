@@ -33,7 +33,7 @@ pub(super) enum State {
     Member { initial_layout: String },
 }
 
-/// The role that a node would have in a new cluster.
+/// The zone and capacity that a node would have in a new cluster, and the settings that it expects of that cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     pub zone: String,

@@ -88,7 +88,7 @@ impl Discovery<'_> {
             state,
         };
         let callers = RefCell::default();
-        // Both run in one task, so no announcement is sent once a layout has been chosen.
+        // Announcing and searching run in one task, so no announcement is sent once a layout has been chosen.
         let (layout, members) = tokio::select! {
             never = self.announce(&endpoint, listener, &own, &callers) => match never {},
             result = self.search(&endpoint, &own, &callers) => result?,
@@ -136,8 +136,9 @@ impl Discovery<'_> {
         loop {
             let callers_before = callers.borrow().len();
             let replies = join_all(peers.iter().map(|peer| self.query(endpoint, own, peer))).await;
-            // A first-time caller may be creating a cluster because this node announced that it is new. If the caller
-            // replaces a member that has just lost its disk, a reply of this round may have that member's layout.
+            // Repeat the round if another new node has queried this node for the first time. That node may now be
+            // creating a cluster, because this node announced that it is new. If it replaces a member that has just
+            // lost its disk, a reply of this round may still have that member's layout, and must not be adopted.
             if callers.borrow().len() != callers_before {
                 continue;
             }

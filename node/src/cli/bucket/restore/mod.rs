@@ -75,7 +75,7 @@ struct Job<'a> {
 #[derive(Debug, Clone, Copy)]
 enum Pass {
     Preview,
-    /// The pass that makes the changes, with the number of them that the preview found.
+    /// The pass that makes the changes, with the number of changes that the preview found.
     Write(u64),
 }
 

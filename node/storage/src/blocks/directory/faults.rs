@@ -36,13 +36,13 @@ impl BlockDir {
         true
     }
 
-    /// Does the work that opening a read-only directory had to skip. It starts with a write, because a file system can
-    /// reject writes without being marked as read-only.
+    /// Does the work that opening a read-only directory had to skip. The first step is a test write, because a file
+    /// system can reject writes without being marked as read-only.
     fn finish_opening(&self) -> Result<(), BlocksError> {
         let incoming = self.dir.join(INCOMING_DIR);
         let clean = || -> io::Result<()> {
             match touch_dir(self.files.as_ref(), &self.dir.join(SCRATCH_FILE)) {
-                // A full disk must accept deletions.
+                // A full disk still counts as writable, so that blocks can be deleted from it.
                 Err(error) if is_full(&error) => {}
                 changed => changed?,
             }

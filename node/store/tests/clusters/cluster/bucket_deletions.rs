@@ -73,7 +73,7 @@ fn may_have_been_read_is_true_unless_a_majority_rules_it_out() {
         let (written_row, other_row) = (cluster.target("written"), cluster.target("other"));
         let before = new_stamp(1);
         cluster.put(0, "written", &body).await.unwrap();
-        // After this delay, a new stamp is greater than that of any earlier write.
+        // After this delay, a new ballot is greater than that of any earlier write.
         simulation.sleep(Duration::from_millis(10)).await;
         let after = new_stamp(1);
         let coordinator = &cluster.nodes[1].coordinator;

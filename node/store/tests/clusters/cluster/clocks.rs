@@ -161,7 +161,7 @@ impl Cluster {
         request.await.unwrap();
     }
 
-    /// Overwrites a key in every way that has a deadline. It ends with the content `large(9)`.
+    /// Overwrites a key with every kind of write that has a deadline. The final content is `large(9)`.
     async fn overwrite_in_every_way(&self, name: &str) {
         for node in 0..self.nodes.len() {
             self.put(node, name, &large(node as u8)).await.unwrap();

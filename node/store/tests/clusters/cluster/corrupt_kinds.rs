@@ -25,7 +25,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const REPAIR_TIME: Duration = Duration::from_secs(15);
 const SMALL: Bytes = Bytes::from_static(b"small");
 
-/// The tables of the row store, with the first letter of the key for registers. Block marks have separate tests.
+/// The kinds of rows: the letter of a table, followed for replicated rows by the first letter of their key. *Block
+/// marks*, which flag blocks that have no references left, have separate tests.
 const KINDS: &str = "ha hb hc he hg hk hl hm hn ho hp hu hv ia ib ic io ip iv B K P U V W c f l r s u";
 /// The kinds that can be derived from other rows of the same replica, or from the bucket's row.
 const DERIVED_KINDS: &str = "hc hg ic B K P U W c f l r s u";
@@ -59,7 +60,8 @@ impl Cluster {
         Cluster::start_with_limits(simulation, nodes, nodes.into(), limits).await
     }
 
-    /// Nodes whose versioned bucket has rows of every kind except fences, which need more nodes than replicas.
+    /// Nodes whose versioned bucket has rows of every kind except the *fences* that record the ranges of shards.
+    /// Splitting a bucket into shards needs more nodes than replicas.
     async fn with_every_kind(simulation: &Simulation, nodes: u8) -> Self {
         let cluster = Cluster::with_short_deadlines(simulation, nodes).await;
         let (store, bucket, origin) = (&cluster.nodes[0].store, &cluster.bucket, &origin());
@@ -98,7 +100,7 @@ impl Cluster {
         cluster.insert_item(item_key()).await;
         store.create_key("key", false).await.unwrap();
         store.create_encryption_key("secret").await.unwrap();
-        // A failed deletion leaves the gates of the items.
+        // A failed bucket deletion leaves *gates*, the rows with which it had blocked writes of items.
         assert_eq!(
             store.delete_bucket(origin, bucket).await,
             Err(StoreError::BucketNotEmpty)
@@ -119,7 +121,7 @@ impl Cluster {
         (!corrupt.is_empty() || read.is_err()).then(|| format!("{kind}: {corrupt:?}, {read:?}"))
     }
 
-    /// Reads every object, the item and the control rows through the first node.
+    /// Reads every object, the item and the cluster-wide metadata through the first node.
     async fn read_everything(&self) -> Result<(), StoreError> {
         let store = &self.nodes[0].store;
         assert_eq!(
@@ -149,7 +151,7 @@ impl Cluster {
         self.insert_item(ItemKey { sort, ..item_key() }).await;
     }
 
-    /// Runs the collector long enough to delete the blocks that it finds dead.
+    /// Runs the garbage collector long enough to delete the blocks that it finds unused.
     async fn collect(&self, simulation: &Simulation) {
         let mut collector = Collector::new(self.nodes[0].coordinator.clone());
         for _ in 0..4 {
@@ -283,7 +285,7 @@ fn a_block_with_a_corrupt_mark_is_collected_only_if_it_has_no_reference() {
             cluster.put(0, "large", &large()).await.unwrap();
             let mut keys = cluster.stored_rows().into_iter().map(|(key, _)| key);
             let reference = keys.find(|key| key[0] == BLOCK_REFERENCES).unwrap();
-            // The key of a mark is that of a reference without the version.
+            // The key of a block mark is that of the block's reference, without the version ID.
             let mark = [&[BLOCK_MARKS], &reference[1..reference.len() - 16]].concat();
             let mut batch = vec![(mark.into(), Change::Put(Bytes::new()))];
             if !is_referenced {

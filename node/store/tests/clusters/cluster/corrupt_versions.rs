@@ -135,7 +135,8 @@ impl Cluster {
         assert_ne!(self.corrupt_on_node(0, is_lost), 0);
     }
 
-    /// Marks rows as corrupt as log compaction does, and lists them as the scrub does. Returns their number.
+    /// Flags rows as corrupt, as log compaction does, and lists them for repair, as the scrub does. Returns their
+    /// number.
     pub(super) fn corrupt_on_node(&self, node: usize, is_lost: impl Fn(&[u8]) -> bool) -> usize {
         let rows = &self.nodes[node].coordinator.replica.cells().rows;
         let mut corrupt_keys = rows.keys(&[], &[u8::MAX], usize::MAX).unwrap().value;
@@ -158,7 +159,7 @@ impl Cluster {
     }
 }
 
-/// Whether a key of the row store is in `table` and belongs to a register whose key starts with `letter`.
+/// Whether a key of the row store is in `table` and belongs to a replicated row whose key starts with `letter`.
 pub(super) fn is_in(stored_key: &[u8], table: u8, letter: u8) -> bool {
     stored_key[0] == table && stored_key.get(PREFIX_BYTES) == Some(&letter)
 }
@@ -285,7 +286,7 @@ fn a_single_node_restores_the_body_of_a_current_version_from_its_copy() {
 }
 
 impl Cluster {
-    /// Corrupts the metadata of a version. The position counts from the newest one.
+    /// Corrupts the metadata of the version at index `position`, counting from the newest one.
     fn corrupt_version(&self, position: usize) {
         let rows = self.stored_rows().into_iter().map(|(key, _)| key);
         let rows: Vec<Bytes> = rows.filter(|key| is_in(key, HEADS, b'v')).collect();

@@ -33,7 +33,7 @@ impl Cluster {
         assert!(self.nodes[node].durable.rows.flip_bit_in(&body(byte)));
     }
 
-    /// Replaces a row's metadata with the marker that log compaction leaves for a corrupt value.
+    /// Replaces a row's metadata with the placeholder that log compaction leaves for a corrupt value.
     fn corrupt_metadata(&self, node: usize, name: &str) {
         let (address, coordinator) = (self.address(name), &self.nodes[node].coordinator);
         let epoch = coordinator

@@ -57,7 +57,7 @@ fn idle_nodes_send_few_requests_and_keep_local_reads_fresh() {
             assert!(read.await.is_some());
         }
 
-        // A replica that is cut off must not renew its bound.
+        // A replica that is cut off must stop serving local reads once its data may be older than the limit.
         for other in 1..3 {
             cluster.world.network.cut(cluster.peer_id(0), cluster.peer_id(other));
         }

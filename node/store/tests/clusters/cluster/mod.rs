@@ -75,7 +75,7 @@ struct World {
 /// The state that survives a node's restart.
 #[derive(Clone, Default)]
 struct DurableState {
-    /// The recorded commit positions of its peers.
+    /// How far each peer's commit log was last seen to extend, which reveals a peer that was restored from a copy.
     peer_logs: Arc<Mutex<PeerLogs>>,
     rows: MemoryDisk,
     blocks: MemoryBlockDisk,
@@ -472,7 +472,7 @@ fn row_with_a_future_stamp_does_not_block_later_writes() {
         cluster.put(1, "object", &body).await.unwrap();
         jump(&cluster, -HOUR_US);
         for name in ["object", "another"] {
-            // After a restart, that row is a replica's only source of a future stamp.
+            // After a restart, the row of `object` is a replica's only source of a ballot from the future.
             for node_index in 0..3 {
                 if node_index != 0 || name == "object" {
                     let rows = cluster.nodes[node_index].durable.rows.clone();

@@ -19,7 +19,7 @@ const OUTSIDER: usize = 3;
 const SECOND: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Three replicas in the first format, and a node without a role that appears to run an older release.
+    /// Three replicas in the oldest data format, and a node without a role that appears to run an older release.
     async fn with_older_node(simulation: &Simulation) -> Self {
         let cluster = Cluster::start(simulation, 4, 3).await;
         let outsider = &cluster.nodes[OUTSIDER].member;

@@ -309,7 +309,7 @@ fn items(layout: &Layout) -> Vec<(String, Vec<u8>)> {
     ]
 }
 
-/// A map with two shards, whose source is still removing the range that has moved.
+/// A shard map with two shards. A range of keys has moved, and the source shard is still removing its rows.
 fn shard_map() -> ShardMap {
     let usage = |objects, is_exact| Usage {
         objects,

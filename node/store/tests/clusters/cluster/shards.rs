@@ -128,7 +128,7 @@ fn a_move_of_inline_bodies_finishes_on_slow_links() {
         };
         let before: u64 = peers().map(sent_by).sum();
         cluster.split(&simulation, 0).await;
-        // One copy reaches the node that drives the move, and one each replica of the destination.
+        // One copy of the rows reaches the node that drives the move, and one reaches each replica of the destination.
         let sent = peers().map(sent_by).sum::<u64>() - before;
         assert!(sent < 9 * bytes / 2, "{sent} for {bytes}");
         assert_eq!(cluster.get(1, "n63").await.unwrap()[0], 63);

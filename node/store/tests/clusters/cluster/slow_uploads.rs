@@ -11,7 +11,7 @@ use trellis_storage::BlockName;
 use super::slow_fetches::{MIB, SECOND, SLOW_BYTES_PER_S, distinct_body, min_transfer_time};
 use super::{Cluster, INLINE_MAX_BYTES, Simulation};
 
-/// Long enough for the copies that the majority did not need.
+/// Long enough for the blocks to reach the replicas that the upload did not wait for.
 const DRAIN_TIME: Duration = Duration::from_secs(20);
 
 impl Cluster {

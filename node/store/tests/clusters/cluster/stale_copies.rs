@@ -13,11 +13,11 @@ const NEW: Bytes = Bytes::from_static(b"new");
 const RESTORED: usize = 0;
 const WITNESS: usize = 1;
 const ABSENT: usize = 2;
-/// More starts than the snapshot is missing commits.
+/// The number of restarts. Each adds a commit, and together they exceed the commits that the snapshot is missing.
 const RESTARTS: usize = 20;
 
 impl Cluster {
-    /// Three nodes, of which only `WITNESS` has the last write. It is offline, and `RESTORED` has started from a
+    /// Three nodes, of which only `WITNESS` has the last write. `WITNESS` is offline, and `RESTORED` has started from a
     /// snapshot.
     async fn with_restored_node(simulation: &Simulation) -> Self {
         let mut cluster = Cluster::three_nodes(simulation).await;
@@ -30,7 +30,8 @@ impl Cluster {
             rows: durable.rows.copy(),
             blocks: durable.blocks.clone(),
         };
-        // An earlier release mistakes the commit of the next start for the first of these.
+        // Write several times, because an earlier release would mistake the commit that the restored node makes at
+        // startup for the first of these writes.
         for _ in 0..3 {
             cluster.put(RESTORED, "object", &NEW).await.unwrap();
         }

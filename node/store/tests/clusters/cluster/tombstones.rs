@@ -71,7 +71,7 @@ impl Cluster {
         replica.cells().floor(epoch).unwrap().value.unwrap_or_default()
     }
 
-    /// Sends a request for a row to one node, under the current view.
+    /// Sends a request for a row to one node, under the current layouts.
     pub(super) async fn send_row_request(
         &self,
         from: usize,
@@ -243,7 +243,7 @@ fn tombstone_is_not_purged_while_one_replica_holds_a_newer_value() {
         cluster.delete(0, "object").await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
         let tombstone = cluster.object_rows(0).remove(0).cell.ballot();
-        // Both stamps are then too old for anti-entropy, and the periodic rounds have not purged the tombstone yet.
+        // Both writes are then too old for anti-entropy repair, but the tombstone has not been purged yet.
         simulation.sleep(AGE * 3 / 4).await;
         let newer = Stamp::new(tombstone.time + 1, 1);
         let unacknowledged = Request::Write(object.cell.accepted.clone().unwrap().with_ballot(newer));

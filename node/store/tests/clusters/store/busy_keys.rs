@@ -321,7 +321,7 @@ fn deleted_versions_are_skipped_although_every_replica_has_missed_a_deletion() {
             let node = (offline + 1) % 3;
             cluster.network.cut(peers[node], peers[offline]);
             cluster.delete_through(node, &id).await;
-            // The deletion is not sent again after this time.
+            // After this time, the deletion is no longer resent to the replica that missed it.
             cluster.simulation.sleep(Duration::from_secs(10)).await;
             cluster.network.heal();
         }

@@ -65,8 +65,8 @@ impl Cluster {
     }
 }
 
-/// Pauses a writer after `polls` polls, deletes its key, and resumes it. Its clock stops during the pause, as in a
-/// suspended virtual machine, so it cannot detect that time has passed.
+/// Pauses a writer after its future was polled `polls` times, deletes its encryption key, and resumes it. The writer's
+/// clock stops during the pause, as in a suspended virtual machine, so it cannot detect that time has passed.
 fn pause_writer(write: Write, polls: usize) -> Outcome {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(simulation).await;

@@ -102,7 +102,7 @@ fn a_legal_hold_protects_only_the_key_of_its_version() {
 #[test]
 fn a_lock_that_races_with_the_deletion_either_keeps_the_key_or_fails() {
     let mut outcomes = Vec::new();
-    // The lock is requested when the deletion has been polled this often.
+    // The lock is requested after the future of the deletion has been polled `polls` times.
     for polls in 0.. {
         let is_locked = Simulation::run(3, |simulation| async move {
             let cluster = start(simulation).await;

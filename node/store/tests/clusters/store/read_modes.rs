@@ -119,7 +119,7 @@ fn a_local_read_takes_no_round_trip_and_a_write_takes_one() {
             let cluster = Cluster::with_local_reads(simulation, bounded()).await;
             if versioning == Versioning::Enabled {
                 cluster.configure(versioning, None).await;
-                // The site's replica receives the gate.
+                // The site's replica receives the bucket's *gate*, the row that records its versioning state.
                 cluster.sleep(SETTLE_TIME).await;
             }
             assert_local(&cluster.read_at_site("old", Guarantee::Bounded).await, b"from before");
@@ -150,7 +150,7 @@ fn a_token_sends_a_read_past_a_lagging_replica() {
 
         let read = cluster.read_at_site("old", Guarantee::Session(Some(token))).await;
         assert_eq!((read.result.unwrap(), read.staleness), (b"replaced".to_vec(), None));
-        // That read has repaired and confirmed the row.
+        // That read has repaired the row, and told the site's replica that a majority has accepted it.
         cluster.sleep(Duration::from_millis(10)).await;
         let session = Guarantee::Session(Some(read.token));
         assert_local(&cluster.read_at_site("old", session).await, b"replaced");
@@ -200,7 +200,7 @@ fn a_site_without_a_quorum_serves_until_its_limits() {
         let offline = cluster.read_at_site("parts", Guarantee::Bounded).await;
         assert_local(&offline, &content);
         assert!(offline.staleness > Some(MAX_STALE));
-        // The local copy of the bucket has authorised no other request.
+        // The bucket's row was read without a quorum, so it must not have been cached for other requests.
         let lookup = cluster.stores[SITE].bucket(&cluster.bucket.name).await;
         assert!(matches!(lookup, Err(StoreError::Unavailable(_))));
 

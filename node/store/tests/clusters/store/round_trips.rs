@@ -259,10 +259,10 @@ fn upload_is_reopened_if_its_claim_has_no_manifest() {
         leave_claim(&client, &upload, &request, vec![10]).await;
 
         let complete = || client.complete("film", &upload, &request, WriteCondition::none());
-        // The claim has not expired, so its coordinator may still be running.
+        // The interrupted completion has not reached its deadline, so its coordinator may still be running.
         assert_eq!(complete().await, Err(StoreError::SlowDown));
         client.simulation.sleep(Duration::from_secs(60)).await;
-        // The first request finds the claim abandoned and reopens the upload. The client's retry completes it.
+        // The first request finds that completion abandoned, and reopens the upload. The client's retry completes it.
         assert_eq!(complete().await, Err(StoreError::SlowDown));
         assert_eq!(complete().await, Ok(()));
         let size = 2 * usize::try_from(PART_MIN_BYTES).unwrap();
@@ -292,8 +292,9 @@ fn rejected_retry_of_a_completion_does_not_let_an_abort_overtake_the_first_reque
     });
 }
 
-/// Creates the state that a coordinator leaves if it stops after it has claimed an upload for completion. The manifest,
-/// which lists the parts, has pages of these sizes, and none of them is stored.
+/// Creates the state that a coordinator leaves if it stops just after it has *claimed* an upload, by recording its
+/// completion in the upload's row. The manifest, which lists the parts, has pages of these sizes, and none of them is
+/// stored.
 async fn leave_claim(client: &Client, upload: &UploadId, request: &CompletionBody, page_bytes: Vec<u64>) {
     let store = client.store();
     let id = parse_upload_id(upload).unwrap();

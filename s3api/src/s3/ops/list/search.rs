@@ -129,7 +129,7 @@ async fn filter_locally(
             if candidates.len() > 0 && (objects.len() == limit || now() >= deadline) {
                 return Ok(SearchPage { objects, next });
             }
-            // The evaluation of a large policy can take milliseconds.
+            // Let other tasks run, because the evaluation of a large policy can take milliseconds.
             tokio::task::coop::consume_budget().await;
         }
         match page.next {
@@ -160,7 +160,7 @@ fn may_read_all(request: &S3Request, bucket: &BucketInfo, group: Protected, pref
     let start = format!("{}/{prefix}", bucket.name);
     let policy = authorizer.rules().parsed_policy();
     let is_uniform = policy.is_none_or(|policy| policy.is_uniform(&request.caller, action(group), &start, has_grant));
-    // An ACL can only add permissions, so an object without one stands for all.
+    // An ACL can only add permissions, so it suffices to check one sample object that has no ACL.
     let sample = ObjectKey::parse(format!("{prefix}a"));
     is_uniform
         && sample.is_ok_and(|key| authorizer.may_read(action(group), &key, &placeholder_object(Metadata::default())))

@@ -56,7 +56,7 @@ pub(crate) async fn list(server: &ServerState, request: &S3Request) -> Result<S3
     Ok(S3Response::xml(writer.finish()))
 }
 
-/// The start of the page: after the marked upload, or else after all uploads of the marked key.
+/// The start of the page: after the upload `upload-id-marker`, or else after all uploads of the key `key-marker`.
 fn start_bound(request: &S3Request) -> UploadBound {
     match (request.query.text("key-marker"), request.query.text("upload-id-marker")) {
         (None, _) => UploadBound::Key(Bound::Unbounded),

@@ -37,8 +37,8 @@ pub(crate) async fn handle(
         .await?
         .get(Setting::Notification)
         .is_some();
-    // Many clients clear a configuration that was never set. That must succeed even if the store cannot save settings
-    // yet.
+    // Many clients clear a configuration that was never set. The write is skipped in that case, so that the request
+    // succeeds even if the store cannot save settings yet.
     if stored.is_some() || is_set {
         let change = SettingsChange::from([(Setting::Notification, stored)]);
         server.store.change_settings(&origin, &bucket, change).await?;

@@ -49,7 +49,7 @@ pub(super) fn allowed_sets(instance: &Instance, partition: u16) -> Option<Vec<Se
     previous.iter().all(|node| ids.contains(node)).then(|| vec![previous])
 }
 
-/// The maximum partition size and the number of moves of a placement.
+/// The maximum partition size and the number of *moves*, or replicas that must be copied, of a placement.
 pub(super) fn size_and_moves(instance: &Instance, replicas: &[Set]) -> (u64, u64) {
     let load = |node: &NodeId| replicas.iter().filter(|set| set.contains(node)).count() as u64;
     let loads = capacity(&instance.requirements)

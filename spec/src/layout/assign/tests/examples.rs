@@ -176,7 +176,8 @@ fn price_on_a_node_with_free_capacity_is_rejected() {
     );
     let (first, _) = solve(&[], &History::default(), &before);
     let (mut forged, _) = solve(&[], &history_of(&first), &grown);
-    // The forgery moves everything from node 3 to node 4, and sets a price on node 3 at which staying costs as much.
+    // The forged placement moves everything from node 3 to node 4. Its proof sets a price on node 3, so that staying
+    // there costs as much as moving.
     forged.replicas = vec![[1, 2, 4].map(NodeId).to_vec(); 256];
     forged.proof.prices = BTreeMap::from([(NodeId(3), 1)]);
     assert_eq!(

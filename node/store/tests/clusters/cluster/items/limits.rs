@@ -1,4 +1,7 @@
 //! Writes to full K2V items: equal values, and the effect of rejections on the markers of range polls.
+//!
+//! A *marker* records which writes a client has seen. A rejected write leaves a gap in it, which enlarges the marker
+//! unless the write is *cancelled*.
 
 use futures_util::future::join_all;
 use trellis_s3api::error::StoreError;
@@ -84,7 +87,7 @@ fn rejected_writes_do_not_enlarge_markers() {
         simulation.sleep(SECOND).await;
         assert_eq!(cluster.marker_length().await, before);
 
-        // No write can be cancelled while a replica is offline, but only the first leaves a gap.
+        // No write can be cancelled while a replica is offline, but only the first rejected write leaves a gap.
         cluster.nodes[2].process.crash();
         for number in 0..10 {
             assert!(matches!(

@@ -47,7 +47,7 @@ impl Cluster {
         let (key, _) = self.physical_rows(node, table).remove(0);
         let rows = &self.nodes[node].coordinator.replica.cells().rows;
         rows.apply(vec![(key.clone(), change)]).unwrap();
-        // Reading a corrupt row lists it, as the verification of the log does.
+        // Reading a corrupt row lists it for repair, as the verification of the log does.
         drop(rows.get(&key));
     }
 
@@ -180,7 +180,7 @@ fn the_loss_of_any_row_is_repaired_and_never_spreads() {
                 assert_eq!(cluster.item_index(0, false, 10).await[0].1.values, 3);
                 simulation.sleep(SECOND).await;
                 if change == Change::Remove {
-                    // Only the audit at the start notices a row that has vanished without a trace.
+                    // Only the audit at startup notices a row that has vanished without a trace.
                     cluster.restart(0, cluster.nodes[0].durable.rows.clone());
                 }
                 simulation.sleep(REPAIR_TIME).await;

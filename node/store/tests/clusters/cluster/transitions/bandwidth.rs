@@ -107,7 +107,7 @@ fn sync_of_small_objects_is_rate_limited_only_under_client_load() {
 fn rows_do_not_wait_for_blocks() {
     const ROWS: usize = 200;
     const BLOCKS: usize = 30;
-    // With some seeds the view changes in the middle of a copy.
+    // With some seeds, the set of active layouts changes in the middle of a copy.
     for seed in 42..46 {
         Simulation::run(seed, |simulation| async move {
             let cluster = Cluster::with_objects(&simulation, ROWS, 2 << 10).await;

@@ -144,8 +144,8 @@ fn sync_that_waits_for_a_dead_node_finishes_when_it_is_declared_lost() {
         cluster.put(0, "object", &body).await.unwrap();
         cluster.put(0, "small", &Bytes::from_static(b"small")).await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
-        // The first node keeps its replicas, because the fourth never syncs. It is not a source when the others lose
-        // theirs, because its release does not serve partitions that it has left.
+        // The first node keeps its data, because the fourth never syncs. Nobody can copy from the first node when the
+        // others lose a block, because it runs an older release, which does not serve partitions that it has left.
         cluster
             .world
             .network
@@ -229,8 +229,8 @@ fn concurrent_force_and_election_agree_if_most_electors_survive() {
     });
 }
 
-/// An unfinished election has left another node's candidate. The forcing node may learn only later that this candidate
-/// won.
+/// An unfinished election has left a candidate layout that another node proposed. The forcing node may learn only later
+/// that this candidate won.
 #[test]
 fn force_after_an_unfinished_election_creates_no_conflicting_layout() {
     Simulation::run(40, |simulation| async move {

@@ -114,7 +114,8 @@ impl Cluster {
         partitions.all(|partition| layouts.synced(partition, me) == newest.version)
     }
 
-    /// The number of partition epochs of which this node still has rows.
+    /// The number of partition *epochs* of which this node still has rows. A new epoch begins whenever a layout assigns
+    /// the partition to the node anew.
     fn stored_epoch_count(&self, node: usize) -> usize {
         let cells = self.nodes[node].coordinator.replica.cells();
         let (mut count, mut from) = (0, (0, 0));
@@ -251,7 +252,7 @@ fn a_layout_is_followed_by_a_comparison_though_syncs_were_interrupted() {
             client(&cluster, &simulation, 0, 10).await;
             cluster.elect_owners(0, &[2, 3, 4]).await;
             cluster.await_transition(&simulation, 0).await;
-            // Much shorter than the interval of routine comparisons.
+            // Much shorter than the interval of routine anti-entropy repair.
             simulation.sleep(Duration::from_secs(15)).await;
             let expected = cluster.nodes[0].coordinator.redundancy().await;
             assert!(expected.full_until_us.is_some(), "{seed}: {:?}", expected.lacks);
@@ -432,7 +433,7 @@ fn known_layouts_and_announcements_are_not_traced_again() {
             partition: Partition(partition),
             version: LayoutVersion(version),
         };
-        // Announcements for an unknown layout and for the first layout change nothing.
+        // Reports of a finished sync change nothing if they are for an unknown layout or for the first layout.
         layouts
             .record_announcements(&[announcement(3, 2), announcement(3, 1)])
             .unwrap();

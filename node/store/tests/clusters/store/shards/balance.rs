@@ -27,7 +27,7 @@ impl Cluster {
             ..limits()
         };
         let cluster = Cluster::with_node_count(simulation, limits, NODES).await;
-        // A node knows the sizes of a partition after it has read it, which the first repair does in a complete node.
+        // A node knows the sizes in a partition only after it has read it. In a real node, the first repair does that.
         let map = cluster.map().await;
         ShardClient::new(&cluster.stores[0].coordinator, &map)
             .sizes()

@@ -65,7 +65,7 @@ impl Disaster {
     }
 
     async fn of(mut cluster: Cluster, shared_replicas: impl Fn(usize) -> bool) -> Self {
-        // The first use of a format needs every node.
+        // The first split raises the data format, which requires every node to be reachable.
         cluster.finish(cluster.split("m").await).await;
         let system = replicas_of_placement(&cluster, Placement::System);
         for number in 0.. {
@@ -110,7 +110,7 @@ impl Disaster {
         split.unwrap()
     }
 
-    /// Advances the move by at most `stages` stages.
+    /// Advances the map's move of a key range between shards by at most `stages` stages.
     async fn advance(&self, mut map: ShardMap, stages: usize) -> ShardMap {
         for _ in 0..stages {
             let Some(moving) = map.current_move() else { break };
@@ -412,7 +412,8 @@ fn writes_of_an_earlier_version_under_a_rolled_back_map_are_kept() {
         disaster.cluster.sleep(COLLECTION_TIME).await;
         let early = disaster.put("z", b"early").await;
         assert!(matches!(early, Err(StoreError::Unavailable(_))), "{early:?}");
-        // Earlier versions do not wait, and neither the row nor the first shard shows the split.
+        // Write as an earlier release would, without waiting for the reconciliation. Neither the bucket's row nor its
+        // first shard shows the split.
         let (coordinator, index) = (&disaster.store().coordinator, BucketIndex::of(&disaster.cluster.bucket));
         let row = coordinator.read_row(&index.object(&key("a")), Fetch::Full).await;
         let (target, content) = (index.object(&key("z")), row.unwrap().accepted.unwrap().content);

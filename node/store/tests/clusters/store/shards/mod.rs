@@ -126,7 +126,7 @@ impl Cluster {
             .collect()
     }
 
-    /// The number of object rows that a node stores under each ID, including any that have departed.
+    /// The number of object rows that a node stores for each shard, including those whose range has moved elsewhere.
     fn stored_objects(&self, node: usize) -> BTreeMap<ShardId, usize> {
         let (replica, mut counts) = (&self.stores[node].coordinator.replica, BTreeMap::new());
         for epoch in self

@@ -85,7 +85,8 @@ fn objects_listings_and_usage_are_correct_in_every_stage() {
                     map.current_move()
                 );
             }
-            // The end of a move changes no fence, so a node learns of it when it next reads the bucket's row.
+            // Replicas do not report the end of a move, so a node learns of it only when it next reads the bucket's
+            // row.
             cluster.stores[4].shard_map(&cluster.bucket).await.unwrap();
             let usage = cluster.stores[4].usage(std::slice::from_ref(&cluster.bucket)).await;
             let usage = usage[&cluster.bucket.id];

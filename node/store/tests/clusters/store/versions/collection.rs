@@ -73,7 +73,7 @@ fn noncurrent_versions_keep_their_blocks_until_they_are_deleted() {
             delete_bucket().await,
             Err(trellis_s3api::error::StoreError::BucketNotEmpty)
         );
-        // The failed deletion must have reopened the gate as a versioned one.
+        // The failed bucket deletion must have left the replicas accepting versioned writes again.
         let id = cluster.put_via(1, "b", b"after").await;
         assert!(!id.is_null());
         cluster.delete_by_id("b", &id).await.unwrap();

@@ -246,7 +246,7 @@ fn a_delete_marker_is_listed_between_its_neighbours_although_another_clock_is_ah
         let cluster = Cluster::start(simulation).await;
         cluster.configure(Versioning::Enabled, None).await;
         cluster.put_via(0, "a", b"first").await;
-        // A stamp from a clock that is ahead raises the stamps of later writes.
+        // A ballot from a clock that is ahead raises the ballots of later writes.
         cluster.nodes[1].jump_clock(400_000);
         cluster.put_via(1, "b", b"other").await;
         cluster.sleep(Duration::from_millis(10)).await;

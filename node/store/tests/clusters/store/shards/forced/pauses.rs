@@ -38,7 +38,7 @@ impl Disaster {
         }
     }
 
-    /// Splits the last shard until the replicas of the new one are suitable. It has the key `z`.
+    /// Splits the last shard until the replicas of the new shard are suitable. That shard contains the key `z`.
     async fn split_until(&self, is_suitable: impl Fn(&[usize]) -> bool) -> ShardId {
         for letter in 'b'..'z' {
             let boundary = key(&letter.to_string());
@@ -102,7 +102,7 @@ fn objects_uploads_and_tombstones_do_not_expire_before_the_reconciliation() {
         disaster.fail_and_force().await;
         disaster.set(Setting::Lifecycle, Some(RULES)).await;
         disaster.cluster.sleep(COLLECTION_TIME).await;
-        // The first scan for idle uploads follows a start.
+        // A node scans for idle uploads soon after it starts, so restart the nodes.
         for node in disaster.survivors() {
             disaster.restart(node);
             let purges = TombstoneGc::new(disaster.cluster.stores[node].coordinator.clone());
@@ -144,7 +144,7 @@ fn a_sync_waits_for_the_map_that_lists_its_shard() {
         let is_suitable =
             |replicas: &[usize]| replicas.iter().filter(is_lost).count() == 1 && !replicas.contains(&disaster.stale);
         let shard = disaster.split_until(is_suitable).await;
-        // The two surviving replicas disagree, so a new owner has to settle the row.
+        // The two surviving replicas disagree, so a new replica has to run a Paxos round on the row.
         let replicas = disaster.cluster.replicas_of(shard);
         let lagging_replica = replicas
             .iter()
