@@ -5,7 +5,7 @@
 
 use std::process::Command;
 
-use trellis_verification::simulation::{Counters, Setup, run};
+use trellis_verification::simulation::{Counters, FaultClass, Setup, run};
 use trellis_verification::workload::seeded::BUG_VARIABLE;
 
 /// The seeds in which the events and the bugs must occur.
@@ -73,7 +73,15 @@ fn assert_detected(bug: &str, profile: &str, nodes: usize, violation: &str) {
 
 #[test]
 fn wrong_dates_delete_nothing_and_block_no_key() {
-    assert_runs_pass(Setup::dates, &[3, 1, 3, 5], DATE_EVENTS);
+    let setup = |seed, nodes| {
+        let mut setup = Setup::dates(seed, nodes);
+        // The slow PUT lasts for the whole run, so a crash or a disk failure would nearly always end it.
+        if seed % 3 == 0 {
+            setup.scale.disabled_faults = [FaultClass::Processes, FaultClass::Disks].into();
+        }
+        setup
+    };
+    assert_runs_pass(setup, &[3, 1, 3, 5], DATE_EVENTS);
 }
 
 #[test]
