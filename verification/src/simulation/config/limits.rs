@@ -95,9 +95,11 @@ fn adjust_to_clocks(sim: &SimHandle, params: &Params, limits: &mut Limits) {
         ClockSkew::Small | ClockSkew::Large => {}
     }
     if params.has(Feature::WrongClocks) {
-        // The collectors run every second, but by the correct time no block is deleted during the faults.
+        // The collectors run every second, but by the correct time no block is deleted during the faults, even from a
+        // full disk.
         (limits.upload_least_s, limits.upload_valid_s) = *sim.pick(&[(2, 20), (600, DAY_S)]);
         (limits.collect_pause_ms, limits.collect_grace_ms) = (1_000, DAY_S * 1000);
+        limits.collect_grace_full_ms = limits.collect_grace_ms;
         limits.tombstone_age_s = *sim.pick(&[5, 64]);
     }
 }
