@@ -214,19 +214,20 @@ impl BlockStore {
     }
 
     /// Drops all references of a partition that this node has left, and stops if `may_leave` becomes false. The data is
-    /// deleted after the grace period.
+    /// deleted after the grace period, so this also stops if `grace_start_us` returns no time.
     pub async fn leave(
         &self,
         partition: Partition,
+        grace_start_us: impl Fn() -> Option<u64>,
         may_leave: impl Fn() -> bool + Clone + Send + Sync + 'static,
     ) -> Result<(), BlockStoreError> {
         const STEP_REFERENCES: usize = 256;
         loop {
             let (references, _, _) = self.inner.references.page_after(partition, None, STEP_REFERENCES)?;
-            if references.is_empty() {
+            let Some(now_us) = grace_start_us().filter(|_| !references.is_empty()) else {
                 return Ok(());
-            }
-            let (inner, now_us, may_leave) = (self.inner.clone(), self.env.clock.wall_us(), may_leave.clone());
+            };
+            let (inner, may_leave) = (self.inner.clone(), may_leave.clone());
             let has_left = self.run_to_completion("leave a partition", async move {
                 for reference in &references {
                     if !inner.leave(partition, reference, now_us, &may_leave).await? {

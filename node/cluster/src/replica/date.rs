@@ -16,6 +16,13 @@ impl Replica {
         }
     }
 
+    /// The start of a grace period that begins now. Like the creation time of new data, it requires a confirmed clock,
+    /// because a time in the past would end the period early.
+    pub(crate) fn grace_start_us(&self) -> Option<u64> {
+        let dates = self.dates();
+        dates.trust.allows_writes().then_some(dates.creation_us)
+    }
+
     /// Accepts the clock of a single node. Returns false in a cluster.
     pub async fn confirm_date(&self) -> Result<bool, RowsError> {
         match self.peer_trust() {

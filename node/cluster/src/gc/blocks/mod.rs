@@ -242,9 +242,10 @@ impl Collector {
             self.reclaimable.refer(block, due_us);
             return Ok(());
         };
-        let since_us =
-            self.unreadable
-                .block_since_us::<NodeRules>(&version, block, self.coordinator.env.clock.wall_us());
+        let Some(now_us) = self.coordinator.replica.grace_start_us() else {
+            return Ok(());
+        };
+        let since_us = self.unreadable.block_since_us::<NodeRules>(&version, block, now_us);
         let outcome = self
             .block_store()
             .drop_reference(partition, reference, proof, since_us)
@@ -334,10 +335,10 @@ impl Collector {
         });
         let mut reads = pin!(reads.buffer_unordered(CONCURRENCY));
         while let Some((version, replacement)) = reads.next().await {
-            let now_us = coordinator.env.clock.wall_us();
-            match replacement {
-                Replacement::By(op) => self.unreadable.record(version, Some(op), now_us),
-                Replacement::NotSeen(proof) => drop(self.verdicts.insert(version, proof)),
+            match (replacement, coordinator.replica.grace_start_us()) {
+                (Replacement::By(op), Some(now_us)) => self.unreadable.record(version, Some(op), now_us),
+                (Replacement::By(_), None) => {}
+                (Replacement::NotSeen(proof), _) => drop(self.verdicts.insert(version, proof)),
             }
         }
     }

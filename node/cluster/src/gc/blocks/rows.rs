@@ -76,12 +76,13 @@ impl Collector {
                 };
                 if let Some(part) = row.and_then(Row::part)
                     && let Some(address) = Address::of_key(key.clone())
+                    && let Some(now_us) = self.coordinator.replica.grace_start_us()
                 {
                     // The part's blocks can be read only through the dead version, so their grace period started when
                     // it was found dead.
                     let elapsed = self.coordinator.env.clock.monotonic().saturating_sub(since);
                     let elapsed_us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
-                    let since_us = self.coordinator.env.clock.wall_us().saturating_sub(elapsed_us);
+                    let since_us = now_us.saturating_sub(elapsed_us);
                     self.unreadable.record((address, part.version), None, since_us);
                 }
                 let [dead_ms, grace_ms] = [started.saturating_sub(since), grace].map(|time| time.as_millis() as u64);

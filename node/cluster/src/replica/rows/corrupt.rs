@@ -179,7 +179,7 @@ impl RowRepair<'_> {
             Some(&LAYOUTS) if self.replica.layouts.rewrite(physical_key)? => return Ok(Corrupt::Resolved),
             // A block's deletion mark can be rewritten safely, because it has no effect while the block has a
             // reference.
-            Some(&BLOCK_MARKS) => Change::Put(encode(&derived::mark(self.replica.env.clock.wall_us()))),
+            Some(&BLOCK_MARKS) => Change::Put(encode(&derived::mark(self.replica.dates().creation_us))),
             // The scrub starts over, the next start counts the usage again, and the date is recorded again.
             Some(&(SCRUB | COUNTED_AT | CLOCK)) => Change::Remove,
             Some(_) | None => return Ok(Corrupt::Other),

@@ -26,9 +26,14 @@ impl Migrator {
             let current = layouts.now();
             let block_store = self.coordinator.replica.block_store();
             if may_leave(&current, partition) && block_store.has_any(partition)? {
+                // The grace period of the blocks needs a confirmed clock. A later run tries again.
+                if self.coordinator.check_clock().await.is_err() {
+                    break;
+                }
                 self.record_cleared(&current, partition, None);
+                let grace_start_us = || self.coordinator.replica.grace_start_us();
                 let may_leave = move || may_leave(&layouts.now(), partition);
-                block_store.leave(partition, may_leave).await?;
+                block_store.leave(partition, grace_start_us, may_leave).await?;
             }
         }
         Ok(())

@@ -6,6 +6,7 @@
 
 mod bandwidth;
 mod forces;
+mod grace;
 mod left_out;
 mod losses;
 mod remaining_owners;
