@@ -96,6 +96,8 @@ pub const SINCE_RELAYS: u16 = 16;
 pub const SINCE_CANCELLED_WRITES: u16 = 16;
 /// The first link version in which a read can ask replicas to delay the writes of its key.
 pub const SINCE_HOLDS: u16 = 16;
+/// The first link version in which a usage reply can count current objects separately from versions.
+pub const SINCE_OBJECT_COUNTS: u16 = 16;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]

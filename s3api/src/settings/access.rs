@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::exposure::public_through;
 use super::versioning::Versioning;
 use super::{Setting, Settings};
-use crate::access::acl::Acl;
+use crate::access::acl::{Acl, Grantee};
 use crate::access::policy::Policy;
 use crate::access::{Ownership, PolicyRule, PublicAccessBlock, Rules};
 use crate::bucket::{AccessKey, BucketInfo};
@@ -23,6 +23,23 @@ pub fn keys_in_policy(bucket: &BucketInfo, settings: &Settings) -> BTreeSet<Acce
         PolicyRule::Parsed { policy, .. } => policy.keys().map(|key| AccessKey(key.to_owned())).collect(),
         PolicyRule::None | PolicyRule::Unreadable => BTreeSet::new(),
     }
+}
+
+/// The grants of the bucket's ACL as pairs of grantee and permission, such as `AllUsers` and `READ`. An access key
+/// appears as its ID. Empty if the bucket has the default ACL.
+pub fn acl_grants(bucket: &BucketInfo, settings: &Settings) -> Vec<(String, &'static str)> {
+    let grants = settings.rules(bucket).acl.iter().flat_map(|acl| &acl.grants);
+    let pairs = grants.map(|grant| {
+        let grantee = match &grant.grantee {
+            Grantee::Owner => bucket.owner.as_str(),
+            Grantee::AllUsers => "AllUsers",
+            Grantee::AuthenticatedUsers => "AuthenticatedUsers",
+            Grantee::LogDelivery => "LogDelivery",
+            Grantee::Key(key) => key.as_str(),
+        };
+        (grantee.to_owned(), grant.permission.name())
+    });
+    pairs.collect()
 }
 
 /// Describes the statements of a bucket's policy that protect less than they appear to, each with its remedy.

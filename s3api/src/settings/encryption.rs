@@ -89,7 +89,7 @@ impl fmt::Display for Defaults {
 
 impl Defaults {
     /// Parses the stored form of a bucket's defaults.
-    pub(crate) fn from_stored(text: &str) -> Option<Defaults> {
+    pub fn from_stored(text: &str) -> Option<Defaults> {
         serde_json::from_str(text).ok()
     }
 
@@ -111,7 +111,7 @@ impl Defaults {
     }
 
     /// Whether writes with SSE-C are rejected.
-    pub(crate) fn blocks_customer_keys(&self) -> bool {
+    pub fn blocks_customer_keys(&self) -> bool {
         self.blocks_customer_keys
     }
 

@@ -31,6 +31,11 @@ pub trait ObjectStore: KeyRing + 'static {
     /// The credential of an access key, or `None` if the key does not exist.
     fn credential(&self, key: &AccessKey) -> impl Future<Output = Result<Option<Credential>, StoreError>> + Send;
 
+    /// Whether an access key exists, even if it cannot sign requests at present. Policies and ACLs can name such a key.
+    fn has_key(&self, key: &AccessKey) -> impl Future<Output = Result<bool, StoreError>> + Send {
+        async move { Ok(self.credential(key).await?.is_some()) }
+    }
+
     /// The access keys with this display name. Names are not unique.
     fn keys_named(&self, _name: &str) -> impl Future<Output = Result<Vec<AccessKey>, StoreError>> + Send {
         ready(Ok(Vec::new()))

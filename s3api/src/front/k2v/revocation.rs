@@ -97,7 +97,7 @@ impl Grant {
         if let Ok(credential) = server.store.credential(&self.key).await
             && credential.is_none_or(|credential| credential.secret.0 != self.secret)
         {
-            return denied("The access key was deleted, expired or rotated while the poll was waiting.");
+            return denied("The access key was deleted, disabled, expired or rotated while the poll was waiting.");
         }
         match server.store.bucket(&self.bucket_name).await {
             Ok(bucket) if bucket.id == self.bucket => {

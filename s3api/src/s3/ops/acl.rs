@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hyper::StatusCode;
-use hyper::header::HeaderMap;
+use hyper::header::{HeaderMap, HeaderName};
 
 use super::read::object_error;
 use super::response::with_version;
@@ -39,6 +39,14 @@ const CREATING_OPERATIONS: [&str; 4] = ["PutObject", "CopyObject", "CreateMultip
 
 /// The maximum number of grants in an ACL, as on AWS.
 const GRANTS_MAX: usize = 100;
+
+/// The response header that marks the public `READ` grant of an object as one that only the bucket's permissions imply.
+/// A client that copies the ACL must omit that grant, or the copy would stay public once the bucket is private.
+const IMPLIED_PUBLIC_READ: HeaderName = HeaderName::from_static("x-trellis-implied-public-read");
+const PUBLIC_READ: AclGrant = AclGrant {
+    grantee: Grantee::AllUsers,
+    permission: Permission::Read,
+};
 
 const SCHEMA_INSTANCE: &str = "http://www.w3.org/2001/XMLSchema-instance";
 /// The URIs of the predefined groups.
@@ -134,7 +142,7 @@ pub(super) async fn check(server: &ServerState, rules: &Rules, owner: &AccessKey
     }
     for grant in &acl.grants {
         if let Grantee::Key(key) = &grant.grantee
-            && server.store.credential(key).await?.is_none()
+            && !server.store.has_key(key).await?
         {
             return Err(S3Error::argument("CanonicalUser/ID", key.as_str(), "Invalid id"));
         }
@@ -231,11 +239,11 @@ pub(crate) async fn handle(
     if operation.method == "GET" {
         let acl = stored.as_deref().filter(|_| rules.acls_enabled()).and_then(Acl::parse);
         let is_public = key.is_some() && bucket.is_public() && !(version.is_some() && rules.is_versioned);
-        return Ok(respond(S3Response::xml(to_document(
+        return Ok(respond(acl_response(
             &bucket,
             acl.unwrap_or_else(Acl::private),
             is_public,
-        ))));
+        )));
     }
     let origin = request.origin()?;
     let owner = stored.as_deref().and_then(Acl::parse).and_then(|acl| acl.owner);
@@ -300,16 +308,17 @@ fn parse_document(document: &[u8], resource_owner: &AccessKey) -> Result<Acl, S3
     grants.collect::<Result<_, S3Error>>().map(Acl::from_grants)
 }
 
-/// Formats an ACL for a response. In a public bucket, anyone can read every object regardless of its ACL, so
-/// `is_public` adds that grant.
-fn to_document(bucket: &BucketInfo, mut acl: Acl, is_public: bool) -> String {
-    let public_read = AclGrant {
-        grantee: Grantee::AllUsers,
-        permission: Permission::Read,
-    };
-    if is_public && !acl.grants.contains(&public_read) {
-        acl.grants.insert(0, public_read);
+/// The response with an ACL. In a public bucket, anyone can read every object regardless of its ACL, so `is_public` adds
+/// that grant.
+fn acl_response(bucket: &BucketInfo, mut acl: Acl, is_public: bool) -> S3Response {
+    if !is_public || acl.grants.contains(&PUBLIC_READ) {
+        return S3Response::xml(to_document(bucket, acl));
     }
+    acl.grants.insert(0, PUBLIC_READ);
+    S3Response::xml(to_document(bucket, acl)).header(IMPLIED_PUBLIC_READ, "true")
+}
+
+fn to_document(bucket: &BucketInfo, mut acl: Acl) -> String {
     let owner = acl.owner.as_ref().unwrap_or(&bucket.owner);
     if let Some(permission) = acl.for_bucket_owner().filter(|_| *owner != bucket.owner) {
         let grantee = Grantee::Key(bucket.owner.clone());

@@ -181,6 +181,7 @@ macro_rules! erase {
 erase! {
     plain {
         fn credential(key: &AccessKey) -> Result<Option<Credential>, StoreError>;
+        fn has_key(key: &AccessKey) -> Result<bool, StoreError>;
         fn keys_named(name: &str) -> Result<Vec<AccessKey>, StoreError>;
         fn key_name(key: &AccessKey, bucket: &BucketInfo) -> Result<Option<String>, StoreError>;
         fn list_buckets(caller: &AccessKey) -> Result<Vec<BucketInfo>, StoreError>;

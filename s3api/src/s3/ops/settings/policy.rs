@@ -151,7 +151,7 @@ async fn check_source_buckets(store: &impl ObjectStore, policy: &Policy) -> Resu
 async fn resolve_key_names(store: &impl ObjectStore, bucket: &BucketInfo, policy: &Policy) -> Result<Tags, S3Error> {
     let mut names = Vec::new();
     for key in policy.keys().collect::<BTreeSet<_>>() {
-        if store.credential(&AccessKey(key.to_owned())).await?.is_some() {
+        if store.has_key(&AccessKey(key.to_owned())).await? {
             continue;
         }
         let invalid = |reason: &str| S3Error::with(Code::MalformedPolicy, format!("Principal: {reason} \"{key}\""));
