@@ -9,10 +9,12 @@ use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use trellis_env::boxed;
+use trellis_env::{audit, boxed};
 
+use crate::audit::SUDO_USER_HEADER;
 use crate::error::AdminError;
 use crate::socket::{self, SOCKET_FILE};
 
@@ -169,7 +171,13 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), Box<dyn std::error::Error + Send + Sync>> {
-        let request = Request::builder().method(method).uri(path).header(header::HOST, "node");
+        let mut request = Request::builder().method(method).uri(path).header(header::HOST, "node");
+        if let Some(name) = audit::sudo_user() {
+            request = request.header(
+                SUDO_USER_HEADER,
+                utf8_percent_encode(&name, NON_ALPHANUMERIC).to_string(),
+            );
+        }
         // The connection runs in a separate task, which may still be finishing the previous response.
         self.sender.ready().await?;
         let response = self.sender.send_request(request.body(Full::new(body))?).await?;

@@ -14,6 +14,7 @@
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
 
 mod api;
+mod audit;
 mod client;
 pub mod console;
 #[cfg(test)]
@@ -44,12 +45,12 @@ pub use api::me::{Me, MyBucket};
 pub use api::purge::{PurgePage, PurgeRequest, not_purgeable_message};
 pub use api::search::{SearchMatch, SearchRequest, SearchResults};
 pub use api::secrets::NewSecret;
+pub use api::server::{AdminServer, serve};
 pub use api::shards::{MergeShards, SplitShard};
 pub use api::tokens::{NewToken, Scope, TokenSecret, TokenSummary};
 pub use api::versioning::{
     BucketVersioning, DefaultRetention, NewVersioning, ObjectLock, RetentionMode, VersioningReport, VersioningStatus,
 };
-pub use api::{AdminServer, serve};
 pub use api::{
     buckets::bucket_name, check_key_name, exposure::public_access_blocked_message, key_names::matching_keys,
 };

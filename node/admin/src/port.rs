@@ -6,10 +6,12 @@ use bytes::Bytes;
 use hyper::header::{CACHE_CONTROL, HeaderValue, LOCATION, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use hyper::{Method, Response, StatusCode};
+use trellis_env::audit::Via;
 use trellis_env::boxed;
 use trellis_s3api::bucket::{AccessKey, Credential};
 use trellis_s3api::error::StoreError;
-use trellis_s3api::portal::{PortalCaller, PortalError, PortalHandler, PortalRequest};
+use trellis_s3api::front::ChangeLog;
+use trellis_s3api::portal::{PortalCaller, PortalError, PortalHandler, PortalRequest, RequestHead};
 use trellis_s3api::store::ObjectStore;
 use trellis_store::KeySummary;
 
@@ -17,6 +19,7 @@ use crate::api::actor::Actor;
 use crate::api::me::Me;
 use crate::api::tokens::{self, TokenSummary};
 use crate::api::{ME_PATH, openapi, owners, response, route, to_json};
+use crate::audit::{PendingRequest, PortAudit};
 use crate::console;
 use crate::error::{AdminError, admin_error};
 use crate::outage::{OperatorKeyCache, is_diagnostic};
@@ -26,7 +29,7 @@ const CONSOLE: &str = "/console/";
 
 /// The handler for all requests on the admin port other than S3 requests.
 #[derive(Clone)]
-pub struct AdminPages(AdminContext, Arc<OperatorKeyCache>);
+pub struct AdminPages(AdminContext, Arc<OperatorKeyCache>, PortAudit);
 
 impl PortalHandler for AdminPages {
     async fn credential(
@@ -43,13 +46,46 @@ impl PortalHandler for AdminPages {
     }
 
     async fn answer(&self, request: Result<PortalRequest, PortalError>) -> Response<Bytes> {
+        self.respond(request, &mut None).await
+    }
+
+    async fn answer_with_head(
+        &self,
+        head: RequestHead<'_>,
+        request: Result<PortalRequest, PortalError>,
+    ) -> Response<Bytes> {
+        let body = request.as_ref().map(|request| request.body.clone()).unwrap_or_default();
+        let mut audit = self.2.begin(head.address, head.method, head.path, &body);
+        let response = self.respond(request, &mut audit).await;
+        if let Some(audit) = audit {
+            audit.finish(&response);
+        }
+        response
+    }
+}
+
+impl AdminPages {
+    pub fn new(context: AdminContext) -> Self {
+        AdminPages(context.clone(), Arc::default(), PortAudit::new(context))
+    }
+
+    /// The callback that writes the S3 requests which change a bucket to the audit trail.
+    pub fn change_log(&self, via: Via) -> ChangeLog {
+        self.2.change_log(via)
+    }
+
+    async fn respond(
+        &self,
+        request: Result<PortalRequest, PortalError>,
+        audit: &mut Option<PendingRequest>,
+    ) -> Response<Bytes> {
         let request = match request {
             Ok(request) => request,
             Err(error) => return response(Err(admin_error(error.status, error.message))),
         };
         let (method, path) = (&request.method, request.uri.path());
         if path.starts_with("/v1/") {
-            let result = self.call(&request).await;
+            let result = self.call(&request, audit).await;
             let is_unauthenticated = matches!(&result, Err(error) if error.status == StatusCode::UNAUTHORIZED);
             let mut response = response(result);
             let headers = response.headers_mut();
@@ -68,12 +104,6 @@ impl PortalHandler for AdminPages {
         let page = path.strip_prefix(CONSOLE);
         let page = page.and_then(|page| console::serve(page, &request.headers));
         page.unwrap_or_else(|| response(Err(not_found_error(method, path))))
-    }
-}
-
-impl AdminPages {
-    pub fn new(context: AdminContext) -> Self {
-        AdminPages(context, Arc::default())
     }
 
     /// The result of a quorum read or, during an outage, the local value.
@@ -95,7 +125,7 @@ impl AdminPages {
 
     /// The access key that signed a request, unless it has been deleted or has expired.
     async fn signer(&self, request: &PortalRequest, id: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
-        let AdminPages(context, operators) = self;
+        let AdminPages(context, operators, _) = self;
         if !is_diagnostic(&request.method, request.uri.path()) {
             return context.store().key_uncached(id).await;
         }
@@ -114,39 +144,38 @@ impl AdminPages {
     }
 
     #[boxed]
-    async fn call(&self, request: &PortalRequest) -> Result<Bytes, AdminError> {
+    async fn call(&self, request: &PortalRequest, audit: &mut Option<PendingRequest>) -> Result<Bytes, AdminError> {
         let (context, method, path) = (&self.0, &request.method, request.uri.path());
         if (method, path) == (&Method::GET, openapi::PATH) {
             return Ok(Bytes::from_static(openapi::DOCUMENT.as_bytes()));
         }
-        let (sender, result) = match &request.visitor {
-            PortalCaller::Stranger => return Err(unauthenticated_error()),
+        let mut set_actor = |actor: String| {
+            if let Some(audit) = audit.as_mut() {
+                audit.set_actor(actor);
+            }
+        };
+        match &request.visitor {
+            PortalCaller::Stranger => Err(unauthenticated_error()),
             PortalCaller::Key(key) => {
+                set_actor(format!("key {key}"));
                 let caller = self.signer(request, key).await?.ok_or_else(unauthenticated_error)?;
-                let result = match caller.operator && path != ME_PATH {
+                match caller.operator && path != ME_PATH {
                     true => route(context, &Actor::of_key(&caller), method, path, &request.body).await,
                     false => owners::route(context, caller, method, path, &request.body).await,
-                };
-                (key.0.clone(), result)
+                }
             }
             PortalCaller::Bearer(token) => {
                 let token = tokens::find(context, token).await?.ok_or_else(invalid_token_error)?;
-                let sender = format!("token {}", token.name);
-                let result = match (method, path) {
+                set_actor(format!("token {}", token.name));
+                match (method, path) {
                     (&Method::GET, ME_PATH) => Ok(to_json(&Me::of_token(context, token))),
                     _ if token.scope.covers(method, path) => {
                         route(context, &Actor::of_token(&token), method, path, &request.body).await
                     }
                     _ => Err(scope_error(&token)),
-                };
-                (sender, result)
+                }
             }
-        };
-        if *method != Method::GET {
-            let status = result.as_ref().err().map_or(200, |error| error.status);
-            tracing::info!(who = sender, %method, path, status, "admin request");
         }
-        result
     }
 }
 

@@ -7,6 +7,7 @@
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
 
 pub mod advice;
+pub mod audit;
 pub mod choices;
 pub mod hex;
 pub mod http;

@@ -44,6 +44,8 @@ pub mod message {
         RECALL = b'r';
         /// A request to store a block that the receiver fetches from another replica.
         STORE_FROM = b's';
+        /// An exchange of the settings that must agree between nodes. The reply starts with the same tag.
+        SETTINGS = b'S';
         /// A query for bucket usage.
         USAGE = b'u';
         /// A request for the K2V polls whose items have changed on the receiver.

@@ -82,6 +82,8 @@ pub const SINCE_RANGE_DIGESTS: u16 = 14;
 pub const SINCE_QUIET_PEERS: u16 = 16;
 /// The first link version in which nodes reserve bandwidth at the sender of background traffic.
 pub const SINCE_BANDWIDTH: u16 = 16;
+/// The first link version in which nodes compare their settings.
+pub const SINCE_SETTINGS: u16 = 16;
 /// The first link version with local reads.
 pub const SINCE_LOCAL_READS: u16 = 15;
 /// The first link version in which a node can ask a peer how far the node's own commit log was last seen to extend.

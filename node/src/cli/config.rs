@@ -18,10 +18,10 @@ use trellis_env::{Env, boxed};
 use trellis_spec::layout::assign::NODES_MAX;
 use trellis_storage::is_locked;
 
-use super::CliResult;
 use super::running::runtime;
 use super::terminal::admin::{CONFIG_VARIABLE, config_file};
 use super::terminal::output::{bytes, counted, note, print, quoted};
+use super::{CliResult, audit};
 use crate::start::preflight;
 use crate::start::server::Listeners;
 
@@ -266,6 +266,10 @@ impl Generate {
                 self.partitions,
             ),
         }?;
+        for config in &generated.configs {
+            let details = json!({ "nodes": generated.configs.len() });
+            audit::record(&config.with_extension(""), "config generate", details);
+        }
         print(self.json, &generated, || next_steps(instruction, &generated))
     }
 }

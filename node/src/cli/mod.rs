@@ -4,6 +4,7 @@
 //! on failure and 2 for an invalid command line. Commands with further codes list them in their help.
 
 mod apply;
+mod audit;
 mod bandwidth;
 mod bucket;
 mod completions;

@@ -11,13 +11,13 @@ use trellis_cluster::folder::{NodeFolder, NodeName, read_name};
 use trellis_config::membership::is_address;
 use trellis_env::Env;
 
-use super::CliResult;
 use super::layout::stage;
 use super::names::id_of;
 use super::running::runtime;
 use super::status::state;
 use super::terminal::admin::{AdminArgs, DATA_VARIABLE};
 use super::terminal::output::{bytes, note, print, quoted, short_id, table};
+use super::{CliResult, audit};
 
 /// Create, list, connect, replace and forget nodes, and confirm the date of a single node.
 #[derive(Debug, Subcommand)]
@@ -157,7 +157,9 @@ impl Node {
                 }
                 let runtime = runtime()?;
                 let _runtime_guard = runtime.enter();
-                args.print(NodeFolder::open_or_create(&args.data, &Env::real())?.name())
+                let name = NodeFolder::open_or_create(&args.data, &Env::real())?.name();
+                audit::record(&args.data, "node init", json!({ "id": name }));
+                args.print(name)
             }
             Node::Id(Id { args }) => args.print(read_name(&args.data)?),
             Node::List(List { admin }) => admin.with_node(async |mut node| {

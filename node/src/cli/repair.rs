@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use serde_json::json;
 use trellis_admin::{Client, ClientError, DiscardVersion};
 use trellis_cluster::folder::NodeFolder;
 use trellis_cluster::{
@@ -11,10 +12,10 @@ use trellis_cluster::{
 };
 use trellis_storage::{AllowedLoss, declare_block_directory_lost};
 
-use super::CliResult;
 use super::terminal::admin::AdminArgs;
 use super::terminal::output::{bytes, format_duration, quoted};
 use super::terminal::progress::{POLL_INTERVAL, Progress, Step};
+use super::{CliResult, audit};
 
 const INCOMPLETE: &str =
     "This report is incomplete, because the recovery from a forced layout is in progress; see `trellis status`.";
@@ -276,7 +277,9 @@ impl ReplaceFolder {
         } else {
             AllowedLoss::Nothing
         };
-        let id = declare_block_directory_lost(&data_dir, &self.path, allowed_loss)?;
+        let result = declare_block_directory_lost(&data_dir, &self.path, allowed_loss);
+        let details = json!({ "path": self.path.to_string_lossy(), "lost": self.lost });
+        let id = audit::record_result(&data_dir, "repair replace-folder", details, result)?;
         self.admin.print(&id, |id| {
             format!(
                 "{} (directory {id}) was declared lost. Start the node with an empty directory at that path, or \

@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use serde_json::json;
 use trellis_cluster::folder::read_name;
 use trellis_env::Env;
 
-use super::CliResult;
 use super::terminal::admin::AdminArgs;
 use super::terminal::output::{counted, quoted};
+use super::{CliResult, audit};
 use crate::start::salvage::{self, Options, Report};
 
 /// Recover the readable data of a stopped single node whose commit log is damaged.
@@ -44,8 +45,14 @@ impl Salvage {
         };
         let runtime = tokio::runtime::Builder::new_current_thread().build()?;
         let env = runtime.block_on(async { Env::real() });
-        let report = salvage::run(&env, &node_directory(&self.node.data_dir()?), options)?;
-        self.node.print(&report, |report| self.describe(report))
+        let data_dir = node_directory(&self.node.data_dir()?);
+        let mut result = salvage::run(&env, &data_dir, options);
+        if self.yes {
+            let lost = result.as_ref().ok().map(|report| report.lost.len());
+            let details = json!({ "no_intact_replica": self.no_intact_replica, "lost": lost });
+            result = audit::record_result(&data_dir, "salvage", details, result);
+        }
+        self.node.print(&result?, |report| self.describe(report))
     }
 
     fn describe(&self, report: &Report) -> String {

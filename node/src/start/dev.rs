@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::select_all;
+use serde_json::json;
 use tokio::net::TcpListener;
 use trellis_cluster::folder::{FolderError, NodeFolder, check_may_generate_secret, check_no_node};
 use trellis_config::membership::Hint;
 use trellis_config::variables::Variables;
 use trellis_config::{ADMIN_PORT, AdminListen, ConfigError, K2V_ENDPOINTS_FILE, credentials, partitions};
-use trellis_env::Env;
 use trellis_env::secret_file::{self, SecretFileError};
+use trellis_env::{Env, audit};
 use trellis_link::ClusterSecret;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
@@ -311,6 +312,11 @@ impl DevCluster {
             }
         }
         let key = store.create_key("dev", true).await?;
+        audit::automatic(
+            "trellis dev",
+            "create the first access key",
+            json!({ "id": key.id.as_str() }),
+        );
         deferred.new_operator = Some(key.id.clone());
         Ok(key)
     }

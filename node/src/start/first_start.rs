@@ -6,10 +6,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use serde_json::json;
 use trellis_admin::{bucket_name, check_key_id, check_key_secret};
 use trellis_config::variables::{ACCESS_KEY_ID, BUCKETS, SECRET_ACCESS_KEY, Variables, invalid, items};
 use trellis_config::{Config, ConfigError};
-use trellis_env::{Env, boxed};
+use trellis_env::{Env, audit, boxed};
 use trellis_s3api::bucket::{AccessKey, BucketName, Secret};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::{ObjectStore, Origin};
@@ -114,7 +115,12 @@ impl FirstStart {
             // it fails or reports that the key exists.
             deferred.new_operator = Some(key.id.clone());
             if store.import_key(KEY_NAME, key).await? == ImportOutcome::Created {
-                tracing::info!(id = %key.id, "created the first access key");
+                let actor = if self.is_key_from_variables {
+                    ACCESS_KEY_ID
+                } else {
+                    "first_access_key_file"
+                };
+                audit::automatic(actor, "create the first access key", json!({ "id": key.id.as_str() }));
             }
         }
         if !self.is_key_from_variables && self.buckets.is_empty() {
@@ -163,7 +169,10 @@ impl FirstStart {
                 continue;
             }
             match store.create_bucket(&origin, bucket).await {
-                Ok(_) => tracing::info!(%bucket, "created a bucket of {BUCKETS}"),
+                Ok(_) => {
+                    let details = json!({ "bucket": bucket.as_str(), "owner": owner.as_str() });
+                    audit::automatic(BUCKETS, "create a bucket", details);
+                }
                 Err(StoreError::BucketAlreadyOwnedByYou) => {}
                 Err(StoreError::BucketAlreadyExists) => tracing::warn!(
                     %bucket,

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use trellis_admin::metrics::Metrics;
 use trellis_admin::{AdminContext, AdminPages};
 use trellis_env::Env;
+use trellis_env::audit::Via;
 use trellis_s3api::front::{Health, S3Server, S3ServerConfig, WallTime};
 use trellis_s3api::port::Port;
 use trellis_s3api::portal::Portal;
@@ -162,9 +163,12 @@ pub(crate) fn open(
     stop: CancellationToken,
 ) -> ServerTask {
     let clock = config.clock.clone();
-    let portal = Portal::new(store.clone(), config.clone(), AdminPages::new(context.clone()));
+    let pages = AdminPages::new(context.clone());
+    let portal =
+        Portal::new(store.clone(), config.clone(), pages.clone()).with_change_log(pages.change_log(Via::AdminPort));
     let probe_context = context.clone();
     let server = S3Server::new(store, config)
+        .with_change_log(pages.change_log(Via::S3))
         .with_serving_check(Arc::new(move || Box::pin(serving_health(probe_context.clone()))));
     let websites = server.websites(ports.domain);
     let stop_signal = stop.clone();

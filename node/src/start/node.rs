@@ -19,7 +19,7 @@ use trellis_config::membership::discovery::Announcer;
 use trellis_config::membership::joining::Invitations;
 use trellis_config::membership::{Hint, Membership, MembershipConfig};
 use trellis_env::advice::advice;
-use trellis_env::{Boxed, Env, seeded};
+use trellis_env::{Boxed, Env, audit, seeded};
 use trellis_link::{ClusterSecret, Mesh, MeshConfig, Network};
 use trellis_s3api::port::Port;
 use trellis_s3api::settings::lifecycle::DAY_MS;
@@ -189,6 +189,7 @@ impl Node {
             commits = open_report.commit_counter,
             "storage opened"
         );
+        audit::log_queued(storage_dir.path());
         let status_interval = Duration::from_millis(settings.limits.greet_interval_ms);
         let cluster_id = layout.hash();
         let parts = NodeParts {

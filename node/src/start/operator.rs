@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use trellis_env::Env;
+use serde_json::json;
+use trellis_env::{Env, audit};
 use trellis_s3api::bucket::AccessKey;
 use trellis_store::{ClusterStore, KeyError};
 
@@ -14,7 +15,11 @@ const ATTEMPTS_MAX: u32 = 1200;
 pub(super) async fn make_operator(env: &Env, store: &ClusterStore, key: &AccessKey) {
     for _ in 0..ATTEMPTS_MAX {
         match store.set_operator(key.as_str(), true).await {
-            Ok(_) | Err(KeyError::NoSuchKey(_)) => return,
+            Ok(_) => {
+                let details = json!({ "id": key.as_str() });
+                return audit::automatic("first start", "make the first access key an operator", details);
+            }
+            Err(KeyError::NoSuchKey(_)) => return,
             Err(error) => tracing::debug!(%error, "cannot make the first access key an operator yet"),
         }
         env.clock.sleep(RETRY_DELAY).await;

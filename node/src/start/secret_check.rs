@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use trellis_cluster::folder::FolderError;
 use trellis_config::variables::{ACCEPT_SECRET, Variables};
-use trellis_env::{Env, secret_file};
+use trellis_env::{Env, audit, secret_file};
 use trellis_link::ClusterSecret;
 use trellis_s3api::object::{hex, unhex};
 use trellis_store::{ClusterStore, SecretEvidence};
@@ -65,6 +65,7 @@ impl UnrecordedSecret {
                     "accepted the cluster secret because of {ACCEPT_SECRET}; keys and objects that were encrypted with \
                      another secret cannot be read"
                 );
+                audit::automatic(ACCEPT_SECRET, "accept another cluster secret", serde_json::Value::Null);
                 self.record();
             }
             (0, 0) => return Ok(Some(self)),

@@ -9,7 +9,7 @@ use trellis_cluster::folder::{NodeFolder, read_name};
 use trellis_config::{
     ADMIN_PORT, AdminListen, BandwidthConfig, Config, ConfigError, ConfigFile, K2vConfig, stored_layout,
 };
-use trellis_env::{Boxed, Env};
+use trellis_env::{Boxed, Env, audit};
 use trellis_s3api::port::Port;
 use trellis_s3api::tls::UnusableCertificate;
 
@@ -141,6 +141,7 @@ async fn start_with(
         let corrected = data_dir.correct_first_layout(&report.layout.hash(), env, config.storage.clone());
         corrected.map_err(StartError::from)?;
         tracing::info!("initial layout replaced, because no data was stored yet and no other node had joined");
+        audit::automatic("initial_layout", "replace the initial layout", serde_json::Value::Null);
     }
     let peer_address = link.local_addr().unwrap_or(config.links.listen);
     let admin = admin.map(|listener| AdminPort::new(listener, report.certificates.clone()));

@@ -138,7 +138,8 @@ fn container_serves_an_applications_bucket_on_its_first_start() {
         SECRET,
         "another-secret",
         CLUSTER_SECRET,
-        "trellis join",
+        // A printed invitation. The audit entry of the command has no argument.
+        "trellis join ",
         &invitation[..32],
         "is unknown and",
     ] {

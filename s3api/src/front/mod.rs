@@ -20,6 +20,7 @@ pub use crate::http::request_log::RequestRecord;
 pub use crate::routing::operation::{Handler, Operation, Scope, Support};
 pub use crate::routing::surface::surface;
 pub use crate::routing::table::TABLE;
+pub use crate::s3::changes::{BucketChange, ChangeLog};
 pub use crate::s3::config::{Health, HealthFuture, RequestMetrics, S3ServerConfig};
 
 #[doc(hidden)]
@@ -50,6 +51,7 @@ use crate::http::request_log::{LogEntry, RequestDetails};
 use crate::http::response::{ResponseBody, ResponseContext, S3Response, respond};
 use crate::http::uri::{self, Query, Target};
 use crate::reads::offline::{self, Offline};
+use crate::s3::changes;
 use crate::s3::consistency;
 use crate::s3::context::RequestContext;
 use crate::s3::ops;
@@ -81,6 +83,13 @@ impl<S: ObjectStore> S3Server<S> {
     #[must_use]
     pub fn with_serving_check(self, check: Arc<dyn Fn() -> HealthFuture + Send + Sync>) -> S3Server<S> {
         self.state.serving_check.get_or_init(|| check);
+        self
+    }
+
+    /// Sets the callback for requests that change a bucket. Only the first call has an effect.
+    #[must_use]
+    pub fn with_change_log(self, log: ChangeLog) -> S3Server<S> {
+        self.state.change_log.get_or_init(|| log);
         self
     }
 
@@ -167,12 +176,18 @@ impl ServerState {
         let query = Query::parse(parts.uri.query().unwrap_or_default())?;
         let target = self.target(&parts)?;
         let bucket_names = consistency::offline_bucket(&parts, &target, &query);
+        let begin_change = |log| changes::PendingChange::begin(log, &parts, &target, &query, &raw_body.details);
+        let change = self.change_log.get().and_then(begin_change);
         let serve = pin!(self.serve(parts, target, query, raw_body));
         let context = TaskContext {
             offline: Offline::for_buckets(bucket_names.into_iter().collect()),
             ..TaskContext::default()
         };
-        context.scope(serve).await
+        let result = context.scope(serve).await;
+        if let Some(mut change) = change {
+            change.record_result(&result);
+        }
+        result
     }
 
     /// Authenticates, rate-limits, routes and runs a request, and records its details for the access log and metrics.
@@ -189,8 +204,9 @@ impl ServerState {
             offline::mark_signed();
             self.store.credential(&key).await.map_err(S3Error::from)
         };
+        let is_logged = self.config.log_request.is_some() || changes::is_change(&parts.method, &target);
         let record_caller = |caller: &Caller| {
-            if self.config.log_request.is_some() {
+            if is_logged {
                 raw_body.details.record_request(&target, caller);
             }
         };

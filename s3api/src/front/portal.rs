@@ -7,6 +7,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,12 +30,14 @@ use crate::bucket::{AccessKey, Caller, Credential};
 use crate::error::StoreError;
 use crate::http::budget::meter;
 use crate::http::connection::activity::Activity;
+use crate::http::connection::peer::Peer;
 use crate::http::connection::port::Port;
 use crate::http::error::{Code, S3Error};
 use crate::http::raw_body::{KeepAlive, RawBody};
 use crate::http::response::{Content, ResponseBody, ResponseContext, S3Response, respond};
 use crate::http::uri::Query;
 use crate::object::hex;
+use crate::s3::changes::ChangeLog;
 use crate::s3::config::S3ServerConfig;
 use crate::store::ObjectStore;
 use crate::store::items::ItemStore;
@@ -75,6 +78,18 @@ pub struct PortalRequest {
     pub visitor: PortalCaller,
 }
 
+/// The part of an application request that is known even if its authentication fails.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct RequestHead<'a> {
+    /// The HTTP method.
+    pub method: &'a Method,
+    /// The percent-encoded path.
+    pub path: &'a str,
+    /// The address of the client, if it is known.
+    pub address: Option<IpAddr>,
+}
+
 /// The reason why an application request could not be authenticated or read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PortalError {
@@ -94,6 +109,15 @@ pub trait PortalHandler: Clone + Send + Sync + 'static {
         &self,
         portal_request: Result<PortalRequest, PortalError>,
     ) -> impl Future<Output = Response<Bytes>> + Send;
+
+    /// The method that the portal calls for each request. By default it calls [`PortalHandler::answer`].
+    fn answer_with_head(
+        &self,
+        _head: RequestHead<'_>,
+        portal_request: Result<PortalRequest, PortalError>,
+    ) -> impl Future<Output = Response<Bytes>> + Send {
+        self.answer(portal_request)
+    }
 
     /// The credential that verifies the signature of an application request. By default it is `stored`, the result of
     /// looking the key up in the object store.
@@ -124,6 +148,13 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
         Portal { server, handler }
     }
 
+    /// Sets the callback for S3 requests that change a bucket, as [`S3Server::with_change_log`] does.
+    #[must_use]
+    pub fn with_change_log(self, log: ChangeLog) -> Portal<S, P> {
+        let server = self.server.with_change_log(log);
+        Portal { server, ..self }
+    }
+
     /// Serves the ports until `shutdown` ends, as [`S3Server::serve`] does.
     pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         serve(Arc::new(self.clone()), ports, shutdown).await;
@@ -131,10 +162,19 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
 
     /// Calls the application. An authenticated GET can read any amount from the store, so its reads are charged to the
     /// memory budget.
-    async fn respond(&self, request: Result<PortalRequest, S3Error>) -> Response<Bytes> {
+    async fn respond(&self, parts: &Parts, request: Result<PortalRequest, S3Error>) -> Response<Bytes> {
+        let head = RequestHead {
+            method: &parts.method,
+            path: parts.uri.path(),
+            address: parts.extensions.get::<Peer>().and_then(|peer| peer.address),
+        };
         let unmetered = match request {
             Ok(request) if request.method == Method::GET && request.visitor != PortalCaller::Stranger => {
-                let attempt = || self.handler.answer(Ok(request.clone())).map(Ok::<_, S3Error>);
+                let attempt = || {
+                    self.handler
+                        .answer_with_head(head, Ok(request.clone()))
+                        .map(Ok::<_, S3Error>)
+                };
                 match meter::respond(attempt).await {
                     Ok(response) => return response,
                     Err(error) => Err(error),
@@ -142,7 +182,9 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
             }
             request => request,
         };
-        self.handler.answer(unmetered.map_err(portal_error)).await
+        self.handler
+            .answer_with_head(head, unmetered.map_err(portal_error))
+            .await
     }
 
     /// Authenticates an application request and reads its body.
@@ -251,7 +293,7 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
             details: raw_body.details.clone(),
         };
         let portal_request = self.read_request(&mut parts, &raw_body).await;
-        let (response, body) = self.respond(portal_request).await.into_parts();
+        let (response, body) = self.respond(&parts, portal_request).await.into_parts();
         let content = match parts.method {
             Method::HEAD => Content::Absent(body.len() as u64),
             _ => Content::Short(body),

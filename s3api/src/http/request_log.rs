@@ -125,6 +125,12 @@ impl RequestDetails {
         self.update(|collected| (collected.target, collected.access_key) = (Some(target.clone()), access_key));
     }
 
+    /// The access key of the recorded caller.
+    pub(crate) fn access_key(&self) -> Option<AccessKey> {
+        let collected = self.collected.lock().unwrap_or_else(PoisonError::into_inner);
+        collected.access_key.clone()
+    }
+
     /// Records an anonymous request for `path` on the website of `bucket`.
     pub(crate) fn record_website_request(&self, bucket: &BucketName, path: &str) {
         let path = format!("/{bucket}{path}");

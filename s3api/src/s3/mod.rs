@@ -6,6 +6,7 @@
 mod address;
 pub(crate) mod authorizer;
 pub(crate) mod caching;
+pub(crate) mod changes;
 pub(crate) mod config;
 pub(crate) mod consistency;
 pub(crate) mod context;

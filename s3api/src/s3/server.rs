@@ -6,6 +6,7 @@ use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use super::changes::ChangeLog;
 use super::config::{HealthFuture, S3ServerConfig};
 use super::unsupported_log::UnsupportedLog;
 use crate::bucket::{BucketCreation, BucketId, BucketInfo, Caller, Credential, Delegation};
@@ -21,6 +22,8 @@ pub(crate) struct ServerState {
     pub(crate) config: S3ServerConfig,
     /// Supplies the result of `GET /health/serving`, if that differs from readiness.
     pub(crate) serving_check: OnceLock<Arc<dyn Fn() -> HealthFuture + Send + Sync>>,
+    /// The callback for requests that change a bucket.
+    pub(crate) change_log: OnceLock<ChangeLog>,
     /// A random offset that makes the request IDs of this process differ from those of other processes.
     seed: u64,
     requests: AtomicU64,
@@ -34,6 +37,7 @@ impl ServerState {
             store,
             config,
             serving_check: OnceLock::new(),
+            change_log: OnceLock::new(),
             seed: RandomState::new().hash_one("request ids"),
             requests: AtomicU64::new(0),
             unsupported_log: UnsupportedLog::default(),

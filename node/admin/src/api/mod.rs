@@ -1,4 +1,4 @@
-//! The router of the admin API, and the server on the admin socket.
+//! The router of the admin API.
 //!
 //! [`route`] does not authenticate. It is called only for the admin socket, for operator keys, and for tokens whose
 //! scope covers the request. All other access keys go through [`owners::route`].
@@ -22,6 +22,7 @@ mod permissions;
 pub(crate) mod purge;
 pub(crate) mod search;
 pub(crate) mod secrets;
+pub(crate) mod server;
 pub(crate) mod shards;
 pub(crate) mod tokens;
 mod traffic;
@@ -29,117 +30,33 @@ pub(crate) mod versioning;
 mod webhooks;
 
 use std::borrow::Cow;
-use std::convert::Infallible;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode, header};
-use hyper_util::rt::TokioIo;
+use hyper::{Method, Response, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::net::{UnixListener, UnixStream};
-use tokio_util::sync::{CancellationToken, DropGuard};
 use trellis_cluster::{self as cluster, Coordinator};
 use trellis_config::membership::Hint;
-use trellis_env::{Env, boxed};
-use trellis_s3api::portal::BODY_MAX_BYTES;
+use trellis_env::boxed;
 use trellis_spec::layout::Layout;
 use trellis_store::KeyRights;
 
 use crate::error::{AdminError, admin_error};
 use crate::layout;
-use crate::socket::{self, SOCKET_FILE, SocketError};
 use crate::status::context::AdminContext;
 use crate::status::workers::{cluster_workers, workers};
 use crate::status::{InvitationResponse, KeySecret, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode};
 use actor::Actor;
 use forget::forget;
 use import::{check_import, import, import_secret};
-use me::Me;
 
 const KEY_NAME_MAX_BYTES: usize = 256;
 /// The route that describes the caller. It is handled before the router, because it depends on the kind of caller.
 pub(crate) const ME_PATH: &str = "/v1/me";
 /// The maximum number of objects with lost blocks that `/v1/lost` lists.
 const LOST_OBJECTS_MAX: usize = 100_000;
-
-/// The server on a node's admin socket. Dropping it stops the server.
-pub struct AdminServer {
-    socket: PathBuf,
-    _stop: DropGuard,
-}
-
-/// Serves the admin API on the socket in a data directory. The caller must hold the directory's lock.
-pub fn serve(env: &Env, data_dir: &Path, context: AdminContext) -> Result<AdminServer, SocketError> {
-    let listener = socket::listen(data_dir)?;
-    let stop = CancellationToken::new();
-    let accept_loop = accept(env.clone(), listener, context);
-    let stop_signal = stop.clone();
-    env.spawner.spawn(
-        "admin",
-        Box::pin(async move {
-            stop_signal.run_until_cancelled(accept_loop).await;
-        }),
-    );
-    Ok(AdminServer {
-        socket: data_dir.join(SOCKET_FILE),
-        _stop: stop.drop_guard(),
-    })
-}
-
-impl Drop for AdminServer {
-    fn drop(&mut self) {
-        // If the removal fails, the node replaces the stale socket when it next starts.
-        let _ = socket::remove(&self.socket);
-    }
-}
-
-async fn accept(env: Env, listener: UnixListener, context: AdminContext) {
-    const ACCEPT_RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(100);
-    loop {
-        match listener.accept().await {
-            Ok((stream, _)) if socket::is_operator(&stream) => {
-                let connection = serve_connection(stream, context.clone());
-                env.spawner.spawn("admin", Box::pin(connection));
-            }
-            Ok(_) => tracing::warn!("rejected a connection to the admin socket from another user"),
-            // The process has probably run out of file descriptors.
-            Err(_) => env.clock.sleep(ACCEPT_RETRY_DELAY).await,
-        }
-    }
-}
-
-async fn serve_connection(stream: UnixStream, context: AdminContext) {
-    let service = service_fn(move |request| {
-        let context = context.clone();
-        async move { Ok::<_, Infallible>(respond(&context, request).await) }
-    });
-    // A connection error affects only this client, which sees it too.
-    let _ = http1::Builder::new()
-        .serve_connection(TokioIo::new(stream), service)
-        .await;
-}
-
-/// Handles a request on the admin socket, whose callers have full access.
-async fn respond(context: &AdminContext, request: Request<Incoming>) -> Response<Full<Bytes>> {
-    let (parts, body) = request.into_parts();
-    let result = async {
-        let body = Limited::new(body, BODY_MAX_BYTES as usize).collect().await;
-        let body = body.map_err(|error| admin_error(StatusCode::BAD_REQUEST, error.to_string()))?;
-        match (parts.method.as_str(), parts.uri.path()) {
-            ("GET", ME_PATH) => Ok(to_json(&Me::of_socket())),
-            ("GET", openapi::PATH) => Ok(Bytes::from_static(openapi::DOCUMENT.as_bytes())),
-            (_, path) => route(context, &Actor::Socket, &parts.method, path, &body.to_bytes()).await,
-        }
-    };
-    response(result.await).map(Full::new)
-}
 
 /// Converts the result of a route to a JSON response.
 pub(crate) fn response(result: Result<Bytes, AdminError>) -> Response<Bytes> {

@@ -201,6 +201,14 @@ pub(crate) async fn find(context: &AdminContext, token: &str) -> Result<Option<T
     Ok(valid.map(|stored| stored.summary(name.to_owned())))
 }
 
+/// The text without its secret if it is a token, which an operator can pass by mistake instead of the token's name.
+pub(crate) fn without_token_secret(text: &str) -> &str {
+    match text.rsplit_once('.') {
+        Some((start, secret)) if start.starts_with(PREFIX) && secret.len() == 2 * SECRET_BYTES => start,
+        Some(_) | None => text,
+    }
+}
+
 fn is_valid_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     (1..=NAME_MAX_BYTES).contains(&name.len()) && name.chars().all(is_allowed)

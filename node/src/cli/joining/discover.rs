@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use serde_json::json;
 use trellis_cluster::folder::{NodeFolder, disk_size};
 use trellis_config::membership::discovery::{Discovery, Offer, Plan};
 use trellis_config::membership::is_address;
@@ -16,9 +17,9 @@ use trellis_env::size::parse_bytes;
 use trellis_link::ClusterSecret;
 
 use super::with_port;
-use crate::cli::CliResult;
 use crate::cli::running::{LogOptions, Signals, runtime};
 use crate::cli::terminal::output::print_line;
+use crate::cli::{CliResult, audit};
 use crate::start::peer_listener;
 
 type BoxError = Box<dyn Error + Send + Sync>;
@@ -108,6 +109,11 @@ impl Discover {
         let listener = peer_listener::open(self.links, Some(&discovery.address)).await?;
         let result = signals.run_until_signal(discovery.run(listener)).await;
         let layout = result.ok_or("interrupted before a cluster was found")??;
+        audit::record(
+            &self.data,
+            "discover",
+            json!({ "peers": discovery.offer.plan.peers, "zone": self.zone }),
+        );
         if layout.nodes.iter().all(|node| node.id != data_dir.name()) {
             tracing::warn!(
                 id = %data_dir.name(),

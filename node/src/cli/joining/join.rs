@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use serde_json::json;
 use trellis_admin::{NewNode, Status};
 use trellis_cluster::folder::NodeName;
 use trellis_config::ConfigError;
@@ -16,10 +17,10 @@ use trellis_link::joining::send_request;
 
 use super::proposal::{Proposal, is_connected};
 use super::{MachineOptions, not_serving, options, wait_until};
-use crate::cli::CliResult;
 use crate::cli::running::runtime;
 use crate::cli::terminal::admin::exit_with_usage_error;
 use crate::cli::terminal::output::{counted, print_line, short_id};
+use crate::cli::{CliResult, audit};
 use crate::start::first_start::FirstStart;
 
 /// How long the inviting node may take to respond.
@@ -98,6 +99,11 @@ impl Join {
             JoinReply::Refused(reason) => return Err(reason.into()),
         };
         create_node_with(&installation, &setup, &welcome, secret.as_ref())?;
+        audit::record(
+            &installation.data,
+            "join",
+            json!({ "host": welcome.host, "zone": zone, "replace": replace }),
+        );
         machine.run(&runtime, &installation, async |mut client| {
             let host = NewNode {
                 id: welcome.host,

@@ -20,6 +20,7 @@ use trellis_config::ConfigFile;
 use trellis_config::membership::joining::{Installation, Newcomer, SetupOptions, open_or_create_node};
 use trellis_config::variables::{DATA_DIR, Variables, invalid};
 use trellis_env::Env;
+use trellis_env::audit::QUIET_FILTER;
 use trellis_env::size::parse_bytes;
 
 use super::CliResult;
@@ -157,7 +158,7 @@ impl MachineOptions {
         let config = &file.node;
         // By default, the log must not bury the output of the command.
         let has_filter = Variables::from_environment().is_set("TRELLIS_LOG_FILTER");
-        let filter = if has_filter { &config.log.filter } else { "warn" };
+        let filter = if has_filter { &config.log.filter } else { QUIET_FILTER };
         self.log.start(filter, config.log.format)?;
         runtime.block_on(async {
             let (mut signals, reloads) = (Signals::listen()?, Reloads::listen()?);

@@ -1,6 +1,7 @@
 //! `trellis up`.
 
 use clap::Args;
+use serde_json::json;
 use trellis_admin::{InvitationResponse, NewInvitation, Status};
 use trellis_cluster::folder::has_run;
 use trellis_config::membership::joining::{CREDENTIALS_FILE, Installation, create_cluster_with, own_address};
@@ -8,9 +9,9 @@ use trellis_config::partitions;
 use trellis_env::Env;
 
 use super::{MachineOptions, not_serving, options, wait_until};
-use crate::cli::CliResult;
 use crate::cli::running::runtime;
 use crate::cli::terminal::output::print_line;
+use crate::cli::{CliResult, audit};
 use crate::start::first_start::FirstStart;
 use crate::start::provisional::Provisional;
 
@@ -74,6 +75,7 @@ impl Up {
             Provisional::create(&env, &installation.data)?;
         }
         create_cluster_with(&env, &installation, &setup, &node, &address, partitions)?;
+        audit::record(&installation.data, "up", json!({ "zone": node.zone, "is_new": is_new }));
         if !is_new {
             print_line(format!(
                 "{} already contains a node, which keeps its cluster, zone, capacity and access keys.",

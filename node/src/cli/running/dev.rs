@@ -7,6 +7,7 @@ use clap::Args;
 use trellis_cluster::events::WebhookConfig;
 use trellis_cluster::trace::{TRACE_MAX_BYTES, TraceSettings};
 use trellis_config::{AdminListen, parse_admin_listen, parse_listen, partitions};
+use trellis_env::audit::QUIET_FILTER;
 use trellis_env::logging::LogFormat;
 use trellis_env::{Env, boxed};
 
@@ -84,7 +85,7 @@ pub(crate) struct Dev {
 
 impl Dev {
     pub(crate) fn run(self) -> CliResult {
-        self.log.start("warn", LogFormat::Human)?;
+        self.log.start(QUIET_FILTER, LogFormat::Human)?;
         let data_dir = self.data.clone().or_else(|| path_variable(DATA_VARIABLE));
         let data_dir = data_dir.map_or_else(default_data, Ok)?;
         let options = DevOptions {

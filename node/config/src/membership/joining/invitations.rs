@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use trellis_cluster::Layouts;
 use trellis_cluster::folder::NodeName;
+use trellis_env::audit::{Entry, Via};
 use trellis_env::secret_file::{self, SecretFileError};
 use trellis_env::{Boxed, Env};
 use trellis_link::{ClusterSecret, Host, PeerId};
@@ -142,7 +143,13 @@ impl Invitations {
             tracing::warn!(%error, "failed to record the use of an invitation");
             "the inviting node failed to record the new node; see its log for the cause".to_owned()
         })?;
-        tracing::info!(id = %newcomer.id, zone = newcomer.zone, left, "machine admitted by invitation");
+        let mut entry = Entry::new(
+            format!("node {}", newcomer.id),
+            Via::Peer,
+            "join by invitation".to_owned(),
+        );
+        entry.details = serde_json::json!({ "zone": newcomer.zone, "machines_left": left });
+        entry.log();
         Ok(Welcome {
             cluster_secret: hex(self.secret.bytes()),
             initial_layout,
