@@ -663,6 +663,52 @@ flaws! {
     UnequalValueReplaced,
     /// The dot of a rejected write is cancelled only if every replica has rejected it.
     CancelledWithoutAllRejections,
+    /// A node's role changes automatically only after a majority of the storage nodes has measured the full period.
+    HealingWithoutAgreement,
+    /// A node is not left out automatically while any reachable node is connected to it.
+    HealingIgnoresWitness,
+    /// No layout is proposed automatically while a reachable node is too old to report its connections.
+    HealingIgnoresOlderNode,
+    /// The healing timers survive a restart.
+    HealingTimersLostOnRestart,
+    /// The healing timers advance only while their node is connected to a majority.
+    HealingCountsInMinority,
+    /// The healing timers do not count the time for which their node was suspended.
+    HealingCountsSuspension,
+    /// A healing timer restarts when its node comes back online, or goes offline again.
+    HealingTimerNotReset,
+    /// The reset of a healing timer is persisted at once.
+    HealingResetNotPersisted,
+    /// No layout is proposed automatically during a migration.
+    HealingDuringMigration,
+    /// No layout is proposed automatically until the nodes have reconciled after a forced layout.
+    HealingBeforeReconciliation,
+    /// All healing timers restart at a layout that leaves out or readmits a node.
+    HealingTwicePerPeriod,
+    /// A node is readmitted automatically only after a full period online.
+    ReadmissionWithoutPeriod,
+    /// A node that was left out twice within 30 days is not readmitted automatically.
+    FlappingNodeReadmitted,
+    /// A revoked node is not readmitted.
+    RevokedNodeReadmitted,
+    /// An automatic layout does not reduce the number of zones that a partition spans.
+    HealingNarrowsZones,
+    /// No node is left out automatically while all nodes of a zone with several nodes are offline.
+    HealingDuringSiteOutage,
+    /// A node is left out automatically only while 75% of the storage nodes remain.
+    HealingDuringMassFailure,
+    /// No layout is proposed automatically while a partition has no quorum.
+    HealingWithoutQuorum,
+    /// An automatic layout moves data only to healthy nodes.
+    HealingOntoUnhealthyNode,
+    /// No layout is proposed automatically until all partitions have been counted.
+    HealingIgnoresUncounted,
+    /// An automatic layout leaves every receiver below 85% of its capacity.
+    HealingIgnoresCapacity,
+    /// An automatic layout leaves every receiver below 85% of its disk space.
+    HealingIgnoresDiskSpace,
+    /// No layout is proposed automatically during a hold.
+    HealingIgnoresHold,
     /// A replica delays new ballots of a key that an operation holds.
     HoldIgnored,
     /// A replica rejects the prepare of a holder while an older operation holds the key.

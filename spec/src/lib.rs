@@ -20,6 +20,7 @@
 //! |---|---|---|
 //! | [`register`] | Reads, writes and compare-and-swap on one row | C1 to C5 |
 //! | [`layout`] | Reconfiguration and placement | C6 to C8, C13 |
+//! | [`healing`] | Layouts that restore redundancy without an operator | `healing` |
 //! | [`recovery`] | Reconciling buckets after a forced layout | C13 |
 //! | [`tombstone`] | Purging deleted rows | C9 |
 //! | [`block`] | Storage and garbage collection of blocks | C10, `grace` |
@@ -80,6 +81,7 @@ pub mod digest;
 pub mod events;
 pub mod flaw;
 pub mod gate;
+pub mod healing;
 pub mod hold;
 pub mod incarnation;
 pub mod key_deletion;

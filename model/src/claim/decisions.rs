@@ -192,6 +192,56 @@ pub(super) fn cleanup() -> Claim {
     }
 }
 
+pub(super) fn healing() -> Claim {
+    use Topic::{HealingGuards, HealingTimers};
+    Claim {
+        name: "healing",
+        sentence: "An automatic layout leaves out only nodes that a majority has missed for a full period and that no \
+                   reachable node sees. It is not forced, keeps the replication factor, the quorums and the zones of every \
+                   partition, and overfills no node. It waits during holds, migrations, site outages and mass failures, \
+                   and readmits no revoked or flapping node.",
+        source: "own",
+        sizes: vec![
+            size(HealingTimers, "TLMEE", 2_774),
+            size(HealingTimers, "TLRE", 5_718),
+            size(HealingTimers, "e:TLME", 808),
+            size(HealingTimers, "a:TLlPVE", 24_740),
+            size(HealingGuards, "abcd:FUDGCE", 1_268),
+            size(HealingGuards, "abcdE:FUWE", 1_067),
+            size(HealingGuards, "aabc:FGE", 52),
+            size(HealingGuards, "aabbccdd:FE", 270),
+            size(HealingGuards, "aaaabbcc:FE", 276),
+            size(HealingGuards, "abcdefgh:FE", 272),
+            large(size(HealingTimers, "TLlPSHE", 54_800)),
+        ],
+        mutants: vec![
+            mutant(Flaw::HealingWithoutAgreement, HealingTimers, "TlLE"),
+            mutant(Flaw::HealingIgnoresWitness, HealingTimers, "TlE"),
+            mutant(Flaw::HealingIgnoresOlderNode, HealingTimers, "o:TlE"),
+            mutant(Flaw::HealingTimersLostOnRestart, HealingTimers, "TR"),
+            mutant(Flaw::HealingCountsInMinority, HealingTimers, "TPE"),
+            mutant(Flaw::HealingCountsSuspension, HealingTimers, "TSE"),
+            mutant(Flaw::HealingTimerNotReset, HealingTimers, "TLE"),
+            mutant(Flaw::HealingResetNotPersisted, HealingTimers, "TLRE"),
+            mutant(Flaw::HealingDuringMigration, HealingGuards, "abcde:FWE"),
+            mutant(Flaw::HealingBeforeReconciliation, HealingGuards, "abcd:FWE"),
+            mutant(Flaw::HealingTwicePerPeriod, HealingTimers, "e:TME"),
+            mutant(Flaw::ReadmissionWithoutPeriod, HealingTimers, "a:TLE"),
+            mutant(Flaw::FlappingNodeReadmitted, HealingTimers, "TLME"),
+            mutant(Flaw::RevokedNodeReadmitted, HealingTimers, "a:TLVE"),
+            mutant(Flaw::HealingNarrowsZones, HealingGuards, "aabc:FE"),
+            mutant(Flaw::HealingDuringSiteOutage, HealingGuards, "aabbccdd:FE"),
+            mutant(Flaw::HealingDuringMassFailure, HealingGuards, "aaaabbcc:FE"),
+            mutant(Flaw::HealingWithoutQuorum, HealingGuards, "abcdefgh:FE"),
+            mutant(Flaw::HealingOntoUnhealthyNode, HealingGuards, "abcd:FUE"),
+            mutant(Flaw::HealingIgnoresUncounted, HealingGuards, "abcd:FGCE"),
+            mutant(Flaw::HealingIgnoresCapacity, HealingGuards, "abcd:FGE"),
+            mutant(Flaw::HealingIgnoresDiskSpace, HealingGuards, "abcd:FGDE"),
+            mutant(Flaw::HealingIgnoresHold, HealingTimers, "THE"),
+        ],
+    }
+}
+
 fn size(topic: Topic, script: &'static str, states: usize) -> Size {
     let description = match topic {
         Topic::Lifecycle => "lifecycle rules",
@@ -204,6 +254,8 @@ fn size(topic: Topic, script: &'static str, states: usize) -> Size {
         Topic::Pages => "two keys",
         Topic::Tenures => "four layouts",
         Topic::Upkeep => "one row",
+        Topic::HealingTimers => "timing",
+        Topic::HealingGuards => "placement",
     };
     Size {
         particulars: WorldConfig::Decision(topic),

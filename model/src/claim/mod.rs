@@ -106,6 +106,7 @@ pub fn all() -> Vec<Claim> {
         decisions::read_modes(),
         decisions::version_pages(),
         decisions::cleanup(),
+        decisions::healing(),
         layout::elect::claim(),
         durable::claim(),
         whole::claim(),

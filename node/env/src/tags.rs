@@ -111,6 +111,8 @@ pub mod layout_record {
         ELECTIONS = b'e';
         /// The key ranges whose partitions lost their majority in a forced layout.
         DAMAGED_RANGES = b'g';
+        /// A single row: the [timers](trellis_spec::healing::Timers) of automatic re-replication.
+        HEALING = b'h';
         /// The object keys whose rows a forced layout has lost.
         MISSING_KEYS = b'k';
         /// The oldest active layout of each partition.
@@ -194,6 +196,7 @@ mod tests {
         assert_eq!(layout_record::DATES, b'd');
         assert_eq!(layout_record::ELECTIONS, b'e');
         assert_eq!(layout_record::DAMAGED_RANGES, b'g');
+        assert_eq!(layout_record::HEALING, b'h');
         assert_eq!(layout_record::MISSING_KEYS, b'k');
         assert_eq!(layout_record::OLDEST, b'o');
         assert_eq!(layout_record::RECOVERY, b'r');

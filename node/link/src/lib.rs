@@ -84,6 +84,8 @@ pub const SINCE_QUIET_PEERS: u16 = 16;
 pub const SINCE_BANDWIDTH: u16 = 16;
 /// The first link version in which nodes compare their settings.
 pub const SINCE_SETTINGS: u16 = 16;
+/// The first link version in which nodes report their observations for automatic re-replication.
+pub const SINCE_HEALING: u16 = 16;
 /// The first link version with local reads.
 pub const SINCE_LOCAL_READS: u16 = 15;
 /// The first link version in which a node can ask a peer how far the node's own commit log was last seen to extend.

@@ -10,6 +10,8 @@
 mod completion;
 mod emptiness;
 mod grace;
+mod healing_guards;
+mod healing_timers;
 mod idle;
 mod key;
 mod lifecycle;
@@ -30,7 +32,7 @@ use crate::story::narrated::{Lifeline, Narrated};
 
 /// The stored state and the actors of one topic.
 trait System {
-    /// The properties that no step may violate. There are at most four.
+    /// The properties that no step may violate. There are at most eight.
     const INVARIANTS: &[&str];
     /// The situations that every size must reach. There are at most four.
     const WITNESSES: &[&str];
@@ -141,6 +143,10 @@ topics! {
     Tenures: tenures::Cluster,
     /// The repair and the purge of one row on one replica.
     Upkeep: upkeep::Replica,
+    /// The timing of automatic layouts.
+    HealingTimers: healing_timers::Cluster,
+    /// The placement of automatic layouts.
+    HealingGuards: healing_guards::Cluster,
 }
 
 /// A topic, a script, and the guard that is missing, if any.
@@ -221,9 +227,18 @@ impl Model for DecisionWorld {
 
     fn properties(&self) -> Vec<Property<Self>> {
         // A property is a function pointer, so it cannot capture its name.
-        type Conditions = [fn(&DecisionWorld, &State) -> bool; 4];
-        let invariants: Conditions = [Self::holds::<0>, Self::holds::<1>, Self::holds::<2>, Self::holds::<3>];
-        let witnesses: Conditions = [
+        type Condition = fn(&DecisionWorld, &State) -> bool;
+        let invariants: [Condition; 8] = [
+            Self::holds::<0>,
+            Self::holds::<1>,
+            Self::holds::<2>,
+            Self::holds::<3>,
+            Self::holds::<4>,
+            Self::holds::<5>,
+            Self::holds::<6>,
+            Self::holds::<7>,
+        ];
+        let witnesses: [Condition; 4] = [
             Self::is_witnessed::<0>,
             Self::is_witnessed::<1>,
             Self::is_witnessed::<2>,

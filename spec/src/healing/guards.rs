@@ -1,0 +1,295 @@
+//! The guards of an automatic layout.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::marker::PhantomData;
+
+use super::history::{exclusions, last_role_change};
+use super::{Blocker, DiskSpace, Evidence, Observation, Pending, RoleChange};
+use crate::flaw::{Flaw, Rules};
+use crate::layout::assign::Role;
+use crate::layout::{Layout, Member, Partition, barred, check_candidate, successor};
+use crate::quorum::{NodeId, majority};
+
+/// A node that was left out twice within this time is readmitted only by an operator.
+pub const FLAPPING_WINDOW_MS: u64 = 30 * 24 * 60 * 60 * 1000;
+/// No node is left out unless this percentage of the storage nodes, including the absent ones, still stores data.
+pub const KEPT_PERCENT_MIN: usize = 75;
+/// A node that receives data must end below this percentage of both its capacity and its disk space.
+pub const USED_PERCENT_MAX: u64 = 85;
+
+/// Evaluates the guards on one piece of evidence.
+pub(super) struct Guards<'a, R> {
+    evidence: &'a Evidence,
+    newest: &'a Layout,
+    rules: PhantomData<R>,
+}
+
+impl<'a, R: Rules> Guards<'a, R> {
+    pub(super) fn new(evidence: &'a Evidence) -> Option<Self> {
+        Some(Guards {
+            evidence,
+            newest: evidence.knowledge.newest()?,
+            rules: PhantomData,
+        })
+    }
+
+    /// The members that are heading for this change, with the result of the guards that concern only that member.
+    pub(super) fn pending(&self, change: RoleChange) -> Vec<Pending> {
+        let members = self.newest.members.iter();
+        members
+            .filter(|member| RoleChange::of(member, self.evidence.is_online(member.id)) == Some(change))
+            .map(|member| Pending {
+                node: member.id,
+                change,
+                remaining_ms: self.remaining_ms(member.id, change),
+                blocker: self.check_node(member.id, change).err(),
+            })
+            .collect()
+    }
+
+    /// The optimal layout with this change to these nodes, unless a guard prevents it.
+    pub(super) fn plan(&self, change: RoleChange, nodes: &BTreeSet<NodeId>) -> Result<Layout, Blocker> {
+        self.check_cluster()?;
+        if change == RoleChange::LeaveOut {
+            self.check_sites()?;
+        }
+        let next = self.successor(change, nodes).ok_or(Blocker::NoPlacement)?;
+        if change == RoleChange::LeaveOut {
+            self.check_kept_share()?;
+        }
+        self.check_zones(&next)?;
+        self.check_receivers(&next)?;
+        Ok(next)
+    }
+
+    /// Fails with `blocker`, if there is one and its guard is enabled.
+    fn guard(flaw: Flaw, blocker: Option<Blocker>) -> Result<(), Blocker> {
+        blocker.filter(|_| !R::lacks(flaw)).map_or(Ok(()), Err)
+    }
+
+    fn storage_nodes(&self) -> impl Iterator<Item = &'a Member> {
+        self.newest.members.iter().filter(|member| member.role.stores())
+    }
+
+    /// The observations of the storage nodes that serve.
+    fn voters(&self) -> impl Iterator<Item = &'a Observation> {
+        let evidence = self.evidence;
+        self.storage_nodes()
+            .filter_map(move |member| evidence.serving(member.id))
+    }
+
+    fn quorum(&self) -> usize {
+        majority(self.storage_nodes().count())
+    }
+
+    /// The time until a majority of the storage nodes has measured a full period.
+    fn remaining_ms(&self, node: NodeId, change: RoleChange) -> u64 {
+        if change == RoleChange::Readmit && R::lacks(Flaw::ReadmissionWithoutPeriod) {
+            return 0;
+        }
+        let since = last_role_change(&self.evidence.knowledge);
+        let timers = self.voters().map(|observation| &observation.timers);
+        let current = timers.filter(|timers| timers.since == since);
+        let mut elapsed_ms: Vec<u64> = current.map(|timers| timers.of(node)).collect();
+        elapsed_ms.sort_unstable();
+        let agreed_ms = match R::lacks(Flaw::HealingWithoutAgreement) {
+            true => elapsed_ms.last(),
+            false => elapsed_ms.iter().rev().nth(self.quorum() - 1),
+        };
+        self.evidence.period_ms.saturating_sub(agreed_ms.copied().unwrap_or(0))
+    }
+
+    fn check_node(&self, node: NodeId, change: RoleChange) -> Result<(), Blocker> {
+        if change == RoleChange::LeaveOut {
+            let mut observations = self.evidence.observations.iter();
+            let witness = observations.find(|(_, observation)| observation.connected.contains(&node));
+            let blocker = witness.map(|(witness, _)| Blocker::SeenBy(*witness));
+            return Self::guard(Flaw::HealingIgnoresWitness, blocker);
+        }
+        let is_revoked = self.evidence.revoked.contains(&node);
+        Self::guard(Flaw::RevokedNodeReadmitted, is_revoked.then_some(Blocker::Revoked))?;
+        let is_flapping = self.is_flapping(node);
+        Self::guard(Flaw::FlappingNodeReadmitted, is_flapping.then_some(Blocker::Flapping))
+    }
+
+    /// Whether the node's last two exclusions were close together, or may have been.
+    fn is_flapping(&self, node: NodeId) -> bool {
+        let mut dates = exclusions(&self.evidence.knowledge, node).map(|layout| self.evidence.elected_ms.get(&layout));
+        match (dates.next(), dates.next()) {
+            (Some(Some(last_ms)), Some(Some(earlier_ms))) => last_ms.saturating_sub(*earlier_ms) < FLAPPING_WINDOW_MS,
+            (_, earlier) => earlier.is_some(),
+        }
+    }
+
+    /// The guards that do not depend on the change.
+    fn check_cluster(&self) -> Result<(), Blocker> {
+        let evidence = self.evidence;
+        let is_held = evidence.due_us < evidence.hold_until_us;
+        Self::guard(Flaw::HealingIgnoresHold, is_held.then_some(Blocker::Hold))?;
+        let older_node = evidence.older_nodes.first().copied();
+        Self::guard(Flaw::HealingIgnoresOlderNode, older_node.map(Blocker::OlderNode))?;
+        let is_minority = self.voters().count() < self.quorum();
+        Self::guard(
+            Flaw::HealingWithoutAgreement,
+            is_minority.then_some(Blocker::NoMajority),
+        )?;
+        let is_stuck = self.newest.row_partitions().any(|rows| !self.has_quorum(rows));
+        Self::guard(Flaw::HealingWithoutQuorum, is_stuck.then_some(Blocker::NoQuorum))?;
+        let is_migrating = self.newest.partitions().any(|partition| self.is_migrating(partition));
+        Self::guard(Flaw::HealingDuringMigration, is_migrating.then_some(Blocker::Migration))?;
+        let is_reconciling = |node: &NodeId| evidence.serving(*node).is_some_and(|node| node.is_reconciling);
+        let unreconciled = self.storage_nodes().map(|member| member.id).find(is_reconciling);
+        Self::guard(
+            Flaw::HealingBeforeReconciliation,
+            unreconciled.map(Blocker::Reconciliation),
+        )
+    }
+
+    /// Whether a majority of the partition's replicas serves. The next layout then has one too, because only healthy
+    /// nodes receive replicas.
+    fn has_quorum(&self, partition: Partition) -> bool {
+        let replicas = self.newest.replicas(partition);
+        let serving = replicas.iter().filter(|node| self.evidence.serving(**node).is_some());
+        serving.count() >= majority(replicas.len())
+    }
+
+    /// Whether an older layout is active, or a replica is still copying. A replica that is down does not count, because
+    /// it may never finish.
+    fn is_migrating(&self, partition: Partition) -> bool {
+        let (evidence, view) = (self.evidence, self.evidence.knowledge.view(partition));
+        let is_copying =
+            |node| evidence.serving(node).is_some() && evidence.announcements.synced(partition, node) < view.hi;
+        view.lo < view.hi || self.newest.replicas(partition).into_iter().any(is_copying)
+    }
+
+    /// When all nodes of a zone are offline, the cause is probably its power or its uplink, and their data is intact.
+    fn check_sites(&self) -> Result<(), Blocker> {
+        let is_site_down = |member: &&Member| {
+            let members = self.newest.members.iter();
+            let mut site = members.filter(|other| other.zone == member.zone && other.role != Role::Gateway);
+            site.clone().count() > 1 && site.all(|other| !self.evidence.is_online(other.id))
+        };
+        let blocker = self.storage_nodes().find(is_site_down);
+        Self::guard(
+            Flaw::HealingDuringSiteOutage,
+            blocker.map(|member| Blocker::SiteOutage(member.id)),
+        )
+    }
+
+    fn check_kept_share(&self) -> Result<(), Blocker> {
+        let members = self.newest.members.iter();
+        let all = members.filter(|member| member.role != Role::Gateway).count();
+        let is_mass_failure = self.voters().count() * 100 < all * KEPT_PERCENT_MIN;
+        Self::guard(
+            Flaw::HealingDuringMassFailure,
+            is_mass_failure.then_some(Blocker::MassFailure),
+        )
+    }
+
+    /// The optimal successor with the same requirements as the newest layout, apart from the roles of these nodes.
+    fn successor(&self, change: RoleChange, nodes: &BTreeSet<NodeId>) -> Option<Layout> {
+        let (knowledge, mut requirements) = (&self.evidence.knowledge, self.newest.requirements());
+        for member in requirements
+            .members
+            .iter_mut()
+            .filter(|member| nodes.contains(&member.id))
+        {
+            member.role = member.role.absent_if(change == RoleChange::LeaveOut);
+        }
+        let oldest_active = |partition| knowledge.view(partition).lo;
+        let next = successor(self.newest, requirements, barred(knowledge, oldest_active)).ok()?;
+        check_candidate::<R>(knowledge, &next, oldest_active).ok()?;
+        Some(next)
+    }
+
+    fn check_zones(&self, next: &Layout) -> Result<(), Blocker> {
+        let zone_count = |layout: &Layout, partition| {
+            let replicas = layout.replicas(partition).into_iter();
+            let zones = replicas.filter_map(|node| Some(layout.member(node)?.zone.as_str()));
+            zones.collect::<BTreeSet<&str>>().len()
+        };
+        let is_narrower = |partition| zone_count(next, partition) < zone_count(self.newest, partition);
+        let blocker = next.row_partitions().any(is_narrower).then_some(Blocker::FewerZones);
+        Self::guard(Flaw::HealingNarrowsZones, blocker)
+    }
+
+    fn check_receivers(&self, next: &Layout) -> Result<(), Blocker> {
+        let (sizes, mut loads) = (self.evidence.partition_bytes(), BTreeMap::<NodeId, Load>::new());
+        for partition in next.partitions() {
+            let bytes = sizes.get(&partition).copied().unwrap_or(0);
+            for node in next.replicas(partition) {
+                let is_new = !self.newest.holds(node, partition);
+                let load = loads.entry(node).or_default();
+                load.add(bytes, is_new, next.is_block_partition(partition));
+            }
+        }
+        loads.retain(|_, load| load.is_receiver);
+        let is_unhealthy = |node: &NodeId| self.evidence.serving(*node).is_none_or(|node| node.row_disk.is_none());
+        let unhealthy = loads.keys().copied().find(is_unhealthy);
+        Self::guard(
+            Flaw::HealingOntoUnhealthyNode,
+            unhealthy.map(Blocker::UnhealthyReceiver),
+        )?;
+        let is_uncounted = next.partitions().any(|partition| !sizes.contains_key(&partition));
+        Self::guard(
+            Flaw::HealingIgnoresUncounted,
+            is_uncounted.then_some(Blocker::Uncounted),
+        )?;
+        for (node, load) in loads {
+            let capacity_bytes = next.member(node).map_or(0, |member| member.role.capacity_bytes());
+            let exceeds_capacity = !is_below_limit(load.total_bytes, capacity_bytes);
+            Self::guard(
+                Flaw::HealingIgnoresCapacity,
+                exceeds_capacity.then_some(Blocker::Capacity(node)),
+            )?;
+            let fills_disk = self.evidence.serving(node).is_some_and(|node| load.fills_disk(node));
+            Self::guard(
+                Flaw::HealingIgnoresDiskSpace,
+                fills_disk.then_some(Blocker::DiskSpace(node)),
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// The data that a layout assigns to one node.
+#[derive(Default)]
+struct Load {
+    total_bytes: u64,
+    /// Whether the node gains a partition.
+    is_receiver: bool,
+    new_row_bytes: u64,
+    new_block_bytes: u64,
+}
+
+impl Load {
+    fn add(&mut self, bytes: u64, is_new: bool, is_blocks: bool) {
+        self.total_bytes = self.total_bytes.saturating_add(bytes);
+        if is_new {
+            let new_bytes = match is_blocks {
+                true => &mut self.new_block_bytes,
+                false => &mut self.new_row_bytes,
+            };
+            *new_bytes = new_bytes.saturating_add(bytes);
+            self.is_receiver = true;
+        }
+    }
+
+    /// Whether the new data takes a disk to the limit. Partitions that the node loses are not subtracted, because it
+    /// keeps them until the migration has finished.
+    fn fills_disk(&self, node: &Observation) -> bool {
+        let fills = |disk: DiskSpace, new_bytes: u64| {
+            let used_bytes = disk.size_bytes.saturating_sub(disk.free_bytes);
+            !is_below_limit(used_bytes.saturating_add(new_bytes), disk.size_bytes)
+        };
+        node.row_disk.is_some_and(|row_disk| match node.block_disks {
+            Some(block_disks) => fills(row_disk, self.new_row_bytes) || fills(block_disks, self.new_block_bytes),
+            None => fills(row_disk, self.new_row_bytes.saturating_add(self.new_block_bytes)),
+        })
+    }
+}
+
+fn is_below_limit(used_bytes: u64, total_bytes: u64) -> bool {
+    u128::from(used_bytes) * 100 < u128::from(total_bytes) * u128::from(USED_PERCENT_MAX)
+}
