@@ -97,6 +97,7 @@ pub use layouts::recovery::{RecoveryRun, RecoveryState};
 pub use layouts::{LayoutSnapshot, Layouts, LayoutsError};
 pub use peers::logs::PeerLogs;
 pub use peers::trust::{IncarnationState, PeerTrust};
+pub use replica::cells::object_counts::ObjectCounts;
 pub use replica::cells::summary::{Listable, Span, checksum_of};
 pub use replica::relay::StoreFrom;
 pub use replica::rows::search::hit;

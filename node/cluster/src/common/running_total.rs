@@ -105,6 +105,11 @@ impl<T> RunningTotal<T> {
     }
 
     /// The running total and the partial total of the scan, if they exist.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+        self.total.iter().chain(self.scan.iter().map(|scan| &scan.total))
+    }
+
+    /// Like [`Self::iter`], for changing the totals.
     pub(crate) fn totals(&mut self) -> impl Iterator<Item = &mut T> {
         let scan = self.scan.iter_mut().map(|scan| &mut scan.total);
         self.total.iter_mut().chain(scan)

@@ -39,7 +39,7 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
         return message_of(&CallReply::Failed);
     }
     match message.head.split_first() {
-        Some((&USAGE, request)) => Box::pin(replica.rows().serve_usage(request)).await,
+        Some((&USAGE, request)) => Box::pin(replica.rows().serve_usage(request, &message.body)).await,
         Some((&BANDWIDTH, _)) => {
             let reply = replica.bandwidth.serve(&replica.env, &message);
             reply.unwrap_or_else(|| message_of(&CallReply::Failed))

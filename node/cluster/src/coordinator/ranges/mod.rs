@@ -1,6 +1,7 @@
 //! Operations on ranges of rows: listings, searches and usage.
 
 pub(crate) mod listing;
+mod object_counts;
 pub(crate) mod search;
 mod skip;
 pub(crate) mod usage;

@@ -14,7 +14,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::message::USAGE;
-use trellis_link::{Message, SINCE_USAGE};
+use trellis_link::{Message, SINCE_OBJECT_COUNTS, SINCE_USAGE};
 use trellis_spec::layout::{Partition, View};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::row::{BucketId, ITEM_SHARDS, Placement};
@@ -22,11 +22,13 @@ use trellis_spec::shard::{ShardId, ShardMap};
 pub use trellis_spec::usage::Usage;
 use trellis_spec::usage::{Report, estimate, voters};
 
+use super::object_counts::counts_by_bucket;
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::peers::trust::PeerTrust;
 use crate::replica::cells::counters::UsageCounters;
-use crate::replica::rows::usage::{MapVersions, UsageReports, UsageRequest};
+use crate::replica::cells::object_counts::ObjectCounts;
+use crate::replica::rows::usage::{MapVersions, UsageReply, UsageRequest, WITH_COUNTS};
 use crate::wire::{decode, encode};
 
 /// The timeout for the replies of one round.
@@ -38,37 +40,66 @@ const ROUND_DELAY: Duration = Duration::from_millis(20);
 /// The maximum number of buckets in one query, so that it fits into a message.
 const BUCKETS_MAX: usize = 10_000;
 
+/// What a query covers of each bucket.
+#[derive(Clone, Copy)]
+pub(super) struct Scope<'a> {
+    /// The number of hash shards of an index.
+    pub shards: u16,
+    /// The buckets whose K2V items are included.
+    pub with_items: &'a BTreeSet<BucketId>,
+    /// Whether the replicas also report [`ObjectCounts`].
+    pub with_counts: bool,
+}
+
+impl<'a> Scope<'a> {
+    fn without_counts(shards: u16, with_items: &'a BTreeSet<BucketId>) -> Self {
+        Scope {
+            shards,
+            with_items,
+            with_counts: false,
+        }
+    }
+}
+
 /// The query about one partition, and the replies to it.
-struct PartitionQuery {
+pub(super) struct PartitionQuery {
     partition: Partition,
     view: View,
     voters: ReplicaSets,
     buckets: Vec<BucketId>,
     replies: BTreeMap<NodeId, Vec<UsageCounters>>,
+    counts: BTreeMap<NodeId, Vec<ObjectCounts>>,
 }
 
 impl Calls {
-    async fn query_usage(&self, node: NodeId, request: UsageRequest) -> (UsageReports, MapVersions) {
+    async fn query_usage(&self, node: NodeId, request: UsageRequest, with_counts: bool) -> UsageReply {
         if node != self.me {
             if !self.supports(node, SINCE_USAGE) {
-                return Default::default();
+                return UsageReply::default();
             }
             let head = [&[USAGE], &encode(&request)[..]].concat().into();
-            let message = Message {
-                head,
-                body: Bytes::new(),
+            let with_counts = with_counts && self.supports(node, SINCE_OBJECT_COUNTS);
+            let body = Bytes::from_static(if with_counts { WITH_COUNTS } else { &[] });
+            let Some(reply) = self.send_once(node, Message { head, body }).await else {
+                return UsageReply::default();
             };
-            let reply = self.send_once(node, message).await;
-            let decoded = |reply: Message| Some((decode(&reply.head).ok()?, decode(&reply.body).unwrap_or_default()));
-            return reply.and_then(decoded).unwrap_or_default();
+            let (versions, counts) = match with_counts {
+                true => decode(&reply.body).unwrap_or_default(),
+                false => (decode(&reply.body).unwrap_or_default(), Vec::new()),
+            };
+            return UsageReply {
+                reports: decode(&reply.head).unwrap_or_default(),
+                versions,
+                counts,
+            };
         }
         let is_trusted = match self.replica.peer_trust() {
             Some(peer_trust) => !PeerTrust::is_refused(peer_trust) && peer_trust.is_accepted().await,
             None => true,
         };
         match is_trusted && self.layouts().now().fenced().is_none() {
-            true => self.replica.rows().report_usage(&request).await,
-            false => Default::default(),
+            true => self.replica.rows().report_usage(&request, with_counts).await,
+            false => UsageReply::default(),
         }
     }
 }
@@ -83,6 +114,20 @@ impl PartitionQuery {
         let reports = self.replies.iter();
         let reports = reports.filter_map(|(node, counters)| Some((*node, report(counters.get(bucket)?))));
         estimate::<NodeRules>(&self.voters, reports)
+    }
+
+    /// The counts of each bucket, from a replica that reported the estimated usage.
+    pub(super) fn object_counts(&self) -> impl Iterator<Item = (BucketId, Option<ObjectCounts>)> {
+        let counts_at = move |index: usize| {
+            let usage = self.estimate(index)?;
+            self.counts.iter().find_map(|(node, counts)| {
+                let counters = self.replies.get(node)?.get(index)?;
+                let is_estimate = (counters.objects, counters.bytes) == (usage.objects, usage.bytes);
+                counts.get(index).copied().filter(|_| is_estimate)
+            })
+        };
+        let buckets = self.buckets.iter().enumerate();
+        buckets.map(move |(index, bucket)| (*bucket, counts_at(index)))
     }
 
     fn is_agreed(&self) -> bool {
@@ -104,23 +149,37 @@ impl Coordinator {
         shards: u16,
         with_items: &BTreeSet<BucketId>,
     ) -> BTreeMap<BucketId, Usage> {
-        let mut usage = BTreeMap::new();
-        let chunk_size = match with_items.len() < BUCKETS_MAX / usize::from(ITEM_SHARDS) {
+        let reports = self
+            .agreed_usage(buckets, Scope::without_counts(shards, with_items))
+            .await;
+        reports.into_iter().map(|(id, (usage, _))| (id, usage)).collect()
+    }
+
+    /// Queries the usage of buckets, and repeats the query a few times while no majority agrees.
+    pub(super) async fn agreed_usage(
+        &self,
+        buckets: &[BucketId],
+        scope: Scope<'_>,
+    ) -> BTreeMap<BucketId, (Usage, Option<ObjectCounts>)> {
+        let mut reports = BTreeMap::new();
+        let chunk_size = match scope.with_items.len() < BUCKETS_MAX / usize::from(ITEM_SHARDS) {
             true => BUCKETS_MAX,
             false => BUCKETS_MAX / usize::from(ITEM_SHARDS),
         };
         for chunk in buckets.chunks(chunk_size) {
-            let (mut queries, mut maps) = self.query_shards(chunk, shards, with_items).await;
+            let (mut queries, mut maps) = self.query_shards(chunk, scope).await;
             for _ in 1..ROUNDS {
                 if queries.iter().all(PartitionQuery::is_agreed) {
                     break;
                 }
                 self.env.clock.sleep(ROUND_DELAY).await;
-                (queries, maps) = self.query_shards(chunk, shards, with_items).await;
+                (queries, maps) = self.query_shards(chunk, scope).await;
             }
-            usage.extend(by_bucket(sum_by_id(&queries), &maps));
+            let counts = counts_by_bucket(&queries, &maps);
+            let usage = by_bucket(sum_by_id(&queries), &maps).into_iter();
+            reports.extend(usage.map(|(id, usage)| (id, (usage, counts.get(&id).copied()))));
         }
-        usage
+        reports
     }
 
     /// Like [`Self::usage`], but returns after one round even if no majority agrees.
@@ -136,31 +195,38 @@ impl Coordinator {
         shards: u16,
         with_items: &BTreeSet<BucketId>,
     ) -> BTreeMap<BucketId, Usage> {
-        let (queries, maps) = self.query_shards(buckets, shards, with_items).await;
+        let (queries, maps) = self
+            .query_shards(buckets, Scope::without_counts(shards, with_items))
+            .await;
         by_bucket(sum_by_id(&queries), &maps)
     }
 
     /// The usage of individual shards, after one query. It includes rows that are moving in or out.
     #[boxed]
     pub async fn usage_of_shards(&self, shards: &[ShardId]) -> BTreeMap<ShardId, Usage> {
-        sum_by_id(&self.query_partitions(shards, 1, &BTreeSet::new()).await.0)
+        let no_items = BTreeSet::new();
+        sum_by_id(
+            &self
+                .query_partitions(shards, Scope::without_counts(1, &no_items))
+                .await
+                .0,
+        )
     }
 
     /// Queries all range shards of these buckets, and also returns the maps of those that have been split. A query
     /// under a stale map is repeated. If the map cannot be refreshed, the bucket is omitted.
     #[boxed]
-    async fn query_shards(
-        &self,
-        buckets: &[BucketId],
-        shards: u16,
-        with_items: &BTreeSet<BucketId>,
+    async fn query_shards<'a>(
+        &'a self,
+        buckets: &'a [BucketId],
+        scope: Scope<'a>,
     ) -> (Vec<PartitionQuery>, Vec<Arc<ShardMap>>) {
         let (mut buckets, mut tries) = (buckets.to_vec(), 0);
         loop {
             let maps: Vec<_> = buckets.iter().filter_map(|id| self.shard_maps.get(*id)).collect();
             let other_shards = maps.iter().flat_map(|map| map.counted_ids().into_iter().skip(1));
             let shard_ids: Vec<ShardId> = buckets.iter().copied().chain(other_shards).collect();
-            let (queries, mut stale_maps) = self.query_partitions(&shard_ids, shards, with_items).await;
+            let (queries, mut stale_maps) = self.query_partitions(&shard_ids, scope).await;
             for map in &maps {
                 if stale_maps
                     .get(&map.bucket())
@@ -184,12 +250,12 @@ impl Coordinator {
         }
     }
 
-    async fn query_partitions(
-        &self,
-        buckets: &[BucketId],
-        shards: u16,
-        with_items: &BTreeSet<BucketId>,
-    ) -> (Vec<PartitionQuery>, MapVersions) {
+    async fn query_partitions(&self, buckets: &[BucketId], scope: Scope<'_>) -> (Vec<PartitionQuery>, MapVersions) {
+        let Scope {
+            shards,
+            with_items,
+            with_counts,
+        } = scope;
         let mut partitions: BTreeMap<Partition, PartitionQuery> = BTreeMap::new();
         for bucket in buckets {
             let item_shards = if with_items.contains(bucket) { ITEM_SHARDS } else { 0 };
@@ -220,16 +286,25 @@ impl Coordinator {
                 .map(|index| queries[*index].request_entry())
                 .collect();
             let (sender, request) = (self.calls.clone(), UsageRequest { newest, partitions });
-            calls.push(async move { (node, query_indexes, sender.query_usage(node, request).await) });
+            calls.push(async move {
+                (
+                    node,
+                    query_indexes,
+                    sender.query_usage(node, request, with_counts).await,
+                )
+            });
         }
         let mut versions = MapVersions::new();
         let collect_replies = async {
-            while let Some((node, query_indexes, (reports, map_versions))) = calls.next().await {
-                for (bucket, version) in map_versions {
+            while let Some((node, query_indexes, reply)) = calls.next().await {
+                for (bucket, version) in reply.versions {
                     let highest = versions.entry(bucket).or_default();
                     *highest = version.max(*highest);
                 }
-                for (index, counters) in query_indexes.into_iter().zip(reports) {
+                for (index, counts) in query_indexes.iter().zip(reply.counts) {
+                    queries[*index].counts.extend(counts.map(|counts| (node, counts)));
+                }
+                for (index, counters) in query_indexes.into_iter().zip(reply.reports) {
                     if let Some(counters) = counters {
                         queries[index].replies.insert(node, counters);
                     }
@@ -257,6 +332,7 @@ impl Coordinator {
             voters: voters::<NodeRules>(knowledge, partition),
             buckets: Vec::new(),
             replies: BTreeMap::new(),
+            counts: BTreeMap::new(),
         }
     }
 }

@@ -14,6 +14,7 @@
 //! A *cell* is this replica's state of one register: its promise and its accepted value.
 
 pub mod counters;
+pub mod object_counts;
 pub(super) mod reserve;
 pub mod summary;
 pub mod totals;

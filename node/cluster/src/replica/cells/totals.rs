@@ -15,12 +15,13 @@ use trellis_spec::digest::leaves::Tree;
 use trellis_spec::layout::{needs_settling, row_digest};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Accepted, Cell, Content};
-use trellis_spec::row::Row;
+use trellis_spec::row::{BucketId, Row, RowKey, bucket_of};
 use trellis_spec::tombstone::Periods;
 use trellis_storage::{Position, Versioned};
 
 use super::Range;
 use super::counters::{self, BucketCounters};
+use super::object_counts::{BucketRowCounts, ObjectCounts, ShadowChanges};
 use crate::common::amount::Amount;
 use crate::common::running_total::{RunningTotal, ScanProgress};
 use crate::replica::shards::sizes::{self, Sizes};
@@ -67,6 +68,7 @@ struct Total {
     /// The usage counters of the buckets.
     counters: BucketCounters,
     sizes: Sizes,
+    row_counts: BucketRowCounts,
 }
 
 impl Total {
@@ -80,6 +82,7 @@ impl Total {
             unsettled: Tree::default(),
             counters: BucketCounters::default(),
             sizes: Sizes::default(),
+            row_counts: BucketRowCounts::default(),
         }
     }
 
@@ -106,6 +109,7 @@ impl Total {
             }
             counters::count(&mut self.counters, key, before, after);
             sizes::count(&mut self.sizes, key, before, after);
+            self.row_counts.change(key, before, after);
         }
         match [before, after].map(needs_settling::<Row, NodeRules>) {
             [true, false] => self.unsettled.remove(key, &[]),
@@ -168,13 +172,40 @@ impl EpochTotals {
         self.0.change(key, position, |total| total.change(key, before, after));
     }
 
+    /// Applies the effect of a batch on [shadowed](super::object_counts) null versions.
+    pub(super) fn change_shadowed(&mut self, changes: &ShadowChanges, position: Position) {
+        for (key, difference) in changes {
+            let change = |total: &mut Total| total.row_counts.change_shadowed(key, *difference);
+            self.0.change(key, position, change);
+        }
+    }
+
+    /// Whether the totals include a row that could shadow the row with this key, or be shadowed by it.
+    pub(super) fn may_have_counterpart(&self, key: &[u8]) -> bool {
+        let has_candidates =
+            |bucket| (self.0.iter()).any(|total| total.row_counts.of(bucket).may_have_counterpart(key));
+        bucket_of(key).is_some_and(has_candidates)
+    }
+
+    /// The objects of a bucket or shard by kind; `None` until the first scan has finished.
+    pub(super) fn object_counts(&self, bucket: BucketId) -> Option<ObjectCounts> {
+        Some(self.0.total()?.value.row_counts.of(bucket).object_counts())
+    }
+
     /// The key at which the scan continues.
     pub fn next(&self) -> &[u8] {
         self.0.next()
     }
 
-    /// Records one step of the scan. Tombstones since `since_us` are totalled by period.
-    pub(crate) fn add_step(&mut self, page: Versioned<Range>, periods: Periods, since_us: u64) -> ScanProgress {
+    /// Records one step of the scan. Tombstones since `since_us` are totalled by period. `shadowed` are the page's
+    /// shadowed null versions.
+    pub(crate) fn add_step(
+        &mut self,
+        page: Versioned<Range>,
+        shadowed: &[RowKey],
+        periods: Periods,
+        since_us: u64,
+    ) -> ScanProgress {
         let Range { cells, bound } = page.value;
         let bound = Versioned {
             value: bound,
@@ -183,6 +214,9 @@ impl EpochTotals {
         let add = |total: &mut Total| {
             for (key, cell) in &cells {
                 total.change(key, &Cell::default(), cell);
+            }
+            for key in shadowed {
+                total.row_counts.change_shadowed(key, 1);
             }
         };
         self.0

@@ -16,11 +16,12 @@ use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::local::Ledger;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Cell, Fetch};
-use trellis_spec::row::{BlockName, Row, RowKey, VersionedKey};
+use trellis_spec::row::{BlockName, BucketId, Row, RowKey, VersionedKey};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::{Batch, Change, Position, SpaceClass, Versioned, corrupt_key};
 
 use super::counters::EpochCounters;
+use super::object_counts::{ObjectCounts, ShadowChanges};
 use super::totals::{EpochTotals, RowSum};
 use super::{Cells, has_separate_body, live_mut};
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
@@ -51,7 +52,7 @@ pub struct PartitionState {
 }
 
 /// A row's key, and its state before and after a change.
-type RowTransition<'a> = (&'a [u8], &'a Cell<Row>, &'a Cell<Row>);
+pub(super) type RowTransition<'a> = (&'a [u8], &'a Cell<Row>, &'a Cell<Row>);
 
 /// A change to one row of a versioned key.
 pub(in crate::replica) struct RowChange {
@@ -177,6 +178,7 @@ impl<'a> Writer<'a> {
         mut batch: Batch,
         space_class: SpaceClass,
     ) -> Result<Position, CellsError> {
+        let shadow_changes = self.shadow_changes(epoch, rows)?;
         let newest = rows
             .iter()
             .map(|(_, _, after)| *after)
@@ -198,7 +200,28 @@ impl<'a> Writer<'a> {
             }
             self.update_totals(epoch, key, before, after, position);
         }
+        self.update_shadowed(epoch, &shadow_changes, position);
         Ok(position)
+    }
+
+    /// The effect of a batch that has not been applied yet on [shadowed](super::object_counts) null versions.
+    fn shadow_changes(&self, epoch: PartitionEpoch, rows: &[RowTransition<'_>]) -> Result<ShadowChanges, CellsError> {
+        let Some(totals) = self.state.totals.get(&epoch) else {
+            return Ok(ShadowChanges::new());
+        };
+        self.cells
+            .shadow_changes(epoch, rows, |key| totals.may_have_counterpart(key))
+    }
+
+    fn update_shadowed(&mut self, epoch: PartitionEpoch, changes: &ShadowChanges, position: Position) {
+        if let Some(totals) = self.state.totals.get_mut(&epoch) {
+            totals.change_shadowed(changes, position);
+        }
+    }
+
+    /// The objects of a bucket or shard by kind; `None` before the epoch's rows were read.
+    pub(in crate::replica) fn object_counts(&self, epoch: PartitionEpoch, bucket: BucketId) -> Option<ObjectCounts> {
+        self.state.totals.get(&epoch)?.object_counts(bucket)
     }
 
     /// Applies a batch that includes changes of the counters.
@@ -235,6 +258,11 @@ impl<'a> Writer<'a> {
             }
             removed.push((key, before));
         }
+        let transitions: Vec<RowTransition<'_>> = removed
+            .iter()
+            .map(|(key, before)| (&key[..], before, &absent))
+            .collect();
+        let shadow_changes = self.shadow_changes(epoch, &transitions)?;
         for (key, before) in &removed {
             self.stage_counters(epoch, key, before, &absent, &mut changes)?;
         }
@@ -244,6 +272,7 @@ impl<'a> Writer<'a> {
         for (key, before) in &removed {
             self.update_totals(epoch, key, before, &absent, position);
         }
+        self.update_shadowed(epoch, &shadow_changes, position);
         Ok(())
     }
 
@@ -339,7 +368,8 @@ impl<'a> Writer<'a> {
         let (cells, periods) = (self.cells, self.cells.periods);
         let totals = self.state.totals.entry(epoch).or_default();
         let rows = cells.scan(epoch, totals.next(), None, SCAN_STEP_ROWS, usize::MAX)?;
-        let progress = totals.add_step(rows, periods, periods.kept_since(now_us));
+        let shadowed = cells.shadowed_among(epoch, &rows.value.cells, |key| totals.may_have_counterpart(key))?;
+        let progress = totals.add_step(rows, &shadowed, periods, periods.kept_since(now_us));
         if let Some(recounted) = totals.counters().filter(|_| progress != ScanProgress::More) {
             // If the disk is too full even for the counters, a later scan stores them.
             let result = self.apply_recount(epoch, recounted);

@@ -14,6 +14,7 @@ use trellis_spec::row::BucketId;
 use super::RowReplica;
 use crate::common::keyspace::PartitionEpoch;
 use crate::replica::cells::counters::UsageCounters;
+use crate::replica::cells::object_counts::ObjectCounts;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::wire::{decode, encode};
 
@@ -31,53 +32,88 @@ pub(crate) type UsageReports = Vec<Option<Vec<UsageCounters>>>;
 /// sender's shard map, the query has missed a shard. It is the body of the response, which earlier versions ignore.
 pub(crate) type MapVersions = BTreeMap<BucketId, u64>;
 
+/// The body of a query that also requests [`ObjectCounts`]. The body of its response is then the pair of [`MapVersions`] and
+/// [`CountReports`].
+pub(crate) const WITH_COUNTS: &[u8] = &[1];
+
+/// The counts for each partition of a query; `None` if the replica cannot report them.
+pub(crate) type CountReports = Vec<Option<Vec<ObjectCounts>>>;
+
+/// A replica's reply to a [`UsageRequest`].
+#[derive(Debug, Default)]
+pub(crate) struct UsageReply {
+    pub reports: UsageReports,
+    pub versions: MapVersions,
+    /// Empty unless counts were requested.
+    pub counts: CountReports,
+}
+
+/// The report on the queried buckets of one partition.
+struct PartitionUsage {
+    counters: Vec<UsageCounters>,
+    counts: Option<Vec<ObjectCounts>>,
+}
+
 impl RowReplica<'_> {
     /// Serves a peer's usage query, given without its tag.
-    pub(in crate::replica) async fn serve_usage(&self, encoded: &[u8]) -> Message {
-        let (reports, versions) = match decode(encoded) {
-            Ok(request) => self.report_usage(&request).await,
-            Err(_) => Default::default(),
+    pub(in crate::replica) async fn serve_usage(&self, encoded: &[u8], body: &[u8]) -> Message {
+        let with_counts = body == WITH_COUNTS;
+        let reply = match decode(encoded) {
+            Ok(request) => self.report_usage(&request, with_counts).await,
+            Err(_) => UsageReply::default(),
         };
         Message {
-            head: encode(&reports),
-            body: if versions.is_empty() {
-                Bytes::new()
-            } else {
-                encode(&versions)
+            head: encode(&reply.reports),
+            body: match (with_counts, reply.versions.is_empty()) {
+                (true, _) => encode(&(reply.versions, reply.counts)),
+                (false, true) => Bytes::new(),
+                (false, false) => encode(&reply.versions),
             },
         }
     }
 
-    pub(crate) async fn report_usage(&self, request: &UsageRequest) -> (UsageReports, MapVersions) {
-        let (mut reports, mut versions) = (
-            UsageReports::with_capacity(request.partitions.len()),
-            MapVersions::new(),
-        );
+    pub(crate) async fn report_usage(&self, request: &UsageRequest, with_counts: bool) -> UsageReply {
+        let mut reply = UsageReply {
+            reports: UsageReports::with_capacity(request.partitions.len()),
+            ..UsageReply::default()
+        };
         for (partition, view, buckets) in &request.partitions {
             let context = RequestContext::of_reader(*partition, *view, request.newest);
-            let counters = self.usage_in(context, buckets, &mut versions).await;
-            reports.push(counters.unwrap_or_else(|error| {
+            let usage = self.usage_in(context, buckets, with_counts, &mut reply.versions).await;
+            let mut usage = usage.unwrap_or_else(|error| {
                 tracing::debug!(refused = %error, "rejected a bucket usage query");
                 None
-            }));
+            });
+            if with_counts {
+                reply.counts.push(usage.as_mut().and_then(|usage| usage.counts.take()));
+            }
+            reply.reports.push(usage.map(|usage| usage.counters));
         }
-        (reports, versions)
+        reply
     }
 
     async fn usage_in(
         &self,
         context: RequestContext,
         buckets: &[BucketId],
+        with_counts: bool,
         versions: &mut MapVersions,
-    ) -> Result<Option<Vec<UsageCounters>>, ReplicaError> {
-        let (epoch, counters) = {
+    ) -> Result<Option<PartitionUsage>, ReplicaError> {
+        let (epoch, counters, mut object_counts) = {
             let mut rows = self.replica.cells.lock(context.partition);
             let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
-            (epoch, rows.counters(epoch, buckets)?)
+            let object_counts: Option<Vec<ObjectCounts>> = match with_counts {
+                true => buckets
+                    .iter()
+                    .map(|bucket| rows.object_counts(epoch, *bucket))
+                    .collect(),
+                false => None,
+            };
+            (epoch, rows.counters(epoch, buckets)?, object_counts)
         };
         let Some(mut counters) = counters else { return Ok(None) };
         // A K2V item with a live value counts as an object.
-        for (usage, bucket) in counters.value.iter_mut().zip(buckets) {
+        for (index, (usage, bucket)) in counters.value.iter_mut().zip(buckets).enumerate() {
             if let Some(fence) = self.replica.shards().fence(epoch, *bucket)? {
                 let version = versions.entry(fence.bucket).or_default();
                 *version = fence.version.max(*version);
@@ -90,9 +126,15 @@ impl RowReplica<'_> {
                 uploads: 0,
                 written_by: digest,
             });
+            if let Some(object_counts) = &mut object_counts {
+                object_counts[index].items = counts.entries;
+            }
             counters.written_at = counters.written_at.max(items.written_at);
         }
         self.replica.durable(counters.written_at).await?;
-        Ok(Some(counters.value))
+        Ok(Some(PartitionUsage {
+            counters: counters.value,
+            counts: object_counts,
+        }))
     }
 }
