@@ -15,6 +15,7 @@ use trellis_storage::{AllowedLoss, declare_block_directory_lost};
 use super::terminal::admin::AdminArgs;
 use super::terminal::output::{bytes, format_duration, quoted};
 use super::terminal::progress::{POLL_INTERVAL, Progress, Step};
+use super::worker::steps_of;
 use super::{CliResult, audit};
 
 const INCOMPLETE: &str =
@@ -333,7 +334,7 @@ impl Repair {
                         None => "done in",
                     },
                     format_duration(finished.seconds),
-                    finished.steps_done,
+                    steps_of(finished).0,
                     worker.unit(),
                     bytes(finished.done.bytes)
                 )
@@ -362,9 +363,10 @@ async fn wait_for(node: &mut Client, before: &WorkerReport) -> Result<WorkerRepo
         if current.runs >= runs && current.state != WorkerState::Working {
             return Ok(current);
         }
+        let (done, total) = steps_of(&current);
         progress.show(&Step {
-            done: current.steps_done,
-            total: current.steps,
+            done,
+            total,
             unit: current.worker.unit(),
             copied: current.done,
             bytes_per_s: current.bytes_per_s,

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use trellis_admin::ClientError;
-use trellis_cluster::{PartitionWork, WorkerReport, WorkerState};
+use trellis_cluster::{PartitionWork, Worker as WorkerKind, WorkerReport, WorkerState};
 
 use super::CliResult;
 use super::terminal::admin::AdminArgs;
@@ -67,10 +67,10 @@ fn row(report: &WorkerReport) -> [String; 7] {
             WorkerState::Paused => "PAUSED",
         }
         .to_owned(),
-        match (report.steps, report.steps_done) {
-            (0, 0) => dash(),
-            (0, done) => format!("{done} {}", report.worker.unit()),
-            (steps, done) => format!("{done} of {steps} {}", report.worker.unit()),
+        match (steps_of(report), report.worker.unit()) {
+            ((0, 0), _) => dash(),
+            ((done, 0), unit) => format!("{done} {unit}"),
+            ((done, total), unit) => format!("{done} of {total} {unit}"),
         },
         format_done(report).unwrap_or_else(dash),
         match (report.bytes_per_s, report.rows_per_s) {
@@ -81,6 +81,17 @@ fn row(report: &WorkerReport) -> [String; 7] {
         report.seconds_left.map_or_else(dash, format_duration),
         report.ended_ms.map_or_else(dash, utc_time),
     ]
+}
+
+/// The completed and the total steps of a worker, with partitions counted as the layout counts them. Migration and
+/// anti-entropy repair take one step for the rows of a partition, and another for its blocks.
+pub(super) fn steps_of(report: &WorkerReport) -> (u64, u64) {
+    let (done, total) = (report.steps_done, report.steps);
+    if !matches!(report.worker, WorkerKind::Migration | WorkerKind::Comparison) {
+        return (done, total);
+    }
+    let done = if done < total { done / 2 } else { done.div_ceil(2) };
+    (done, total.div_ceil(2))
 }
 
 fn format_done(report: &WorkerReport) -> Option<String> {
@@ -119,4 +130,24 @@ fn problems(report: &WorkerReport) -> Vec<String> {
         ));
     }
     problems
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_are_counted_as_in_the_layout() {
+        let progress = |worker, steps_done, steps| {
+            let report = WorkerReport {
+                steps,
+                steps_done,
+                ..WorkerReport::idle(worker)
+            };
+            row(&report)[2].clone()
+        };
+        assert_eq!(progress(WorkerKind::Comparison, 511, 512), "255 of 256 partitions");
+        assert_eq!(progress(WorkerKind::Migration, 512, 512), "256 of 256 partitions");
+        assert_eq!(progress(WorkerKind::TombstoneGc, 256, 256), "256 of 256 partitions");
+    }
 }

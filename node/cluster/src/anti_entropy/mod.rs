@@ -149,8 +149,10 @@ impl Repairer {
             0 => workers.end(env, Worker::Comparison),
             count => {
                 let reason = format!(
-                    "{count} partitions will be checked again: too few replicas respond, a layout change is in \
-                         progress, or the replicas still differ"
+                    "at least {} partitions will be checked again: too few replicas respond, a layout change is in \
+                         progress, or the replicas still differ",
+                    // The rows and the blocks of a partition are checked separately.
+                    count.div_ceil(2)
                 );
                 workers.pause(env, Worker::Comparison, reason);
                 self.retry_later(retries);

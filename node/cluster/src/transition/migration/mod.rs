@@ -237,8 +237,10 @@ impl Migrator {
             (0, _) => workers.unpause(self.worker),
             (_, 0) => workers.end(env, self.worker),
             (_, remaining) => {
+                // The rows and the blocks of a partition are synced separately.
+                let count = remaining.div_ceil(2);
                 let explanation =
-                    format!("{remaining} partitions could not be synced and will be retried; see the last error");
+                    format!("at least {count} partitions could not be synced and will be retried; see the last error");
                 workers.pause(env, self.worker, explanation);
             }
         }
