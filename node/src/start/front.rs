@@ -11,7 +11,7 @@ use trellis_admin::metrics::Metrics;
 use trellis_admin::{AdminContext, AdminPages};
 use trellis_env::Env;
 use trellis_env::audit::Via;
-use trellis_s3api::front::{Health, S3Server, S3ServerConfig, WallTime};
+use trellis_s3api::front::{Health, RequestMetrics, S3Server, S3ServerConfig, WallTime};
 use trellis_s3api::port::Port;
 use trellis_s3api::portal::Portal;
 use trellis_s3api::tls::Certificates;
@@ -20,22 +20,46 @@ use trellis_store::ClusterStore;
 /// Adds the node's clock, health check and metrics to the configuration of the S3 server.
 pub(crate) fn configure(config: S3ServerConfig, env: &Env, context: &AdminContext, metrics: Metrics) -> S3ServerConfig {
     let (clock, context) = (env.clock.clone(), context.clone());
-    let recorder = context.clone();
-    let on_request = move |request| {
-        recorder
-            .coordinator()
-            .replica
-            .traffic
-            .record(recorder.now_ms(), &request);
-        metrics.record(request);
-    };
     S3ServerConfig {
         clock: Arc::new(move || WallTime::from_seconds((clock.wall_us() / 1_000_000).cast_signed())),
         health: Arc::new(move || Box::pin(health(context.clone()))),
-        served: Arc::new(on_request),
+        served: Arc::new(move |request| metrics.record(request)),
         downloads: super::runtime::downloads(),
         ..config
     }
+}
+
+/// Adds the requests of a server to the node's traffic history. A response for which `is_expected` holds is not an error
+/// there. The metrics always record the real status.
+fn with_traffic_history(
+    config: &S3ServerConfig,
+    context: &AdminContext,
+    is_expected: fn(&RequestMetrics) -> bool,
+) -> S3ServerConfig {
+    let (context, record_metrics) = (context.clone(), config.served.clone());
+    let on_request = move |request: RequestMetrics| {
+        let status = if is_expected(&request) { 200 } else { request.status };
+        let traffic = &context.coordinator().replica.traffic;
+        traffic.record(context.now_ms(), &RequestMetrics { status, ..request });
+        record_metrics(request);
+    };
+    S3ServerConfig {
+        served: Arc::new(on_request),
+        ..config.clone()
+    }
+}
+
+/// Whether a response is the negative result of a check that the console makes: whether an object exists or is public,
+/// or whether an optional setting is present. S3 has no way to report such a result without an error status.
+fn is_console_check(request: &RequestMetrics) -> bool {
+    matches!(
+        (request.operation, request.status),
+        ("HeadObject", 403 | 404)
+            | (
+                "GetBucketEncryption" | "GetObjectLockConfiguration" | "GetObjectRetention",
+                404
+            )
+    )
 }
 
 async fn health(context: AdminContext) -> Health {
@@ -164,10 +188,11 @@ pub(crate) fn open(
 ) -> ServerTask {
     let clock = config.clock.clone();
     let pages = AdminPages::new(context.clone());
+    let portal_config = with_traffic_history(&config, context, is_console_check);
     let portal =
-        Portal::new(store.clone(), config.clone(), pages.clone()).with_change_log(pages.change_log(Via::AdminPort));
+        Portal::new(store.clone(), portal_config, pages.clone()).with_change_log(pages.change_log(Via::AdminPort));
     let probe_context = context.clone();
-    let server = S3Server::new(store, config)
+    let server = S3Server::new(store, with_traffic_history(&config, context, |_| false))
         .with_change_log(pages.change_log(Via::S3))
         .with_serving_check(Arc::new(move || Box::pin(serving_health(probe_context.clone()))));
     let websites = server.websites(ports.domain);

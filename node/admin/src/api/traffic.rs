@@ -30,7 +30,7 @@ pub(super) struct Traffic {
 struct TrafficTotals {
     /// The number of requests, including failed ones.
     requests: u64,
-    /// The number of responses with a 4xx status.
+    /// The number of responses with a 4xx status, other than the expected results of the console's checks.
     client_errors: u64,
     /// The number of responses with a 5xx status.
     server_errors: u64,
