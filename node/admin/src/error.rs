@@ -53,7 +53,8 @@ fn next_step(error: &StoreError) -> &'static str {
         StoreError::BucketAlreadyOwnedByYou => "; no action is needed",
         StoreError::BucketAlreadyExists => "; choose another name, or see its owner with `trellis bucket list`",
         StoreError::BucketNotEmpty => {
-            "; first delete its objects, versions and delete markers with an S3 client, and its K2V items with a K2V client"
+            "; first delete its objects, versions and delete markers with an S3 client, and its K2V items with a K2V client \
+             or `trellis bucket delete-items`"
         }
         StoreError::ConditionalConflict | StoreError::OutcomeUnknown => {
             "; check whether the change took effect, and retry if not"

@@ -123,7 +123,7 @@ impl AdminPages {
         }
     }
 
-    /// The access key that signed a request, unless it has been deleted or has expired.
+    /// The access key that signed a request, unless it is deleted, disabled or expired.
     async fn signer(&self, request: &PortalRequest, id: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
         let AdminPages(context, operators, _) = self;
         if !is_diagnostic(&request.method, request.uri.path()) {

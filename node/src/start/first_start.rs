@@ -103,7 +103,7 @@ impl FirstStart {
     }
 
     /// Creates the key unless its ID was ever used. Returns the key, or `None` if none is configured, or if it was
-    /// deleted or has expired.
+    /// deleted, is disabled or has expired.
     pub(super) async fn import_key(
         &self,
         store: &ClusterStore,
@@ -129,7 +129,7 @@ impl FirstStart {
         let Some(stored) = store.credential(&key.id).await? else {
             tracing::warn!(
                 id = %key.id,
-                "the first access key was deleted or has expired, so neither it nor its buckets are created; set \
+                "the first access key was deleted, is disabled or has expired, so neither it nor its buckets are created; set \
                  {ACCESS_KEY_ID} to a new ID to create another key"
             );
             return Ok(None);

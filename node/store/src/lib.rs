@@ -85,7 +85,7 @@ pub use encryption::secret_evidence::SecretEvidence;
 pub use entries::StoredEntry;
 pub use events::webhooks::WebhookProgress;
 pub use keys::Provenance;
-pub use keys::{ImportOutcome, KeyError, KeyRights, KeySummary, NewKey, SecretWrapping};
+pub use keys::{ImportOutcome, KeyError, KeyReport, KeyRights, KeySummary, NewKey, SecretWrapping};
 pub use object::OpenObject;
 pub use restore::{RestoreExpiry, RestoreFailure, RestoreGroup, RestorePage, RestoreRequest, RestoreTotals};
 pub use shards::ShardError;

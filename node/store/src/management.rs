@@ -13,7 +13,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trellis_cluster::Usage;
+use trellis_cluster::{ObjectCounts, Usage};
 use trellis_s3api::bucket::{AccessKey, BucketId, BucketInfo, BucketName, Rate, Secret};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
@@ -30,8 +30,8 @@ use crate::common::ids::bucket_id;
 use crate::common::support::require_reconciled;
 use crate::versions::convert::stored_id;
 use crate::{
-    BucketMove, ClusterStore, ImportOutcome, KeyError, KeyRights, KeySummary, NewKey, Provenance, PublicObjects,
-    RightChange, RightsError, SecretError, SecretSummary, ShardError, ShardReport, StoredEntry, entries,
+    BucketMove, ClusterStore, ImportOutcome, KeyError, KeyReport, KeyRights, KeySummary, NewKey, Provenance,
+    PublicObjects, RightChange, RightsError, SecretError, SecretSummary, ShardError, ShardReport, StoredEntry, entries,
 };
 
 /// Buckets.
@@ -98,7 +98,7 @@ impl ClusterStore {
         self.buckets.confirm_lifecycle(bucket, rules)
     }
 
-    /// Waits until no node uses bucket settings that it cached before this call.
+    /// Waits until no node uses bucket settings or access keys that it cached before this call.
     pub async fn wait_for_cached_settings(&self) {
         let ttl = Duration::from_millis(self.coordinator.limits.control_cache_ms);
         self.coordinator.env.clock.sleep(ttl).await;
@@ -149,6 +149,14 @@ impl ClusterStore {
     /// Queries the usage of buckets in one round trip. A bucket is omitted if no replica reports it.
     pub fn usage(&self, buckets: &[BucketInfo]) -> impl Future<Output = BTreeMap<BucketId, Usage>> {
         self.buckets.usage(buckets)
+    }
+
+    /// Like [`Self::usage`], and also divides the objects of each bucket by kind, if the replicas can report that.
+    pub fn usage_with_counts(
+        &self,
+        buckets: &[(BucketInfo, Arc<Settings>)],
+    ) -> impl Future<Output = BTreeMap<BucketId, (Usage, Option<ObjectCounts>)>> {
+        self.buckets.usage_with_counts(buckets)
     }
 
     /// Searches a bucket for an object with a public ACL.
@@ -271,11 +279,35 @@ impl ClusterStore {
     }
 
     /// Lists all access keys, with the limits that children inherit from their parents.
-    pub fn list_effective_keys(&self) -> impl Future<Output = Result<Vec<KeySummary>, StoreError>> {
+    pub async fn list_effective_keys(&self) -> Result<Vec<KeySummary>, StoreError> {
+        let reports = self.list_effective_key_reports().await?;
+        Ok(reports.into_iter().map(|report| report.key).collect())
+    }
+
+    /// Like [`Self::list_keys`], and also reports which keys are disabled.
+    pub fn list_key_reports(&self) -> impl Future<Output = Result<Vec<KeyReport>, StoreError>> {
+        self.access_keys.list_key_reports()
+    }
+
+    /// Like [`Self::list_effective_keys`], and also reports which keys are disabled.
+    pub fn list_effective_key_reports(&self) -> impl Future<Output = Result<Vec<KeyReport>, StoreError>> {
         self.access_keys.list_effective_keys()
     }
 
-    /// Reads an access key from a quorum. Returns `None` if it does not exist, is suspended or has expired.
+    /// Disables an access key and its children, and waits until no node uses a cached copy of them.
+    pub async fn disable_key(&self, id: &str) -> Result<(), KeyError> {
+        self.access_keys.disable_key(id).await?;
+        self.wait_for_cached_settings().await;
+        Ok(())
+    }
+
+    /// Enables an access key, and the children that were disabled with it. Other nodes accept them within
+    /// `limits.control_cache_ms`.
+    pub async fn enable_key(&self, id: &str) -> Result<(), KeyError> {
+        self.access_keys.enable_key(id).await
+    }
+
+    /// Reads an access key from a quorum. Returns `None` unless the key can sign requests.
     pub fn key_uncached(&self, key: &AccessKey) -> impl Future<Output = Result<Option<KeySummary>, StoreError>> {
         self.access_keys.key_uncached(key)
     }

@@ -7,7 +7,8 @@ use trellis_s3api::object::hex;
 use trellis_store::{KeyRights, KeySummary, RightChange};
 
 use super::actor::Actor;
-use super::{buckets, check_key_name, exposure, key_names, to_json};
+use super::key_state::{self, KeyState};
+use super::{buckets, check_key_name, exposure, key_names, percent_decode, to_json};
 use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
 use crate::status::{KeySecret, NewBucketKey, NewRight};
@@ -72,21 +73,55 @@ pub(super) async fn create(
     }))
 }
 
-/// Deletes a key that can use this bucket and nothing else. Only operators may delete a key that was not created for
-/// this bucket.
+/// Deletes a key that can use this bucket and nothing else.
 pub(super) async fn delete(
     context: &AdminContext,
     actor: &Actor,
     bucket: &BucketInfo,
     id_or_name: &str,
 ) -> Result<Bytes, AdminError> {
+    let (store, id) = (
+        context.store(),
+        confined_key(context, actor, bucket, id_or_name, "delete").await?,
+    );
+    store.delete_key(id.as_str()).await?;
+    store.change_permission(&bucket.name, &id, RightChange::DenyAll).await?;
+    Ok(to_json(&()))
+}
+
+/// Disables or enables a key that can use this bucket and nothing else. `segment` is its percent-encoded ID or name.
+pub(super) async fn set_state(
+    context: &AdminContext,
+    actor: &Actor,
+    bucket: &BucketInfo,
+    segment: &str,
+    state: KeyState,
+) -> Result<Bytes, AdminError> {
+    let command = match state {
+        KeyState::Disabled => "disable",
+        KeyState::Enabled => "enable",
+    };
+    let id = confined_key(context, actor, bucket, &percent_decode(segment), command).await?;
+    key_state::set(context, actor, id.as_str(), state).await
+}
+
+/// The ID of a key that can use this bucket and nothing else. Only operators may name a key that was not created for this
+/// bucket. `command` is the subcommand of `trellis key` that an error suggests.
+async fn confined_key(
+    context: &AdminContext,
+    actor: &Actor,
+    bucket: &BucketInfo,
+    id_or_name: &str,
+    command: &str,
+) -> Result<AccessKey, AdminError> {
     let (store, bucket_id) = (context.store(), hex(&bucket.id.0));
     let mut keys = store.list_keys().await?;
     keys.retain(|key| is_related(bucket, &bucket_id, key));
     let key = key_names::find_for_owner(&keys, id_or_name, &bucket_id)?;
     let conflict = |problem: &str| {
         let message = format!(
-            "the access key {} {problem}; revoke its permission instead (`deny-all`), or have an operator run `trellis key delete`",
+            "the access key {} {problem}; change its permission in this bucket instead (such as `deny-all`), or have an \
+             operator run `trellis key {command}`",
             key.id
         );
         admin_error(StatusCode::CONFLICT, message)
@@ -99,9 +134,7 @@ pub(super) async fn delete(
     if key.operator || key.creates_buckets || buckets.iter().any(|other| other.id != bucket.id) {
         return Err(conflict("has permissions beyond this bucket"));
     }
-    store.delete_key(id.as_str()).await?;
-    store.change_permission(&bucket.name, &id, RightChange::DenyAll).await?;
-    Ok(to_json(&()))
+    Ok(id)
 }
 
 /// The key that a request about `bucket` refers to.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use hyper::body::Bytes;
 use serde::{Deserialize, Serialize};
+use trellis_cluster::ObjectCounts;
 use trellis_s3api::bucket::{Access, AccessKey, BucketInfo, BucketName, EVERYONE, Grant};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
@@ -15,7 +16,7 @@ use trellis_s3api::settings::exposure::{WebsiteScope, blocks_public_access, publ
 use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::settings::{Setting, Settings};
 use trellis_s3api::store::{ObjectStore, Origin};
-use trellis_store::{KeySummary, RightsError};
+use trellis_store::{KeyReport, KeySummary, RightsError};
 
 use super::versioning::BucketVersioning;
 use super::{key_names, to_json};
@@ -27,13 +28,24 @@ use crate::status::{BucketSummary, NewAlias, NewBucket, RightSummary};
 struct KeyNames(BTreeMap<String, String>);
 
 impl KeyNames {
-    fn new(keys: Vec<KeySummary>) -> KeyNames {
-        KeyNames(keys.into_iter().map(|key| (key.id, key.name)).collect())
+    fn new<'k>(keys: impl Iterator<Item = &'k KeySummary>) -> KeyNames {
+        KeyNames(keys.map(|key| (key.id.clone(), key.name.clone())).collect())
     }
 
     fn name_of(&self, id: &AccessKey) -> String {
         self.0.get(id.as_str()).cloned().unwrap_or_default()
     }
+}
+
+/// A bucket in a list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ListedBucket {
+    #[serde(flatten)]
+    pub summary: BucketSummary,
+    /// The objects of `usage`, by kind. Null while the replicas cannot report them.
+    #[serde(default)]
+    pub counts: Option<ObjectCounts>,
 }
 
 /// Lists the buckets that match the filter.
@@ -51,22 +63,29 @@ pub(super) async fn describe(context: &AdminContext, bucket: &BucketInfo) -> Res
 async fn describe_all(
     context: &AdminContext,
     buckets: Vec<(BucketInfo, Arc<Settings>)>,
-) -> Result<(Vec<BucketSummary>, KeyNames), AdminError> {
+) -> Result<(Vec<ListedBucket>, Vec<KeyReport>), AdminError> {
     let store = context.store();
-    let (buckets, settings): (Vec<BucketInfo>, Vec<Arc<Settings>>) = buckets.into_iter().unzip();
-    let (keys, names, usage) = tokio::join!(store.list_keys(), store.names_of_buckets(), store.usage(&buckets));
-    let (keys, mut names) = (KeyNames::new(keys?), names?);
+    let (keys, names, usage) = tokio::join!(
+        store.list_key_reports(),
+        store.names_of_buckets(),
+        store.usage_with_counts(&buckets)
+    );
+    let (keys, mut names) = (keys?, names?);
+    let key_names = KeyNames::new(keys.iter().map(|report| &report.key));
     let describe = |(bucket, settings): (BucketInfo, Arc<Settings>)| {
         let mut aliases = names.remove(&bucket.id.0).unwrap_or_default();
         aliases.retain(|name| name != bucket.name.as_str());
-        BucketSummary {
-            aliases,
-            usage: usage.get(&bucket.id).copied(),
-            ..summary(bucket, &settings, &keys)
+        let (usage, counts) = usage.get(&bucket.id).copied().unzip();
+        ListedBucket {
+            summary: BucketSummary {
+                aliases,
+                usage,
+                ..summary(bucket, &settings, &key_names)
+            },
+            counts: counts.flatten(),
         }
     };
-    let summaries = buckets.into_iter().zip(settings).map(describe).collect();
-    Ok((summaries, keys))
+    Ok((buckets.into_iter().map(describe).collect(), keys))
 }
 
 /// A bucket with its permissions, usage and settings.
@@ -103,6 +122,15 @@ pub struct BucketReport {
     /// The statements of the policy that protect less than they appear to, such as a `Deny` without its version action.
     #[serde(default)]
     pub policy_warnings: Vec<String>,
+    /// The objects of `usage`, by kind. Null while the replicas cannot report them.
+    #[serde(default)]
+    pub counts: Option<ObjectCounts>,
+    /// The IDs of the access keys that were created for this bucket.
+    #[serde(default)]
+    pub bucket_keys: Vec<String>,
+    /// The IDs of the disabled access keys among the owner and the keys in `rights`.
+    #[serde(default)]
+    pub disabled_keys: Vec<String>,
 }
 
 /// The ID and name of an access key.
@@ -121,9 +149,18 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<
 
 async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketReport, AdminError> {
     let settings = context.store().settings_uncached(bucket).await?;
-    let (mut summaries, keys) = describe_all(context, vec![(bucket.clone(), settings.clone())]).await?;
+    let (mut listed, keys) = describe_all(context, vec![(bucket.clone(), settings.clone())]).await?;
+    let ListedBucket { summary, counts } = listed.pop().ok_or(StoreError::NoSuchBucket)?;
+    let key_ids = |is_match: &dyn Fn(&KeyReport) -> bool| -> Vec<String> {
+        let matches = keys.iter().filter(|report| is_match(report));
+        matches.map(|report| report.key.id.clone()).collect()
+    };
+    let has_permission = |id: &String| *id == summary.owner || summary.rights.iter().any(|right| right.key == *id);
+    let bucket_keys = key_ids(&|report| report.key.is_for_bucket(&summary.id));
+    let disabled_keys = key_ids(&|report| report.disabled && has_permission(&report.key.id));
+    let key_names = KeyNames::new(keys.iter().map(|report| &report.key));
     let named_key = |key: AccessKey| NamedKey {
-        name: keys.name_of(&key),
+        name: key_names.name_of(&key),
         key: key.0,
     };
     let is_shown = |name: &&str| *name != Setting::PolicyKeys.name();
@@ -131,7 +168,7 @@ async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketRe
         settings: settings.names().filter(is_shown).map(str::to_owned).collect(),
         policy_keys: keys_in_policy(bucket, &settings).into_iter().map(named_key).collect(),
         website_scope: website_scope(bucket, &settings),
-        summary: summaries.pop().ok_or(StoreError::NoSuchBucket)?,
+        summary,
     };
     let versioning = BucketVersioning::of(&settings);
     let map = context.store().cached_shard_map(bucket);
@@ -142,6 +179,9 @@ async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketRe
         is_sharded,
         website_url: context.website_url(bucket.name.as_str()),
         policy_warnings: policy_warnings(bucket, &settings),
+        counts,
+        bucket_keys,
+        disabled_keys,
     })
 }
 
@@ -168,7 +208,7 @@ pub(super) async fn create(context: &AdminContext, request: NewBucket) -> Result
     } else {
         (store.create_bucket(&origin, &name).await, Settings::default())
     };
-    Ok(to_json(&summary(created?, &settings, &KeyNames::new(keys))))
+    Ok(to_json(&summary(created?, &settings, &KeyNames::new(keys.iter()))))
 }
 
 pub(super) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {

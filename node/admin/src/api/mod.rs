@@ -8,17 +8,20 @@ pub(crate) mod bandwidth;
 mod bucket_keys;
 pub(crate) mod buckets;
 pub(crate) mod clock;
+pub(crate) mod configuration;
 mod consistency;
 pub(crate) mod discard;
 pub(crate) mod documents;
 pub(crate) mod exposure;
 pub(crate) mod forget;
 pub(crate) mod import;
+pub(crate) mod items;
 pub(crate) mod key_names;
+pub(crate) mod key_state;
 pub(crate) mod me;
 pub(crate) mod openapi;
 pub(crate) mod owners;
-mod permissions;
+pub(crate) mod permissions;
 pub(crate) mod purge;
 pub(crate) mod search;
 pub(crate) mod secrets;
@@ -51,6 +54,7 @@ use crate::status::{InvitationResponse, KeySecret, NewInvitation, NewKeyEnd, New
 use actor::Actor;
 use forget::forget;
 use import::{check_import, import, import_secret};
+use key_state::KeyState;
 
 const KEY_NAME_MAX_BYTES: usize = 256;
 /// The route that describes the caller. It is handled before the router, because it depends on the kind of caller.
@@ -122,7 +126,7 @@ pub(crate) async fn route(
             storage_coordinator(context)?.replica.repairs().scrub_now();
             Ok(to_json(&()))
         }
-        (Method::GET, ["v1", "keys"]) => Ok(to_json(&context.store().list_effective_keys().await?)),
+        (Method::GET, ["v1", "keys"]) => Ok(to_json(&context.store().list_effective_key_reports().await?)),
         (Method::POST, ["v1", "keys"]) => create_key(context, actor, parse_body(body)?).await,
         (Method::POST, ["v1", "keys", "import"]) => import(context, parse_body(body)?).await,
         (Method::POST, ["v1", "keys", "import", "check"]) => check_import(context, parse_body(body)?).await,
@@ -147,6 +151,13 @@ pub(crate) async fn route(
         (Method::POST, ["v1", "keys", id, "detach"]) => {
             let id = resolve_key_id(context, id).await?;
             Ok(to_json(&context.store().detach_key(&id).await?))
+        }
+        (Method::GET, ["v1", "keys", id]) => key_state::show(context, &resolve_key_id(context, id).await?).await,
+        (Method::POST, ["v1", "keys", id, "disable"]) => {
+            key_state::set(context, actor, &resolve_key_id(context, id).await?, KeyState::Disabled).await
+        }
+        (Method::POST, ["v1", "keys", id, "enable"]) => {
+            key_state::set(context, actor, &resolve_key_id(context, id).await?, KeyState::Enabled).await
         }
         (Method::DELETE, ["v1", "keys", id]) => {
             let id = resolve_key_id(context, id).await?;
@@ -179,6 +190,12 @@ pub(crate) async fn route(
         }
         (Method::DELETE, ["v1", "buckets", name, "aliases", alias]) => {
             buckets::remove_alias(context, name, alias).await
+        }
+        (Method::GET, ["v1", "buckets", name, "configuration"]) => {
+            configuration::show(context, &bucket(name).await?).await
+        }
+        (Method::POST, ["v1", "buckets", name, "delete-items"]) => {
+            items::delete(context, actor, &bucket(name).await?, body).await
         }
         (Method::GET, ["v1", "buckets", name, "documents"]) => documents::show(context, &bucket(name).await?).await,
         (Method::POST, ["v1", "buckets", name, "documents"]) => {
@@ -227,6 +244,12 @@ pub(crate) async fn route(
         }
         (Method::DELETE, ["v1", "buckets", name, "keys", key]) => {
             bucket_keys::delete(context, actor, &bucket(name).await?, &percent_decode(key)).await
+        }
+        (Method::POST, ["v1", "buckets", name, "keys", key, "disable"]) => {
+            bucket_keys::set_state(context, actor, &bucket(name).await?, key, KeyState::Disabled).await
+        }
+        (Method::POST, ["v1", "buckets", name, "keys", key, "enable"]) => {
+            bucket_keys::set_state(context, actor, &bucket(name).await?, key, KeyState::Enabled).await
         }
         (method, _) => Err(admin_error(
             StatusCode::NOT_FOUND,

@@ -7,8 +7,11 @@ use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_store::{KeySummary, RightChange};
 
 use super::actor::Actor;
+use super::key_state::KeyState;
 use super::me::Me;
-use super::{bucket_keys, buckets, consistency, exposure, parse_body, percent_decode, to_json, versioning};
+use super::{
+    bucket_keys, buckets, configuration, consistency, exposure, parse_body, percent_decode, to_json, versioning,
+};
 use crate::error::{AdminError, admin_error};
 use crate::status::NewRight;
 use crate::status::context::AdminContext;
@@ -29,6 +32,7 @@ pub(crate) async fn route(
         ("GET", ["v1", "me"]) => Ok(to_json(&Me::of_key(context, caller.clone()).await?)),
         ("GET", ["v1", "buckets"]) => buckets::list(context, |bucket| bucket.owner.as_str() == caller.id).await,
         ("GET", ["v1", "buckets", name]) => buckets::show(context, &owned(name).await?).await,
+        ("GET", ["v1", "buckets", name, "configuration"]) => configuration::show(context, &owned(name).await?).await,
         ("GET", ["v1", "buckets", name, "exposure"]) => exposure::show(context, &owned(name).await?).await,
         ("POST" | "DELETE", ["v1", "buckets", name, "public-access-block"]) => {
             exposure::set_block(context, &owned(name).await?, method == Method::POST).await
@@ -50,6 +54,12 @@ pub(crate) async fn route(
         }
         ("DELETE", ["v1", "buckets", name, "keys", key]) => {
             bucket_keys::delete(context, &actor, &owned(name).await?, &percent_decode(key)).await
+        }
+        ("POST", ["v1", "buckets", name, "keys", key, "disable"]) => {
+            bucket_keys::set_state(context, &actor, &owned(name).await?, key, KeyState::Disabled).await
+        }
+        ("POST", ["v1", "buckets", name, "keys", key, "enable"]) => {
+            bucket_keys::set_state(context, &actor, &owned(name).await?, key, KeyState::Enabled).await
         }
         ("POST", ["v1", "buckets", name, "rights"]) => {
             let bucket = owned(name).await?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use trellis_s3api::bucket::{Access, Action, Caller, EVERYONE, access};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::access::keys_in_policy;
@@ -10,21 +10,21 @@ use trellis_s3api::settings::access::keys_in_policy;
 use crate::status::context::AdminContext;
 
 /// The permissions of one access key in one bucket. Public access and access control lists are not included.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub(super) struct KeyPermission {
+pub struct KeyPermission {
     /// The access key ID.
-    key: String,
+    pub key: String,
     /// The name of the bucket.
-    bucket: String,
+    pub bucket: String,
     /// Whether the key owns the bucket.
-    owns: bool,
+    pub owns: bool,
     /// Whether the key has permission to list and read objects.
-    reads: bool,
+    pub reads: bool,
     /// Whether the key has permission to write and delete objects.
-    writes: bool,
+    pub writes: bool,
     /// Whether the bucket policy names the key, and may therefore allow more or less than the other fields state.
-    in_policy: bool,
+    pub in_policy: bool,
 }
 
 /// Lists the permissions of all keys, ordered by bucket.

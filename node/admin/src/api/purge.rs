@@ -173,8 +173,8 @@ async fn require_no_items(store: &ClusterStore, bucket: &BucketInfo) -> Result<(
         let page = store.read_index(bucket, &range, PAGE_OBJECTS).await?;
         if let Some((partition, _)) = page.entries.first() {
             let message = format!(
-                "bucket {} has K2V items, for example under the partition key {partition:?}, and cannot be deleted with \
-                 them; delete the items with a K2V client first",
+                "bucket {0} has K2V items, for example under the partition key {partition:?}, and cannot be deleted with \
+                 them; run `trellis bucket delete-items {0}` first",
                 bucket.name
             );
             return Err(admin_error(StatusCode::CONFLICT, message));

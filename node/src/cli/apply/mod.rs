@@ -80,6 +80,7 @@ impl Apply {
             let steps = plan(&declared, &inputs, &current)?;
             check(&mut node, &steps, &current, &secrets).await?;
             warnings::print(&mut node, &declared, &inputs, &current).await?;
+            warnings::print_disabled_keys(&mut node, &declared).await?;
             if diff {
                 print_steps(&admin, &steps, json!({}))?;
                 return if steps.is_empty() { Ok(()) } else { Err(Exit(2).into()) };

@@ -1,10 +1,11 @@
-//! Warns about the policies that buckets will have once a file is applied.
+//! Warns about the policies that buckets will have once a file is applied, and about declared keys that are disabled.
 
 use trellis_admin::{BucketDocuments, BucketReport, Client};
 use trellis_s3api::front::document::Kind;
 use trellis_s3api::settings::access::policy_warnings;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::settings::{Setting, SettingsChange};
+use trellis_store::KeyReport;
 
 use super::documents::bucket_with;
 use super::file::DeclaredState;
@@ -12,6 +13,22 @@ use super::inputs::Inputs;
 use super::plan::CurrentState;
 use crate::cli::CliResult;
 use crate::cli::bucket::warn_about_policy;
+use crate::cli::terminal::output::note;
+
+/// Prints a warning for each declared key that is disabled. Applying a file never enables a key, because a scheduled run
+/// would undo the response to an incident.
+pub(super) async fn print_disabled_keys(node: &mut Client, declared: &DeclaredState) -> CliResult {
+    let keys: Vec<KeyReport> = node.get("/v1/keys").await?;
+    for KeyReport { key, .. } in keys.iter().filter(|report| report.disabled) {
+        if declared.key.iter().any(|declared| key.has_global_name(&declared.name)) {
+            note(format!(
+                "warning: key {} is disabled, and stays so until you run `trellis key enable {}`",
+                key.name, key.id
+            ));
+        }
+    }
+    Ok(())
+}
 
 /// Prints the warnings for each bucket for which the file declares a policy or versioning. The warnings depend on both
 /// settings, so the bucket's current value is used for a setting that the file omits.

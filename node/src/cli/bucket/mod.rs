@@ -1,8 +1,10 @@
 //! `trellis bucket`.
 
+mod configuration;
 pub(super) mod consistency;
 pub(super) mod create;
 mod delete;
+mod items;
 mod lifecycle;
 pub(super) mod quota;
 mod restore;
@@ -13,14 +15,17 @@ pub(super) mod versioning;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
-use trellis_admin::{BucketDetails, BucketReport, BucketSummary, NewAlias, NewRight, NodeStatus, RightSummary};
+use trellis_admin::{
+    BucketConfiguration, BucketDetails, BucketReport, BucketSummary, ClientError, ListedBucket, NewAlias, NewRight,
+    NodeStatus, RightSummary,
+};
 use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::exposure::{PublicThrough, WebsiteScope};
 use trellis_store::{RightChange, ShardReport};
 
 use super::names::Names;
 use super::terminal::admin::AdminArgs;
-use super::terminal::output::{note, table, utc_time};
+use super::terminal::output::{fields, note, table, utc_time};
 use super::{CliResult, shards};
 
 /// Manage buckets, their permissions, versions and shards.
@@ -40,10 +45,13 @@ pub(super) enum Bucket {
     ConfirmLifecycle(lifecycle::Confirm),
     Split(split::Split),
     Merge(split::Merge),
+    DeleteItems(items::DeleteAll),
     Delete(delete::Delete),
 }
 
 /// List all buckets with their usage. `~` marks an approximate value, and `?` an unknown one.
+///
+/// OBJECTS counts current objects, NONCURRENT their older versions, and ITEMS the K2V items. SIZE includes all three.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  trellis bucket list --data /var/lib/trellis --json")]
 pub(super) struct List {
@@ -51,7 +59,7 @@ pub(super) struct List {
     admin: AdminArgs,
 }
 
-/// Show the permissions, usage and settings of a bucket, and its shards if it has been split.
+/// Show the permissions, usage and all settings of a bucket, and its shards if it has been split.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  trellis bucket show photos")]
 pub(super) struct Show {
@@ -170,6 +178,7 @@ impl Bucket {
             Bucket::ConfirmLifecycle(command) => command.run(),
             Bucket::Split(command) => command.run(),
             Bucket::Merge(command) => command.run(),
+            Bucket::DeleteItems(command) => command.run(),
             Bucket::Delete(command) => command.run(),
         }
     }
@@ -179,26 +188,40 @@ impl List {
     fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let buckets: Vec<BucketSummary> = node.get("/v1/buckets").await?;
+            let buckets: Vec<ListedBucket> = node.get("/v1/buckets").await?;
             admin.print(&buckets, |buckets| match buckets.as_slice() {
                 [] => "There are no buckets.".to_owned(),
                 buckets => {
-                    let row = |bucket: &BucketSummary| {
+                    let row = |ListedBucket {
+                                   summary: bucket,
+                                   counts,
+                               }: &ListedBucket| {
                         let created = utc_time(bucket.created_ms);
                         let names = [std::slice::from_ref(&bucket.name), &bucket.aliases]
                             .concat()
                             .join(", ");
-                        let (objects, size) = (usage::objects(bucket), usage::size(bucket));
+                        let [objects, versions, items] = usage::columns(bucket, *counts);
                         [
                             names,
                             owner(bucket).to_owned(),
                             created,
                             objects,
-                            size,
+                            versions,
+                            items,
+                            usage::size(bucket),
                             other_permissions(bucket),
                         ]
                     };
-                    let header = ["BUCKET", "OWNER", "CREATED", "OBJECTS", "SIZE", "OTHERS"];
+                    let header = [
+                        "BUCKET",
+                        "OWNER",
+                        "CREATED",
+                        "OBJECTS",
+                        "NONCURRENT",
+                        "ITEMS",
+                        "SIZE",
+                        "OTHERS",
+                    ];
                     table(header, buckets.iter().map(row))
                 }
             })
@@ -213,25 +236,49 @@ impl Show {
             let path = format!("/v1/buckets/{}", path_segment(&name)?);
             let bucket: BucketReport = node.get(&path).await?;
             warn_about_policy(&name, &bucket.policy_warnings);
+            let configuration = match node.get(&format!("{path}/configuration")).await {
+                // The node runs an earlier version.
+                Err(ClientError::Refused(error)) if error.status == 404 => None,
+                result => Some(result?),
+            };
             // A node of an earlier version has no route for shards, and reports no bucket as sharded.
-            if !bucket.is_sharded {
-                return admin.print(&bucket, details);
-            }
-            let sharding = node.get(&format!("{path}/shards")).await?;
-            let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
-            admin.print(&ShardedBucket { bucket, sharding }, |output| {
-                let shards = shards::report(&output.sharding, &Names::of(&nodes));
-                format!("{}\n\n{shards}", details(&output.bucket))
+            let (sharding, nodes): (_, Vec<NodeStatus>) = match bucket.is_sharded {
+                true => (
+                    Some(node.get(&format!("{path}/shards")).await?),
+                    node.get("/v1/nodes").await?,
+                ),
+                false => (None, Vec::new()),
+            };
+            let output = ShowOutput {
+                bucket,
+                configuration,
+                shards: sharding.map(|sharding| ShardOutput { sharding }),
+            };
+            admin.print(&output, |output| {
+                let mut text = details(&output.bucket);
+                text.extend(output.configuration.as_ref().map(configuration::sections));
+                if let Some(ShardOutput { sharding }) = &output.shards {
+                    text += &format!("\n\n{}", shards::report(sharding, &Names::of(&nodes)));
+                }
+                text
             })
         })
     }
 }
 
-/// The output of `trellis bucket show` for a bucket that has been split.
+/// The output of `trellis bucket show`.
 #[derive(Serialize)]
-struct ShardedBucket {
+struct ShowOutput {
     #[serde(flatten)]
     bucket: BucketReport,
+    configuration: Option<BucketConfiguration>,
+    #[serde(flatten)]
+    shards: Option<ShardOutput>,
+}
+
+/// The part of that output that only a bucket with several shards has.
+#[derive(Serialize)]
+struct ShardOutput {
     sharding: ShardReport,
 }
 
@@ -263,15 +310,20 @@ fn details(bucket: &BucketReport) -> String {
         keys => format!("names {}", keys.join(", ")),
     };
     let addressing = summary.content_addressing.map(create::content_addressing);
-    let lines = [
+    let other_keys = summary.rights.iter().map(|right| (&right.key, &right.name));
+    let keys = [(&summary.owner, &summary.owner_name)].into_iter().chain(other_keys);
+    let disabled_keys = keys.filter(|(id, _)| bucket.disabled_keys.contains(id));
+    let disabled_keys: Vec<&str> = disabled_keys.map(|(id, name)| key_label(id, name)).collect();
+    fields([
         ("bucket", summary.name.clone()),
         ("owner", owner(summary).to_owned()),
         ("created", utc_time(summary.created_ms)),
         ("aliases", summary.aliases.join(", ")),
         ("others", other_permissions(summary)),
+        ("disabled", disabled_keys.join(", ")),
         ("public", public_causes(summary)),
         ("website", website.to_owned()),
-        ("objects", usage::objects(summary)),
+        ("objects", usage::objects(summary, bucket.counts)),
         ("size", usage::size(summary)),
         ("uploads", usage::uploads(summary)),
         ("quota", quota::format_quota(&summary.quota)),
@@ -281,10 +333,7 @@ fn details(bucket: &BucketReport) -> String {
         ("lock", lock.unwrap_or_default()),
         ("settings", settings.join(", ")),
         ("policy", named_in_policy),
-    ];
-    let lines = lines.iter().filter(|(_, text)| !text.is_empty());
-    let lines: Vec<String> = lines.map(|(name, text)| format!("{name:<9} {text}")).collect();
-    lines.join("\n")
+    ])
 }
 
 /// Prints the warnings about the policy of a bucket to the standard error.

@@ -1,8 +1,9 @@
 //! Formats the usage of a bucket.
 
 use trellis_admin::BucketSummary;
+use trellis_cluster::ObjectCounts;
 
-use crate::cli::terminal::output::bytes;
+use crate::cli::terminal::output::{bytes, counted};
 
 /// The placeholder for usage that no replica reported.
 fn unknown() -> String {
@@ -17,11 +18,36 @@ fn approximate(bucket: &BucketSummary) -> &'static str {
     }
 }
 
-pub(super) fn objects(bucket: &BucketSummary) -> String {
-    let objects = bucket
-        .usage
-        .map(|usage| format!("{}{}", approximate(bucket), usage.objects));
-    objects.unwrap_or_else(unknown)
+/// The numbers of current objects, noncurrent versions and K2V items.
+pub(super) fn columns(bucket: &BucketSummary, counts: Option<ObjectCounts>) -> [String; 3] {
+    let numbers = match (counts, bucket.usage) {
+        (Some(counts), _) => [counts.current_objects, counts.noncurrent_versions, counts.items],
+        (None, Some(usage)) => return [format!("at most {}", usage.objects), unknown(), unknown()],
+        (None, None) => return [unknown(), unknown(), unknown()],
+    };
+    numbers.map(|number| format!("{}{number}", approximate(bucket)))
+}
+
+/// The number of current objects, followed by everything else that a quota counts as an object.
+pub(super) fn objects(bucket: &BucketSummary, counts: Option<ObjectCounts>) -> String {
+    let prefix = approximate(bucket);
+    let Some(counts) = counts else {
+        let total = bucket.usage.map(|usage| usage.objects);
+        return total.map_or_else(unknown, |total| {
+            format!("{prefix}{total}, including versions and K2V items")
+        });
+    };
+    let others = [
+        (counts.noncurrent_versions, "noncurrent version", "noncurrent versions"),
+        (counts.delete_markers, "delete marker", "delete markers"),
+        (counts.items, "K2V item", "K2V items"),
+    ];
+    let others = others.into_iter().filter(|(count, ..)| *count > 0);
+    let others: Vec<String> = others.map(|(count, one, many)| counted(count, one, many)).collect();
+    match others.as_slice() {
+        [] => format!("{prefix}{}", counts.current_objects),
+        others => format!("{prefix}{}, and {}", counts.current_objects, others.join(", ")),
+    }
 }
 
 pub(super) fn size(bucket: &BucketSummary) -> String {

@@ -9,8 +9,9 @@ use serde_json::json;
 use trellis_admin::{KeySecret, NewImportedKey, NewKeyEnd, NewKeyName, NewKeyRights};
 use trellis_env::size::{format_bytes, parse_bytes};
 use trellis_s3api::bucket::Rate;
-use trellis_store::KeySummary;
+use trellis_store::{KeyReport, KeySummary};
 
+use super::key_state::{Disable, Enable, Show};
 use crate::cli::CliResult;
 use crate::cli::terminal::admin::{AdminArgs, seconds};
 use crate::cli::terminal::output::{note, table, utc_time};
@@ -21,6 +22,9 @@ pub(crate) enum Key {
     Create(Create),
     Import(Import),
     List(List),
+    Show(Show),
+    Disable(Disable),
+    Enable(Enable),
     Allow(Allow),
     Deny(Deny),
     #[command(alias = "renew")]
@@ -226,7 +230,7 @@ pub(crate) struct Detach {
     admin: AdminArgs,
 }
 
-/// Delete an access key that owns no buckets.
+/// Delete an access key that owns no buckets. To stop a key that owns buckets, use `trellis key disable`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  trellis key delete TK0123456789ABCDEF01")]
 pub(crate) struct Delete {
@@ -242,6 +246,9 @@ impl Key {
             Key::Create(command) => command.run(),
             Key::Import(command) => command.run(),
             Key::List(command) => command.run(),
+            Key::Show(command) => command.run(),
+            Key::Disable(command) => command.run(),
+            Key::Enable(command) => command.run(),
             Key::Allow(command) => command.change.set(true),
             Key::Deny(command) => command.change.set(false),
             Key::Rotate(command) => command.run(),
@@ -306,15 +313,16 @@ impl List {
     fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let keys: Vec<KeySummary> = node.get("/v1/keys").await?;
+            let keys: Vec<KeyReport> = node.get("/v1/keys").await?;
             admin.print(&keys, |keys| match keys.as_slice() {
                 [] => "There are no access keys. Create one with `trellis key create NAME`.".to_owned(),
                 keys => {
                     let yes_or_no = |flag: bool| if flag { "yes" } else { "no" }.to_owned();
-                    let row = |key: &KeySummary| {
-                        let expiry = match key.suspended {
-                            true => "suspended".to_owned(),
-                            false => key.ends_ms.map_or_else(|| "never".to_owned(), utc_time),
+                    let row = |KeyReport { key, disabled, .. }: &KeyReport| {
+                        let expiry = match (disabled, key.suspended) {
+                            (true, _) => "disabled".to_owned(),
+                            (false, true) => "suspended".to_owned(),
+                            (false, false) => key.ends_ms.map_or_else(|| "never".to_owned(), utc_time),
                         };
                         let created = utc_time(key.created_ms);
                         [
@@ -435,7 +443,7 @@ impl Limit {
 }
 
 /// Formats the rate limits of a key.
-fn format_limits(rate: &Rate) -> String {
+pub(super) fn format_limits(rate: &Rate) -> String {
     let requests = rate.requests.map(|requests| match requests {
         0 => "unlimited requests".to_owned(),
         _ => format!("{requests} requests/s"),

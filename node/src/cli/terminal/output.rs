@@ -75,6 +75,13 @@ pub(crate) fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<I
     aligned.collect::<Vec<_>>().join("\n")
 }
 
+/// Formats named values, one below the other. Empty values are omitted, and further lines of a value are indented.
+pub(crate) fn fields<const N: usize>(values: [(&str, String); N]) -> String {
+    let values = values.iter().filter(|(_, value)| !value.is_empty());
+    let lines = values.map(|(name, value)| format!("{name:<9} {}", value.replace('\n', "\n          ")));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
 /// Formats a size in binary units.
 pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];

@@ -18,6 +18,7 @@ use trellis_s3api::object::hex;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{self as rows, Address};
 
+use super::disabling::{KeyReport, report};
 use super::row::KeyRow;
 use super::{AccessKeys, KeyError, KeySummary, summary};
 use crate::buckets::control::read_control;
@@ -113,8 +114,9 @@ impl KeyRow {
     }
 
     /// This child key with the limits of its parent, or `None` if it is *suspended*, because the parent no longer
-    /// exists or no longer owns the bucket. `owner` is the current owner of that bucket.
+    /// exists, is disabled or no longer owns the bucket. `owner` is the current owner of that bucket.
     fn with_parent_limits(mut self, parent: Option<&KeyRow>, owner: Option<&str>) -> Option<KeyRow> {
+        let parent = parent.filter(|parent| !parent.is_disabled());
         let parent = parent.filter(|parent| owner == Some(&parent.key.id) && parent.delegation().is_none())?;
         self.expires_ms = self.expires_ms.into_iter().chain(parent.expires_ms).min();
         self.rate = parent.rate;
@@ -140,7 +142,7 @@ impl AccessKeys {
         Ok(row.with_parent_limits(parent.as_ref(), owner))
     }
 
-    async fn key_row(&self, id: &str) -> Result<Option<KeyRow>, StoreError> {
+    pub(super) async fn key_row(&self, id: &str) -> Result<Option<KeyRow>, StoreError> {
         let found = read_control(&self.coordinator, Address::access_key(id), Fetch::Head).await?;
         Ok(found.live().and_then(KeyRow::read))
     }
@@ -164,8 +166,14 @@ impl AccessKeys {
         Ok(is_visible.then(|| cached.name.to_string()))
     }
 
+    /// Whether a key exists, even if it cannot sign requests.
+    #[boxed]
+    pub(crate) async fn has_key(&self, key: &AccessKey) -> Result<bool, StoreError> {
+        Ok(self.cached_key(key).await?.is_some() || self.key_row(key.as_str()).await?.is_some())
+    }
+
     /// All access keys with the limits that apply to them, including those that children inherit.
-    pub(crate) async fn list_effective_keys(&self) -> Result<Vec<KeySummary>, StoreError> {
+    pub(crate) async fn list_effective_keys(&self) -> Result<Vec<KeyReport>, StoreError> {
         let rows = self.key_rows().await?;
         let buckets = match rows.iter().any(|row| row.delegation().is_some()) {
             true => self.buckets.all_buckets().await?,
@@ -184,11 +192,12 @@ impl AccessKeys {
             }
         };
         let describe = |row: &KeyRow| match effective(row) {
-            Some(effective) => summary(effective),
-            None => KeySummary {
-                suspended: true,
-                ..summary(row.clone())
-            },
+            Some(effective) => report(effective),
+            None => {
+                let mut report = report(row.clone());
+                report.key.suspended = true;
+                report
+            }
         };
         Ok(rows.iter().map(describe).collect())
     }

@@ -10,12 +10,18 @@ use super::{AccessKeys, KeySummary, summary};
 impl AccessKeys {
     /// An access key and its secret in this node's replica, which may have missed a revocation.
     ///
-    /// The outer option is `None` if this node has no replica of access keys, the inner one if the key is not in it.
+    /// The outer option is `None` if this node has no replica of access keys, the inner one if the key is missing
+    /// or disabled.
     pub(crate) fn stale_key(&self, key: &AccessKey) -> Option<Option<(KeySummary, Secret)>> {
         let row = read_stale(&self.coordinator, &Address::access_key(key.as_str()))?;
-        Some(row.as_ref().and_then(KeyRow::read).and_then(|row| {
-            let secret = self.wrapping.unwrap(&row.key.id, &row.key.wrapped_secret)?;
-            Some((summary(row), Secret(secret)))
-        }))
+        Some(
+            row.as_ref()
+                .and_then(KeyRow::read)
+                .filter(|row| !row.is_disabled())
+                .and_then(|row| {
+                    let secret = self.wrapping.unwrap(&row.key.id, &row.key.wrapped_secret)?;
+                    Some((summary(row), Secret(secret)))
+                }),
+        )
     }
 }

@@ -1,9 +1,10 @@
 //! Access keys. Their secrets are encrypted at rest under a key that is derived from the cluster secret.
 //!
 //! A *child* key is one that the owner of a bucket, its *parent*, has created for that bucket. It is *suspended* while
-//! the parent does not exist or does not own the bucket.
+//! the parent does not exist, is disabled or does not own the bucket.
 
 mod delegation;
+mod disabling;
 mod import;
 mod local;
 pub mod row;
@@ -26,6 +27,7 @@ use crate::common::credentials::{CachedKey, CredentialCache};
 use crate::common::support::{CoordinatorExt, require_format, system_table};
 use crate::{read_failed, write_failed};
 pub use delegation::Provenance;
+pub use disabling::KeyReport;
 use row::KeyRow;
 pub use wrapping::SecretWrapping;
 
@@ -102,7 +104,7 @@ pub struct KeySummary {
     /// The ID of the bucket owner that created this key and whose limits apply to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
-    /// Whether the key is rejected because its parent was deleted or no longer owns the bucket.
+    /// Whether the key is rejected because its parent was deleted, is disabled or no longer owns the bucket.
     #[serde(default)]
     pub suspended: bool,
 }
@@ -168,8 +170,8 @@ pub(crate) struct AccessKeys {
 }
 
 impl AccessKeys {
-    /// The credential of an access key, through the cache; `None` if the key does not exist, is suspended or has
-    /// expired.
+    /// The credential of an access key, through the cache; `None` if the key does not exist, is disabled or
+    /// suspended, or has expired.
     #[boxed]
     pub(crate) async fn find_credential(&self, key: &AccessKey) -> Result<Option<Credential>, StoreError> {
         let cached = self.cached_key(key).await?;
@@ -332,7 +334,7 @@ impl AccessKeys {
         self.change_key(id, change, KeyError::Store).await
     }
 
-    /// Reads an access key, bypassing the cache; `None` if it does not exist, is suspended or has expired.
+    /// Reads an access key, bypassing the cache; `None` unless the key can sign requests.
     pub(crate) async fn key_uncached(&self, key: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
         let row = self.effective_key(key.as_str()).await?;
         let valid_key = row.filter(|row| {
@@ -349,7 +351,7 @@ impl AccessKeys {
         if expires_ms.is_some() {
             require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
         }
-        let change = |row: &mut KeyRow| row.expires_ms = expires_ms;
+        let change = |row: &mut KeyRow| row.configure_expiry(expires_ms);
         self.change_key(id, change, KeyError::Store).await
     }
 
@@ -465,7 +467,7 @@ fn stored_rights(creates_buckets: bool) -> rows::KeyRights {
 }
 
 fn summary(row: KeyRow) -> KeySummary {
-    let (key, provenance) = (row.key, row.provenance);
+    let (ends_ms, key, provenance) = (row.configured_expiry(), row.key, row.provenance);
     let bucket = provenance.bucket.as_ref();
     let namespace = provenance.namespace();
     KeySummary {
@@ -480,7 +482,7 @@ fn summary(row: KeyRow) -> KeySummary {
         created_ms: key.created_ms,
         creates_buckets: key.rights == rows::KeyRights::CreateBuckets,
         operator: row.is_operator,
-        ends_ms: row.expires_ms,
+        ends_ms,
         rate: row.rate,
     }
 }

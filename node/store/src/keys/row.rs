@@ -20,6 +20,8 @@ pub const OPERATOR: u16 = 2;
 pub const RATE: u16 = 3;
 /// The field for the key's creator and bucket: a [`Provenance`] as JSON.
 pub const PROVENANCE: u16 = 4;
+/// The field of a disabled key, which keeps its real expiry while [`EXPIRY`] is 0 (`disabling.rs`).
+pub const DISABLED: u16 = 5;
 
 /// The decoded row of an access key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +35,7 @@ pub struct KeyRow {
     pub rate: Rate,
     /// Who created the key, and for which bucket.
     pub provenance: Provenance,
-    /// Fields that this release cannot decode, which are preserved.
+    /// The field [`DISABLED`], and fields that this release cannot decode, which are preserved.
     pub fields: BTreeMap<u16, Blob>,
 }
 

@@ -9,13 +9,10 @@ use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName, Credential, Delegation};
 use trellis_s3api::encryption::CustomerKey;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::object::lock::{Bypass, LockChange};
-use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{InternalMetadataChange, Metadata, ObjectInfo, ObjectKey};
+use trellis_s3api::object::{condition::WriteCondition, lock::Bypass, lock::LockChange, version::VersionId};
 use trellis_s3api::reads::{Guarantee, Observed};
-use trellis_s3api::settings::consistency::ContentAddressing;
-use trellis_s3api::settings::{Settings, SettingsChange};
+use trellis_s3api::settings::{Settings, SettingsChange, consistency::ContentAddressing};
 use trellis_s3api::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
 use trellis_s3api::store::multipart::{Completion, PartInfo};
 use trellis_s3api::store::scan::{BucketPage, BucketScan, ObjectPage, Scan, UploadId, UploadPage, UploadScan};
@@ -41,6 +38,10 @@ impl ObjectStore for ClusterStore {
 
     async fn credential(&self, key: &AccessKey) -> Result<Option<Credential>, StoreError> {
         self.access_keys.find_credential(key).await
+    }
+
+    async fn has_key(&self, key: &AccessKey) -> Result<bool, StoreError> {
+        self.access_keys.has_key(key).await
     }
 
     async fn keys_named(&self, name: &str) -> Result<Vec<AccessKey>, StoreError> {

@@ -53,7 +53,8 @@ pub struct ShardSummary {
     pub partition: u16,
     /// The IDs of that partition's nodes in the latest layout.
     pub nodes: Vec<String>,
-    /// The number of objects, which is an estimate during a move. Null if no replica reported it.
+    /// The number of objects, including versions and delete markers. It is an estimate during a move.
+    /// Null if no replica reported it.
     pub objects: Option<u64>,
     /// The size of the metadata and inline bodies, without blocks. Null if too few replicas reported it, or if the
     /// bucket has never been split.

@@ -5,6 +5,7 @@ mod child_keys;
 pub(crate) mod client;
 mod consistency;
 mod find;
+mod incident;
 mod k2v;
 mod matrix;
 mod memory;

@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use trellis_cluster::bandwidth::limit::BandwidthLimits;
 use trellis_cluster::events::{DroppedEvents, QueuedEvent, WebhookQueue};
 use trellis_cluster::{LossReport, WorkerReport};
-use trellis_store::{KeySummary, RestorePage, RestoreRequest, SecretSummary, ShardReport};
+use trellis_store::{KeyReport, KeySummary, RestorePage, RestoreRequest, SecretSummary, ShardReport};
 
 use super::PATH;
 use crate::api::ME_PATH;
@@ -22,6 +22,7 @@ use crate::{
     NewKeyName, NewKeyRights, NewNode, NewRight, NewSecret, NewToken, NewVersioning, NodeStatus, ObjectLock, PurgePage,
     PurgeRequest, SplitShard, StatusReport, TokenSecret, TokenSummary, VersioningReport,
 };
+use crate::{BucketConfiguration, DeleteItems, DeletedItems, KeyDetails, ListedBucket};
 
 type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
 
@@ -48,7 +49,7 @@ fn access() -> Vec<Route> {
     vec![
         get::<Me>(ME_PATH, "Get the identity and permissions of the caller"),
         get::<Map<String, Value>>(PATH, "Get this document"),
-        get::<Vec<KeySummary>>("/v1/keys", "List access keys"),
+        get::<Vec<KeyReport>>("/v1/keys", "List access keys"),
         post::<KeySecret>("/v1/keys", "Create an access key").body::<NewKeyName>(),
         post::<String>("/v1/keys/import", "Import an access key and return its ID").body::<NewImportedKey>(),
         post::<ImportState>(
@@ -61,6 +62,15 @@ fn access() -> Vec<Route> {
             "Replace the secret of an access key with a given one",
         )
         .body::<ImportedSecret>(),
+        get::<KeyDetails>(
+            "/v1/keys/{key}",
+            "Get an access key, its permissions and the keys that it created",
+        ),
+        post::<KeyReport>("/v1/keys/{key}/disable", "Disable an access key and its child keys"),
+        post::<KeyReport>(
+            "/v1/keys/{key}/enable",
+            "Enable an access key and the child keys that were disabled with it",
+        ),
         delete::<()>("/v1/keys/{key}", "Delete an access key that owns no bucket"),
         post::<KeySecret>("/v1/keys/{key}/secret", "Rotate the secret of an access key"),
         post::<KeySummary>("/v1/keys/{key}/rights", "Change the permissions of a key").body::<NewKeyRights>(),
@@ -89,7 +99,7 @@ fn access() -> Vec<Route> {
 
 fn buckets() -> Vec<Route> {
     vec![
-        get::<Vec<BucketSummary>>(
+        get::<Vec<ListedBucket>>(
             "/v1/buckets",
             "List all buckets, or only the caller's if it is not an operator",
         ),
@@ -103,6 +113,8 @@ fn buckets() -> Vec<Route> {
             "Delete one page of objects from a content-addressed bucket that does not allow deletion, and finally the bucket",
         )
         .body::<PurgeRequest>(),
+        post::<DeletedItems>("/v1/buckets/{bucket}/delete-items", "Delete one page of the K2V items of a bucket").body::<DeleteItems>(),
+        get::<BucketConfiguration>("/v1/buckets/{bucket}/configuration", "Get the content of the settings of a bucket"),
         get::<BucketDocuments>(
             "/v1/buckets/{bucket}/documents",
             "Get the policy and the CORS, lifecycle and website configurations",
@@ -166,6 +178,8 @@ fn buckets() -> Vec<Route> {
             "/v1/buckets/{bucket}/keys/{key}",
             "Delete an access key that can use only this bucket",
         ),
+        post::<KeyReport>("/v1/buckets/{bucket}/keys/{key}/disable", "Disable an access key that can use only this bucket"),
+        post::<KeyReport>("/v1/buckets/{bucket}/keys/{key}/enable", "Enable an access key that can use only this bucket"),
         post::<NewAlias>("/v1/buckets/{bucket}/aliases", "Add an alias to a bucket").body::<NewAlias>(),
         delete::<()>("/v1/buckets/{bucket}/aliases/{alias}", "Remove an alias from a bucket"),
     ]

@@ -20,6 +20,7 @@ mod items;
 mod large;
 mod lost;
 mod misses;
+mod object_counts;
 mod older_peers;
 mod on_disk;
 mod presence;

@@ -9,6 +9,7 @@ mod busy_keys;
 mod collection;
 mod collection_on_disk;
 mod conditions;
+mod disabled_keys;
 mod encryption;
 mod encryption_keys;
 mod entries;
