@@ -23,6 +23,7 @@ mod renamed;
 #[cfg(feature = "schema")]
 mod schema;
 pub mod settings;
+pub mod shared;
 pub mod stored_layout;
 pub mod variables;
 pub mod web;

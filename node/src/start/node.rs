@@ -18,6 +18,7 @@ use trellis_config::BandwidthConfig;
 use trellis_config::membership::discovery::Announcer;
 use trellis_config::membership::joining::Invitations;
 use trellis_config::membership::{Hint, Membership, MembershipConfig};
+use trellis_config::shared::{ListenAddresses, SharedSettings};
 use trellis_env::advice::advice;
 use trellis_env::{Boxed, Env, audit, seeded};
 use trellis_link::{ClusterSecret, Mesh, MeshConfig, Network};
@@ -141,7 +142,8 @@ impl Node {
 
     /// Like [`Node::start`], and also serves the K2V API if there is a port for it.
     pub fn start_with_k2v(env: &Env, setup: Setup, k2v: Option<Port>) -> Result<Self, StartError> {
-        Self::start_with(env, setup, k2v, &BandwidthConfig::default())
+        let shared = (SharedSettings::of_runtime(&setup.settings), ListenAddresses::default());
+        Self::start_with(env, setup, k2v, &BandwidthConfig::default(), shared)
     }
 
     pub(crate) fn start_with(
@@ -149,6 +151,7 @@ impl Node {
         setup: Setup,
         k2v: Option<Port>,
         bandwidth: &BandwidthConfig,
+        (shared_settings, listeners): (SharedSettings, ListenAddresses),
     ) -> Result<Self, StartError> {
         let Setup {
             folder: data_dir,
@@ -230,6 +233,7 @@ impl Node {
             file: data_dir.contacts(),
         };
         let membership = Membership::open(env.clone(), membership_config);
+        membership.set_settings(shared_settings, listeners);
         let region = settings.front.region.clone();
         let data_path = storage_dir.path().to_owned();
         let invitations = Invitations::open(
@@ -275,6 +279,8 @@ impl Node {
         spawn_worker(env, "membership", &stop, discovering);
         let watching = membership.clone().watch_connections(mesh.clone());
         spawn_worker(env, "connections", &stop, watching);
+        let exchange = membership.clone().exchange_settings(mesh.clone());
+        spawn_worker(env, "settings", &stop, exchange);
         if let Some(secret) = unverified_secret {
             spawn_worker(env, "secret", &stop, secret.verify_later(env.clone(), store.clone()));
         }

@@ -6,6 +6,7 @@ use tokio::net::TcpListener;
 use trellis_admin::metrics::MetricsPort;
 use trellis_cluster::first_layout::FirstLayoutState;
 use trellis_cluster::folder::{NodeFolder, read_name};
+use trellis_config::shared::{ListenAddresses, SharedSettings};
 use trellis_config::{
     ADMIN_PORT, AdminListen, BandwidthConfig, Config, ConfigError, ConfigFile, K2vConfig, stored_layout,
 };
@@ -167,7 +168,8 @@ async fn start_with(
         },
         settings: config.settings(),
     };
-    let node = Node::start_with(env, setup, k2v_port, bandwidth)?;
+    let shared = (SharedSettings::of(config, bandwidth), ListenAddresses::of(config, k2v));
+    let node = Node::start_with(env, setup, k2v_port, bandwidth, shared)?;
     if let Err(error) = stored_layout::save(&config.data_folder, &config.initial_layout) {
         tracing::warn!(%error, "cannot save a reference copy of the initial layout; retrying at the next start");
     }

@@ -27,6 +27,7 @@ mod partitions;
 mod routers;
 mod servers;
 mod shards;
+mod shared_settings;
 mod stale_copies;
 mod startup_failures;
 mod support;

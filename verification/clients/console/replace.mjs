@@ -176,6 +176,7 @@ export async function loseAndReplace(browser, program) {
     await page.getByRole("link", { name: "Replace this node" }).click();
     await button("Create join command").click();
     const command = await page.getByLabel("Command").inputValue();
+    assert.ok(command.includes(`--s3 ${office.s3.replace("http://", "")}`), "the command keeps the listen addresses");
     await portray(page, "replace");
     await add("workshop", command.replace("sudo trellis ", "").split(" "));
     await finish();

@@ -49,6 +49,7 @@ use trellis_store::KeyRights;
 use crate::error::{AdminError, admin_error};
 use crate::layout;
 use crate::status::context::AdminContext;
+use crate::status::settings::listeners;
 use crate::status::workers::{cluster_workers, workers};
 use crate::status::{InvitationResponse, KeySecret, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode};
 use actor::Actor;
@@ -100,6 +101,7 @@ pub(crate) async fn route(
         (Method::GET, ["v1", "lost"]) => Ok(to_json(
             &cluster::report_losses(context.coordinator(), LOST_OBJECTS_MAX).await,
         )),
+        (Method::GET, ["v1", "listeners"]) => Ok(to_json(&listeners(context))),
         (Method::GET, ["v1", "nodes"]) => Ok(to_json(&context.nodes())),
         (Method::POST, ["v1", "nodes"]) => connect(context, parse_body(body)?),
         (Method::POST, ["v1", "nodes", "forget"]) => Ok(to_json(&forget(context, parse_body(body)?).await?)),

@@ -298,6 +298,7 @@ impl AdminContext {
             .into_iter()
             .collect();
         warnings.extend(super::connections::warnings(self));
+        warnings.extend(super::settings::warnings(self));
         let trust = components.coordinator.replica.dates().trust;
         warnings.extend(super::clock::warning(trust, components.env.clock.wall_us()));
         warnings.extend(corrupt_rows(&components.coordinator.replica.repairs().corrupt.get()));

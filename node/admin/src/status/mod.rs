@@ -16,6 +16,7 @@ pub(crate) mod mismatch;
 pub(crate) mod no_role;
 pub(crate) mod nodes;
 pub(crate) mod sampler;
+pub(crate) mod settings;
 pub(crate) mod stalls;
 pub(crate) mod storage;
 pub(crate) mod survey;

@@ -11,6 +11,7 @@ pub mod discovery;
 mod former_names;
 pub mod joining;
 mod observed;
+mod peer_settings;
 mod recipients;
 #[cfg(test)]
 mod tests;
@@ -39,6 +40,7 @@ pub use crate::address::{Hint, is_address};
 pub use book::{AddressBook, CONTACTS_MAX, Contact, ForgetError, IntroduceError, StoredContacts, host};
 use connectivity::Connectivity;
 pub use connectivity::MissingConnection;
+use peer_settings::PeerSettings;
 use recipients::Recipients;
 
 /// The time limit for a peer's reply.
@@ -98,6 +100,7 @@ pub struct Membership {
     /// The address at which each peer last observed this node.
     observations: Mutex<BTreeMap<PeerId, IpAddr>>,
     connectivity: Mutex<Connectivity>,
+    settings: PeerSettings,
     mesh: OnceLock<Weak<Mesh>>,
     changed: Notify,
     /// Set if a peer has sent another digest, so that this node may be missing entries.
@@ -126,6 +129,7 @@ impl Membership {
             duplicate: Mutex::default(),
             observations: Mutex::default(),
             connectivity: Mutex::default(),
+            settings: PeerSettings::default(),
             mesh: OnceLock::new(),
             changed: Notify::new(),
             has_digest_mismatch: AtomicBool::new(false),
@@ -430,7 +434,8 @@ impl Service for GossipService {
     }
 
     fn serve_versioned(&self, from: PeerId, version: u16, message: Message) -> Boxed<'static, Message> {
-        if let Some(reply) = self.membership.serve_connectivity(from, &message) {
+        let reply = self.membership.serve_connectivity(from, &message);
+        if let Some(reply) = reply.or_else(|| self.membership.serve_settings(from, &message)) {
             return Box::pin(std::future::ready(reply));
         }
         let request = message

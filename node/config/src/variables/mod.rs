@@ -86,6 +86,11 @@ impl Variables {
         self.0.contains_key(name) || self.0.contains_key(&format!("{name}{FILE_SUFFIX}"))
     }
 
+    /// Whether the name of any variable starts with `prefix`.
+    pub(crate) fn has_prefix(&self, prefix: &str) -> bool {
+        self.0.keys().any(|name| name.starts_with(prefix))
+    }
+
     /// The value of `name`, or the content of the file in its `_FILE` form, without surrounding white space.
     pub fn value(&self, name: &str) -> Result<Option<String>, ConfigError> {
         let file_name = format!("{name}{FILE_SUFFIX}");
@@ -151,6 +156,26 @@ pub(crate) fn section_names() -> impl Iterator<Item = &'static str> {
 
 fn all_keys() -> Vec<(&'static str, Shape)> {
     [keys_of::<Config>(), keys_of::<Sections>()].concat()
+}
+
+/// The full names of all configuration keys, such as `s3.listen`.
+#[cfg(test)]
+pub(crate) fn key_names() -> Vec<String> {
+    fn names(prefix: &str, shape: &Shape) -> Vec<String> {
+        match shape {
+            Shape::Scalar(_) => vec![prefix.trim_start_matches('.').to_owned()],
+            Shape::List(element) => names(prefix, element),
+            Shape::Table(keys) => {
+                let current = keys
+                    .iter()
+                    .filter(|(key, _)| RENAMED.iter().all(|(_, former)| key != former));
+                current
+                    .flat_map(|(key, shape)| names(&format!("{prefix}.{key}"), shape))
+                    .collect()
+            }
+        }
+    }
+    names("", &Shape::Table(all_keys()))
 }
 
 fn is_other_value(name: &str) -> bool {

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -10,12 +10,16 @@ use serde_json::json;
 use trellis_cluster::folder::{NodeFolder, disk_size};
 use trellis_config::membership::discovery::{Discovery, Offer, Plan};
 use trellis_config::membership::is_address;
+use trellis_config::shared::{InheritError, SharedSettings, write_config};
+use trellis_config::variables::Variables;
 use trellis_config::{InitialLayout, Redundancy, SECRET_VARIABLE, parse_listen, partitions, stored_layout};
 use trellis_env::Env;
 use trellis_env::logging::{DEFAULT_FILTER, LogFormat};
+use trellis_env::secret_file::{SecretFileError, io_error};
 use trellis_env::size::parse_bytes;
 use trellis_link::ClusterSecret;
 
+use super::inheritance::NOT_INHERITED;
 use super::with_port;
 use crate::cli::running::{LogOptions, Signals, runtime};
 use crate::cli::terminal::output::print_line;
@@ -40,6 +44,10 @@ pub(in crate::cli) struct Discover {
     /// The node's data directory. A node is created in it if it is empty or does not exist.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
+    /// The node's configuration file, to which the command adds the initial layout and the settings that the node
+    /// inherits from an existing cluster, such as default encryption and webhooks. Keys that the file already has are kept.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
     /// The addresses of all nodes, including this one, as comma-separated `HOST` or `HOST:PORT`.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',', required = true)]
     peers: Vec<String>,
@@ -80,7 +88,43 @@ impl Discover {
         let layout = runtime()?.block_on(self.initial_layout())?;
         let table = stored_layout::to_toml(&layout);
         let lines: Vec<&str> = table.lines().filter(|line| !line.starts_with('#')).collect();
-        print_line(lines.join("\n"));
+        let table = lines.join("\n");
+        if let Some(path) = &self.config {
+            let text = read_config(path)?;
+            let root: toml::Table = text.parse().map_err(|_| InheritError::Syntax(path.clone()))?;
+            if !root.contains_key("initial_layout") {
+                let (text, settings) = (format!("{text}\n{table}"), SharedSettings::default());
+                write_config(path, &text, &settings, &self.data, &Variables::default())?;
+            }
+        }
+        print_line(table);
+        Ok(())
+    }
+
+    /// Writes the settings of the cluster to the configuration file, or names them if there is no file.
+    fn inherit(&self, cluster: Option<&SharedSettings>) -> Result<(), InheritError> {
+        let Some(cluster) = cluster else {
+            tracing::warn!("{NOT_INHERITED}");
+            return Ok(());
+        };
+        let keys = cluster.custom_keys().join(", ");
+        match &self.config {
+            _ if keys.is_empty() => {}
+            Some(path) => {
+                write_config(
+                    path,
+                    &read_config(path)?,
+                    cluster,
+                    &self.data,
+                    &Variables::from_environment(),
+                )?;
+                tracing::info!(keys, file = %path.display(), "inherited the cluster's settings");
+            }
+            None => tracing::info!(
+                keys,
+                "the cluster has custom settings, which this node's configuration needs too"
+            ),
+        }
         Ok(())
     }
 
@@ -105,6 +149,7 @@ impl Discover {
                 plan,
             },
             join_only: self.join_only,
+            inherit: &|cluster| self.inherit(cluster),
         };
         let listener = peer_listener::open(self.links, Some(&discovery.address)).await?;
         let result = signals.run_until_signal(discovery.run(listener)).await;
@@ -166,4 +211,8 @@ impl Discover {
             )),
         }
     }
+}
+
+fn read_config(path: &Path) -> Result<String, SecretFileError> {
+    std::fs::read_to_string(path).map_err(io_error(path))
 }

@@ -10,13 +10,15 @@ use serde_json::json;
 use trellis_admin::{NewNode, Status};
 use trellis_cluster::folder::NodeName;
 use trellis_config::ConfigError;
-use trellis_config::membership::joining::{Invitation, JoinReply, JoinRequest, create_node_with, open_or_create_node};
+use trellis_config::membership::joining::{
+    Invitation, JoinReply, JoinRequest, create_node_with, open_or_create_node, settings_in_reply,
+};
 use trellis_config::variables::{JOIN, Variables, invalid};
 use trellis_env::Env;
 use trellis_link::joining::send_request;
 
 use super::proposal::{Proposal, is_connected};
-use super::{MachineOptions, not_serving, options, wait_until};
+use super::{MachineOptions, inheritance, not_serving, options, wait_until};
 use crate::cli::running::runtime;
 use crate::cli::terminal::admin::exit_with_usage_error;
 use crate::cli::terminal::output::{counted, print_line, short_id};
@@ -32,7 +34,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// confirmation. With --replace, this machine instead proposes to take over the role of an existing node.
 ///
 /// A layout that cannot complete, for example because it includes an unreachable node, is never applied.
+///
+/// The node inherits the settings that nodes share, such as default encryption and webhooks, from the inviting node.
 #[derive(Debug, Args)]
+// The console prints a command with listen addresses, which an appended option must be able to override.
+#[command(args_override_self = true)]
 #[command(after_help = "\
 Examples:
   trellis join LINE --zone office
@@ -70,7 +76,7 @@ impl Join {
         } = self;
         let runtime = runtime()?;
         let _entered = runtime.enter();
-        let (env, (installation, setup)) = (Env::real(), machine.installation()?);
+        let (env, (installation, mut setup)) = (Env::real(), machine.installation()?);
         let invitation = invitation.map_or_else(|| invitation_from(&setup.variables), Ok)?;
         FirstStart::from_variables(&setup.variables)?.require_owner()?;
         let announced_zone = zone.clone().filter(|_| replace.is_none()).unwrap_or_default();
@@ -94,16 +100,20 @@ impl Join {
             )
         };
         let response = response.map_err(|_| unreachable_error("the request timed out".to_owned()))?;
-        let welcome = match serde_json::from_slice(&response.map_err(|error| unreachable_error(error.to_string()))?)? {
+        let response = response.map_err(|error| unreachable_error(error.to_string()))?;
+        let welcome = match serde_json::from_slice(&response)? {
             JoinReply::Welcome(welcome) => welcome,
             JoinReply::Refused(reason) => return Err(reason.into()),
         };
+        let cluster_settings = settings_in_reply(&response);
+        setup.inherited = cluster_settings.clone().unwrap_or_default();
         create_node_with(&installation, &setup, &welcome, secret.as_ref())?;
         audit::record(
             &installation.data,
             "join",
             json!({ "host": welcome.host, "zone": zone, "replace": replace }),
         );
+        inheritance::report(cluster_settings.as_ref(), &installation.config)?;
         machine.run(&runtime, &installation, async |mut client| {
             let host = NewNode {
                 id: welcome.host,

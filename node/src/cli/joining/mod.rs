@@ -1,6 +1,7 @@
 //! `trellis up`, `join`, `invite` and `discover`, which set up a cluster with one command per machine.
 
 mod discover;
+mod inheritance;
 mod invite;
 mod join;
 mod listeners;
@@ -106,7 +107,12 @@ impl MachineOptions {
             return Err(invalid(name, problem).into());
         }
         let listeners = self.listen.others(&variables)?;
-        Ok((installation, SetupOptions { listeners, variables }))
+        let setup = SetupOptions {
+            listeners,
+            variables,
+            ..SetupOptions::default()
+        };
+        Ok((installation, setup))
     }
 
     fn uses_service(&self, installation: &Installation) -> bool {

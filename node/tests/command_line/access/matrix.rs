@@ -138,6 +138,7 @@ const ADMIN_ROUTES: &[Rule] = &[
         "GET /v1/webhooks",
         "GET /v1/webhooks/{webhook}/buckets/{bucket}/events",
         "GET /v1/lost",
+        "GET /v1/listeners",
         "GET /v1/nodes",
         "GET /v1/layout",
         "GET /v1/layout/history",
@@ -245,7 +246,7 @@ fn callers(node: &Node) -> [(Role, Caller); 10] {
 }
 
 /// The routes in the OpenAPI document, which a unit test compares with the router.
-fn routes(node: &Node) -> Vec<String> {
+pub(super) fn routes(node: &Node) -> Vec<String> {
     let document = node.admin.send(&Caller::Anonymous, "GET /v1/openapi.json", "").body;
     let document: Value = serde_json::from_str(&document).unwrap();
     let mut routes = Vec::new();
@@ -283,7 +284,7 @@ fn is_denied(response: &Response) -> bool {
 
 /// Fills in the parameters of a route. It names the real bucket, and otherwise resources that do not exist, so that
 /// permitted requests destroy nothing.
-fn with_arguments(route: &str) -> String {
+pub(super) fn with_arguments(route: &str) -> String {
     let parts = route.split('/').map(|part| match part {
         "{bucket}" => "photos",
         _ if part.starts_with('{') => "missing",

@@ -1,6 +1,7 @@
 //! The threat model of `SECURITY.md`, tested against a running node.
 
 mod apply;
+mod audit;
 mod child_keys;
 pub(crate) mod client;
 mod consistency;

@@ -15,6 +15,7 @@ use crate::api::search::{SearchRequest, SearchResults};
 use crate::api::traffic::Traffic;
 use crate::layout::{Applied, Apply, Change, Force, ForceReport, History, LayoutReport, Preview, StagedReport};
 use crate::schemas::{Consistency, Quota, Rate};
+use crate::status::settings::NodeListeners;
 use crate::{
     BandwidthChange, BandwidthReport, BucketDocuments, BucketReport, BucketSummary, ConfirmLifecycle, DiscardVersion,
     Documents, Exposure, ForgetNode, ForgottenNode, ImportCheck, ImportState, ImportedSecret, InvitationResponse,
@@ -211,6 +212,7 @@ fn cluster() -> Vec<Route> {
             "/v1/lost",
             "List objects that have lost blocks, and the losses of forced layouts",
         ),
+        get::<Vec<NodeListeners>>("/v1/listeners", "List the last known listen addresses of the nodes"),
         get::<Vec<NodeStatus>>("/v1/nodes", "List known nodes, with or without a role"),
         post::<NewNode>("/v1/nodes", "Connect to a node at an address").body::<NewNode>(),
         post::<ForgottenNode>("/v1/nodes/forget", "Forget a node that is in no active layout").body::<ForgetNode>(),

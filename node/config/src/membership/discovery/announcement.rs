@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use trellis_cluster::folder::NodeName;
 use trellis_env::Boxed;
@@ -12,6 +13,10 @@ use trellis_link::{Host, PeerId};
 use crate::Redundancy;
 use crate::membership::Membership;
 use crate::membership::joining::Invitations;
+use crate::shared::SharedSettings;
+
+/// The size limit of a reply on the peer port before the handshake.
+const REPLY_MAX_BYTES: usize = 64 << 10;
 
 /// A node's identity, and whether it belongs to a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +25,9 @@ pub(super) struct Announcement {
     /// The addresses that the node advertises.
     pub(super) addresses: Vec<String>,
     pub(super) state: State,
+    /// The settings that a new node inherits from a member. Older versions do not send them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) settings: Option<SharedSettings>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,11 +83,29 @@ impl Announcer {
             membership,
         })
     }
+
+    /// Adds this node's shared settings to the JSON object at `pointer` in a reply, if it has one and they fit.
+    fn with_settings(&self, reply: Bytes, pointer: &str) -> Bytes {
+        let mut json: Value = serde_json::from_slice(&reply).unwrap_or_default();
+        let Some(object) = json.pointer_mut(pointer).and_then(Value::as_object_mut) else {
+            return reply;
+        };
+        object.insert("settings".to_owned(), json!(self.membership.shared_settings()));
+        let extended = json.to_string();
+        if extended.len() <= REPLY_MAX_BYTES {
+            extended.into()
+        } else {
+            reply
+        }
+    }
 }
 
 impl Host for Announcer {
     fn receive(&self, guest: PeerId, request: Bytes) -> Boxed<'_, (Bytes, Option<String>)> {
-        self.invitations.receive(guest, request)
+        Box::pin(async move {
+            let (reply, rejection) = self.invitations.receive(guest, request).await;
+            (self.with_settings(reply, "/welcome"), rejection)
+        })
     }
 
     fn announcement(&self) -> Option<Bytes> {
@@ -88,7 +114,8 @@ impl Host for Announcer {
             id: contact.name,
             addresses: contact.addresses,
             state: State::Member { initial_layout },
+            settings: None,
         };
-        Some(announcement.encode())
+        Some(self.with_settings(announcement.encode(), ""))
     }
 }

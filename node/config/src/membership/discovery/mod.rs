@@ -30,6 +30,7 @@ use trellis_link::discovery::Endpoint;
 use trellis_link::{ClusterSecret, HandshakeError, PeerId};
 
 use super::Hint;
+use crate::shared::{InheritError, SharedSettings};
 use crate::{ConfigError, InitialLayout, stored_layout};
 use announcement::{Announcement, State};
 pub use announcement::{Announcer, Offer, Plan};
@@ -59,6 +60,8 @@ pub struct Discovery<'a> {
     pub offer: Offer,
     /// Whether the node must not take part in the creation of a cluster.
     pub join_only: bool,
+    /// Called with the settings of an existing cluster before the node joins it. They are `None` if no member sent them.
+    pub inherit: &'a dyn Fn(Option<&SharedSettings>) -> Result<(), InheritError>,
 }
 
 /// Why discovery failed. The node has not joined a cluster.
@@ -67,6 +70,9 @@ pub enum DiscoveryError {
     /// No layout satisfies the plan.
     #[error("cannot create the cluster: {0}")]
     Layout(ConfigError),
+    /// The settings of the cluster cannot be written to the configuration file.
+    #[error(transparent)]
+    Settings(#[from] InheritError),
     /// The result cannot be persisted.
     #[error(transparent)]
     File(#[from] SecretFileError),
@@ -86,6 +92,7 @@ impl Discovery<'_> {
             id: self.folder.name(),
             addresses: vec![self.address.clone()],
             state,
+            settings: None,
         };
         let callers = RefCell::default();
         // Announcing and searching run in one task, so no announcement is sent once a layout has been chosen.
@@ -151,6 +158,9 @@ impl Discovery<'_> {
                 }
                 Decision::Adopt { layout, members } => {
                     tracing::info!(via = members[0].address, "found the cluster");
+                    let is_member = |peer: &&Announcement| members.iter().any(|member| member.name == peer.id);
+                    let mut announcements = replies.iter().flatten().filter(is_member);
+                    (self.inherit)(announcements.find_map(|member| member.settings.as_ref()))?;
                     return Ok((layout, members));
                 }
                 Decision::Wait(reason) if reason != logged => {

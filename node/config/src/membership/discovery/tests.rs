@@ -29,6 +29,7 @@ fn new_node(index: u8, disk: u8) -> Announcement {
             capacity_bytes: 1 << 30,
             plan,
         }),
+        settings: None,
     }
 }
 

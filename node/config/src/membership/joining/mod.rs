@@ -14,11 +14,18 @@ use serde::{Deserialize, Serialize};
 
 use trellis_cluster::folder::NodeName;
 
+use crate::shared::SharedSettings;
 pub use address::{has_ipv6_address, own_address};
 pub use invitation::{Invitation, NotAnInvitation};
 pub use invitations::Invitations;
 pub use setup::{CREDENTIALS_FILE, Installation, SetupError, create_cluster, create_node, open_or_create_node};
 pub use setup::{OtherListeners, SetupOptions, create_cluster_with, create_node_with};
+
+/// The settings that the inviting node has added to the [`Welcome`] in this reply. Older versions add none.
+pub fn settings_in_reply(reply: &[u8]) -> Option<SharedSettings> {
+    let reply: serde_json::Value = serde_json::from_slice(reply).ok()?;
+    SharedSettings::deserialize(&reply["welcome"]["settings"]).ok()
+}
 
 /// The request of a machine that wants to join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,6 +15,7 @@ use trellis_link::ClusterSecret;
 use trellis_s3api::object::unhex;
 
 use super::{Newcomer, Welcome};
+use crate::shared::{InheritError, SharedSettings, write_config};
 use crate::stored_layout::{quoted, read_text, to_toml};
 use crate::variables::{ACCESS_KEY_ID, Variables};
 use crate::{
@@ -57,6 +58,8 @@ pub struct SetupOptions {
     pub listeners: OtherListeners,
     /// A secret that is provided by a variable is not written to a file.
     pub variables: Variables,
+    /// The settings that a joining node inherits.
+    pub inherited: SharedSettings,
 }
 
 /// The reason why a node's files were not written.
@@ -317,7 +320,14 @@ pub fn create_node_with(
         }
     }
     let text = installation.config_text(options, "trellis join", &welcome.region, false, &welcome.initial_layout);
-    Ok(secret_file::write_public(&installation.config, &text)?)
+    let Installation { config, data, .. } = installation;
+    write_config(config, &text, &options.inherited, data, &options.variables).map_err(|error| match error {
+        InheritError::File(error) => SetupError::File(error),
+        InheritError::Syntax(_) | InheritError::Key { .. } => SetupError::Config(ConfigError::Toml {
+            path: config.clone(),
+            problem: "the inviting node sent invalid settings: run the same version on both machines".to_owned(),
+        }),
+    })
 }
 
 /// Opens the node in the data directory, or creates one if there is none.

@@ -10,6 +10,7 @@ import { Staged } from "./staged.js";
 /**
  * @typedef {import("../health.js").Node} Node
  * @typedef {import("../health.js").Status} Status
+ * @typedef {{ text: string, hint: string }} JoinCommand
  * @typedef {{ kind: "storage" | "absent", capacity_bytes: number } | { kind: "gateway" }} Role
  * @typedef {{ change: "assign", id: string, zone: string, role: Role, tags: string[] } | { change: "remove", id: string }} NewRole
  * @typedef {{ nodes: NewRole[], replication_factor: number | null, zone_redundancy: number | string | null, away: string | null }} StagedReport
@@ -152,11 +153,39 @@ export function Blocking({ id, layout }) {
   </p>`;
 }
 
-/** Creates an invitation for one machine, and returns the start of its join command. */
-export async function invite() {
+/** Matches the listen addresses that exist on every machine. */
+const PORTABLE_ADDRESS = /^(off$|0\.0\.0\.0:|127\.|\[::1?\]:)/;
+
+/**
+ * Creates an invitation for one machine, and returns its join command with the hints that apply to it. The command has the listen
+ * addresses of the replaced node if they are known, and otherwise those of this node.
+ * @param {string} options @param {string} [replacedId] @returns {Promise<JoinCommand>}
+ */
+export async function invite(options, replacedId) {
+  /** @type {{ id: string, is_this_node: boolean, addresses: Record<string, string>, has_certificates: boolean }[]} */
+  const nodes = await admin("GET", "/v1/listeners");
+  const replaced = nodes.find(({ id }) => id === replacedId);
+  const source = replaced ?? nodes.find((node) => node.is_this_node);
+  const listeners = Object.entries(source?.addresses ?? {}).map(([name, address]) => {
+    const value = replaced || PORTABLE_ADDRESS.test(address) ? address : address.replace(/.*:/, "ADDRESS:");
+    // A shell would expand the brackets of an IPv6 address.
+    return ` --${name} ${value.startsWith("[") ? `'${value}'` : value}`;
+  });
+  const hints = [];
+  if (listeners.length > 0) hints.push(`The listen addresses are those of ${replaced ? "the old node" : "this console's node"}.`);
+  if (Object.values(source?.addresses ?? {}).some((address) => !PORTABLE_ADDRESS.test(address))) {
+    hints.push(replaced ? "Change them if the new machine has other IP addresses." : "Replace ADDRESS with the new machine's IP address.");
+  }
+  if (source?.has_certificates) hints.push("TLS certificates are not copied: the new node serves plain HTTP until you configure them.");
   const { invitation } = await admin("POST", "/v1/invitations", { machines: 1, valid_s: DAY_S });
-  return `sudo trellis join ${invitation}`;
+  return { text: `sudo trellis join ${invitation} ${options}${listeners.join("")}`, hint: hints.join(" ") };
 }
+
+/** @param {{ command: JoinCommand }} props */
+export const Command = ({ command }) => html`
+  <${Copyable} label="Command" text=${command.text} />
+  ${command.hint && html`<p class="hint">${command.hint}</p>`}
+`;
 
 /** @param {number | string} redundancy */
 export const inZones = (redundancy) =>
@@ -165,7 +194,7 @@ export const inZones = (redundancy) =>
 /** @param {{ layout: Layout, open: (dialog: any) => void, onClose: () => void }} props */
 const InviteDialog = ({ layout, open, onClose }) => {
   const save = async (/** @type {FormData} */ form) => {
-    open({ command: `${await invite()} --zone ${form.get("zone")}` });
+    open({ command: await invite(`--zone ${form.get("zone")}`) });
   };
   return html`<${FormDialog} title="Add node" button="Continue" save=${save} onClose=${onClose}>
     ${layout.roles.filter((role) => !role.is_connected).map(({ id }) => html`<${Blocking} key=${id} id=${id} layout=${layout} />`)}
@@ -185,11 +214,11 @@ const Zone = ({ layout, value = "", pattern }) => html`
   <p class="hint">A zone is a failure domain: nodes that share a building or a power supply belong to one zone.</p>
 `;
 
-/** @param {{ command: string, onClose: () => void }} props */
+/** @param {{ command: JoinCommand, onClose: () => void }} props */
 const CommandDialog = ({ command, onClose }) =>
   html`<${Dialog} title="Add node" onClose=${onClose}>
     <p>Install Trellis on the new machine and run this command there:</p>
-    <${Copyable} label="Command" text=${command} />
+    <${Command} command=${command} />
     <p class="hint">
       The invitation admits one machine and expires after 24 hours. Anyone who has it can join the cluster, so send it over a secure channel. The node appears on this page once it has joined.
     </p>

@@ -3,9 +3,9 @@
 import { called, isUp, POLL_SECONDS } from "../health.js";
 import { admin } from "../session.js";
 import { shortId } from "../text.js";
-import { Copyable, html, Live, Problem, useAction, useLoad } from "../ui.js";
+import { html, Live, Problem, useAction, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
-import { invite, Migration } from "./cluster.js";
+import { Command, invite, Migration } from "./cluster.js";
 import { Staged } from "./staged.js";
 
 /**
@@ -64,11 +64,11 @@ export function Replacement({ path, status }) {
 
 /** @param {StepProps} props */
 function Start({ old, layout, reload }) {
-  const [command, setCommand] = useState("");
+  const [command, setCommand] = useState(/** @type {import("./cluster.js").JoinCommand | null} */ (null));
   const { isBusy, error, act } = useAction();
   const isSpare = (/** @type {Node} */ node) =>
     node.role === "none" && ["new", "removed"].includes(node.no_role ?? "") && isUp(node);
-  const create = async () => setCommand(`${await invite()} --replace ${shortId(old.id)} --yes`);
+  const create = async () => setCommand(await invite(`--replace ${shortId(old.id)} --yes`, old.id));
   const choose = async (/** @type {Node} */ node) => {
     await admin("POST", "/v1/layout/staged", { change: "replace", old: old.id, new: node.id });
     await reload();
@@ -78,7 +78,7 @@ function Start({ old, layout, reload }) {
     ${
       command
         ? html`<p>Install Trellis on the new machine and run this command there. This page continues once the node has joined.</p>
-            <${Copyable} label="Command" text=${command} />
+            <${Command} command=${command} />
             <p class="hint">The invitation expires after 24 hours. Anyone who has it can join the cluster, so send it over a secure channel.</p>`
         : html`<button type="button" class="primary" disabled=${isBusy} onClick=${() => act(create)}>Create join command</button>`
     }
