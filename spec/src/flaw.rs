@@ -747,6 +747,16 @@ flaws! {
     HeadCopied,
     /// A copy into a frozen shard is stored regardless of promises.
     FrozenCopyBlocked,
+    /// A bucket deletion or a write does not rely on the gates across a forced layout.
+    GatesAssumedAcrossForce,
+    /// Until a node has reconciled the buckets, it writes only to a bucket whose row it has found active.
+    LostGateTrusted,
+    /// A reconciliation closes the gates of a deleted bucket again.
+    LostGateNotRestored,
+    /// A reconciliation aborts a bucket deletion whose closed gates may be lost.
+    InterruptedDeletionKept,
+    /// A sync whose only source is its own node skips no leaves.
+    OnlySourceSkipsLeaves,
 }
 
 /// Selects the guards that are removed from the protocols.

@@ -7,7 +7,7 @@
 //!
 //! 1. Read the fences and gates from a quorum of every partition, including the node's own replicas.
 //! 2. Read each bucket's row, and replace it by compare-and-swap if the survivors
-//!    [contradict](BucketRecord::reconciled) it.
+//!    [contradict](BucketRecord::reconciled) it. [Repair](GateRepair) the gates that a deletion has closed.
 //! 3. Store the [fences](fences_to_restore) of the bucket's map on a quorum of each shard.
 //! 4. Record the forced layout as [reconciled](Recovery::reconciled).
 //!
@@ -15,8 +15,8 @@
 //! is the shard that a map selects known to own the key, and only then does an absent row
 //! [prove](Recovery::proves_absence) anything.
 //!
-//! The rows are read after the fences and gates, so a reconciliation changes no row that was not rolled back. It can be
-//! repeated at any time, and concurrently with other nodes and with clients.
+//! The rows are read after the fences and gates, so a reconciliation changes no row that was not rolled back, except to
+//! abort a deletion. It can be repeated at any time, and concurrently with other nodes and with clients.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -64,6 +64,19 @@ impl Recovery {
         !(self.is_pending() && is_damaged) || R::lacks(Flaw::WritesBeforeReconciliation)
     }
 
+    /// Whether a write may rely on the gates to reject it if its bucket is deleted. Otherwise, it must first find the
+    /// bucket's row active. Every later deletion then closes the gates under the forced layout.
+    pub fn trusts_gates<R: Rules>(self) -> bool {
+        !self.is_pending() || R::lacks(Flaw::LostGateTrusted)
+    }
+
+    /// Whether the gates that were closed when an operation started in this state are still closed in the state `after`.
+    /// Otherwise, a bucket deletion ends with an unknown outcome, and a write is acknowledged only if the bucket's row is
+    /// still active.
+    pub fn gates_persist<R: Rules>(self, after: Recovery) -> bool {
+        self.forced == after.forced || R::lacks(Flaw::GatesAssumedAcrossForce)
+    }
+
     /// Whether the node may use a shard map, or a bucket's [mark of K2V items](BucketRecord::has_items), that it cached
     /// when its newest forced layout was `forced`. A cache that is ahead of a rolled-back row would create fences and
     /// items that no reconciliation has seen. Only the forced layouts that [can roll back such
@@ -107,6 +120,28 @@ pub fn fences_to_restore<R: Rules>(map: &ShardMap, newest: &[Fence]) -> Vec<Shar
     let in_use = newest.iter().filter(|fence| fence.end != KeySpan::EMPTY.to);
     let shards: BTreeSet<ShardId> = in_use.map(|fence| fence.shard).chain(map.gates()).collect();
     shards.into_iter().collect()
+}
+
+/// How a reconciliation treats a bucket whose closed gates may be lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GateRepair {
+    /// Close the gates again. The bucket's row never changes again, so they can have any newer ballot.
+    Close,
+    /// Make the bucket active by compare-and-swap. A minority may hold the decision to delete it, which could otherwise
+    /// be chosen after writes have passed the lost gates.
+    AbortDeletion,
+}
+
+impl GateRepair {
+    /// The repair for a bucket that has a gate in a [damaged](damaged_partitions) partition, and whose row the survivors do
+    /// not contradict.
+    pub fn of<R: Rules>(state: &BucketState) -> Option<Self> {
+        match state {
+            BucketState::Active => None,
+            BucketState::Deleting { .. } => (!R::lacks(Flaw::InterruptedDeletionKept)).then_some(Self::AbortDeletion),
+            BucketState::Deleted => (!R::lacks(Flaw::LostGateNotRestored)).then_some(Self::Close),
+        }
+    }
 }
 
 /// Whether an object that its [attempt log](crate::version::attempts) shows to be unreferenced must also be absent from
@@ -228,6 +263,29 @@ mod tests {
         assert_eq!(versioned.inherited_gate(&BucketState::Active), versioned.gate);
         assert_eq!(versioned.inherited_gate(&BucketState::Deleted), none);
         assert_eq!(record(Gate::Open).inherited_gate(&BucketState::Active), none);
+    }
+
+    #[test]
+    fn gates_are_trusted_only_without_a_pending_or_newer_force() {
+        let recovery = |forced, reconciled| Recovery {
+            forced: LayoutVersion(forced),
+            reconciled: LayoutVersion(reconciled),
+        };
+        assert!(recovery(2, 2).trusts_gates::<Sound>() && !recovery(3, 2).trusts_gates::<Sound>());
+        assert!(recovery(2, 0).gates_persist::<Sound>(recovery(2, 2)));
+        assert!(!recovery(2, 2).gates_persist::<Sound>(recovery(3, 3)));
+    }
+
+    #[test]
+    fn only_the_gates_of_an_inactive_bucket_are_repaired() {
+        let (by, since_ms) = (Default::default(), 0);
+        let states = [
+            BucketState::Active,
+            BucketState::Deleting { by, since_ms },
+            BucketState::Deleted,
+        ];
+        let expected = [None, Some(GateRepair::AbortDeletion), Some(GateRepair::Close)];
+        assert_eq!(states.map(|state| GateRepair::of::<Sound>(&state)), expected);
     }
 
     #[test]

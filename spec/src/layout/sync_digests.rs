@@ -36,7 +36,7 @@ impl Sources {
     /// replied.
     pub fn compare<R: Rules>(&self, local: &Tree, summaries: &BTreeMap<NodeId, Summary>) -> Option<DigestComparison> {
         let mut comparison = self.compare_references::<R>(local, summaries)?;
-        if self.is_only_source() {
+        if self.is_only_source() && !R::lacks(Flaw::OnlySourceSkipsLeaves) {
             comparison.remaining = Leaf::all().collect();
         }
         Some(comparison)

@@ -8,6 +8,10 @@
 //! [gates](trellis_spec::gate), so that replicas reject writes, checks that the bucket is empty, and records its
 //! decision in the row. To *settle* a row is to have a quorum accept its newest value again.
 
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+
 use futures_util::future::join_all;
 use trellis_cluster::item_keys::ItemRange;
 use trellis_cluster::{ClusterError, ItemClient, Target, recorded};
@@ -42,9 +46,25 @@ impl Buckets {
     /// Deletes a bucket if it is empty.
     #[boxed]
     pub(crate) async fn remove_bucket(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
-        let id = bucket_id(bucket);
         require_reconciled(&self.coordinator).await?;
-        let (deletion_op, recovery) = (self.coordinator.fresh_op(), self.coordinator.recovery.now());
+        let (id, recovery) = (bucket_id(bucket), self.coordinator.recovery.now());
+        let mut deletion = pin!(self.run_deletion(id, recovery));
+        // A forced layout may lose the closed gates. It is checked on both sides of every poll, so that the deletion
+        // neither continues under that layout nor reports success.
+        let is_interrupted = || !recovery.gates_persist::<NodeRules>(self.coordinator.recovery.now());
+        poll_fn(|context| {
+            let progress = (!is_interrupted()).then(|| deletion.as_mut().poll(context));
+            (progress.filter(|_| !is_interrupted())).unwrap_or(Poll::Ready(Err(StoreError::OutcomeUnknown)))
+        })
+        .await?;
+        self.cache.remove(&bucket.name);
+        self.release_name(bucket, id).await;
+        Ok(())
+    }
+
+    /// Executes the steps of the deletion. `recovery` is the state of the recovery from forced layouts at its start.
+    async fn run_deletion(&self, id: BucketId, recovery: Recovery) -> Result<(), StoreError> {
+        let deletion_op = self.coordinator.fresh_op();
         let mut deletion = recorded::deletion(self.coordinator.replica.recorder(), id);
         let mut unconfirmed = Vec::new();
         // The layout versions of the bucket's shards. If they change, the gates must be closed on the new replicas too.
@@ -86,7 +106,7 @@ impl Buckets {
                 DeletionStep::Decide(decision) => {
                     DeletionInput::Swapped(self.decide_bucket(id, deletion_op, decision, recovery).await?)
                 }
-                DeletionStep::Done(DeletionOutcome::Deleted) => break,
+                DeletionStep::Done(DeletionOutcome::Deleted) => return Ok(()),
                 DeletionStep::Done(DeletionOutcome::NotEmpty) => {
                     self.settle_unconfirmed(id, unconfirmed).await;
                     return Err(StoreError::BucketNotEmpty);
@@ -95,9 +115,6 @@ impl Buckets {
             };
             step = deletion.on(input);
         }
-        self.cache.remove(&bucket.name);
-        self.release_name(bucket, id).await;
-        Ok(())
     }
 
     /// Claims the bucket for the deletion `deletion_op`. Also returns what the bucket can contain.

@@ -13,6 +13,7 @@ pub(crate) mod gate;
 mod items;
 mod lifecycle;
 mod listing;
+mod lost_gates;
 mod offline;
 mod pending;
 pub(crate) mod permissions;

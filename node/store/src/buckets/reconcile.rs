@@ -47,7 +47,7 @@ impl Buckets {
             None => self.recreate_row(id).await?,
         };
         if stored.row.bucket.state == BucketState::Deleted {
-            return Ok(());
+            return self.repair_closed_gates(&stored).await;
         }
         let (map, fences) = (map_of(&stored)?, survey.fences(id));
         let newest_fences = map.newest_fences(&fences);
@@ -63,12 +63,17 @@ impl Buckets {
         let gates = newest_fences.iter().flat_map(|fence| survey.shard_gates(fence.shard));
         survivors.gates.extend(gates);
         let record = record_of(&stored);
-        let record = record.reconciled::<NodeRules>(&survivors).unwrap_or(record);
-        let gate = record.inherited_gate(&stored.row.bucket.state);
+        let repaired_record = record.reconciled::<NodeRules>(&survivors);
+        let gate = repaired_record
+            .unwrap_or(record)
+            .inherited_gate(&stored.row.bucket.state);
         let rebuilt_map = rebuild(&self.coordinator, &map, &fences, gate).await;
         let rebuilt_map = rebuilt_map.map_err(read_failed)?;
         // Only the map of an active bucket can change, and writing the row makes it active.
         let must_activate = stored.row.bucket.state != BucketState::Active && self.must_join(&map);
+        if repaired_record.is_none() && rebuilt_map.is_none() && !must_activate {
+            self.repair_closed_gates(&stored).await?;
+        }
         self.repair_row(
             stored,
             &survivors,
@@ -199,7 +204,7 @@ impl Buckets {
 
     /// Opens the gates of the bucket's index and items. A failure is tolerated: a request that finds a closed gate
     /// reopens it, and replicas adopt a gate with versioning from the requests that carry it.
-    async fn open_gates(&self, id: BucketId, gate: Gate, ballot: Stamp) {
+    pub(super) async fn open_gates(&self, id: BucketId, gate: Gate, ballot: Stamp) {
         let (index_result, items_result) =
             tokio::join!(self.set_gate(id, gate, ballot), self.set_item_gates(id, false, ballot));
         if let Err(error) = index_result.and(items_result) {

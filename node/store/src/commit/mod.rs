@@ -140,6 +140,7 @@ impl Committer {
             mode,
         } = commit;
         require_writable(&self.coordinator, bucket).await?;
+        let recovery = self.buckets.admit_write(bucket).await?;
         let lock = match matches!(mode, CommitMode::Version(_)) {
             true => detach_lock(&mut content),
             false => Lock::default(),
@@ -197,7 +198,10 @@ impl Committer {
                 None => pending_event.report_committed(stamp),
             }
         }
-        let result = decision.map(|(commit_result, _)| commit_result);
+        let mut result = decision.map(|(commit_result, _)| commit_result);
+        if matches!(result, Ok(CommitResult::Done { .. })) {
+            result = self.buckets.confirm_write(bucket, recovery).await.and(result);
+        }
         Ok(Outcome { result, event })
     }
 

@@ -74,6 +74,7 @@ impl Items {
         if writes.is_empty() {
             return Ok(());
         }
+        let recovery = self.buckets.admit_write(bucket).await?;
         self.buckets.allow_items(bucket).await?;
         let client = &self.client();
         let _reservation = match self.quotas.applies_to(bucket).await? {
@@ -94,6 +95,7 @@ impl Items {
         failure.get().cloned().map_or(Ok(()), Err)?;
         // An operator may meanwhile have forced a layout that rolled back the bucket's flag for having items.
         self.buckets.allow_items(bucket).await?;
+        self.buckets.confirm_write(bucket, recovery).await?;
         // Closed gates do not reject deletes of items, so check that the bucket still exists.
         self.buckets.check_gate(bucket, client.gate()).await
     }

@@ -167,12 +167,14 @@ impl Reconciler {
         damage_result.map_err(|error| format!("cannot list the buckets: {error}"))
     }
 
-    /// The buckets that have not been deleted, with or without a name, and those whose own row is lost but whose shards
-    /// still have their [fences](trellis_spec::shard::Fence), the rows that record their ranges.
+    /// The buckets that have a row, with or without a name, and those whose own row is lost but whose shards still have
+    /// their [fences](trellis_spec::shard::Fence), the rows that record their ranges. Deleted buckets are included only if
+    /// some partition may have lost the gates that reject writes to them.
     async fn bucket_ids(&self, survey: &Survey) -> Result<BTreeSet<BucketId>, StoreError> {
         let rows = system_table(&self.coordinator, b"b").await?;
         let buckets = rows.iter().filter_map(|(_, row)| row.bucket());
-        let in_use = buckets.filter(|bucket| bucket.state != BucketState::Deleted);
-        Ok(in_use.map(|bucket| bucket.id).chain(survey.split_buckets()).collect())
+        let may_lack_gates = !self.coordinator.recovery.damaged().is_empty();
+        let affected = buckets.filter(|bucket| bucket.state != BucketState::Deleted || may_lack_gates);
+        Ok(affected.map(|bucket| bucket.id).chain(survey.split_buckets()).collect())
     }
 }

@@ -9,6 +9,7 @@ mod forces;
 mod grace;
 mod left_out;
 mod losses;
+mod lost_gates;
 mod remaining_owners;
 mod stale_values;
 
