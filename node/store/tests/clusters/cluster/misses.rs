@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use trellis_cluster::{Reason, Redundancy};
 use trellis_link::PeerId;
+use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 
 use super::repairs::REPAIR_ROUND;
 use super::{Cluster, INLINE_MAX_BYTES, Simulation};
@@ -93,6 +94,28 @@ fn briefly_unreachable_replica_repairs_missed_writes_promptly() {
         assert!(!cluster.unsynced(0).await.contains(&(2, Reason::Missed)));
         simulation.sleep(CATCH_UP_TIME).await;
         assert_eq!(cluster.unsynced(0).await, []);
+    });
+}
+
+#[test]
+fn late_promise_is_not_mistaken_for_the_reply_to_a_proposal() {
+    Simulation::run(44, |simulation| async move {
+        let cluster = Cluster::three_nodes(&simulation).await;
+        simulation.sleep(REPAIR_ROUND).await;
+        // The third replica replies to both rounds only after the write has finished.
+        cluster.world.network.lag(PeerId([1; 32]), PeerId([3; 32]), REPLY_TIME);
+        let if_absent = WriteCondition {
+            if_none_match: Some(EtagSet::Any),
+            ..WriteCondition::none()
+        };
+        cluster
+            .put_if(0, "object", &Bytes::from_static(b"body"), if_absent)
+            .await
+            .unwrap();
+        for _ in 0..40 {
+            simulation.sleep(REPLY_TIME / 10).await;
+            assert_eq!(cluster.unsynced(0).await, []);
+        }
     });
 }
 

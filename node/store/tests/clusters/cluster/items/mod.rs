@@ -3,6 +3,7 @@
 //! An item is a set of concurrent values. A client's *token* identifies the values that it has read, which its next
 //! write replaces ([`trellis_spec::causal`]).
 
+mod clocks;
 mod limits;
 mod polls;
 mod repairs;
