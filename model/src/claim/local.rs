@@ -55,7 +55,7 @@ pub(super) fn l1() -> Claim {
         large(exhaustive(
             with_local_reads(world("INM", Fixed, [3, 0], &[Versioned]), 1),
             4,
-            75_098,
+            70_927,
         )),
     ];
     sizes.extend(walks(
@@ -69,7 +69,7 @@ pub(super) fn l1() -> Claim {
             WALK_COMPARISONS,
         ),
         8_493,
-        116_744,
+        117_007,
     ));
     sizes.extend(walks(
         with_local_reads(
@@ -77,7 +77,7 @@ pub(super) fn l1() -> Claim {
             WALK_COMPARISONS,
         ),
         10_428,
-        137_661,
+        137_490,
     ));
     sizes.extend(walks(
         with_local_reads(
@@ -85,7 +85,7 @@ pub(super) fn l1() -> Claim {
             WALK_COMPARISONS,
         ),
         7_646,
-        106_336,
+        106_368,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Chosen, flaw, world, seed);
     Claim {
@@ -177,7 +177,7 @@ pub(super) fn l2() -> Claim {
     sizes.extend(walks(
         with_local_reads(world("W;DEL|DROP;W", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
         10_813,
-        142_303,
+        142_295,
     ));
     sizes.extend(walks(
         with_local_reads(
@@ -308,7 +308,7 @@ pub(super) fn l4() -> Claim {
             WALK_COMPARISONS,
         ),
         11_014,
-        146_647,
+        146_643,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Session, flaw, world, seed);
     Claim {

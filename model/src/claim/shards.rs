@@ -177,9 +177,9 @@ pub(super) fn s3() -> Claim {
         walks(
             world("W|W@1|DROP|DROP", UpperSplit, [3, 3], &[Everything]),
             19_941,
-            260_418,
+            259_610,
         ),
-        walks(world("W;DEL|DROP;W", Chain, [3, 1], &[Everything]), 17_824, 237_160),
+        walks(world("W;DEL|DROP;W", Chain, [3, 1], &[Everything]), 17_824, 236_963),
     ];
     sizes.extend(walked.into_iter().flatten());
     Claim {
@@ -211,12 +211,12 @@ pub(super) fn s4() -> Claim {
         walks(
             world("W;D0|IM0|L;R", Split, [3, 3], &[Versioned, Faults, Purges, Repairs]),
             19_991,
-            274_980,
+            275_194,
         ),
         walks(
             world("W:D0;R|IM0|W;L", Split, [1, 1], &[Versioned, Everything]),
             19_195,
-            253_468,
+            253_502,
         ),
         walks(
             world(
@@ -226,22 +226,22 @@ pub(super) fn s4() -> Claim {
                 &[Versioned, Faults, Purges, Repairs],
             ),
             22_802,
-            303_606,
+            303_642,
         ),
         walks(
             world("N:CM0|DN;R|AN;L", Split, [1, 1], &[Versioned, Faults, Purges, Repairs]),
             14_145,
-            187_077,
+            186_954,
         ),
         walks(
             world("IMN|DN;R|INM;L", Split, [1, 1], &[Legacy, Faults, Purges, Repairs]),
             12_364,
-            168_499,
+            168_572,
         ),
         walks(
             world("W:D0;R|IM0|W;L", Merge, [3, 1], &[Versioned, Faults, Purges, Repairs]),
             21_545,
-            283_252,
+            283_210,
         ),
         walks(
             world("V|Q|Z;KN;GN", Split, [3, 3], &[Legacy, Faults, Repairs]),

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::Subject;
 use crate::search::check::{Report, Search};
+use crate::search::guided::{self, Situations};
 use crate::search::trail::{self, Trail};
 use crate::story::explorer;
 use crate::story::walk::{ReplayError, Replayable, Scenario, Walk};
@@ -60,6 +61,17 @@ impl Subject {
             Subject::VersionSkips(world) => Box::new(Searchable(world, trail::search)),
             Subject::Decision(world) => Box::new(Searchable(world, trail::search)),
             Subject::Bench(case) => Box::new(case),
+        }
+    }
+
+    /// Searches the world by [guided walks](guided), or by its own walks if it does not support those.
+    pub(crate) fn walk(self, situations: &Situations, seed: u64, walks: usize) -> Report<Trail<Value>> {
+        if let Subject::Rows(world) = &self {
+            guided::search(&**world, situations, seed, walks).map(encoded)
+        } else if let Subject::Recovery(world) = &self {
+            guided::search(world, situations, seed, walks).map(encoded)
+        } else {
+            self.erased().search(Search::Biased { seed, walks })
         }
     }
 

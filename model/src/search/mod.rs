@@ -2,5 +2,6 @@
 
 pub mod check;
 pub mod engine;
+pub(crate) mod guided;
 pub mod history;
 pub(crate) mod trail;

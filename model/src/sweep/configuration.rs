@@ -92,20 +92,12 @@ fn scripts_of(world: &SweptWorld) -> Vec<Script> {
     scripts
 }
 
-/// Whether a world has the rules for a combination.
+/// Whether a world can run a script with these options, and they all have an effect.
 fn is_supported(world: &SweptWorld, script: &Script, settings: Settings) -> bool {
-    let deletions = || script.text.matches("DROP").count();
-    match world.name {
-        // A forced layout can lose the row that blocks writes during a bucket deletion. Only the world `recovery` has
-        // the rule that then stops the deletion.
-        "rows" if settings.has(Setting::MajorityLost) || settings.has(Setting::MajorityReplaced) => deletions() == 0,
-        // The deletion has a constant ID.
-        "recovery" => deletions() <= 1,
-        // With this option, replicas do not reject requests under an older layout, and the new replica serves requests
-        // without knowing the bucket's versioning state.
-        "legacy-versions" => !settings.has(Setting::TwoLayouts),
-        _ => true,
-    }
+    // The deletion in this world has a constant ID.
+    let repeats_deletion = world.name == "recovery" && script.text.matches("DROP").count() > 1;
+    let has_syncs = settings.features().contains(Feature::LayoutChanges);
+    !repeats_deletion && (has_syncs || !settings.has(Setting::Digests))
 }
 
 impl Configuration {

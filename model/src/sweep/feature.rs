@@ -60,6 +60,8 @@ named! {
         LocalReads = "local reads",
         LayoutChange = "layout change",
         TwoLayouts = "two active layouts",
+        SingleReplica = "a single replica gets a second one",
+        Digests = "syncs compare first",
         MinorityLost = "one replica lost",
         MajorityLost = "two replicas lost",
         MajorityReplaced = "two replicas lost and replaced",
@@ -103,7 +105,7 @@ impl Setting {
         Features::of(match self {
             Setting::Split | Setting::Merge | Setting::Moves => &[Feature::Shards],
             Setting::LocalReads => &[Feature::LocalReads],
-            Setting::LayoutChange | Setting::TwoLayouts => &[Feature::LayoutChanges],
+            Setting::LayoutChange | Setting::TwoLayouts | Setting::SingleReplica => &[Feature::LayoutChanges],
             Setting::MinorityLost | Setting::MajorityLost | Setting::MajorityReplaced => {
                 &[Feature::LayoutChanges, Feature::ForcedLayouts]
             }
@@ -113,7 +115,7 @@ impl Setting {
             Setting::Corruption => &[Feature::Corruption],
             Setting::Crashes => &[Feature::Crashes],
             Setting::Skew | Setting::FastClock => &[Feature::WrongClocks],
-            Setting::StrictWrites | Setting::ShortScans | Setting::TwoNodes => &[],
+            Setting::StrictWrites | Setting::Digests | Setting::ShortScans | Setting::TwoNodes => &[],
         })
     }
 }

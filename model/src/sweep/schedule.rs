@@ -8,6 +8,7 @@
 //! limit. Work is counted in states rather than in time, so the order of a sweep on one thread is reproducible.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -18,6 +19,7 @@ use super::Options;
 use super::configuration::Configuration;
 use super::worlds::Strategy;
 use crate::search::check::{Rng, Search};
+use crate::search::guided::Situations;
 use crate::search::trail::Trail;
 use crate::worlds::rows::Clocks;
 
@@ -84,6 +86,8 @@ pub(super) struct Schedule<'a> {
     options: &'a Options,
     started: Instant,
     groups: Mutex<Vec<Group>>,
+    /// The situations that the walks in each world have visited.
+    situations: BTreeMap<&'static str, OnceLock<Situations>>,
     violation: OnceLock<Violation>,
 }
 
@@ -143,11 +147,15 @@ impl Group {
 impl<'a> Schedule<'a> {
     /// Creates the schedule. The cases of each group must be adjacent in `cases`.
     pub(super) fn new(options: &'a Options, cases: &[Configuration]) -> Self {
-        let groups = cases.chunk_by(|first, second| first.group() == second.group());
+        let groups = Vec::from_iter(cases.chunk_by(|first, second| first.group() == second.group()));
         Schedule {
             options,
             started: now(),
-            groups: Mutex::new(groups.map(|cases| Group::new(cases, options)).collect()),
+            situations: groups
+                .iter()
+                .map(|cases| (cases[0].group().0, OnceLock::new()))
+                .collect(),
+            groups: Mutex::new(groups.iter().map(|cases| Group::new(cases, options)).collect()),
             violation: OnceLock::new(),
         }
     }
@@ -202,12 +210,12 @@ impl<'a> Schedule<'a> {
 
     fn search(&self, turn: Turn) {
         let (started, limit, strategy) = (now(), turn.limit, turn.case.strategy());
-        let world = turn.case.subject(self.options.without).erased();
+        let world = || turn.case.subject(self.options.without);
         let (mut coverage, mut work, mut failure) = (Coverage::default(), SETUP_WORK, None);
         if strategy != Strategy::Walks {
             let report = match limit < STATERIGHT_BLOCK {
-                true => world.search(Search::Plain(limit)),
-                false => world.search(Search::Nearest(limit)),
+                true => world().erased().search(Search::Plain(limit)),
+                false => world().erased().search(Search::Nearest(limit)),
             };
             (coverage.states, coverage.is_exhausted) = (report.unique, report.complete);
             (work, failure) = (work + report.met, report.failure);
@@ -220,7 +228,11 @@ impl<'a> Schedule<'a> {
             // Walks use consecutive seeds. Those of different passes do not overlap, so no walk is repeated.
             let seed = (u64::from(self.options.seed) << 48) + (stream << 26) + limit as u64;
             let walks = limit.div_ceil(states_per_walk);
-            let report = world.search(Search::Biased { seed, walks });
+            let situations = || self.situations[turn.case.group().0].get_or_init(Situations::default);
+            let report = match strategy == Strategy::Walks {
+                true => world().walk(situations(), seed, walks),
+                false => world().erased().search(Search::Biased { seed, walks }),
+            };
             (coverage.walks, work, failure) = (walks, work + report.met, report.failure);
         }
         let mut groups = self.groups();

@@ -18,7 +18,8 @@ use crate::worlds::lifecycle_pause::LifecycleWorld;
 use crate::worlds::older_peers::OlderPeerWorld;
 use crate::worlds::recovery::{self, RecoveryWorld};
 use crate::worlds::replica_step::ReplicaStepWorld;
-use crate::worlds::rows::{Clocks, Collection, DiskLoss, Disks, World};
+use crate::worlds::rows::search::invariant;
+use crate::worlds::rows::{Clocks, Collection, Comparing, DiskLoss, Disks, World};
 use crate::worlds::shards::{self, Bucket, LocalReads, Moves, ShardWorld};
 use crate::worlds::sole_replica::SoleReplicaWorld;
 use crate::worlds::stale_copy::StaleCopyWorld;
@@ -106,6 +107,8 @@ pub(super) static WORLDS: &[SweptWorld] = &[
         },
         options: &[
             Setting::LayoutChange,
+            Setting::SingleReplica,
+            Setting::Digests,
             Setting::MinorityLost,
             Setting::MajorityLost,
             Setting::MajorityReplaced,
@@ -369,6 +372,8 @@ fn row_world(script: &'static str, settings: Settings, flaw: Option<Flaw>) -> Su
     for option in settings.enabled() {
         match option {
             Setting::LayoutChange => world.set_layouts(&[ABC, &[1, 2, 3]]),
+            Setting::SingleReplica => world.set_layouts(&[&[0], &[0, 1]]),
+            Setting::Digests => world.comparing = Comparing::First,
             Setting::MinorityLost => world.force(&[ABC, &[0, 1, 3]], 2, &[2]),
             Setting::MajorityLost => world.force(&[ABC, &[0]], 2, &[1, 2]),
             Setting::MajorityReplaced => world.force(&[ABC, &[0, 3, 4]], 2, &[1, 2]),
@@ -381,6 +386,12 @@ fn row_world(script: &'static str, settings: Settings, flaw: Option<Flaw>) -> Su
             Setting::SecondForce | Setting::BlockCollection | Setting::FastClock => {}
             Setting::ShortScans | Setting::TwoNodes => {}
         }
+    }
+    // The invariants assume that no replica loses a row, and a sync skips the rows of a deleted bucket.
+    let may_lose_rows = world.force.is_some() || world.disk_loss != DiskLoss::Never || world.script.has_gate();
+    if world.has_transitions() && !may_lose_rows {
+        world.claims = invariant::of_layouts();
+        world.claims.push(invariant::of_settling());
     }
     if let Some(flaw) = flaw {
         world.protocol = world.protocol.without_guard(flaw);

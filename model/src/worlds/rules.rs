@@ -64,7 +64,7 @@ impl Rules for MutantRules {
 pub trait Protocol: Send + Sync {
     /// Selects these rules for the current thread. A world must call this before it runs any protocol code.
     fn take_effect(&self);
-    /// Serves a request for one row on a replica.
+    /// Applies the register's rule to one row. Worlds use it only to predict whether a request would change the row.
     fn serve(&self, admitted: &Admitted, stored: &StoredRow<RowValue>, request: &Request<RowValue>)
     -> Served<RowValue>;
     /// Serves a request on an *elector*: a node that votes on the next layout.
@@ -84,6 +84,7 @@ pub trait Protocol: Send + Sync {
     /// The nodes from which a new owner pulls.
     fn sources(&self, knowledge: &Knowledge, node: NodeId, health: Health) -> Sources;
     /// Copies a value that consensus has chosen into a row.
+    #[deprecated(note = "worlds copy rows with `trellis_spec::replica::serve`")]
     fn copy(&self, cell: &register::Cell<RowValue>, value: &Accepted<RowValue>) -> Copied<RowValue>;
     /// The proof that a node may treat `lo` as the oldest active layout, if there is one.
     fn certificate(

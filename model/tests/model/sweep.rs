@@ -55,6 +55,9 @@ const SHALLOW_GUARDS: &[&str] = &[
     "readings-outlive-jump",
     "forward-jump-accepted",
     "backward-jump-accepted",
+    "lost-gate-trusted",
+    "lost-gate-not-restored",
+    "interrupted-deletion-kept",
 ];
 
 /// Guards like those above, but whose removal rarely causes a violation. They are tested only if `DEEP_TESTS` is set.
@@ -68,6 +71,8 @@ const DEEP_GUARDS: &[&str] = &[
     "rebuild-without-freeze",
     "unclaimed-rows-kept",
     "purged-rows-merged",
+    "gates-assumed-across-force",
+    "only-source-skips-leaves",
 ];
 
 fn output_of(arguments: &[&str]) -> (bool, String) {

@@ -32,11 +32,13 @@ fn claim_about_rows() -> Claim {
              are linearizable, and nothing waits for the lost nodes. During another transition, a value that survives \
              only in a retired layout is not kept. The lost nodes must not keep running, or force a competing layout. \
              Once a node has reconciled a bucket, every key routes to the shard that owns it, also during a move, and \
-             its surviving objects, versions, locks and K2V items are readable and are not deleted.",
+             its surviving objects, versions, locks and K2V items are readable and are not deleted. No write is \
+             acknowledged in a deleted bucket, even if the force has lost its gates.",
         source: "own; Vertical Paxos (Lamport, Malkhi, Zhou 2009) for decreed configurations",
         sizes: vec![
             Size::small("W;R", "ABC, then A, B and C lost", 1_319, sole_survivor).took(0),
             Size::small("W;R|R", "ABC, then A, B and C lost", 40_618, sole_survivor).took(1),
+            Size::walk("DROP;W", "ABC, then A, B and C lost", 1_000, 22_222, sole_survivor).took(0),
             Size::small("W|INM", "A, then B, A lost", 980, all_lost).took(0),
             Size::walk("W|INM|R", "ABCD, then AB, C and D lost", 3_000, 84_387, half_lost).took(2),
             Size::walk(
@@ -134,6 +136,10 @@ fn claim_about_rows() -> Claim {
             Mutant::rule(
                 Flaw::ForcedRetiresOnFew,
                 Size::deep_walk("W", "A, then BCD, then E, C and D lost", mid_transition),
+            ),
+            Mutant::rule(
+                Flaw::GatesAssumedAcrossForce,
+                Size::deep_walk("DROP;W", "ABC, then A, B and C lost", sole_survivor),
             ),
             Mutant::named(
                 "write-back-follows-force",

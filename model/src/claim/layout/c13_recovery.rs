@@ -45,6 +45,8 @@ const OBJECTS: &str = "W:W;GC";
 const DELETION: &str = "W:W;DEL|GC";
 const VERSIONS: &str = "W;ON;W|GC|DROP";
 const ITEMS: &str = "I;I|DROP";
+/// A write that can follow the deletion of its bucket.
+const LATE_WRITE: &str = "W;DEL:DROP|W";
 
 pub(super) fn sizes() -> Vec<Size> {
     let faulty = |setup| Setup {
@@ -59,6 +61,7 @@ pub(super) fn sizes() -> Vec<Size> {
         exhaustive(VERSIONS, SINGLE, 114_260),
         exhaustive(LOCKED, TWO_NODES, 17_668),
         exhaustive(ITEMS, TWO_NODES, 45_572),
+        exhaustive(LATE_WRITE, TWO_NODES, 11_111),
         large(exhaustive("W:", SECOND_MOVE, 1_422_995)),
         large(exhaustive("W:W", faulty(SPLIT), 610_844)),
         large(exhaustive("W:", two_forces(SPLIT), 293_428)),
@@ -97,6 +100,9 @@ pub(super) fn mutants() -> Vec<Mutant> {
         mutant(Flaw::RolledBackSuspensionTrusted, LOCKED, TWO_NODES),
         mutant(Flaw::SurvivingItemsIgnored, ITEMS, TWO_NODES),
         mutant(Flaw::CacheSurvivesForce, ITEMS, TWO_NODES),
+        mutant(Flaw::InterruptedDeletionKept, LATE_WRITE, TWO_NODES),
+        mutant(Flaw::LostGateTrusted, LATE_WRITE, TWO_NODES),
+        mutant(Flaw::LostGateNotRestored, LATE_WRITE, TWO_NODES),
     ]
 }
 

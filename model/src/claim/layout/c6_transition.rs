@@ -38,10 +38,15 @@ pub(crate) fn claim() -> Claim {
             Size::walk("W|INM|R", "ABC, then AB", 3_000, 94_881, abc_then_ab).took(1),
             Size::walk("W|INM|R", "ABC, BCD, CDE", 3_000, 199_349, abc_bcd_cde).took(3),
             Size::walk("W|INM|R", "ABC, ABD, ABC", 3_000, 147_858, abc_abd_abc).took(2),
-            Size::large("INM", "A, then AB, syncs compare first", 572_005, |world| {
-                comparing_first(world, a_then_ab)
-            })
-            .took(1),
+            Size::large("INM", "A, then AB, syncs compare first", 572_005, own_only_source).took(1),
+            Size::walk(
+                "W|INM",
+                "A, then AB, syncs compare first, walks",
+                500,
+                33_333,
+                own_only_source,
+            )
+            .took(0),
             Size::walk(
                 "W|INM|RR",
                 "ABC, then BCD, syncs compare first",
@@ -72,10 +77,7 @@ pub(crate) fn claim() -> Claim {
             .took(1),
             Size::long_strides("W;R", "AB, then BC", 173_532, ab_then_bc).took(11),
             Size::long_strides("W|R", "AB, then BC, in strides", 888_829, ab_then_bc).took(90),
-            Size::large("W|INM", "A, then AB, syncs compare first", 7_773_635, |world| {
-                comparing_first(world, a_then_ab)
-            })
-            .took(69),
+            Size::large("W|INM", "A, then AB, syncs compare first", 7_773_635, own_only_source).took(69),
             Size::long_strides("W|INM", "AB, then BC, in strides", None, ab_then_bc),
             Size::long_strides("INM|R", "AB, then BC, in strides", None, ab_then_bc),
             Size::long_strides("W;R", "ABC, then BCD, in strides", None, abc_then_bcd_one_settler),
@@ -120,6 +122,10 @@ pub(crate) fn claim() -> Claim {
                     comparing_first(world, abc_then_bcd)
                 }),
             ),
+            Mutant::rule(
+                Flaw::OnlySourceSkipsLeaves,
+                Size::breadth_first("INM", "A, then AB, syncs compare first", own_only_source),
+            ),
             Mutant::configured(
                 "departed-node-pushes",
                 "a departed node pushes rows only through epoch fencing and with the guards of a write-back",
@@ -134,17 +140,13 @@ pub(crate) fn configure_layouts(world: &mut World, layouts: &[&[u8]]) {
     world.mode = WriteMode::Strict;
     world.clocks = Clocks::InOrder;
     world.set_layouts(layouts);
-    world.claims = vec![
-        Property::always("I2", invariant::synced_nodes_hold_what_was_acknowledged),
-        Property::always("I3", invariant::a_majority_holds_what_was_acknowledged),
-        Property::always("I4", invariant::every_new_owner_holds_what_an_old_one_dropped),
-        Property::always("I5", invariant::one_ballot_one_value),
-        Property::always("I6", invariant::promises_are_kept),
+    world.claims = invariant::of_layouts();
+    world.claims.extend([
         Property::sometimes("only the last layout is active", only_last_is_active),
         Property::sometimes("a write was acknowledged", |_, state| {
             any_outcome(state, |outcome| *outcome == Outcome::Wrote)
         }),
-    ];
+    ]);
 }
 
 fn only_last_is_active(world: &World, state: &State) -> bool {
@@ -164,6 +166,12 @@ pub(crate) fn a_then_ab(world: &mut World) {
 pub(crate) fn comparing_first(world: &mut World, configure: fn(&mut World)) {
     configure(world);
     world.comparing = Comparing::First;
+}
+
+/// The sync of A has no other source than A itself.
+fn own_only_source(world: &mut World) {
+    comparing_first(world, a_then_ab);
+    world.claims.push(invariant::of_settling());
 }
 
 pub(crate) fn ab_then_bc(world: &mut World) {

@@ -27,6 +27,7 @@ pub const COVERED: &[(&str, &str)] = &[
     ("sync-joins", "sync.no_promise_above"),
     ("sync-ignores-promises", "sync.no_promise_above"),
     ("compared-without-promises", "sync.no_promise_above"),
+    ("only-source-skips-leaves", "sync.no_promise_above"),
     ("departed-node-pushes", "take.is_open"),
     ("no-view-on-requests", "answer.fence_hi"),
     ("serves-older-hi", "answer.fence_hi"),

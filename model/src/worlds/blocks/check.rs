@@ -2,14 +2,11 @@
 //!
 //! [`blocks`](crate::worlds::blocks) defines *reference* and *mark*.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use stateright::Path;
 
 use trellis_spec::block::Data;
-use trellis_spec::flaw::Sound;
-use trellis_spec::layout::{Admitted, Knowledge, Member, Partition, initial};
-use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Accepted;
 use trellis_spec::row::{Row, VersionId};
 
@@ -62,23 +59,6 @@ pub(super) fn all_data_is_accounted_for(state: &State) -> bool {
         .nodes
         .iter()
         .all(|node| node.data == Data::Absent || is_accounted_for(node))
-}
-
-/// The proof that a request for a row has passed the replica's check of its layout. The partition of the rows never
-/// moves, so all requests are admitted.
-pub(super) fn admitted() -> Admitted {
-    static ADMITTED: OnceLock<Admitted> = OnceLock::new();
-    let member = |id| Member {
-        id: NodeId(id),
-        ..Member::storage([0; 32], [0; 16], "", 1)
-    };
-    *ADMITTED.get_or_init(|| {
-        let layout = initial(vec![member(0), member(1), member(2)], 3, 1).expect("three nodes are enough for a layout");
-        let knowledge = Knowledge::of(layout);
-        let view = knowledge.view(Partition(0));
-        let admitted = knowledge.admit::<Sound>(NodeId(0), Partition(0), view);
-        admitted.expect("a member is admitted under the only view")
-    })
 }
 
 /// Searches a world.

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use trellis_spec::block::{Data, ReferenceState, StorePayload, StoreReply, StoreStep, Storing, removable};
 use trellis_spec::gate::GateState;
 use trellis_spec::layout::View;
-use trellis_spec::peer::{StoredRow, serve_row};
-use trellis_spec::register::{Request, Served};
+use trellis_spec::register::Request;
+use trellis_spec::replica::{Operation, Reply, Served};
 use trellis_spec::row::{BlockReference, Row};
-use trellis_spec::stamp::Stamp;
 
-use super::check::admitted;
 use super::rules::BlockRules;
 use super::state::{Call, Key, Node, NodeReply, State};
 use super::{Action, BlockWorld, Lock, Moves};
+use crate::worlds::key_store::single_layout;
+use crate::worlds::row_store::RowStore;
 
 impl BlockWorld {
     pub(super) fn node_actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -41,10 +41,17 @@ impl BlockWorld {
         match call {
             Call::Row(key, request) => {
                 let served = self.serve(node, *key, request);
-                if let Some(changed) = served.changed {
-                    *node.cell_mut(*key) = changed;
+                for change in served
+                    .transaction
+                    .iter()
+                    .flat_map(|transaction| transaction.changes.as_slice())
+                {
+                    *node.cell_mut(*key) = change.after.clone();
                 }
-                Some(NodeReply::Row(served.reply))
+                let Reply::Row(reply, _) = served.reply else {
+                    unreachable!("the request is for a single row");
+                };
+                Some(NodeReply::Row(reply))
             }
             Call::Scan => Some(NodeReply::Scanned(node.scan())),
             Call::Keep {
@@ -102,7 +109,7 @@ impl BlockWorld {
         }
     }
 
-    fn serve(&self, node: &Node, key: Key, request: &Request<Row>) -> Served<Row> {
+    fn serve(&self, node: &Node, key: Key, request: &Request<Row>) -> Served<Row, Row> {
         let gate = match key {
             Key::Object | Key::Upload => node.gate(),
             Key::Gate | Key::Bucket => GateState::default(),
@@ -110,12 +117,10 @@ impl BlockWorld {
         self.serve_with_gate(gate, node, key, request)
     }
 
-    fn serve_with_gate(&self, gate: GateState, node: &Node, key: Key, request: &Request<Row>) -> Served<Row> {
-        // The layout of the rows never changes, so no request is rejected for its view.
-        let cell = node.cell(key).clone();
-        let floor = Stamp::ZERO;
-        let stored = StoredRow { cell, floor, gate };
-        serve_row::<Row, BlockRules>(&admitted(), &stored, u64::MAX, 0, request)
+    fn serve_with_gate(&self, gate: GateState, node: &Node, key: Key, request: &Request<Row>) -> Served<Row, Row> {
+        RowStore::new(node.cell(key), gate)
+            .serve::<BlockRules>(single_layout(), Operation::Row(request))
+            .expect("the row is intact, and its layout never changes")
     }
 
     /// Whether the previous node is identical, so that its actions cover this node's by symmetry.
@@ -138,7 +143,7 @@ impl BlockWorld {
                 // A write that the bucket's deletion blocks now may be allowed when the message arrives.
                 Call::Row(key, request) => {
                     let served = self.serve_with_gate(GateState::default(), node, *key, request);
-                    served.changed.is_some()
+                    served.transaction.is_some()
                 }
                 Call::Scan => false,
                 Call::Keep { view, .. } => {

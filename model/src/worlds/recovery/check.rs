@@ -30,11 +30,8 @@ impl State {
         let permanent = first_of([
             (self.has_replaced_lock, "a locked version was replaced"),
             (is_collected, "the blocks of a surviving object were collected"),
-            (
-                is_deleted && objects != [None; 2],
-                "a bucket with an object was deleted",
-            ),
-            (is_deleted && has_item, "a bucket with an item was deleted"),
+            (is_deleted && objects != [None; 2], "a deleted bucket has an object"),
+            (is_deleted && has_item, "a deleted bucket has an item"),
             (has_lost_lock, "a bucket with a locked version has no Object Lock"),
         ]);
         if permanent.is_some() || is_deleted || !self.is_reconciled {

@@ -74,18 +74,24 @@ impl RecoveryWorld {
             *self.clients[index].get(client.finished_count)?,
             state.nodes[node].recovery,
         );
+        let is_admitted = recovery.trusts_gates::<MutantRules>() || state.row().state == BucketState::Active;
+        // A rejected write fails if the bucket is deleted, and otherwise waits.
+        let if_rejected = (state.row().state == BucketState::Deleted).then_some(true);
+        let is_deciding = client.deletion == Deletion::Deciding(DeletionDecision::Deleted);
         let has_finished = match (operation, client.started) {
+            (Operation::Write | Operation::Delete | Operation::Item, _) if !is_admitted => if_rejected?,
+            (Operation::Write, _) => state.write(node, Kind::Live).or(if_rejected)?,
+            (Operation::Item, _) => state.write_item(node).or(if_rejected)?,
             _ if state.row().state == BucketState::Deleted => true,
-            (Operation::Write, _) => state.write(node, Kind::Live)?,
             (Operation::Delete, _) => state.write(node, Kind::Tombstone)?,
             (Operation::Lock, _) => state.lock(node)?,
-            (Operation::Item, _) => state.write_item(node)?,
             (Operation::Enable | Operation::Suspend | Operation::EnableLock, _) => state.configure(node, operation),
             (Operation::Collect | Operation::Drop, None) => {
                 recovery.allows_deletion::<MutantRules>().then_some(())?;
                 client.started = Some((recovery, state.writes));
                 false
             }
+            (_, Some((before, _))) if is_deciding && before.forced != recovery.forced => state.choose_deletion(node),
             (_, Some((before, _))) if !before.proves_absence::<MutantRules>(recovery) => true,
             (Operation::Collect, Some((_, writes))) => state.collect(node, writes)?,
             (Operation::Drop, Some(_)) => state.delete_bucket(node, &mut client.deletion)?,
@@ -273,6 +279,17 @@ impl State {
             }
         };
         Some(false)
+    }
+
+    /// Completes the decision of a deletion that a force has interrupted. A minority may hold that decision, so it can be
+    /// chosen at any time. The bucket was empty before the force, so objects that the force has brought back do not count.
+    fn choose_deletion(&mut self, node: usize) -> bool {
+        if self.row().state == DELETING {
+            let writes_at_force = self.writes_at_force;
+            self.expected = (self.expected).map(|value| value.filter(|value| value.write > writes_at_force));
+            self.swap_state(node, BucketState::Deleted);
+        }
+        true
     }
 
     fn swap_state(&mut self, node: usize, state: BucketState) -> SwapOutcome {

@@ -130,7 +130,10 @@ impl State {
     fn force(&mut self, is_damaged: impl Fn(usize) -> bool) {
         let all_nodes = (1u8 << self.nodes.len()) - 1;
         let shards = (SHARDS..).zip(self.shards.iter_mut().map(|shard| &mut shard.damaged_for));
-        for (partition, damaged_for) in shards.chain([(SYSTEM, &mut self.system.damaged_for)]) {
+        for (partition, damaged_for) in shards.chain([
+            (SYSTEM, &mut self.system.damaged_for),
+            (ITEMS, &mut self.items.damaged_for),
+        ]) {
             *damaged_for |= if is_damaged(partition) { all_nodes } else { 0 };
         }
         self.lower_expectations();

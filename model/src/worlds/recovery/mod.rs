@@ -15,7 +15,8 @@
 //! the steps of a node that learns of the force later can be reordered to precede it.
 //!
 //! In a script, `;` separates the operations of one client, `|` separates clients, and the operations before a `:` run
-//! first. Clients are assigned to the nodes round-robin. A force can occur between any two steps.
+//! first. Clients are assigned to the nodes round-robin. A force can occur between any two steps. Writes also run after the
+//! deletion of the bucket, as on a node that has cached it.
 //!
 //! | Operation | Meaning |
 //! |---|---|
@@ -30,6 +31,7 @@ mod check;
 mod client;
 mod describe;
 mod force;
+mod guidance;
 mod mover;
 mod rebuild;
 mod reconciliation;

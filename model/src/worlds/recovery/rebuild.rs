@@ -38,6 +38,11 @@ impl Rebuild {
             rebuilt: None,
         }
     }
+
+    /// Whether the new map has been computed, and a merge has run.
+    pub(super) fn has_plan(&self) -> bool {
+        self.rebuilt.is_some()
+    }
 }
 
 /// The ballot of a write.

@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
-use trellis_spec::gate::GateState;
-use trellis_spec::recovery::{Survivors, fences_to_restore};
+use trellis_spec::gate::{Gate, GateState};
+use trellis_spec::recovery::{GateRepair, Survivors, fences_to_restore};
 use trellis_spec::row::BucketState;
 use trellis_spec::shard::{Change, Fence, ShardMap, Stage};
 use trellis_spec::stamp::Stamp;
 
 use super::rebuild::Rebuild;
-use super::state::{LOG, OBJECT, State, VERSION, index, is_locked};
+use super::state::{BucketRow, LOG, OBJECT, State, VERSION, index, is_locked};
 use crate::worlds::rules::MutantRules;
 
 /// The next step of a reconciliation. A step that fails starts the reconciliation again.
@@ -61,12 +61,13 @@ impl State {
         self.nodes[node].reconciliation = next.unwrap_or_default();
     }
 
-    /// Repairs the bucket's row from the survey. The node writes the gates afterwards, but tolerates a failure, so the
+    /// Repairs the bucket's row from the survey. The node opens the gates afterwards, but tolerates a failure, so the
     /// model omits that write.
     fn repair_row(&mut self, node: usize, survey: &[(Option<Arc<Fence>>, GateState)]) -> Reconciliation {
         self.read_row(node);
         let row = self.row().clone();
         if row.state == BucketState::Deleted {
+            self.repair_closed_gates(node);
             return Reconciliation::Fencing(row.map, Vec::new());
         }
         let fences: Vec<Fence> = survey
@@ -97,7 +98,34 @@ impl State {
             self.system.current.state = BucketState::Active;
             self.write_record(node, record);
         }
+        self.repair_closed_gates(node);
         Reconciliation::fencing(row.map, &newest)
+    }
+
+    /// If the bucket has gates in damaged partitions, closes them again or aborts its deletion.
+    fn repair_closed_gates(&mut self, node: usize) {
+        let BucketRow { state, record, map } = self.row().clone();
+        let mut damaged = Vec::from_iter(map.gates().into_iter().map(index));
+        damaged.retain(|shard| self.shards[*shard].is_damaged(node));
+        let are_items_damaged = record.has_items && self.items.is_damaged(node);
+        match GateRepair::of::<MutantRules>(&state).filter(|_| are_items_damaged || !damaged.is_empty()) {
+            None => {}
+            Some(GateRepair::AbortDeletion) => {
+                self.system.current.state = BucketState::Active;
+                self.write_record(node, record);
+            }
+            Some(GateRepair::Close) => {
+                let ballot = record.gate.ballot;
+                for shard in damaged {
+                    let gate = record.gate.gate.combined(Gate::Closed);
+                    self.shards[shard].current.gate = GateState { gate, ballot };
+                }
+                if are_items_damaged {
+                    let gate = Gate::Closed;
+                    self.items.current.gate = GateState { gate, ballot };
+                }
+            }
+        }
     }
 
     fn finish(&mut self, node: usize, map: &ShardMap) -> Option<Reconciliation> {
@@ -115,7 +143,7 @@ impl State {
         let recovery = &mut self.nodes[node].recovery;
         recovery.reconciled = recovery.forced;
         let shards = self.shards.iter_mut().map(|shard| &mut shard.damaged_for);
-        for damaged_for in shards.chain([&mut self.system.damaged_for]) {
+        for damaged_for in shards.chain([&mut self.system.damaged_for, &mut self.items.damaged_for]) {
             *damaged_for &= !(1 << node);
         }
         if !self.is_reconciled && self.row().state != BucketState::Deleted {

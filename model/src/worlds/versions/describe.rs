@@ -36,7 +36,11 @@ impl VersionWorld {
                 client.sends(node, format!("#{op} {}", request(&coordinator.request))),
                 node.replies(client, response(&served), is_received),
             ],
-            (None, _) | (_, None) => vec![client.note(format!("#{op} sends no request"))],
+            (Some(_), None) => vec![
+                client.sends(node, format!("#{op} request under the first layout")),
+                node.replies(client, "view rejected".to_owned(), true),
+            ],
+            (None, _) => vec![client.note(format!("#{op} sends no request"))],
         }
     }
 }

@@ -9,19 +9,18 @@
 use std::sync::Arc;
 
 use trellis_spec::quorum::{NodeId, ReplicaSets};
-use trellis_spec::register::Copied;
+use trellis_spec::replica::CopyOutcome;
 use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
 use trellis_spec::version::{Input, RowId, Step};
 
 use super::check::Guarantee;
 use super::gate::Sender;
-use super::replica::serve;
+use super::replica::{copy, serve};
 use super::state::State;
 use super::task::Task;
 use super::{Action, REPLICAS, VersionWorld};
-use crate::worlds::rules::MutantRules;
 
-const NEW_OWNER: usize = REPLICAS;
+pub(super) const NEW_OWNER: usize = REPLICAS;
 /// Without competition, settling needs no more rounds than one rejection by each replica and two successful phases.
 const SETTLE_ROUNDS_MAX: u32 = 8;
 
@@ -40,6 +39,8 @@ pub(super) struct Transition {
     pub(super) view: View,
     /// The rows that the new owner has yet to obtain, sorted.
     pub(super) unsynced: Vec<RowId>,
+    /// The replicas that [reject](super::fencing) the old view although it is not retired everywhere, as a bit set.
+    pub(super) adopters: u8,
     issuer: Issuer,
 }
 
@@ -65,6 +66,7 @@ impl Default for Transition {
         Transition {
             view: View::Old,
             unsynced: Vec::new(),
+            adopters: 0,
             issuer: Issuer::new(Incarnation(100)),
         }
     }
@@ -110,15 +112,11 @@ pub(super) fn sync_row(state: &mut State, index: usize, excluded: usize) {
     let sources = [(excluded + 1) % REPLICAS, (excluded + 2) % REPLICAS];
     adopt_floors(state, &sources);
     let cell = |replica: usize| state.replicas[replica].cell(row).cloned().unwrap_or_default();
-    let ([first, second], own_cell) = (sources.map(cell), cell(NEW_OWNER));
+    let [first, second] = sources.map(cell);
     if first.ballot() == second.ballot() && !first.has_open_promise() && !second.has_open_promise() {
-        match first
-            .accepted
-            .map_or(Copied::Held, |value| own_cell.copy::<MutantRules>(&value))
-        {
-            Copied::Held => return,
-            Copied::Taken(cell) => return Arc::make_mut(&mut state.replicas[NEW_OWNER]).set(row, Some(cell)),
-            Copied::Promised(_) => {}
+        let outcome = (first.accepted).map(|value| copy(&mut state.replicas[NEW_OWNER], row, &value));
+        if !matches!(outcome, Some(CopyOutcome::Promised(_))) {
+            return;
         }
     }
     if !settle(state, row, sources) {

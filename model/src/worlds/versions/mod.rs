@@ -17,6 +17,7 @@ mod check;
 mod delegator;
 pub(crate) mod describe;
 mod embedded;
+mod fencing;
 mod gate;
 mod history;
 mod layout;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use trellis_spec::gate::GateState;
 use trellis_spec::register::{self, Accepted, Cell, Content, OpId};
+use trellis_spec::replica::{CopyOutcome, Operation, Reply};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{KeyRows, Request, Response, RowId, Version, VersionId};
 
@@ -95,6 +96,22 @@ pub(crate) fn initial_rows(has_legacy_object: bool) -> KeyRows<Object> {
 /// Serves a request. The replica keeps only what the step adopts and commits, so a crash afterwards changes nothing.
 pub(super) fn serve(replica: &mut Arc<Replica>, sender: Sender, request: &Request<Object>) -> Response<Object> {
     let (row, operation) = sender.operation(request);
+    task_response(row, step(replica, row, operation)).0
+}
+
+/// Stores a chosen value that the replica's own sync has pulled.
+pub(super) fn copy(replica: &mut Arc<Replica>, row: RowId, value: &Accepted<Version<Object>>) -> CopyOutcome {
+    let Reply::Copied(outcome) = step(replica, row, Operation::Copy { value, mover: None }) else {
+        unreachable!("the request is a copy");
+    };
+    outcome
+}
+
+fn step(
+    replica: &mut Arc<Replica>,
+    row: RowId,
+    operation: Operation<'_, Version<Object>, Object>,
+) -> Reply<Version<Object>, Object> {
     let mut store = KeyStore {
         gate: replica.gate,
         floor: replica.floor,
@@ -112,5 +129,5 @@ pub(super) fn serve(replica: &mut Arc<Replica>, sender: Sender, request: &Reques
     if let Some(transaction) = &served.transaction {
         commit(&mut Arc::make_mut(replica).rows, row, transaction);
     }
-    task_response(row, served.reply).0
+    served.reply
 }

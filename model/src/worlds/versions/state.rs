@@ -15,7 +15,7 @@ use trellis_spec::version::{
 
 use super::check::{Guarantee, is_on_every_quorum};
 use super::gate::{ALREADY_VERSIONED, Sender, StaleOperation};
-use super::layout::{Transition, View, sync_row};
+use super::layout::{NEW_OWNER, Transition, View, sync_row};
 use super::replica::{Replica, serve};
 use super::script::{Expect, Kind, Object, Target};
 use super::task::Task;
@@ -258,6 +258,10 @@ impl VersionWorld {
             Action::LoseResponse { op, replica } => _ = self.serve_call(state, op, replica),
             Action::DeliverLate(index) => {
                 let (replica, request, sender) = state.late.remove(index);
+                // A late request has no view. It is served unconditionally, but the new owner opens first.
+                if replica == NEW_OWNER {
+                    self.admit(state, replica, View::Both);
+                }
                 serve(&mut state.replicas[replica], sender, &request);
             }
             Action::Timeout(op) => self.input(state, op, Input::Timeout),
@@ -313,10 +317,15 @@ impl VersionWorld {
     }
 
     /// Serves an operation's request. An operation starts when its first request arrives, because an earlier start
-    /// would only allow more linearizations.
+    /// would only allow more linearizations. If the replica rejects the view, the operation changes it instead.
     pub(super) fn serve_call(&self, state: &mut State, op: usize, replica: usize) -> Option<Response<Object>> {
         if let Progress::Waiting(clock_us) = state.calls[op].progress {
             self.start(state, op, clock_us);
+        }
+        let view = state.calls[op].coordinator()?.view;
+        if !self.admit(state, replica, view) {
+            self.change_view(state, op, View::Both);
+            return None;
         }
         let request = &state.calls[op].coordinator()?.request;
         Some(serve(&mut state.replicas[replica], self.sender(op), request))

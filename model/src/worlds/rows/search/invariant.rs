@@ -7,15 +7,34 @@
 
 use std::sync::Arc;
 
+use stateright::Property;
+
 use trellis_spec::gate::Gate;
 use trellis_spec::layout::LayoutVersion;
-use trellis_spec::register::{Accepted, Content};
+use trellis_spec::register::{Accepted, Content, Request};
 use trellis_spec::stamp::Stamp;
 
-use crate::operations::coordinator::Outcome;
+use crate::operations::coordinator::{Call, Outcome};
 use crate::operations::operation::{bucket_row, gate_row};
 use crate::operations::value::{Bucket, Key, RowValue};
 use crate::worlds::rows::{Column, State, World};
+
+/// The invariants I2 to I6.
+pub(crate) fn of_layouts() -> Vec<Property<World>> {
+    vec![
+        Property::always("I2", synced_nodes_hold_what_was_acknowledged),
+        Property::always("I3", a_majority_holds_what_was_acknowledged),
+        Property::always("I4", every_new_owner_holds_what_an_old_one_dropped),
+        Property::always("I5", one_ballot_one_value),
+        Property::always("I6", promises_are_kept),
+    ]
+}
+
+/// The invariant I7, for syncs that compare digests and can therefore skip rows. It does not hold if a force has lost the
+/// promises.
+pub(crate) fn of_settling() -> Property<World> {
+    Property::always("I7", synced_nodes_have_settled_older_proposals)
+}
 
 /// I2: a node that is synced for a layout holds every value that was acknowledged before that layout, or a newer value.
 pub fn synced_nodes_hold_what_was_acknowledged(_: &World, state: &State) -> bool {
@@ -74,6 +93,23 @@ pub fn promises_are_kept(world: &World, state: &State) -> bool {
         world.on_majority(state, |column| {
             let cell = &column.rows[usize::from(key.0)];
             cell.promised.max(effective_ballot(state, column, *key)) >= *promised
+        })
+    })
+}
+
+/// I7: a node that is synced for a layout holds a value whose ballot is at least that of every proposal in flight under
+/// older layouts. A quorum has promised such a ballot, so the sync has met the promise and settled the row.
+fn synced_nodes_have_settled_older_proposals(world: &World, state: &State) -> bool {
+    let mut operations = (0..world.script.ops().len()).filter_map(|op| state.running(op));
+    operations.all(|running| {
+        let Some(Call::Row(key, Request::Accept(proposal))) = &running.call else {
+            return true;
+        };
+        state.columns.iter().all(|column| {
+            let is_exempt = has_dropped(column) || column.seat.entered > column.seat.synced;
+            is_exempt
+                || column.seat.synced <= running.view.hi
+                || effective_ballot(state, column, *key) >= proposal.ballot
         })
     })
 }

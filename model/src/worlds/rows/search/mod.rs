@@ -3,6 +3,7 @@
 //! A *stride* is a sequence of steps that a search takes as one; see [`Stride`](super::Stride).
 
 pub mod drain;
+mod guidance;
 pub mod invariant;
 mod strides;
 

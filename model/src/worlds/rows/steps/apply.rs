@@ -216,7 +216,10 @@ impl World {
                     coordinator.on_raised()
                 }
                 Move::Copy(rows) => {
-                    let blocked = self.copy(state, op, &rows);
+                    let Some(blocked) = self.copy(state, op, &rows) else {
+                        self.abort(state, op);
+                        return;
+                    };
                     coordinator.on_copied(blocked)
                 }
                 Move::Gated(_) => {

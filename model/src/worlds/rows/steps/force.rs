@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use trellis_spec::layout::{LayoutVersion, View};
 use trellis_spec::quorum::{NodeId, SurvivorLevel};
+use trellis_spec::recovery::{Recovery, last_force};
 use trellis_spec::stamp::Stamp;
 
 use super::layouts::oldest_needed;
@@ -20,6 +21,7 @@ use crate::operations::value::Key;
 use crate::worlds::exception::Exception;
 use crate::worlds::rows::state::Running;
 use crate::worlds::rows::{Column, State, World};
+use crate::worlds::rules::MutantRules;
 
 /// A layout that is imposed without an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +78,15 @@ impl World {
         let mut needed = (running.view.lo.0..=running.view.hi.0).map(LayoutVersion);
         self.is_stranded(state, running)
             && needed.any(|version| self.survivor_level(state, version) != SurvivorLevel::Enough)
+    }
+
+    /// Whether an operation is a bucket deletion that ends when its node's view advances from `old` to `new`.
+    pub(super) fn is_deletion_interrupted(&self, op: usize, old: View, new: View) -> bool {
+        let recovery = |view| Recovery {
+            forced: last_force(self.knowledge(view)),
+            ..Recovery::default()
+        };
+        self.script.ops()[op].kind == Kind::DropBucket && !recovery(old).gates_persist::<MutantRules>(recovery(new))
     }
 
     /// How many of a layout's replicas survive.

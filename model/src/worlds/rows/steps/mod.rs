@@ -2,7 +2,6 @@
 
 pub(super) mod apply;
 pub(super) mod client;
-mod column_store;
 mod corruption;
 pub(super) mod enabled_actions;
 pub(super) mod force;

@@ -10,15 +10,16 @@ use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::layout::{Pulled, Refusal, View, pulled_rows, row_digest};
 use trellis_spec::listing::Scanned;
 use trellis_spec::peer::StoredRow;
-use trellis_spec::register::{Audience, Cell, Fetch, Reply, Request, Served};
-use trellis_spec::replica::{self, Fencing, Operation, Rejection, Target};
+use trellis_spec::register::{Accepted, Audience, Cell, Fetch, Reply, Request, Served};
+use trellis_spec::replica::{self, CopyOutcome, Fencing, Operation, Rejection};
 use trellis_spec::stamp::Stamp;
 
-use super::column_store::ColumnStore;
+use super::corruption::{ceiling, is_corrupt};
 use crate::operations::coordinator::{Call, CallReply, Outcome, Pull, PullReply};
 use crate::operations::operation::gate_row;
 use crate::operations::value::{Body, Key, RowValue};
 use crate::worlds::key_store::single_layout;
+use crate::worlds::row_store::RowStore;
 use crate::worlds::rows::{
     AntiEntropy, Collection, Column, Disk, Faults, Op, Progress, Snapshots, State, Verdict, World,
 };
@@ -148,9 +149,29 @@ impl World {
             served.changed.into_iter().for_each(|changed| *row = changed);
             return Ok(served.reply);
         }
-        let step = |replica: &Column, fencing| self.call_step(replica, fencing, key, request);
+        let step = |replica: &Column, fencing| self.call_step(replica, fencing, key, Operation::Row(request));
         let served = self.with_view(index, replica, (view, true), step)?;
-        Ok(commit(replica, key, served))
+        let replica::Reply::Row(reply, _) = commit(replica, key, served) else {
+            unreachable!("the request is for a single row");
+        };
+        Ok(reply)
+    }
+
+    /// Stores a chosen value that the replica's own sync has pulled.
+    pub(super) fn copy_row(
+        &self,
+        index: usize,
+        replica: &mut Column,
+        key: Key,
+        value: &Accepted<RowValue>,
+    ) -> Result<CopyOutcome, Rejection> {
+        let (view, operation) = (replica.seat.view, Operation::Copy { value, mover: None });
+        let step = |replica: &Column, fencing| self.call_step(replica, fencing, key, operation);
+        let served = self.with_view(index, replica, (view, false), step)?;
+        let replica::Reply::Copied(outcome) = commit(replica, key, served) else {
+            unreachable!("the request is a copy");
+        };
+        Ok(outcome)
     }
 
     fn call_step(
@@ -158,20 +179,17 @@ impl World {
         replica: &Column,
         fencing: Fencing,
         key: Key,
-        request: &Request<RowValue>,
+        operation: Operation<'_, RowValue, RowValue>,
     ) -> replica::Outcome<RowValue, RowValue> {
-        let mut store = ColumnStore {
-            world: self,
-            replica,
-            key,
+        let store = RowStore {
+            cell: &replica.rows[usize::from(key.0)],
+            gate: self.gate_of_row(replica, key),
+            openness: self.openness(replica),
+            floor: replica.floor,
+            corrupt_ceiling: is_corrupt(replica, key).then(|| ceiling(replica)),
+            is_sole_replica: self.replicas == 1,
         };
-        let request = replica::Request {
-            fencing,
-            header: None,
-            target: Target::default(),
-            operation: Operation::Row(request),
-        };
-        replica::serve::<_, MutantRules>(&mut store, &request)
+        store.serve::<MutantRules>(fencing, operation)
     }
 
     /// Applies only the register's rule to a row, without the replica's other checks. The search uses the result to
@@ -236,7 +254,10 @@ impl World {
         let replica = state.column(to);
         if self.entropy == AntiEntropy::Raw {
             replica.rows[usize::from(row.0)].accepted = Some(value);
-        } else if let Ok(served) = self.call_step(replica, single_layout(), row, &Request::WriteBack(value)) {
+            return;
+        }
+        let request = Request::WriteBack(value);
+        if let Ok(served) = self.call_step(replica, single_layout(), row, Operation::Row(&request)) {
             commit(replica, row, served);
         }
     }
@@ -306,7 +327,11 @@ impl World {
 }
 
 /// Stores the change that the step has made to a row, and returns its reply.
-fn commit(replica: &mut Column, key: Key, served: replica::Served<RowValue, RowValue>) -> Reply<RowValue> {
+fn commit(
+    replica: &mut Column,
+    key: Key,
+    served: replica::Served<RowValue, RowValue>,
+) -> replica::Reply<RowValue, RowValue> {
     if let Some(transaction) = served.transaction {
         if transaction.replaces_corrupt_row {
             replica.seat.standing = Disk::Whole;
@@ -315,10 +340,7 @@ fn commit(replica: &mut Column, key: Key, served: replica::Served<RowValue, RowV
             replica.rows[usize::from(key.0)] = change.after.clone();
         }
     }
-    let replica::Reply::Row(reply, _) = served.reply else {
-        unreachable!("the request is for a single row");
-    };
-    reply
+    served.reply
 }
 
 fn has_bodiless_row(column: &Column) -> bool {

@@ -4,7 +4,8 @@
 //! [`rows`](crate::worlds::rows) defines *sync*, *new owner*, *column*, *view* and *seat*.
 
 use trellis_spec::layout::{GatedRow, Health, View};
-use trellis_spec::register::{Accepted, Audience, Content, Copied};
+use trellis_spec::register::{Accepted, Audience, Content};
+use trellis_spec::replica::CopyOutcome;
 use trellis_spec::stamp::Stamp;
 
 use super::apply::flush;
@@ -38,6 +39,10 @@ impl World {
         let mut coordinator = self.replay_round(state, op);
         let Some(running) = state.running(op) else { return };
         let view = running.view.join(view);
+        if self.is_deletion_interrupted(op, running.view, view) {
+            self.abort(state, op);
+            return;
+        }
         let step = coordinator.on_view(&self.view_change(view, 0, &state.columns[0]));
         if step != Move::Wait {
             // The requests that were already sent keep the old view.
@@ -159,22 +164,24 @@ impl World {
         }
     }
 
-    /// Copies chosen values to the syncing node, and returns the rows that it rejects because of a higher promise.
-    pub(super) fn copy(&self, state: &mut State, op: usize, rows: &[(Key, Accepted<RowValue>)]) -> Vec<(Key, Stamp)> {
-        let Some(column) = self.sync_column(op) else {
-            return Vec::new();
-        };
-        let replica = state.column(column);
+    /// Copies chosen values to the syncing node, and returns the rows that must be settled instead, each with the stamp to
+    /// exceed. Returns `None` if the node rejects a copy, because its own row is corrupt.
+    pub(super) fn copy(
+        &self,
+        state: &mut State,
+        op: usize,
+        rows: &[(Key, Accepted<RowValue>)],
+    ) -> Option<Vec<(Key, Stamp)>> {
+        let column = self.sync_column(op)?;
         let mut blocked = Vec::new();
         for (key, value) in rows {
-            let cell = &mut replica.rows[usize::from(key.0)];
-            match self.protocol.copy(cell, value) {
-                Copied::Held => {}
-                Copied::Taken(changed) => *cell = changed,
-                Copied::Promised(above) => blocked.push((*key, above)),
+            match self.copy_row(column, state.column(column), *key, value).ok()? {
+                CopyOutcome::AlreadyStored | CopyOutcome::Stored => {}
+                CopyOutcome::Promised(above) => blocked.push((*key, above)),
+                CopyOutcome::NeedsBody => blocked.push((*key, value.ballot)),
             }
         }
-        blocked
+        Some(blocked)
     }
 
     /// Whether the bucket is deleted. It is once a majority holds its deletion, which is irreversible.
