@@ -21,6 +21,7 @@ export async function checkTrafficAndMap(page, endpoints) {
   await card("Requests").getByText("Total 0/s").waitFor();
   await page.getByText(/^Trellis \d+\.\d+/).hover();
   await page.locator(".zone", { hasText: "attic" }).getByText("this node").waitFor();
+  assert.deepEqual(await page.locator(".node .name").allTextContents(), ["attic", "cellar", "office"]);
   await page
     .locator(".zone", { hasText: "office" })
     .getByText(/⇄ [\d.]+ m?s/)
@@ -55,6 +56,7 @@ export async function checkFullDisk(page, address) {
   });
   await go("/cluster");
   await page.getByText("full", { exact: true }).first().waitFor();
+  assert.deepEqual(await page.locator(".nodes th > .name").allTextContents(), ["attic", "cellar", "office"]);
   assert.ok(
     await page
       .locator(".scroll")

@@ -6,6 +6,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 
 import { open, portray, signedIn } from "./browser.mjs";
 import { consistencyChecks } from "./consistency.mjs";
+import { incidentChecks } from "./incident.mjs";
 import { itemChecks } from "./items.mjs";
 import { objectChecks } from "./objects.mjs";
 import { loseAndReplace } from "./replace.mjs";
@@ -231,6 +232,8 @@ const checks = {
   ...itemChecks(browser, page, CONSOLE, RUN),
 
   ...consistencyChecks(page, CONSOLE, RUN),
+
+  ...incidentChecks(browser, page, CONSOLE, RUN),
 
   "every page, for every eye": async () => {
     const pages = {

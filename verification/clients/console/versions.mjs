@@ -32,7 +32,7 @@ export function versionChecks(browser, page, address, run) {
     return text.split("<VersionId>").length - 1;
   };
   /** Clicks a button, and waits for the response to the request that it sends. */
-  const submit = (target, method = "PUT") =>
+  const submit = (target, method = "POST") =>
     Promise.all([page.waitForResponse((response) => response.request().method() === method), target.click()]);
   const create = async (name, option) => {
     await go("");

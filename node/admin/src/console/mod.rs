@@ -20,11 +20,14 @@ macro_rules! files {
 }
 
 const FILES: &[(&str, &[u8])] = files![
+    "acl.js"
     "addressing.js"
     "archive.js"
     "chart.js"
+    "configuration.js"
     "console.css"
     "copy.js"
+    "counts.js"
     "filetypes.js"
     "health.js"
     "icon.svg"
@@ -53,6 +56,9 @@ const FILES: &[(&str, &[u8])] = files![
     "pages/objects.js"
     "pages/overview.js"
     "pages/preview.js"
+    "pages/properties.js"
+    "pages/quota.js"
+    "pages/removal.js"
     "pages/replacement.js"
     "pages/restore.js"
     "pages/rules.js"

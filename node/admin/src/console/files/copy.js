@@ -28,7 +28,7 @@ export async function restoreVersion(bucket, { key, version }, onProgress, stop)
 /** Copies the content, metadata, tags and encryption of an object. It fails with 412 if the source no longer has the ETag in
  * its `stored` headers, or if the `condition` on the target is false.
  * @param {{ bucket: string, key: string, version?: string, stored: Headers }} source
- * @param {{ bucket: string, key: string, condition: import("./sign.js").Texts }} target
+ * @param {{ bucket: string, key: string, condition: import("./sign.js").Texts, acl?: import("./sign.js").Texts }} target
  * @param {(copiedBytes: number) => void} onProgress @param {AbortSignal} stop
  */
 export async function copyObject({ bucket, key, version, stored }, target, onProgress, stop) {
@@ -36,16 +36,17 @@ export async function copyObject({ bucket, key, version, stored }, target, onPro
   const size = Number(stored.get("content-length"));
   const matching = (/** @type {RegExp} */ names) =>
     Object.fromEntries([...stored].filter(([name]) => names.test(name)));
+  const properties = { ...matching(NOT_COPIED), ...target.acl };
   const from = {
     "x-amz-copy-source": pathOf(bucket, key) + (version ? `?versionId=${encode(version)}` : ""),
     "x-amz-copy-source-if-match": stored.get("etag") ?? "",
   };
   if (size <= COPY_OBJECT_MAX_BYTES) {
-    requireResult(await call("PUT", path, { headers: { ...from, ...matching(NOT_COPIED), ...target.condition } }));
+    requireResult(await call("PUT", path, { headers: { ...from, ...properties, ...target.condition } }));
     return;
   }
   const tagging = encodeQuery(Object.fromEntries(await tagsOf(bucket, key, version)));
-  const headers = { ...matching(NOT_COPIED), ...matching(METADATA), ...(tagging && { "x-amz-tagging": tagging }) };
+  const headers = { ...properties, ...matching(METADATA), ...(tagging && { "x-amz-tagging": tagging }) };
   const uploadId = read(parse((await call("POST", path, { query: { uploads: "" }, headers })).text), "UploadId");
   try {
     const partBytes = Math.max(PART_MIN_BYTES, Math.ceil(size / PARTS_MAX));

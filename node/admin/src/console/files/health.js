@@ -78,11 +78,8 @@ export function offers(node) {
 
 export const isUp = (/** @type {Node} */ node) => node.state === "this-node" || node.state === "connected";
 
-/** What tells a node from the others, in commands too. @param {Node | undefined} node @param {string} [id] */
-export function called(node, id = "") {
-  const short = shortId(node?.id ?? id);
-  return node?.name || (node?.host ? `${node.host} (${short})` : short);
-}
+/** The name of a node on every page, in the status and in commands. @param {Node | undefined} node @param {string} [id] */
+export const called = (node, id = "") => node?.name || shortId(node?.id ?? id);
 
 /** How much is missing, as far as that is known. @param {Missing} missing */
 export function amount({ at_least: least, at_most: most }) {

@@ -1,42 +1,33 @@
 // Bucket configurations that are lists of rules: lifecycle and CORS. Rules stay XML elements, so that saving one rule keeps
 // everything that the console does not understand.
 
-import { call, parse } from "./s3.js";
-import { nullOn } from "./versions.js";
+import { VARYING_MINIMUM_SIZE } from "./configuration.js";
+import { parse } from "./s3.js";
 
-/** @typedef {{ query: string, root: string, rule: string }} RuleSet */
+/** @typedef {{ root: string, rule: string }} RuleSet */
 
 /** @type {RuleSet} */
-export const LIFECYCLE = { query: "lifecycle", root: "LifecycleConfiguration", rule: "Rule" };
+export const LIFECYCLE = { root: "LifecycleConfiguration", rule: "Rule" };
 /** @type {RuleSet} */
-export const CORS = { query: "cors", root: "CORSConfiguration", rule: "CORSRule" };
-
-/** This lifecycle setting is a header, and a PUT without it resets it. */
-const MINIMUM_SIZE = "x-amz-transition-default-minimum-object-size";
+export const CORS = { root: "CORSConfiguration", rule: "CORSRule" };
 
 /** A parser would turn a literal carriage return into a line feed. @param {Element} element */
 export const serialize = (element) => new XMLSerializer().serializeToString(element).replaceAll("\r", "&#13;");
 
-/** @param {string} bucket @param {RuleSet} set */
-export async function loadRules(bucket, set) {
-  const response = await call("GET", `/${bucket}`, { query: { [set.query]: "" } }).catch(nullOn(404));
-  const rules = response ? [...parse(response.text).querySelectorAll(set.rule)] : [];
-  return { rules, minimumSize: response?.headers.get(MINIMUM_SIZE) };
-}
+/** @param {string} text @param {RuleSet} set */
+export const rulesIn = (text, set) => [...parse(text).querySelectorAll(set.rule)];
 
 /** Adds, replaces or removes one rule. The configuration is read again, because other rules may have changed.
- * @param {string} bucket @param {RuleSet} set
+ * @param {import("./configuration.js").Document} stored @param {RuleSet} set
  * @param {Element | undefined} old The rule as it was loaded, unless it is new.
  * @param {string} xml The new rule, or an empty text to remove the old one.
  */
-export async function saveRule(bucket, set, old, xml) {
-  const { rules, minimumSize } = await loadRules(bucket, set);
-  const texts = rules.map(serialize);
+export async function saveRule(stored, set, old, xml) {
+  const current = await stored.readAgain();
+  const texts = rulesIn(current, set).map(serialize);
   const index = old ? texts.indexOf(serialize(old)) : texts.length;
   if (index < 0) throw new Error("Another client has changed this rule. Reload the page to see the current rules.");
   const content = texts.toSpliced(index, 1, xml).join("");
-  const query = { [set.query]: "" };
-  if (!content) return call("DELETE", `/${bucket}`, { query });
-  const body = `<${set.root}>${content}</${set.root}>`;
-  return call("PUT", `/${bucket}`, { query, headers: minimumSize ? { [MINIMUM_SIZE]: minimumSize } : {}, body });
+  const suffix = current.endsWith(VARYING_MINIMUM_SIZE) ? VARYING_MINIMUM_SIZE : "";
+  return stored.save(content && `<${set.root}>${content}</${set.root}>${suffix}`);
 }

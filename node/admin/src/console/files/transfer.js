@@ -1,6 +1,7 @@
 // Copies and moves objects. S3 has no rename, so a move is a copy followed by a delete, and both are conditional: the copy
 // replaces only an object that the user confirmed, and the delete removes only the object that was copied.
 
+import { aclHeaders } from "./acl.js";
 import { COPY_OBJECT_MAX_BYTES, copyObject } from "./copy.js";
 import { call, head, parse, pathOf, read } from "./s3.js";
 import { expand } from "./selection.js";
@@ -72,10 +73,12 @@ async function runStep({ bucket, toBucket, isMove }, { from, to, replaces }, sto
   const stored = await head(bucket, from);
   const size = Number(stored.get("content-length"));
   if (isMove && size > COPY_OBJECT_MAX_BYTES) await requireNoAnnotations(bucket, from);
+  // Another bucket can have another owner and other rules for ACLs.
+  const acl = isMove && toBucket === bucket ? await aclHeaders(bucket, from) : {};
   try {
     /** @type {import("./sign.js").Texts} */
     const condition = replaces ? { "if-match": replaces } : { "if-none-match": "*" };
-    await copyObject({ bucket, key: from, stored }, { bucket: toBucket, key: to, condition }, () => {}, stop);
+    await copyObject({ bucket, key: from, stored }, { bucket: toBucket, key: to, condition, acl }, () => {}, stop);
   } catch (error) {
     if (!(error instanceof Refused) || error.status !== 412) throw error;
     // The status does not show whether the condition on the source or the one on the destination failed.

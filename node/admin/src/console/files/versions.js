@@ -6,8 +6,7 @@ import { Refused } from "./session.js";
 /**
  * @typedef {import("./s3.js").Item & { version: string, isCurrent: boolean, isDeleted: boolean }} Version `isDeleted`: it is a
  *   delete marker.
- * @typedef {{ mode: string, count: number, unit: string }} DefaultRetention `unit` is `Days` or `Years`.
- * @typedef {{ status: string, hasLock: boolean, retention: DefaultRetention | null }} Versioning `status` is `Enabled`,
+ * @typedef {{ status: string, hasLock: boolean }} Versioning `status` is `Enabled`,
  *   `Suspended`, or empty if the bucket never had versioning.
  */
 
@@ -16,15 +15,12 @@ const FOLDER_PAGE_NAMES = 200;
 const FOLDER_PAGE_REQUESTS = 10;
 
 /** @param {string} bucket @returns {Promise<Versioning>} */
-export async function loadVersioning(bucket) {
+async function loadVersioning(bucket) {
   const get = async (/** @type {string} */ name) =>
     parse((await call("GET", `/${bucket}`, { query: { [name]: "" } })).text);
   const status = read(await get("versioning"), "Status");
   const lock = status === "Enabled" ? await get("object-lock").catch(nullOn(404)) : null;
-  const rule = lock?.querySelector("DefaultRetention");
-  const unit = read(rule ?? undefined, "Years") ? "Years" : "Days";
-  const retention = rule ? { mode: read(rule, "Mode"), count: Number(read(rule, unit)), unit } : null;
-  return { status, hasLock: lock !== null, retention };
+  return { status, hasLock: lock !== null };
 }
 
 /** The versioning state, or null if the access key may not read it. @param {string} bucket */

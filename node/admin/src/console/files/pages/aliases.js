@@ -20,7 +20,7 @@ export function Aliases({ bucket, canEdit, reload }) {
     });
   };
   return html`<section class="card">
-    <h2>Aliases</h2>
+    <h3>Aliases</h3>
     <p class="hint">An alias is another name for this bucket, such as the domain of its website.</p>
     <ul class="rules">
       ${bucket.aliases.map(

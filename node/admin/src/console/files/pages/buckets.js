@@ -1,6 +1,7 @@
 // All buckets that the key may use; for operators, all that there are.
 
 import { ADDRESSED_HEADER } from "../addressing.js";
+import { otherCounts } from "../counts.js";
 import { call } from "../s3.js";
 import { admin } from "../session.js";
 import { bytes, count, date } from "../text.js";
@@ -16,9 +17,11 @@ import { LockWarning } from "./versioning.js";
  * @typedef {"permission" | "policy" | "acl" | "website"} Exposure
  * @typedef {{ key: string, name: string, writes: boolean }} Right
  * @typedef {{ name: string, owner: string, owner_name: string, created_ms: number, is_public: boolean, aliases: string[], rights: Right[],
- *   usage?: Usage, quota?: any, public_through?: Exposure[], blocks_public_access: boolean,
+ *   usage?: Usage, counts: import("../counts.js").Counts | null, quota?: any, public_through?: Exposure[], blocks_public_access: boolean,
  *   consistency: import("./consistency.js").Consistency, content_addressing: import("./consistency.js").Addressing | null }} BucketSummary
- * @typedef {BucketSummary & { website_scope: "bucket" | "policy", website_url: string | null, policy_warnings?: string[] }} BucketDetails
+ * @typedef {BucketSummary & { id: string, website_scope: "bucket" | "policy", website_url: string | null, policy_warnings: string[],
+ *   versioning: "enabled" | "suspended" | null, bucket_keys: string[], disabled_keys: string[],
+ *   object_lock: { default_retention: import("./versioning.js").DefaultRetention | null } | null }} BucketDetails
  */
 
 /** The settings that make a bucket public. @param {BucketSummary} bucket @returns {Exposure[]} */
@@ -127,7 +130,7 @@ function Buckets({ buckets, me }) {
           </th>
           ${
             hasUsage &&
-            html`<td class="number" data-label="Objects">${bucket.usage ? count(bucket.usage.objects) : ""}</td>
+            html`<td class="number" data-label="Objects"><${ObjectCount} bucket=${bucket} /></td>
               <td class="number" data-label="Size">${bucket.usage ? bytes(bucket.usage.bytes) : ""}</td>`
           }
           <td data-label="Owner">${bucket.owner === me.id ? "you" : html`<${Name} text=${bucket.owner_name || bucket.owner} />`}</td>
@@ -137,6 +140,13 @@ function Buckets({ buckets, me }) {
       )}
     </tbody>
   </table></div>`;
+}
+
+/** @param {{ bucket: BucketSummary }} props */
+function ObjectCount({ bucket: { usage, counts } }) {
+  if (!usage) return null;
+  const others = counts ? otherCounts(counts) : "including versions and K2V items";
+  return html`${count(counts?.current_objects ?? usage.objects)}${others && html`<div class="hint">${counts && "and "}${others}</div>`}`;
 }
 
 /** Buckets of others. @param {{ buckets: import("../main.js").MyBucket[] }} props */

@@ -6,6 +6,7 @@ import { bytes, duration, parseBytes, percent, shortId, some } from "../text.js"
 import { Copyable, Dialog, FormDialog, html, Live, Meter, Name, useDialog, useLoad } from "../ui.js";
 import { Bandwidth } from "./bandwidth.js";
 import { Staged } from "./staged.js";
+import { NodeName } from "./zones.js";
 
 /**
  * @typedef {import("../health.js").Node} Node
@@ -75,8 +76,9 @@ function Nodes({ layout, status, open }) {
       ${nodes.map(
         (node) => html`<tr key=${node.id}>
           <th scope="row">
-            <${Name} text=${node.host ?? "unknown"} /> <code class="hint" title=${node.id}>${shortId(node.id)}</code>
+            <${NodeName} node=${node} />
             ${node.tags.map((tag) => html` <span class="tag"><${Name} text=${tag} /></span>`)}
+            ${node.host && node.host !== node.name && html`<div class="hint">host <${Name} text=${node.host} /></div>`}
           </th>
           <td data-label="Zone">${node.zone && html`<${Name} text=${node.zone} />`}</td>
           <td data-label="State" title=${node.problem ?? ""}>
@@ -172,11 +174,17 @@ export async function invite(options, replacedId) {
     return ` --${name} ${value.startsWith("[") ? `'${value}'` : value}`;
   });
   const hints = [];
-  if (listeners.length > 0) hints.push(`The listen addresses are those of ${replaced ? "the old node" : "this console's node"}.`);
+  if (listeners.length > 0)
+    hints.push(`The listen addresses are those of ${replaced ? "the old node" : "this console's node"}.`);
   if (Object.values(source?.addresses ?? {}).some((address) => !PORTABLE_ADDRESS.test(address))) {
-    hints.push(replaced ? "Change them if the new machine has other IP addresses." : "Replace ADDRESS with the new machine's IP address.");
+    hints.push(
+      replaced
+        ? "Change them if the new machine has other IP addresses."
+        : "Replace ADDRESS with the new machine's IP address.",
+    );
   }
-  if (source?.has_certificates) hints.push("TLS certificates are not copied: the new node serves plain HTTP until you configure them.");
+  if (source?.has_certificates)
+    hints.push("TLS certificates are not copied: the new node serves plain HTTP until you configure them.");
   const { invitation } = await admin("POST", "/v1/invitations", { machines: 1, valid_s: DAY_S });
   return { text: `sudo trellis join ${invitation} ${options}${listeners.join("")}`, hint: hints.join(" ") };
 }

@@ -49,7 +49,7 @@ export function ReadMode({ bucket: { name, consistency }, reload }) {
     });
   };
   return html`<section class="card">
-    <h2>Read mode ${consistency.mode !== "linearizable" && html`<span class="tag">${consistency.mode}</span>`}</h2>
+    <h3>Read mode ${consistency.mode !== "linearizable" && html`<span class="tag">${consistency.mode}</span>`}</h3>
     <form onSubmit=${save}>
       <label>
         Mode of GET and HEAD
@@ -93,7 +93,7 @@ function Bounds({ consistency: { max_stale_s, offline_s }, isSigned, setSigned }
 /** @param {{ bucket: import("./buckets.js").BucketDetails }} props */
 export function ContentAddressing({ bucket: { name, content_addressing, consistency } }) {
   return html`<section class="card">
-    <h2>Content addressing <span class="tag">enabled</span></h2>
+    <h3>Content addressing <span class="tag">enabled</span></h3>
     <p class="hint">
       Every key ends in the SHA-256 of its object, and the console names uploaded files accordingly. Versioning, Object Lock and
       multipart uploads are not available.

@@ -10,10 +10,10 @@ const METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 /** @param {Element | undefined} rule @param {string} name */
 const values = (rule, name) => [...(rule?.querySelectorAll(name) ?? [])].map(({ textContent }) => textContent ?? "");
 
-/** @param {{ bucket: string }} props */
-export const Cors = ({ bucket }) =>
+/** @param {{ stored: import("../configuration.js").Document }} props */
+export const Cors = ({ stored }) =>
   html`<${RuleList}
-    bucket=${bucket}
+    stored=${stored}
     set=${CORS}
     title="CORS rules"
     hint="Allow web pages on other origins to send requests to this bucket. The first matching rule applies."

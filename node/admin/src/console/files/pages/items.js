@@ -5,12 +5,15 @@ import { bytes, count } from "../text.js";
 import { Checkbox, html, Name, Pager, Problem, useDialog, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { ItemDialog } from "./item.js";
+import { NoPermission } from "./objects.js";
 
 /** The length of the excerpt of a value in the list, in base64 characters. */
 const EXCERPT_CHARACTERS = 80;
 
 /** @param {import("./bucket.js").BucketProps} props */
-export function Items({ bucket, query }) {
+export function Items(props) {
+  const { me, bucket, mine, query } = props;
+  if (me.operator && !mine.reads) return html`<${NoPermission} ...${props} />`;
   const partition = query.get("partition");
   return partition
     ? html`<${PartitionItems} key=${partition} bucket=${bucket} partitionKey=${partition} />`

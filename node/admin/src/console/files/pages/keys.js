@@ -3,10 +3,10 @@
 import { admin } from "../session.js";
 import { bytes, count, date, parseBytes } from "../text.js";
 import { FormDialog, html, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
-import { SecretDialog, Who } from "./sharing.js";
+import { DisableDialog, SecretDialog, Who } from "./sharing.js";
 
 /** @typedef {{ id: string, name: string, created_ms: number, creates_buckets: boolean, operator?: boolean, ends_ms?: number,
- *   qualified_name?: string, parent?: string, suspended?: boolean,
+ *   qualified_name?: string, parent?: string, suspended?: boolean, disabled?: boolean,
  *   rate?: { requests?: number, bytes?: number } }} Key */
 
 /** @typedef {{ key: string, bucket: string, owns: boolean, reads: boolean, writes: boolean, in_policy: boolean }} Permission */
@@ -58,6 +58,10 @@ export function Keys({ me }) {
     await reload();
     return answer;
   };
+  const enable = async (/** @type {Key} */ { id }) => {
+    const { disabled } = await call("POST", `/${id}/enable`, undefined);
+    if (disabled) throw new Error("This key stays disabled until the bucket owner that created it is enabled.");
+  };
   const make = async (/** @type {FormData} */ form) => {
     const rights = { creates_buckets: form.has("creates"), ...(form.has("operator") && { operator: true }) };
     open({ made: await call("POST", "", { name: String(form.get("name")).trim(), ...rights }) });
@@ -79,7 +83,8 @@ export function Keys({ me }) {
           (key) => html`<tr key=${key.id}>
             <th scope="row">
               <${Who} id=${key.id} name=${key.qualified_name ?? key.name} me=${me} />
-              ${key.suspended && html` <span class="tag warning">suspended</span>`}
+              ${key.disabled && html` <span class="tag bad">disabled</span>`}
+              ${key.suspended && !key.disabled && html` <span class="tag warning">suspended</span>`}
               ${key.operator && html` <span class="tag warning">operator</span>`}
               ${limits(key) && html` <span class="tag">${limits(key)}</span>`}
             </th>
@@ -99,6 +104,12 @@ export function Keys({ me }) {
               <button type="button" class="quiet" onClick=${() => open({ end: key })}>Expiry…</button>
               <button type="button" class="quiet" onClick=${() => open({ limit: key })}>Rate limit…</button>
               <button type="button" class="quiet" onClick=${() => open({ renew: key })}>Rotate…</button>
+              ${
+                key.disabled
+                  ? html`<button type="button" class="quiet" disabled=${isBusy} onClick=${() => act(() => enable(key))}>Enable</button>`
+                  : key.id !== me.id &&
+                    html`<button type="button" class="quiet" onClick=${() => open({ disable: key })}>Disable…</button>`
+              }
               ${key.id !== me.id && html`<button type="button" class="quiet" onClick=${() => open({ remove: key })}>Delete…</button>`}
             </td>
           </tr>`,
@@ -114,6 +125,16 @@ export function Keys({ me }) {
       <//>`
     }
     ${dialog.made && html`<${SecretDialog} me=${me} made=${dialog.made} onClose=${close} />`}
+    ${
+      dialog.disable &&
+      html`<${DisableDialog}
+        name=${dialog.disable.name || dialog.disable.id}
+        save=${() => call("POST", `/${dialog.disable.id}/disable`, undefined)}
+        onClose=${close}
+      >
+        <p>The keys that it created as a bucket owner are disabled with it. The public access, websites and lifecycle rules of its buckets are not affected.</p>
+      <//>`
+    }
     ${
       dialog.end &&
       html`<${FormDialog}

@@ -2,13 +2,16 @@
 
 import { LIFECYCLE, serialize } from "../ruleset.js";
 import { inXml, listAll, parse, read } from "../s3.js";
-import { now } from "../session.js";
+import { admin, now } from "../session.js";
 import { bytes, count, some } from "../text.js";
 import { Dialog, html, Name, Problem, useAction, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { RuleList } from "./ruleset.js";
 
-/** @typedef {import("../sign.js").Texts} Texts */
+/**
+ * @typedef {import("../sign.js").Texts} Texts
+ * @typedef {import("../main.js").MyBucket} MyBucket
+ */
 
 const ACTIONS = /Expiration|Transition|AbortIncompleteMultipartUpload/;
 /** The place of each field of the editor in a rule. */
@@ -23,17 +26,25 @@ const FIELDS = {
 const IMPACT_PAGES = 10;
 const DAY_MS = 86_400_000;
 
-/** @param {{ bucket: string, isVersioned: boolean }} props */
-export const Lifecycle = ({ bucket, isVersioned }) =>
+/** @param {{ bucket: MyBucket, stored: import("../configuration.js").Document, isVersioned: boolean, isPaused: boolean }} props */
+export const Lifecycle = ({ bucket, stored, isVersioned, isPaused }) =>
   html`<${RuleList}
-    bucket=${bucket}
+    stored=${stored}
     set=${LIFECYCLE}
     title="Lifecycle rules"
     hint="Delete old objects, noncurrent versions and incomplete uploads automatically."
     summary=${Summary}
     editor=${Editor}
-    isVersioned=${isVersioned}
-  />`;
+    editorProps=${{ bucket, isVersioned }}
+  >
+    ${
+      isPaused &&
+      html`<p class="notice warning">
+        These rules are paused after a forced layout. Saving a change resumes all of them, and so does${" "}
+        <code>trellis bucket confirm-lifecycle ${bucket.name}</code>.
+      </p>`
+    }
+  <//>`;
 
 /** @param {Element | undefined} rule @returns {Texts} */
 const fieldsOf = (rule) => Object.fromEntries(Object.entries(FIELDS).map(([name, place]) => [name, read(rule, place)]));
@@ -135,7 +146,7 @@ const deletesData = (rule) =>
     "Expiration > Days, Expiration > Date, NoncurrentVersionExpiration, AbortIncompleteMultipartUpload",
   );
 
-/** @param {import("./ruleset.js").EditorProps & { isVersioned: boolean }} props */
+/** @param {import("./ruleset.js").EditorProps & { bucket: MyBucket, isVersioned: boolean }} props */
 function Editor({ bucket, rule, isVersioned, save, onClose }) {
   const [draft, setDraft] = useState(/** @type {ReturnType<typeof buildRule> | null} */ (null));
   const { isBusy, error, act } = useAction();
@@ -188,8 +199,20 @@ function Editor({ bucket, rule, isVersioned, save, onClose }) {
 
 const focus = (/** @type {HTMLElement | null} */ element) => element?.focus();
 
+/** A page of the objects below a prefix. An operator without read access gets it from the admin API.
+ * @param {MyBucket} bucket @param {string} prefix @param {string | null} cursor
+ * @returns {Promise<{ items: { size: number, modified: Date }[], next: string | null }>}
+ */
+async function listPage({ name, reads }, prefix, cursor) {
+  if (reads) return listAll(name, prefix, cursor);
+  /** @type {{ objects: { size: number, modified_ms: number }[], cursor: string | null }} */
+  const page = await admin("POST", `/v1/buckets/${name}/search`, { query: "size >= 0", prefix, cursor });
+  const items = page.objects.map(({ size, modified_ms: modifiedMs }) => ({ size, modified: new Date(modifiedMs) }));
+  return { items, next: page.cursor };
+}
+
 /** Counts the current objects that are already old enough to expire. Tags are not evaluated.
- * @param {string} bucket @param {Element} rule
+ * @param {MyBucket} bucket @param {Element} rule
  */
 async function countExpired(bucket, rule) {
   const [days, date] = [Number(read(rule, "Expiration > Days")), Date.parse(read(rule, "Expiration > Date"))];
@@ -197,7 +220,7 @@ async function countExpired(bucket, rule) {
   const smaller = Number(read(rule, "ObjectSizeLessThan") || Infinity);
   const found = { scanned: 0, objects: 0, bytes: 0, next: /** @type {string | null} */ (null) };
   for (let pages = 0; pages < IMPACT_PAGES && (pages === 0 || found.next); pages++) {
-    const page = await listAll(bucket, read(rule, "Prefix"), found.next);
+    const page = await listPage(bucket, read(rule, "Prefix"), found.next);
     for (const { size, modified } of page.items) {
       const expiry = days ? modified.getTime() + days * DAY_MS : date;
       if (expiry > now() || size <= larger || size >= smaller) continue;
@@ -210,7 +233,7 @@ async function countExpired(bucket, rule) {
   return found;
 }
 
-/** @param {{ bucket: string, rule: Element, isVersioned: boolean }} props */
+/** @param {{ bucket: MyBucket, rule: Element, isVersioned: boolean }} props */
 function Impact({ bucket, rule, isVersioned }) {
   const expires = rule.querySelector("Expiration > Days, Expiration > Date") !== null;
   const { value: found, error } = useLoad(async () => (expires ? countExpired(bucket, rule) : null), [rule]);

@@ -72,7 +72,7 @@ function encryptionOf(headers) {
 }
 
 /** @param {{ pairs: string[][] }} props */
-const Facts = ({ pairs }) =>
+export const Facts = ({ pairs }) =>
   html`<dl class="facts">
     ${pairs.map(([name, value]) => html`<dt><${Name} text=${name} /></dt><dd><${Name} text=${value} /></dd>`)}
   </dl>`;

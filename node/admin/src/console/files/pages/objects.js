@@ -30,7 +30,7 @@ const QUERY_EXAMPLE = 'tags.project = "moon" AND size > 65536';
 
 /** @param {import("./bucket.js").BucketProps} props */
 export function Objects(props) {
-  const { me, bucket, mine, query, refreshMe } = props;
+  const { bucket, mine, query } = props;
   const { value, error } = useLoad(async () => (mine.reads ? visibleVersioning(bucket) : null), [bucket, mine.reads]);
   const [showsDeleted, setShowsDeleted] = useState(false);
   const [order, setOrder] = useState(/** @type {Order} */ ({ column: "name", isDescending: false }));
@@ -47,19 +47,17 @@ export function Objects(props) {
         setOrder=${setOrder}
       />`;
   }
-  const allow = async () => {
-    await admin("POST", `/v1/buckets/${bucket}/rights`, { key: me.id, change: "allow-write" });
-    await refreshMe();
-  };
-  return html`<${NotMine} allow=${me.operator && allow} />`;
+  return html`<${NoPermission} ...${props} />`;
 }
 
-/** @param {{ allow: false | (() => Promise<void>) }} props */
-function NotMine({ allow }) {
+/** @param {import("./bucket.js").BucketProps} props */
+export function NoPermission({ me, bucket, refreshMe }) {
   const { isBusy, error, act } = useAction();
+  const allow = () =>
+    admin("POST", `/v1/buckets/${bucket}/rights`, { key: me.id, change: "allow-write" }).then(refreshMe);
   return html`<p>Your access key has no permissions for this bucket.</p>
     <${Problem} error=${error} />
-    ${allow && html`<button type="button" disabled=${isBusy} onClick=${() => act(allow)}>Grant my key read and write access</button>`}`;
+    ${me.operator && html`<button type="button" disabled=${isBusy} onClick=${() => act(allow)}>Grant my key read and write access</button>`}`;
 }
 
 /** `versioning` is null unless the bucket can have versions.

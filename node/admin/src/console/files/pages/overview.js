@@ -1,5 +1,6 @@
 // The verdict on the cluster, its problems, and its main figures.
 
+import { describeContent } from "../counts.js";
 import { amount, called, isUp, POLL_SECONDS, VERDICTS, verdictOf } from "../health.js";
 import { admin } from "../session.js";
 import { bytes, duration, percent, sentence, shortId, some } from "../text.js";
@@ -10,7 +11,7 @@ import { ZoneMap } from "./zones.js";
 /**
  * @typedef {import("../health.js").Status} Status
  * @typedef {import("./cluster.js").Layout} Layout
- * @typedef {{ buckets: number, objects: number, bytes: number }} Usage
+ * @typedef {{ buckets: number, content: string, bytes: number }} Usage
  */
 
 /** Listing all buckets costs more than the status, so their sizes are polled less often. */
@@ -22,9 +23,8 @@ async function loadUsage() {
   /** @type {import("./buckets.js").BucketSummary[]} */
   const buckets = await admin("GET", "/v1/buckets");
   if (!buckets.every(({ usage }) => usage)) return null;
-  const sum = (/** @type {"objects" | "bytes"} */ field) =>
-    buckets.reduce((sum, { usage }) => sum + (usage?.[field] ?? 0), 0);
-  return { buckets: buckets.length, objects: sum("objects"), bytes: sum("bytes") };
+  const size = buckets.reduce((sum, { usage }) => sum + (usage?.bytes ?? 0), 0);
+  return { buckets: buckets.length, content: describeContent(buckets), bytes: size };
 }
 
 /** @param {import("../main.js").PageProps} props */
@@ -62,7 +62,7 @@ const Totals = ({ usage }) => html`<section class="card">
   <h3>Stored data</h3>
   <p class="figure">${usage ? bytes(usage.bytes) : "–"}</p>
   <p class="hint">
-    ${usage ? `${some(usage.objects, "object")} in ${some(usage.buckets, "bucket")}, including noncurrent versions.` : "The totals are not available."}
+    ${usage ? `${some(usage.buckets, "bucket")} with ${usage.content}.` : "The totals are not available."}
   </p>
 </section>`;
 

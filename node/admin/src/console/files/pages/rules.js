@@ -1,31 +1,42 @@
 // The default encryption and the policy of a bucket.
 
 import { call, inXml, parse, read } from "../s3.js";
-import { Refused } from "../session.js";
 import { formatJson } from "../text.js";
-import { html, Problem, SaveButton, useAction, useLoad } from "../ui.js";
+import { html, Name, Problem, SaveButton, useAction, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
+import { nullOn } from "../versions.js";
 import { TemplateDialog } from "./templates.js";
 
-/** A document that a bucket may have or not. @param {string} bucket @param {string} name */
-async function load(bucket, name) {
-  try {
-    return (await call("GET", `/${bucket}`, { query: { [name]: "" } })).text;
-  } catch (error) {
-    if (error instanceof Refused && error.status === 404) return "";
-    throw error;
-  }
-}
+/** @typedef {import("../configuration.js").Configuration} Configuration */
 
-/** Replaces such a document; an empty text takes it away. @param {string} bucket @param {string} name @param {string} body */
-const save = (bucket, name, body) => call(body ? "PUT" : "DELETE", `/${bucket}`, { query: { [name]: "" }, body });
+const ENCRYPTION = { encryption: "" };
+
+/** @param {{ bucket: import("../main.js").MyBucket, configuration: Configuration }} props */
+export const Encryption = ({ bucket, configuration }) =>
+  bucket.owns
+    ? html`<${EncryptionForm} bucket=${bucket.name} />`
+    : html`<${EncryptionSummary} configuration=${configuration} />`;
+
+/** @param {{ configuration: Configuration }} props */
+const EncryptionSummary = ({ configuration: { encryption, blocks_customer_keys: blocksCustomerKeys } }) =>
+  html`<section class="card">
+    <h3>Encryption ${encryption && html`<span class="tag">enabled</span>`}</h3>
+    <p>
+      ${encryption ? html`New objects are encrypted with <${Name} text=${encryption} />.` : "This bucket has no default encryption. The default of the nodes applies, if they have one."}
+      ${blocksCustomerKeys && " Customer-provided keys (SSE-C) are rejected."}
+    </p>
+    <p class="hint">Only the bucket's owner can change its encryption.</p>
+  </section>`;
 
 /** @param {{ bucket: string }} props */
-export function Encryption({ bucket }) {
+function EncryptionForm({ bucket }) {
   const { value, error, reload } = useLoad(async () => {
-    const rule = parse(await load(bucket, "encryption"));
+    const response = await call("GET", `/${bucket}`, { query: ENCRYPTION }).catch(nullOn(404));
+    const rule = parse(response?.text ?? "");
     return { isOn: read(rule, "SSEAlgorithm") !== "", key: read(rule, "KMSMasterKeyID") };
   }, [bucket]);
+  const save = (/** @type {string} */ body) =>
+    call(body ? "PUT" : "DELETE", `/${bucket}`, { query: ENCRYPTION, body }).then(reload);
   const { isBusy, isDone, error: failed, act } = useAction();
   if (!value) return html`<${Problem} error=${error} />`;
   const submit = (/** @type {SubmitEvent} */ event) => {
@@ -37,10 +48,10 @@ export function Encryption({ bucket }) {
       : "<SSEAlgorithm>AES256</SSEAlgorithm>";
     const rule = `<Rule><ApplyServerSideEncryptionByDefault>${how}</ApplyServerSideEncryptionByDefault></Rule>`;
     const body = `<ServerSideEncryptionConfiguration>${rule}</ServerSideEncryptionConfiguration>`;
-    void act(() => save(bucket, "encryption", body).then(reload));
+    void act(() => save(body));
   };
   return html`<section class="card">
-    <h2>Encryption ${value.isOn && html`<span class="tag">enabled</span>`}</h2>
+    <h3>Encryption ${value.isOn && html`<span class="tag">enabled</span>`}</h3>
     <p class="hint">Encrypts new objects at rest. Existing objects are not changed.</p>
     <form onSubmit=${submit}>
       <label>Encryption key <input name="key" placeholder="default key" defaultValue=${value.key} /></label>
@@ -49,7 +60,7 @@ export function Encryption({ bucket }) {
         <${SaveButton} isBusy=${isBusy} isDone=${isDone} label=${value.isOn ? "Save" : "Enable encryption"} />
         ${
           value.isOn &&
-          html`<button type="button" disabled=${isBusy} onClick=${() => act(() => save(bucket, "encryption", "").then(reload))}>
+          html`<button type="button" disabled=${isBusy} onClick=${() => act(() => save(""))}>
             Disable
           </button>`
         }
@@ -62,29 +73,23 @@ export function Encryption({ bucket }) {
 export const PolicyWarnings = ({ warnings }) =>
   warnings.map((warning) => html`<p class="notice warning">Bucket policy: ${warning}.</p>`);
 
-/** @param {{ bucket: string, warnings: string[], onSaved: () => void }} props */
-export function Policy({ bucket, warnings, onSaved }) {
-  const { value, error, reload } = useLoad(async () => {
-    const text = await load(bucket, "policy");
-    return { text: text && formatJson(text) };
-  }, [bucket]);
+/** @param {{ bucket: import("./buckets.js").BucketDetails, stored: import("../configuration.js").Document }} props */
+export function Policy({ bucket: { name: bucket, policy_warnings: warnings }, stored }) {
+  const savedText = stored.text && formatJson(stored.text);
   const [draft, setDraft] = useState(/** @type {string | null} */ (null));
   const [isChoosing, setChoosing] = useState(false);
-  const { isBusy, isDone, error: failed, act } = useAction();
-  if (!value) return html`<${Problem} error=${error} />`;
-  const text = draft ?? value.text;
+  const { isBusy, isDone, error, act } = useAction();
+  const text = draft ?? savedText;
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     void act(async () => {
-      await save(bucket, "policy", text.trim());
-      await reload();
+      await stored.save(text.trim());
       setDraft((latest) => (latest === draft ? null : latest));
-      onSaved();
     });
   };
   return html`<section class="card whole">
     <div class="row">
-      <h2>Bucket policy ${text !== value.text && html`<span class="tag warning">not saved</span>`}</h2>
+      <h3>Bucket policy ${text !== savedText && html`<span class="tag warning">not saved</span>`}</h3>
       <span class="push"></span>
       <button type="button" onClick=${() => setChoosing(true)}>Add from a template…</button>
     </div>
@@ -92,7 +97,7 @@ export function Policy({ bucket, warnings, onSaved }) {
     <${PolicyWarnings} warnings=${warnings} />
     <form onSubmit=${submit}>
       <textarea aria-label="Bucket policy" rows=${text ? 14 : 4} spellcheck="false" value=${text} onInput=${(/** @type {any} */ { target }) => setDraft(target.value)}></textarea>
-      <${Problem} error=${failed ?? error} />
+      <${Problem} error=${error} />
       <${SaveButton} isBusy=${isBusy} isDone=${isDone && draft === null} />
     </form>
     ${isChoosing && html`<${TemplateDialog} bucket=${bucket} policy=${text} onChange=${setDraft} onClose=${() => setChoosing(false)} />`}

@@ -1,28 +1,28 @@
 // A card that lists the rules of a bucket configuration, with buttons to add, edit and delete them.
 
-import { loadRules, saveRule } from "../ruleset.js";
-import { FormDialog, html, Problem, useDialog, useLoad } from "../ui.js";
+import { rulesIn, saveRule } from "../ruleset.js";
+import { FormDialog, html, useDialog } from "../ui.js";
 
-/** @typedef {{ bucket: string, rule?: Element, save: (xml: string) => Promise<void>, onClose: () => void }} EditorProps */
+/** @typedef {{ rule?: Element, save: (xml: string) => Promise<void>, onClose: () => void }} EditorProps */
 
-/** `summary` shows a `rule`, and `editor` is a dialog with EditorProps.
- * @param {{ bucket: string, set: import("../ruleset.js").RuleSet, title: string, hint: string,
- *   summary: (props: { rule: Element }) => any, editor: (props: any) => any, isVersioned?: boolean }} props
+/** `summary` shows a `rule`, and `editor` is a dialog with EditorProps and `editorProps`.
+ * @param {{ stored: import("../configuration.js").Document, set: import("../ruleset.js").RuleSet, title: string, hint: string,
+ *   summary: (props: { rule: Element }) => any, editor: (props: any) => any, editorProps?: object, children?: any }} props
  */
-export function RuleList({ bucket, set, title, hint, summary, editor, isVersioned }) {
-  const { value, error, reload } = useLoad(() => loadRules(bucket, set), [bucket]);
+export function RuleList({ stored, set, title, hint, summary, editor, editorProps, children }) {
+  const rules = rulesIn(stored.text, set);
   const { dialog, open, close } = useDialog();
-  const save = (/** @type {string} */ xml) => saveRule(bucket, set, dialog.rule, xml).then(reload);
+  const save = (/** @type {string} */ xml) => saveRule(stored, set, dialog.rule, xml);
   return html`<section class="card whole">
     <div class="row">
-      <h2>${title}</h2>
+      <h3>${title}</h3>
       <span class="push"></span>
-      <button type="button" disabled=${!value} onClick=${() => open({ edit: true })}>Add rule…</button>
+      <button type="button" onClick=${() => open({ edit: true })}>Add rule…</button>
     </div>
-    <p class="hint">${hint} ${value?.rules.length === 0 && "This bucket has no rules."}</p>
-    <${Problem} error=${error} />
+    <p class="hint">${hint} ${rules.length === 0 && "This bucket has no rules."}</p>
+    ${children}
     <ul class="rules">
-      ${value?.rules.map(
+      ${rules.map(
         (rule) => html`<li>
           <div class="push"><${summary} rule=${rule} /></div>
           <button type="button" class="quiet" onClick=${() => open({ edit: true, rule })}>Edit…</button>
@@ -30,7 +30,7 @@ export function RuleList({ bucket, set, title, hint, summary, editor, isVersione
         </li>`,
       )}
     </ul>
-    ${dialog.edit && html`<${editor} bucket=${bucket} rule=${dialog.rule} isVersioned=${isVersioned} save=${save} onClose=${close} />`}
+    ${dialog.edit && html`<${editor} ...${editorProps} rule=${dialog.rule} save=${save} onClose=${close} />`}
     ${
       dialog.remove &&
       html`<${FormDialog} title="Delete this rule?" button="Delete rule" isDanger=${true} save=${() => save("")} onClose=${close}>

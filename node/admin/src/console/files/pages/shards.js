@@ -66,14 +66,14 @@ function ShardTable({ shards, names }) {
     <td data-label="Shard"><code>${shortId(shard.id)}</code></td>
     <td data-label="Partition" class="number">${shard.partition}</td>
     <td data-label="Nodes">${names(shard.nodes)}</td>
-    <td data-label="Objects" class="number">${shard.objects === null ? "unknown" : count(shard.objects)}</td>
+    <td data-label="Objects and versions" class="number">${shard.objects === null ? "unknown" : count(shard.objects)}</td>
     <td data-label="Row size" class="number">${shard.row_bytes === null ? "unknown" : bytes(shard.row_bytes)}</td>
   </tr>`;
   return html`<div class="scroll"><table>
     <thead>
       <tr>
         <th>First key</th><th>Shard</th><th class="number">Partition</th><th>Nodes</th>
-        <th class="number">Objects</th><th class="number">Row size</th>
+        <th class="number">Objects and versions</th><th class="number">Row size</th>
       </tr>
     </thead>
     <tbody>${shards.map(row)}</tbody>

@@ -26,7 +26,16 @@ export function Sharing({ me, bucket }) {
     await reload();
   };
 
+  const setState = (/** @type {string} */ key, /** @type {"disable" | "enable"} */ action) =>
+    admin("POST", `/v1/buckets/${bucket}/keys/${key}/${action}`).then(reload);
+
   if (!value) return html`<${Problem} error=${error} />`;
+  const isDisabled = (/** @type {string} */ key) => value.disabled_keys.includes(key);
+  const stateTag = (/** @type {string} */ key) => isDisabled(key) && html` <span class="tag bad">disabled</span>`;
+  const stateButton = (/** @type {string} */ key, /** @type {string} */ name) =>
+    isDisabled(key)
+      ? html`<button type="button" class="quiet" disabled=${isBusy} onClick=${() => act(() => setState(key, "enable"))}>Enable</button>`
+      : html`<button type="button" class="quiet" onClick=${() => open({ disable: key, name })}>Disable…</button>`;
   return html`
     <div class="bar">
       <h2>Permissions</h2>
@@ -39,13 +48,13 @@ export function Sharing({ me, bucket }) {
       <thead><tr><th>Access key</th><th>Permissions</th><th><span class="unseen">Actions</span></th></tr></thead>
       <tbody>
         <tr>
-          <th scope="row"><${Who} id=${value.owner} name=${value.owner_name} me=${me} /></th>
+          <th scope="row"><${Who} id=${value.owner} name=${value.owner_name} me=${me} />${stateTag(value.owner)}</th>
           <td data-label="Permissions">full control (owner)</td>
           <td></td>
         </tr>
         ${value.rights.map(
           ({ key, name, writes }) => html`<tr key=${key}>
-            <th scope="row"><${Who} id=${key} name=${name} me=${me} /></th>
+            <th scope="row"><${Who} id=${key} name=${name} me=${me} />${stateTag(key)}</th>
             <td data-label="Permissions">
               <select
                 aria-label=${`Permissions of ${name || key}`}
@@ -58,6 +67,7 @@ export function Sharing({ me, bucket }) {
               </select>
             </td>
             <td class="actions">
+              ${value.bucket_keys.includes(key) && key !== me.id && stateButton(key, name || key)}
               <button type="button" class="quiet" disabled=${isBusy} onClick=${() => act(() => change(key, "deny-all"))}>
                 Revoke
               </button>
@@ -70,6 +80,7 @@ export function Sharing({ me, bucket }) {
     <${PublicAccess} bucket=${value} change=${change} reload=${reload} />
 
     ${dialog.friend && html`<${FriendDialog} invite=${invite} onClose=${close} />`}
+    ${dialog.disable && html`<${DisableDialog} name=${dialog.name} save=${() => setState(dialog.disable, "disable")} onClose=${close} />`}
     ${dialog.key && html`<${KeyDialog} bucket=${value} allow=${change} onClose=${close} />`}
     ${dialog.made && html`<${SecretDialog} me=${me} made=${dialog.made} bucket=${bucket} onClose=${close} />`}
   `;
@@ -116,6 +127,13 @@ function PublicAccess({ bucket, change, reload }) {
 export const Who = ({ id, name, me }) => html`
   ${name && html`<${Name} text=${name} /> `}<code class="hint">${id}</code>${id === me.id && html` <span class="tag">you</span>`}
 `;
+
+/** @param {{ name: string, save: () => Promise<unknown>, onClose: () => void, children?: any }} props */
+export const DisableDialog = ({ name, save, onClose, children }) =>
+  html`<${FormDialog} title=${html`Disable <${Name} text=${name} />?`} button="Disable" isDanger=${true} save=${save} onClose=${onClose}>
+    <p>Its requests and presigned URLs are rejected until you enable it again. The key keeps its secret and its permissions.</p>
+    ${children}
+  <//>`;
 
 const Right = () => html`<fieldset>
   <legend>Permissions</legend>

@@ -2,7 +2,7 @@
 
 import { called } from "../health.js";
 import { admin } from "../session.js";
-import { bytes, duration, shortId } from "../text.js";
+import { bytes, duration } from "../text.js";
 import { html, Problem, useAction, useLoad } from "../ui.js";
 import { Blocking, inZones } from "./cluster.js";
 
@@ -85,7 +85,7 @@ function Effects({ preview, name }) {
       <tbody>
         ${nodes.map(
           ({ id, before, after }) => html`<tr key=${id}>
-            <th scope="row" title=${id}>${name(id) || shortId(id)}</th>
+            <th scope="row" title=${id}>${name(id)}</th>
             <td class="number">${before}</td>
             <td class="number">${after}</td>
           </tr>`,

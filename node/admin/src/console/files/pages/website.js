@@ -1,11 +1,10 @@
 // The website settings of a bucket.
 
 import { serialize } from "../ruleset.js";
-import { call, inXml, isHere, parse, read } from "../s3.js";
+import { inXml, isHere, parse, read } from "../s3.js";
 import { some } from "../text.js";
 import { Checkbox, FormDialog, html, Name, Problem, SaveButton, useAction, useDialog, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
-import { nullOn } from "../versions.js";
 import { loadBucket } from "./buckets.js";
 
 /** The URLs of a website. A bucket name or alias that is a domain name is also a host name of the website.
@@ -35,14 +34,18 @@ function WebsiteUrls({ bucket }) {
   `;
 }
 
-/** What the website of a bucket publishes. It is loaded whenever it is shown. @param {{ bucket: string }} props */
+/** A confirmation must not rely on the state that the page loaded earlier. @param {{ name: string }} props */
+function CurrentWebsiteScope({ name }) {
+  const { value, error } = useLoad(() => loadBucket(name), [name]);
+  return value ? html`<${WebsiteScope} bucket=${value} />` : html`<${Problem} error=${error} />`;
+}
+
+/** What the website of a bucket publishes. @param {{ bucket: import("./buckets.js").BucketDetails }} props */
 function WebsiteScope({ bucket }) {
-  const { value, error } = useLoad(() => loadBucket(bucket), [bucket]);
-  if (!value) return html`<${Problem} error=${error} />`;
-  if (value.blocks_public_access) {
+  if (bucket.blocks_public_access) {
     return html`<p class="notice">Public access to this bucket is blocked, so a website serves nothing until you unblock it.</p>`;
   }
-  return value.website_scope === "policy"
+  return bucket.website_scope === "policy"
     ? html`<p class="notice">
         The bucket policy grants anonymous reads, so a website serves only the objects that the policy grants. If you remove
         that grant, the website publishes the whole bucket.
@@ -53,23 +56,20 @@ function WebsiteScope({ bucket }) {
       </p>`;
 }
 
-const QUERY = { website: "" };
-
-/** The website configuration, or the defaults for a new one. @param {string} bucket */
-async function loadWebsite(bucket) {
-  const response = await call("GET", `/${bucket}`, { query: QUERY }).catch(nullOn(404));
-  const xml = response ? parse(response.text) : undefined;
+/** The website configuration, or the defaults for a new one. @param {string} text */
+function parseWebsite(text) {
+  const xml = parse(text);
   return {
-    isOn: response !== null,
+    isOn: text !== "",
     index: read(xml, "IndexDocument > Suffix") || "index.html",
     error: read(xml, "ErrorDocument > Key"),
     host: read(xml, "RedirectAllRequestsTo > HostName"),
     protocol: read(xml, "RedirectAllRequestsTo > Protocol"),
-    rules: [...(xml?.querySelectorAll("RoutingRule") ?? [])].map(serialize),
+    rules: [...xml.querySelectorAll("RoutingRule")].map(serialize),
   };
 }
 
-/** @typedef {Awaited<ReturnType<typeof loadWebsite>>} Configuration */
+/** @typedef {ReturnType<typeof parseWebsite>} Configuration */
 
 /** An XML element, or nothing if it would be empty. @param {string} name @param {string} content */
 const element = (name, content) => content && `<${name}>${content}</${name}>`;
@@ -111,21 +111,17 @@ function Fields({ stored: { index, error, host, protocol, rules } }) {
   `;
 }
 
-/** @param {{ bucket: string, details: import("./buckets.js").BucketDetails | null, policyVersion: number }} props */
-export function Website({ bucket, details, policyVersion }) {
-  const { value, error, reload } = useLoad(() => loadWebsite(bucket), [bucket]);
+/** @param {{ bucket: import("./buckets.js").BucketDetails, stored: import("../configuration.js").Document }} props */
+export function Website({ bucket, stored }) {
+  const value = parseWebsite(stored.text);
   const { dialog, open, close } = useDialog();
-  const { isBusy, isDone, error: failed, act } = useAction();
-  if (!value) return html`<${Problem} error=${error} />`;
-  const requireUnchanged = async () => {
-    if (JSON.stringify(await loadWebsite(bucket)) === JSON.stringify(value)) return;
-    throw new Error("Another client has changed the website settings. Reload the page to see them.");
-  };
+  const { isBusy, isDone, error, act } = useAction();
   /** An empty body disables the website. @param {string} body */
   const store = async (body) => {
-    await requireUnchanged();
-    await call(body ? "PUT" : "DELETE", `/${bucket}`, { query: QUERY, body });
-    await reload();
+    if ((await stored.readAgain()) !== stored.text) {
+      throw new Error("Another client has changed the website settings. Reload the page to see them.");
+    }
+    await stored.save(body);
   };
   const save = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
@@ -138,14 +134,14 @@ export function Website({ bucket, details, policyVersion }) {
   };
   const disable = () => (value.rules.length ? open({ discard: "Disable", body: "" }) : act(() => store("")));
   return html`<section class="card">
-    <h2>Website hosting ${value.isOn && html`<span class="tag">enabled</span>`}</h2>
-    ${value.isOn && details && html`<${WebsiteUrls} bucket=${details} />`}
-    ${!value.host && html`<${WebsiteScope} key=${policyVersion} bucket=${bucket} />`}
+    <h3>Website hosting ${value.isOn && html`<span class="tag">enabled</span>`}</h3>
+    ${value.isOn && html`<${WebsiteUrls} bucket=${bucket} />`}
+    ${!value.host && html`<${WebsiteScope} bucket=${bucket} />`}
     ${
       dialog.publish &&
       html`<${FormDialog} title="Enable website hosting?" button="Enable" save=${() => store(dialog.publish)} onClose=${close}>
         ${value.host && html`<p>Requests are no longer redirected to <${Name} text=${value.host} />.</p>`}
-        <${WebsiteScope} bucket=${bucket} />
+        <${CurrentWebsiteScope} name=${bucket.name} />
       <//>`
     }
     ${
@@ -155,8 +151,8 @@ export function Website({ bucket, details, policyVersion }) {
       <//>`
     }
     <form onSubmit=${save}>
-      <${Fields} stored=${value} />
-      <${Problem} error=${failed ?? error} />
+      <${Fields} key=${stored.text} stored=${value} />
+      <${Problem} error=${error} />
       <div class="row">
         <${SaveButton} isBusy=${isBusy} isDone=${isDone} label=${value.isOn ? "Save" : "Enable website…"} />
         ${value.isOn && html`<button type="button" disabled=${isBusy} onClick=${disable}>Disable</button>`}

@@ -1,6 +1,6 @@
 // A map of the zones and their nodes, as seen from the node that serves the console.
 
-import { DISK, isDiskFine, isUp, LINK, offers } from "../health.js";
+import { called, DISK, isDiskFine, isUp, LINK, offers } from "../health.js";
 import { milliseconds, shortId, some } from "../text.js";
 import { html, Name } from "../ui.js";
 
@@ -41,13 +41,17 @@ export function ZoneMap({ status, sources }) {
   </div>`;
 }
 
+/** The name of a node, with its ID unless that is the name. @param {{ node: Node }} props */
+export const NodeName = ({ node }) =>
+  html`<${Name} text=${called(node)} />${node.name && html` <code class="hint" title=${node.id}>${shortId(node.id)}</code>`}`;
+
 /** @param {{ node: Node, health: ReturnType<typeof healthOf>, version: string | null }} props */
 function Tile({ node, health: { style, text }, version }) {
   const roundTrip = isUp(node) && node.round_trip_ms !== null && milliseconds(node.round_trip_ms);
   return html`<li class="node">
     <span class="sign ${style}" aria-hidden="true">${SIGNS[style]}</span>
     <div class="push">
-      <${Name} text=${node.host ?? "unknown"} /> <code class="hint" title=${node.id}>${shortId(node.id).slice(0, 8)}</code>
+      <${NodeName} node=${node} />
       <div class="hint"><span class=${style}>${text}</span> · ${offers(node)}${version && ` · ${version}`}</div>
     </div>
     ${node.state === "this-node" ? html`<span class="tag">this node</span>` : roundTrip && html`<span class="tag" title="Round-trip time">⇄ ${roundTrip}</span>`}

@@ -1,0 +1,84 @@
+// The cards that empty or delete a bucket.
+
+import { call } from "../s3.js";
+import { admin } from "../session.js";
+import { some } from "../text.js";
+import { FormDialog, html, Name, useDialog, useUnmountSignal } from "../ui.js";
+import { useState } from "../vendor/hooks.mjs";
+import { EmptyBucketDialog } from "./delete.js";
+
+/**
+ * @typedef {import("../main.js").MyBucket} MyBucket
+ * @typedef {{ bucket: import("./buckets.js").BucketDetails, onDone: () => Promise<void> }} ItemProps
+ */
+
+/** @param {{ bucket: MyBucket, isVersioned: boolean, onDone: () => Promise<void> }} props */
+export function EmptyBucket({ bucket: { name, reads, writes }, isVersioned, onDone }) {
+  const { dialog, open, close } = useDialog();
+  return html`<section class="card">
+    <h3>Empty bucket</h3>
+    <p class="hint">
+      Permanently deletes all objects${isVersioned && ", noncurrent versions and delete markers"}.
+      ${!(reads && writes) && html` Your key needs <a href="#/buckets/${name}/sharing">read and write access</a> first.`}
+    </p>
+    <button type="button" class="danger" disabled=${!(reads && writes)} onClick=${() => open({ empty: true })}>Empty…</button>
+    ${dialog.empty && html`<${EmptyBucketDialog} bucket=${name} onDone=${onDone} onClose=${close} />`}
+  </section>`;
+}
+
+/** @param {ItemProps} props */
+export function DeleteItems({ bucket, onDone }) {
+  const { dialog, open, close } = useDialog();
+  return html`<section class="card">
+    <h3>Delete K2V items</h3>
+    <p class="hint">Permanently deletes all K2V items. Objects are kept.</p>
+    <button type="button" class="danger" onClick=${() => open({ confirm: true })}>Delete items…</button>
+    ${dialog.confirm && html`<${DeleteItemsDialog} bucket=${bucket} onDone=${onDone} onClose=${close} />`}
+  </section>`;
+}
+
+/** @param {ItemProps & { onClose: () => void }} props */
+function DeleteItemsDialog({ bucket: { name, id }, onDone, onClose }) {
+  const [deleted, setDeleted] = useState(0);
+  const closed = useUnmountSignal();
+  const run = async (/** @type {FormData} */ form) => {
+    if (String(form.get("name")).trim() !== name) throw new Error(`Enter “${name}” to confirm.`);
+    try {
+      let cursor = null;
+      do {
+        /** @type {{ items: number, cursor: object | null }} */
+        const page = await admin("POST", `/v1/buckets/${name}/delete-items`, { id, cursor });
+        setDeleted((before) => before + page.items);
+        cursor = page.cursor;
+      } while (cursor && !closed.aborted);
+    } finally {
+      await onDone();
+    }
+  };
+  return html`<${FormDialog} title="Delete all K2V items of ${name}?" button="Delete items" isDanger=${true} save=${run} onClose=${onClose}>
+    <p>K2V items have no versions, so <strong>this cannot be undone</strong>. Closing this dialog stops the deletion.</p>
+    <label>Enter the name of the bucket to confirm <input name="name" required autofocus spellcheck="false" autocapitalize="off" /></label>
+    <p role="status">${deleted > 0 && `${some(deleted, "item")} deleted`}</p>
+  <//>`;
+}
+
+/** @param {{ bucket: MyBucket, onDone: () => Promise<void> }} props */
+export function DeleteBucket({ bucket: { name, owns }, onDone }) {
+  const { dialog, open, close } = useDialog();
+  const remove = async () => {
+    await (owns ? call("DELETE", `/${name}`) : admin("DELETE", `/v1/buckets/${name}`));
+    location.hash = "/buckets";
+    await onDone();
+  };
+  return html`<section class="card">
+    <h3>Delete bucket</h3>
+    <p class="hint">The bucket must be empty. Incomplete multipart uploads are aborted.</p>
+    <button type="button" class="danger" onClick=${() => open({ confirm: true })}>Delete bucket…</button>
+    ${
+      dialog.confirm &&
+      html`<${FormDialog} title=${html`Delete <${Name} text=${name} />?`} button="Delete" isDanger=${true} save=${remove} onClose=${close}>
+        <p>The bucket name becomes available to other users.</p>
+      <//>`
+    }
+  </section>`;
+}
