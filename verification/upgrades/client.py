@@ -22,6 +22,8 @@ class Request:
     headers: dict[str, str] = field(default_factory=dict)
     body: bytes = b""
     service: str = "s3"
+    # The variables that replace those of the first access key.
+    credentials: dict[str, str] = field(default_factory=dict)
 
     def __str__(self) -> str:
         return f"{self.method} {self.path} {self.query or ''}".rstrip()
@@ -99,7 +101,8 @@ class Client:
 
     def signed_headers(self, request: Request, host: str, query: str) -> dict[str, str]:
         """The headers with Signature Version 4. Paths must not need escaping."""
-        credentials, now = self.cluster.credentials, time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+        credentials = self.cluster.credentials | request.credentials
+        now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         payload = hashlib.sha256(request.body).hexdigest()
         headers = request.headers | {"host": host, "x-amz-date": now, "x-amz-content-sha256": payload}
         names = ";".join(sorted(headers))
