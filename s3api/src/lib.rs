@@ -41,9 +41,10 @@ pub use front::portal;
 pub use http::connection::{network, port, proxy, tls};
 pub use store::ObjectStore;
 
-/// The functions with which a store keeps its reads within the server's memory budget. They have no effect outside a
-/// request.
+/// The functions with which a store keeps its data within the server's memory budget. They have no effect outside a
+/// server.
 pub mod budget {
+    pub use crate::http::budget::buffers::{BufferMemory, share_buffer_memory, try_reserve_buffer};
     pub use crate::http::budget::meter::{record_received, record_waiting};
     pub use crate::http::budget::transfer::{READ_MIN_BYTES, read_size};
 }

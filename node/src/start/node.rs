@@ -22,6 +22,7 @@ use trellis_config::shared::{ListenAddresses, SharedSettings};
 use trellis_env::advice::advice;
 use trellis_env::{Boxed, Env, audit, seeded};
 use trellis_link::{ClusterSecret, Mesh, MeshConfig, Network};
+use trellis_s3api::budget;
 use trellis_s3api::port::Port;
 use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_spec::layout::Layout;
@@ -194,6 +195,8 @@ impl Node {
         );
         audit::log_queued(storage_dir.path());
         let status_interval = Duration::from_millis(settings.limits.greet_interval_ms);
+        let limits = &settings.limits;
+        budget::share_buffer_memory((limits.blocks_in_flight_bytes).saturating_add(limits.download_ahead_bytes));
         let cluster_id = layout.hash();
         let parts = NodeParts {
             id: name.id(),

@@ -15,12 +15,11 @@ use super::{Payload, Trailer};
 use crate::body::{Body, BodyItem, ByteSource, DeclaredChecksum, Expected};
 use crate::checksum::Algorithm;
 use crate::error::BodyError;
-use crate::http::connection::now;
+use crate::http::budget::document::{Buffer, Coverage};
 use crate::http::error::{Code, S3Error};
 use crate::http::form::{self, Form};
 use crate::http::headers;
 use crate::http::raw_body::RawBody;
-use crate::http::xml::budget::BUDGET;
 use crate::object::PUT_MAX_BYTES;
 
 /// The body of a request before an operation reads it.
@@ -57,8 +56,20 @@ impl UnreadBody {
         }
     }
 
-    /// Reads a whole document into memory. It counts against the [`BUDGET`] until the result is dropped.
+    /// Reads a whole document into memory. It and its parsed form count against the memory budget until the result is
+    /// dropped.
     pub(crate) async fn document(self, headers: &HeaderMap, limit_bytes: u64) -> Result<Bytes, S3Error> {
+        self.read_to_end(headers, limit_bytes, Coverage::Parsed).await
+    }
+
+    /// Like [`UnreadBody::document`], for any coverage.
+    pub(crate) async fn read_to_end(
+        self,
+        headers: &HeaderMap,
+        limit_bytes: u64,
+        coverage: Coverage,
+    ) -> Result<Bytes, S3Error> {
+        let mut buffer = Buffer::new(self.raw_body.requester(), coverage);
         let too_large =
             || S3Error::new(Code::MaxMessageLengthExceeded).field("MaxMessageLengthBytes", limit_bytes.to_string());
         let mut body = self.body(headers)?;
@@ -66,16 +77,19 @@ impl UnreadBody {
         if size_max > limit_bytes {
             return Err(too_large());
         }
-        let buffer = BUDGET.buffer(usize::try_from(size_max).map_err(|_| too_large())?, now());
+        let size_max = usize::try_from(size_max).map_err(|_| too_large())?;
+        if body.declared_size().is_some() {
+            buffer.grow(size_max).await?;
+        }
         let mut received = 0;
         while let BodyItem::Data(chunk) = body.next().await? {
             received += chunk.len() as u64;
             if received > limit_bytes {
                 return Err(too_large());
             }
-            buffer.append(&chunk, now())?;
+            buffer.append(&chunk, size_max).await?;
         }
-        buffer.into_bytes()
+        Ok(buffer.into_bytes())
     }
 
     /// Reads a browser form up to its file.

@@ -11,6 +11,7 @@ pub mod fuzzing;
 mod k2v;
 pub mod portal;
 mod probes;
+mod protocol;
 mod serve;
 pub mod website;
 
@@ -103,7 +104,7 @@ impl ServerState {
     /// Handles one request.
     async fn handle(self: &Arc<Self>, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         let (parts, incoming) = request.into_parts();
-        let mut raw_body = RawBody::new(incoming, &parts.headers, activity);
+        let mut raw_body = RawBody::new(incoming, &parts, activity);
         raw_body.details.peer = parts.extensions.get().copied().unwrap_or_default();
         let request_id = self.request_id();
         raw_body.details.request_id = request_id.as_str().into();
@@ -143,7 +144,7 @@ impl ServerState {
             (None, Err(error)) => Box::pin(self.has_cors_after_error(error, uri, host)).await,
             (has_cors, _) => has_cors.unwrap_or(false),
         };
-        let mut response = respond(result, response_context);
+        let mut response = raw_body.charge_response(respond(result, response_context));
         if has_cors {
             cors::vary_by_origin(response.headers_mut());
         }
@@ -237,6 +238,7 @@ impl ServerState {
         let headers = request::with_query_headers(parts.headers, &query)?;
         let operation = Operation::from_request(&parts.method, &target, &query, &headers)?;
         raw_body.details.record_operation(operation.name);
+        raw_body.open_account(parent.as_ref().unwrap_or(&identity.caller), operation.name);
         let context = RequestContext::new(operation, parts.extensions.get(), now);
         if identity.caller == Caller::Anonymous && operation.support == Support::Refused && !operation.is_form() {
             return Err(Code::AccessDenied.into());

@@ -28,6 +28,7 @@ use crate::auth::source::UnreadBody;
 use crate::auth::{self, Payload};
 use crate::bucket::{AccessKey, Caller, Credential};
 use crate::error::StoreError;
+use crate::http::budget::account::Account;
 use crate::http::budget::meter;
 use crate::http::connection::activity::Activity;
 use crate::http::connection::peer::Peer;
@@ -162,7 +163,12 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
 
     /// Calls the application. An authenticated GET can read any amount from the store, so its reads are charged to the
     /// memory budget.
-    async fn respond(&self, parts: &Parts, request: Result<PortalRequest, S3Error>) -> Response<Bytes> {
+    async fn respond(
+        &self,
+        parts: &Parts,
+        request: Result<PortalRequest, S3Error>,
+        account: Account,
+    ) -> Response<Bytes> {
         let head = RequestHead {
             method: &parts.method,
             path: parts.uri.path(),
@@ -175,7 +181,7 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
                         .answer_with_head(head, Ok(request.clone()))
                         .map(Ok::<_, S3Error>)
                 };
-                match meter::respond(attempt).await {
+                match meter::respond(account, attempt).await {
                     Ok(response) => return response,
                     Err(error) => Err(error),
                 }
@@ -199,6 +205,10 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
                 None => self.read_signed(parts, raw_body).await?,
             },
         };
+        // Requests to the application count as one key, so that they do not share memory with anonymous clients.
+        if caller != PortalCaller::Stranger {
+            raw_body.open_account(&Caller::Key(AccessKey(String::new())), "");
+        }
         Ok(PortalRequest {
             method: parts.method.clone(),
             uri: parts.uri.clone(),
@@ -285,7 +295,7 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
             return response;
         }
         let (mut parts, incoming) = request.into_parts();
-        let raw_body = RawBody::new(incoming, &parts.headers, activity);
+        let raw_body = RawBody::new(incoming, &parts, activity);
         let response_context = ResponseContext {
             method: parts.method.clone(),
             resource: parts.uri.path().to_owned(),
@@ -293,7 +303,10 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
             details: raw_body.details.clone(),
         };
         let portal_request = self.read_request(&mut parts, &raw_body).await;
-        let (response, body) = self.respond(&parts, portal_request).await.into_parts();
+        let (response, body) = self
+            .respond(&parts, portal_request, raw_body.account())
+            .await
+            .into_parts();
         let content = match parts.method {
             Method::HEAD => Content::Absent(body.len() as u64),
             _ => Content::Short(body),
@@ -304,7 +317,7 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
             content,
         };
         let keep_alive = raw_body.discard_remainder(parts.version).await;
-        let mut response = respond(Ok(response), response_context);
+        let mut response = raw_body.charge_response(respond(Ok(response), response_context));
         if let Ok(region) = HeaderValue::from_str(&self.config().region) {
             let name = HeaderName::from_static("x-amz-bucket-region");
             response.headers_mut().insert(name, region);

@@ -14,8 +14,7 @@ use hyper::body::Incoming;
 use hyper::header::{CONNECTION, DATE, HeaderValue};
 use hyper::service::Service;
 use hyper::{Request, Response, Version};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto::Builder;
+use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
@@ -25,7 +24,8 @@ use tracing::warn;
 
 use super::S3Server;
 use super::k2v::{self, K2v};
-use crate::http::budget::transfer;
+use super::protocol::http_builder;
+use crate::http::budget::http2;
 use crate::http::clock;
 use crate::http::connection::activity::{Activity, OpenBody, OpenRequest};
 use crate::http::connection::descriptors::move_outside_reserve;
@@ -41,8 +41,6 @@ use crate::s3::config::S3ServerConfig;
 use crate::s3::server::ServerState;
 use crate::store::ObjectStore;
 
-/// The maximum number of headers in a request.
-pub(super) const HEADERS_MAX: usize = 200;
 /// The backoff when the process has no file descriptors left, or no connection can be evicted for a new one.
 const ACCEPT_BACKOFF_MS: u64 = 100;
 /// Each port accepts this many connections even if that uses the file descriptors reserved for storage and peers, so
@@ -275,13 +273,18 @@ impl Service<Request<Incoming>> for RequestService {
         let interim = self.interim.for_request(&request);
         Box::pin(async move {
             let version = request.version();
+            let is_multiplexed = version == Version::HTTP_2 && activity.has_open_request();
             let open = activity.open_request(version);
+            let slot = match is_multiplexed.then(|| http2::admit(client.address, handler.config().connections_max)) {
+                Some(None) => return Ok(prepare_response(http2::rejection(), version, &activity, open)),
+                slot => slot.flatten(),
+            };
             let responding = handler.respond_to(request, &activity);
             let response = match interim {
                 Some(interim) => interim.send_until(responding).await,
                 None => responding.await,
             };
-            Ok(prepare_response(response, version, &activity, open))
+            Ok(prepare_response(http2::hold(response, slot), version, &activity, open))
         })
     }
 }
@@ -308,7 +311,7 @@ pub(super) fn prepare_response(
     if let Ok(date) = HeaderValue::try_from(clock::http(now)) {
         response.headers_mut().insert(DATE, date);
     }
-    open.attach_to(response.map(|body| transfer::charge_if_buffered(body, activity)))
+    open.attach_to(response)
 }
 
 /// Drives a connection of the HTTP library until it ends, times out, is evicted or is shut down.
@@ -465,23 +468,6 @@ impl Connections {
             activity.evict();
         }
     }
-}
-
-fn http_builder(config: &S3ServerConfig) -> Builder<TokioExecutor> {
-    let mut builder = Builder::new(TokioExecutor::new());
-    builder
-        .http1()
-        // `Activity` enforces the timeouts for both HTTP versions.
-        .header_read_timeout(None)
-        // The library requires at least 8 KiB.
-        .max_buf_size(config.header_max_bytes.max(8192))
-        .max_headers(HEADERS_MAX);
-    builder
-        .http2()
-        // The memory budget assumes that a stream buffers no more than an HTTP/1 connection.
-        .max_send_buf_size(64 << 10)
-        .max_header_list_size(u32::try_from(config.header_max_bytes).unwrap_or(u32::MAX));
-    builder
 }
 
 fn is_connection_error(error: &io::Error) -> bool {

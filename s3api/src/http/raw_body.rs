@@ -5,24 +5,30 @@
 //! the latter case it keeps reading after the response, because some clients read nothing until they have written
 //! everything, and others, including proxies, treat a failed write as a failed request.
 
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::Version;
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{EXPECT, HeaderMap};
+use hyper::header::EXPECT;
+use hyper::http::request::Parts;
 use hyper::rt::Executor as _;
+use hyper::{Response, Version};
 use hyper_util::rt::TokioExecutor;
 use tokio::time::timeout;
 
-use super::budget::transfer::Upload;
+use super::budget::account::{Account, Requester};
+use super::budget::transfer::{self, Upload};
 use super::connection::activity::Activity;
+use super::connection::peer::Peer;
 use super::connection::socket::{LINGER_MAX_BYTES, LINGER_MAX_MS};
 use super::request_log::RequestDetails;
+use super::response::ResponseBody;
 use super::throttle::Throttle;
+use crate::bucket::Caller;
 use crate::error::StoreError;
 
 /// The largest remainder that is discarded to keep a connection open. Above this size, a new connection is cheaper.
@@ -36,7 +42,7 @@ pub(crate) struct RawBody {
     inner: Arc<Mutex<Inner>>,
     /// The details of the request, collected while it is served.
     pub(crate) details: RequestDetails,
-    pub(crate) connection: Activity,
+    connection: Activity,
 }
 
 struct Inner {
@@ -45,6 +51,9 @@ struct Inner {
     received_bytes: u64,
     throttle: Option<Throttle>,
     upload: Option<Upload>,
+    address: Option<IpAddr>,
+    /// The account to which memory is charged, once the request has been authenticated.
+    account: Option<Account>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -74,8 +83,8 @@ pub(crate) enum KeepAlive {
 impl RawBody {
     /// Wraps the body of a request. Nothing is read until the body is polled, because polling sends `100 Continue` to a
     /// client that is waiting for it.
-    pub(crate) fn new(incoming: Incoming, headers: &HeaderMap, connection: &Activity) -> RawBody {
-        let progress = match (headers.contains_key(EXPECT), incoming.is_end_stream()) {
+    pub(crate) fn new(incoming: Incoming, parts: &Parts, connection: &Activity) -> RawBody {
+        let progress = match (parts.headers.contains_key(EXPECT), incoming.is_end_stream()) {
             (true, true) => Progress::ExpectWithoutBody,
             (true, false) => Progress::AwaitingContinue,
             (false, _) => Progress::Receiving,
@@ -86,6 +95,8 @@ impl RawBody {
             received_bytes: 0,
             throttle: None,
             upload: None,
+            address: parts.extensions.get::<Peer>().and_then(|peer| peer.address),
+            account: None,
         };
         RawBody {
             inner: Arc::new(Mutex::new(inner)),
@@ -94,9 +105,33 @@ impl RawBody {
         }
     }
 
+    /// Charges the memory of the request to this caller and operation from now on.
+    pub(crate) fn open_account(&self, caller: &Caller, operation: &str) {
+        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        inner.account = Some(Account::new(caller, inner.address, operation));
+    }
+
+    /// The account to which the memory of the request is charged.
+    pub(crate) fn account(&self) -> Account {
+        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        inner.account.unwrap_or_else(|| Account::anonymous(inner.address))
+    }
+
+    pub(crate) fn requester(&self) -> Requester {
+        Requester {
+            account: self.account(),
+            connection: self.connection.clone(),
+        }
+    }
+
+    /// Charges the body of the request's response, if it is in memory, until it has been sent.
+    pub(crate) fn charge_response(&self, response: Response<ResponseBody>) -> Response<ResponseBody> {
+        transfer::charge_if_buffered(response, || self.requester())
+    }
+
     /// Waits for the memory to receive an object of this length. It stays reserved until the request ends.
     pub(crate) async fn reserve_memory(&self, length: Option<u64>) -> Result<(), StoreError> {
-        if let Some(upload) = Upload::start(length, &self.connection).await? {
+        if let Some(upload) = Upload::start(length, &self.requester()).await? {
             self.inner.lock().unwrap_or_else(PoisonError::into_inner).upload = Some(upload);
         }
         Ok(())

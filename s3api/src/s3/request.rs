@@ -12,6 +12,7 @@ use crate::auth::Payload;
 use crate::auth::source::UnreadBody;
 use crate::bucket::{AccessKey, Action, BucketInfo, Caller, Credential, EVERYONE};
 use crate::checksum::{Algorithm, Checksum};
+use crate::http::budget::account::Account;
 use crate::http::error::{Code, S3Error};
 use crate::http::headers;
 use crate::http::uri::{Query, Target};
@@ -72,6 +73,11 @@ impl S3Request {
             idle_timeout: self.body.idle_timeout,
         };
         std::mem::replace(&mut self.body, placeholder)
+    }
+
+    /// The account to which the memory of the request is charged.
+    pub(crate) fn account(&self) -> Account {
+        self.body.raw_body.account()
     }
 
     /// The key of the object; operations on objects always have one.

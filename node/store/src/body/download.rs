@@ -150,6 +150,7 @@ fn read_segments(
         1 => None,
         _ => coordinator.download_memory.clone().try_acquire_many_owned(kib).ok(),
     };
+    let permit = permit.and_then(|permit| Some((permit, budget::try_reserve_buffer(window * limits.block_bytes)?)));
     let concurrency = if permit.is_some() { window } else { 1 };
     let chunk_bytes = if block_count > 1 {
         LARGE_BODY_CHUNK_BYTES

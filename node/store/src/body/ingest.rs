@@ -1,8 +1,8 @@
 //! Stores an incoming body: inline if it is small, otherwise as blocks that are replicated while more data arrives.
 //!
 //! After a block has been received, it waits for a slot in the upload's window and for a permit from the node's block
-//! memory. The permit is not acquired earlier, because slow clients could then hold all of that memory. While the
-//! memory is exhausted, each upload holds one block at a time.
+//! memory. The permit is not acquired earlier, because slow clients could then hold all of that memory. While that
+//! memory or the server's [memory budget](budget) is exhausted, each upload holds one block at a time.
 //!
 //! On a slow link, the next block is read from the client only when the previous one has been *admitted*, that is,
 //! allowed to use the link. Few blocks are then queued, so the response follows the client's last byte closely.
@@ -19,6 +19,7 @@ use tokio::sync::{Mutex, oneshot};
 use trellis_cluster::{BlockError, BlockFailure, Coordinator, Route, Target};
 use trellis_env::boxed;
 use trellis_s3api::body::Body as Incoming;
+use trellis_s3api::budget;
 use trellis_s3api::checksum::Digests;
 use trellis_s3api::error::StoreError;
 use trellis_spec::block::Stored;
@@ -197,6 +198,10 @@ impl BlockUpload {
             .reserve_block_memory(data.len())
             .await
             .map_err(block_failed)?;
+        // Without memory for a second block, the upload cannot continue until this one is stored.
+        let buffer_memory = budget::try_reserve_buffer(data.len());
+        let is_only_block = buffer_memory.is_none();
+        let urgency = if is_only_block { Urgency::Now } else { urgency };
         let sender = self.sender.clone();
         let (mut result_sender, pending_block) = oneshot::channel();
         let (admission_signal, admission) = oneshot::channel();
@@ -208,7 +213,7 @@ impl BlockUpload {
                 () = result_sender.closed() => return,
                 result = sender.store(data, urgency, admission_signal) => result,
             };
-            drop(permit);
+            drop((permit, buffer_memory));
             let _ = result_sender.send(result);
         };
         coordinator.env.spawner.spawn("store a block", Box::pin(store));
@@ -216,7 +221,7 @@ impl BlockUpload {
         if coordinator.uplink.is_slow() {
             let _ = coordinator.env.timeout(READ_PAUSE_MAX, admission).await;
         }
-        while !self.pending.is_empty() && coordinator.is_block_memory_full() {
+        while !self.pending.is_empty() && (is_only_block || coordinator.is_block_memory_full()) {
             self.wait_for_oldest().await?;
         }
         Ok(())

@@ -13,6 +13,7 @@ use super::input::invalid;
 use super::route::partition_resource;
 use crate::auth::source::UnreadBody;
 use crate::bucket::{Action, BucketInfo};
+use crate::http::budget::document::Coverage;
 use crate::http::error::{Code, S3Error};
 use crate::s3::authorizer::Authorizer;
 use crate::s3::request::S3Request;
@@ -92,7 +93,9 @@ impl<'c> BatchAuthorizer<'c> {
 /// Reads a body that was taken from `request`. It counts against the memory limit for request bodies until it is
 /// dropped.
 pub(super) async fn read_body(body: UnreadBody, request: &S3Request, limit_bytes: usize) -> Result<Bytes, S3Error> {
-    let result = body.document(&request.headers, limit_bytes as u64).await;
+    let result = body
+        .read_to_end(&request.headers, limit_bytes as u64, Coverage::Text)
+        .await;
     result.map_err(|error| match error.code == Code::MaxMessageLengthExceeded {
         true => invalid(format!("The request body exceeds the limit of {limit_bytes} bytes.")),
         false => error,

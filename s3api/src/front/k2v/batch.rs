@@ -18,6 +18,7 @@ use super::search::{ReadBatchResponse, Scan, Search};
 use super::{Backend, Outcome};
 use crate::bucket::{Action, BucketInfo};
 use crate::error::StoreError;
+use crate::http::budget::account::Account;
 use crate::http::budget::{self, meter};
 use crate::http::error::S3Error;
 use crate::s3::request::S3Request;
@@ -71,8 +72,9 @@ pub(super) async fn insert(server: &Backend, mut request: S3Request) -> Result<O
     let body = read_body(body, &request, BODY_MAX_BYTES).await?;
     let entries = entries_in(&body, WRITES_MAX);
     let write_bytes = entries.min(CONCURRENT_WRITES) * WRITE_BYTES + VALUE_COPIES * body.len();
-    let _memory = budget::reserve(2 * entries * ENTRY_BYTES + write_bytes).await?;
+    let _memory = budget::reserve_for_write(request.account(), 2 * entries * ENTRY_BYTES + write_bytes).await?;
     let writes = validate(parse_batch(&body, WRITES_MAX)?, Insertion::into_write)?;
+    drop(body);
     let bucket = authorizer.authorize(writes.iter().map(|write| match write.value {
         Some(_) => (Permission::Insert, write.key.partition.as_str()),
         None => (Permission::Delete, write.key.partition.as_str()),
@@ -85,7 +87,8 @@ pub(super) async fn read(server: &Arc<Backend>, mut request: S3Request) -> Resul
     let authorizer = BatchAuthorizer::new(server, &request, Action::Read).await?;
     check_read_mode(&request.headers)?;
     let body = read_body(body, &request, BODY_MAX_BYTES).await?;
-    let memory = budget::reserve_for_stream(entries_in(&body, SEARCHES_MAX) * ENTRY_BYTES + body.len()).await?;
+    let state_bytes = entries_in(&body, SEARCHES_MAX) * ENTRY_BYTES + body.len();
+    let memory = budget::reserve_for_stream(request.account(), state_bytes).await?;
     let searches = validate(parse_batch(&body, SEARCHES_MAX)?, Search::validated)?;
     drop(body);
     if searches.is_empty() {
@@ -93,7 +96,7 @@ pub(super) async fn read(server: &Arc<Backend>, mut request: S3Request) -> Resul
     }
     let bucket = authorizer.authorize(searches.iter().map(|search| (Permission::Read, search.partition())))?;
     let results = ReadBatchResponse::new(Arc::clone(server), bucket, searches);
-    let response = json::stream(results, memory, &request.body.raw_body.connection);
+    let response = json::stream(results, memory, request.body.raw_body.requester());
     response.await.map(Outcome::Response)
 }
 
@@ -101,15 +104,20 @@ pub(super) async fn delete(server: &Backend, mut request: S3Request) -> Result<O
     let body = request.take_body();
     let authorizer = BatchAuthorizer::new(server, &request, Action::Write).await?;
     let body = read_body(body, &request, BODY_MAX_BYTES).await?;
-    let _memory = budget::reserve_for_stream(2 * (entries_in(&body, WRITES_MAX) * ENTRY_BYTES + body.len())).await?;
+    let (account, state_bytes) = (
+        request.account(),
+        entries_in(&body, WRITES_MAX) * ENTRY_BYTES + body.len(),
+    );
+    let _memory = budget::reserve_for_stream(account, 2 * state_bytes).await?;
     let deletions: Vec<Deletion> = parse_batch(&body, WRITES_MAX)?;
+    drop(body);
     let searches = validate(deletions.iter().map(Deletion::search).collect(), Search::validated)?;
     let bucket = authorizer.authorize(searches.iter().map(|search| (Permission::Delete, search.partition())))?;
     let mut counts = Vec::new();
     for group in searches.chunks(CONCURRENT_DELETIONS) {
         let running: Vec<_> = group
             .iter()
-            .map(|search| delete_range(search.clone(), &*server.items, &bucket))
+            .map(|search| delete_range(search.clone(), &*server.items, &bucket, account))
             .collect();
         counts.extend(try_join_all(running).await?);
     }
@@ -170,7 +178,12 @@ impl Deletion {
 }
 
 /// Deletes the values that a search reads, and returns the number of items. A concurrent write survives.
-async fn delete_range(search: Search, store: &dyn DynItemStore, bucket: &BucketInfo) -> Result<usize, StoreError> {
+async fn delete_range(
+    search: Search,
+    store: &dyn DynItemStore,
+    bucket: &BucketInfo,
+    account: Account,
+) -> Result<usize, StoreError> {
     let (mut scan, mut page_bytes, mut deleted) = (Scan::new(search), 0, 0);
     loop {
         let attempt = || async {
@@ -178,7 +191,7 @@ async fn delete_range(search: Search, store: &dyn DynItemStore, bucket: &BucketI
             meter::charge(page.entries.len() * WRITE_BYTES);
             Ok::<_, StoreError>(page)
         };
-        let (page, _memory) = meter::read(&mut page_bytes, attempt).await?;
+        let (page, _memory) = meter::read(account, &mut page_bytes, attempt).await?;
         let tombstones = page.entries.into_iter().map(|(sort, item)| ItemWrite {
             key: scan.key(sort),
             token: Some(item.token),

@@ -22,9 +22,8 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 use super::{K2v, Progress};
-use crate::front::serve::{
-    self, HEADERS_MAX, RequestHandler as _, Stream, before_first_request, prepare_response, supervise,
-};
+use crate::front::protocol::HEADERS_MAX;
+use crate::front::serve::{self, RequestHandler as _, Stream, before_first_request, prepare_response, supervise};
 use crate::http::connection::activity::{Activity, OpenBody};
 use crate::http::connection::peer::Peer;
 use crate::http::connection::rewind::Rewind;

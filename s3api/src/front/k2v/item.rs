@@ -40,7 +40,7 @@ pub(super) async fn read(server: &Backend, request: S3Request) -> Result<Outcome
     let bucket = authorize(server, &request, Permission::Read).await?;
     let (key, format) = (item_key(&request)?, Format::accepted(&request.headers)?);
     check_read_mode(&request.headers)?;
-    let item = meter::respond(|| server.items.read_item(&bucket, &key)).await?;
+    let item = meter::respond(request.account(), || server.items.read_item(&bucket, &key)).await?;
     Ok(Outcome::Response(format.response(&item.ok_or(Code::NoSuchKey)?)))
 }
 
@@ -75,9 +75,10 @@ pub(super) async fn insert(server: &Backend, mut request: S3Request) -> Result<O
     let bucket = authorize(server, &request, Permission::Insert).await?;
     let mut write = tombstone(&request)?;
     let body = read_body(request.take_body(), &request, ITEM_VALUE_MAX_BYTES).await?;
-    let _memory = budget::reserve(WRITE_BYTES + VALUE_COPIES * body.len()).await?;
-    // The store gets a copy, so that the body stops counting against the memory limit when this request ends.
+    let _memory = budget::reserve_for_write(request.account(), WRITE_BYTES + VALUE_COPIES * body.len()).await?;
+    // The store gets a copy, so that the body stops counting against the memory for documents.
     write.value = Some(Bytes::copy_from_slice(&body));
+    drop(body);
     write_all(server, &bucket, vec![write]).await
 }
 

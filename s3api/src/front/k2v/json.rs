@@ -8,10 +8,10 @@ use hyper::{Method, StatusCode};
 use serde::{Serialize, Serializer};
 
 use crate::error::StoreError;
+use crate::http::budget::account::{Account, Requester};
 use crate::http::budget::client::Client;
 use crate::http::budget::pool::Reservation;
 use crate::http::budget::transfer;
-use crate::http::connection::activity::Activity;
 use crate::http::error::{Code, S3Error};
 use crate::http::response::{Content, ResponseContext, S3Response};
 use crate::store::items::Item;
@@ -34,8 +34,12 @@ pub(super) struct RangeItem<'i> {
 
 /// A response that is produced incrementally.
 pub(super) trait Document: Send + 'static {
-    /// Appends the next fragment to `out`. Returns whether the document is complete.
-    fn write_next(&mut self, out: &mut Vec<u8>) -> impl Future<Output = Result<bool, StoreError>> + Send;
+    /// Appends the next fragment to `out`. Its reads are charged to `account`. Returns whether the document is complete.
+    fn write_next(
+        &mut self,
+        account: Account,
+        out: &mut Vec<u8>,
+    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
 }
 
 impl Serialize for Values<'_> {
@@ -79,29 +83,30 @@ pub(super) fn response(value: &impl Serialize) -> S3Response {
 pub(super) async fn stream(
     mut document: impl Document,
     memory: Reservation,
-    connection: &Activity,
+    requester: Requester,
 ) -> Result<S3Response, S3Error> {
-    let (first, is_complete) = next_chunk(&mut document).await?;
+    let Requester { account, connection } = requester;
+    let (first, is_complete) = next_chunk(&mut document, account).await?;
     if is_complete {
         return Ok(with_content(Content::Short(first)));
     }
-    let client = Client::new(connection);
-    let rest = stream::try_unfold(Some((document, memory.held_by(&client))), |state| async {
+    let client = Client::new(&connection);
+    let rest = stream::try_unfold(Some((document, memory.held_by(&client))), move |state| async move {
         let Some((mut document, memory)) = state else {
             return Ok::<_, StoreError>(None);
         };
-        let (chunk, is_complete) = next_chunk(&mut document).await?;
+        let (chunk, is_complete) = next_chunk(&mut document, account).await?;
         Ok(Some((chunk, (!is_complete).then_some((document, memory)))))
     });
-    let first = stream::iter([Ok(transfer::buffered(first, &client))]);
-    let chunks = first.chain(rest.map_ok(move |chunk| transfer::buffered(chunk, &client)));
+    let first = stream::iter([Ok(transfer::buffered(first, account, &client))]);
+    let chunks = first.chain(rest.map_ok(move |chunk| transfer::buffered(chunk, account, &client)));
     Ok(with_content(Content::Chunked(Box::pin(chunks.try_flatten()))))
 }
 
-async fn next_chunk(document: &mut impl Document) -> Result<(Bytes, bool), StoreError> {
+async fn next_chunk(document: &mut impl Document, account: Account) -> Result<(Bytes, bool), StoreError> {
     let (mut out, mut is_complete) = (Vec::new(), false);
     while !is_complete && out.len() < CHUNK_BYTES {
-        is_complete = document.write_next(&mut out).await?;
+        is_complete = document.write_next(account, &mut out).await?;
     }
     Ok((out.into(), is_complete))
 }
@@ -164,7 +169,7 @@ mod tests {
     struct FailingDocument(usize);
 
     impl Document for FailingDocument {
-        async fn write_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
+        async fn write_next(&mut self, _: Account, out: &mut Vec<u8>) -> Result<bool, StoreError> {
             self.0 = self.0.checked_sub(1).ok_or(StoreError::SlowDown)?;
             out.resize(CHUNK_BYTES, b' ');
             Ok(false)
@@ -173,8 +178,8 @@ mod tests {
 
     #[tokio::test]
     async fn failure_is_a_status_before_the_first_chunk_and_aborts_the_body_after_it() {
-        let connection = Activity::new(1, 1);
-        let stream = |document: FailingDocument| stream(document, Reservation::default(), &connection);
+        let requester = Requester::for_test(Account::default());
+        let stream = |document: FailingDocument| stream(document, Reservation::default(), requester.clone());
         assert_eq!(stream(FailingDocument(0)).await.err(), Some(Code::SlowDown.into()));
         let Content::Chunked(body) = stream(FailingDocument(2)).await.unwrap().content else {
             panic!("the response is not streamed");

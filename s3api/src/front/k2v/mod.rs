@@ -192,7 +192,7 @@ impl K2v {
 
     fn begin_exchange(&self, parts: &Parts, incoming: Incoming, activity: &Activity) -> Exchange {
         let (config, path) = (self.config(), parts.uri.path());
-        let raw_body = RawBody::new(incoming, &parts.headers, activity);
+        let raw_body = RawBody::new(incoming, parts, activity);
         let is_health_check = [HEALTH_PATH, SERVING_PATH].contains(&path) && Probe::from_request(parts).is_some();
         let log = config.log_request.clone().filter(|_| !is_health_check);
         let logged_path = path.strip_prefix(self.0.prefix).unwrap_or(path);
@@ -269,6 +269,7 @@ impl K2v {
             .await?;
         let route = Route::from_request(&parts.method, &target, &query)?;
         raw_body.details.record_operation(route.operation().name);
+        raw_body.open_account(rate_limited_caller, route.operation().name);
         let request = S3Request {
             context: RequestContext::new(route.operation(), parts.extensions.get(), now),
             target,
@@ -322,7 +323,8 @@ impl Exchange {
         });
         let format_error =
             |error, response_context: &ResponseContext| json::error(&error, response_context, &config.region);
-        let mut response = respond_with(result, self.response_context, format_error);
+        let response = respond_with(result, self.response_context, format_error);
+        let mut response = self.raw_body.charge_response(response);
         if self.raw_body.details.has_cors() == Some(true) {
             cors::vary_by_origin(response.headers_mut());
         }

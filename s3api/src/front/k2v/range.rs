@@ -13,6 +13,7 @@ use super::waiting::{Shutdown, Wait};
 use super::{Backend, Outcome};
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
+use crate::http::budget::account::Account;
 use crate::http::budget::meter;
 use crate::http::budget::pool::Reservation;
 use crate::http::error::S3Error;
@@ -130,18 +131,21 @@ pub(super) async fn read_index(server: &Arc<Backend>, request: S3Request) -> Res
         cursor: Cursor::new(key_range(prefix, start, end, query.reverse)?, query.limit),
         query: Some(query),
     };
-    let response = json::stream(index, Reservation::default(), &request.body.raw_body.connection);
+    let response = json::stream(index, Reservation::default(), request.body.raw_body.requester());
     response.await.map(Outcome::Response)
 }
 
 impl Document for ReadIndexResponse {
-    async fn write_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
+    async fn write_next(&mut self, account: Account, out: &mut Vec<u8>) -> Result<bool, StoreError> {
         if let Some(query) = self.query.take() {
             json::open_array_field(out, &query, "partitionKeys");
         }
         let (store, cursor) = (&*self.server.items, &mut self.cursor);
         let (bucket, range, limit) = (&self.bucket, &cursor.range, cursor.page_limit);
-        let (page, _memory) = meter::read(&mut cursor.page_bytes, || store.read_index(bucket, range, limit)).await?;
+        let (page, _memory) = meter::read(account, &mut cursor.page_bytes, || {
+            store.read_index(bucket, range, limit)
+        })
+        .await?;
         Ok(cursor.write_page(out, page, |out, pk, counts| {
             let entry = IndexEntry {
                 pk,
@@ -176,12 +180,12 @@ struct PollRangeResponse {
 }
 
 impl Document for PollRangeResponse {
-    async fn write_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
+    async fn write_next(&mut self, account: Account, out: &mut Vec<u8>) -> Result<bool, StoreError> {
         let (page, _memory) = if let Some(first) = self.first.take() {
             out.extend_from_slice(b"{\"items\":[");
             first
         } else if let Some(next) = self.next.take() {
-            meter::read(&mut self.page_bytes, || next.read()).await?
+            meter::read(account, &mut self.page_bytes, || next.read()).await?
         } else {
             return Ok(true);
         };
@@ -228,7 +232,7 @@ pub(super) async fn poll(
     .await?;
     drop(body);
     let (server, partition, can_wait) = (Arc::clone(server), request.object_key()?, marker.is_some());
-    let connection = request.body.raw_body.connection.clone();
+    let requester = request.body.raw_body.requester();
     let poll = Box::pin(async move {
         let (store, partition, marker) = (&*server.items, partition.as_str(), marker.as_deref());
         let poll = |timeout| store.poll_range_in_pages(&bucket, partition, &range, marker, timeout);
@@ -241,7 +245,7 @@ pub(super) async fn poll(
             page_bytes: 0,
             has_items: false,
         };
-        Box::pin(json::stream(document, wait.into_token_memory(), &connection)).await
+        Box::pin(json::stream(document, wait.into_token_memory(), requester)).await
     });
     match can_wait {
         true => Ok(Outcome::Poll(poll)),

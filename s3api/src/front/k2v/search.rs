@@ -14,6 +14,7 @@ use super::json::{self, Document, RangeItem};
 use super::range::Cursor;
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
+use crate::http::budget::account::Account;
 use crate::http::budget::meter;
 use crate::http::budget::pool::Reservation;
 use crate::http::error::S3Error;
@@ -152,17 +153,20 @@ impl ReadBatchResponse {
 
     /// Reads the first pages of as many searches as fit in memory together. All reads finish before anything is sent,
     /// because a slow client would otherwise leave some of them suspended beyond their deadlines.
-    async fn read_group(&mut self) -> Result<(Vec<Scan>, Vec<RangePage<Item>>, Reservation), StoreError> {
+    async fn read_group(
+        &mut self,
+        account: Account,
+    ) -> Result<(Vec<Scan>, Vec<RangePage<Item>>, Reservation), StoreError> {
         let (store, bucket) = (&*self.server.items, &self.bucket);
         loop {
             let scans: Vec<Scan> = (self.queued.iter().take(self.group_size).cloned().map(Scan::new)).collect();
             let attempt =
                 || try_join_all((scans.iter()).map(|scan| meter::unless_exceeded(scan.read_page(store, bucket))));
             if scans.len() == 1 {
-                let (pages, memory) = meter::read(&mut 0, attempt).await?;
+                let (pages, memory) = meter::read(account, &mut 0, attempt).await?;
                 return Ok((scans, pages, memory));
             }
-            if let Some((pages, memory)) = meter::try_read(GROUP_MAX_BYTES, attempt).await {
+            if let Some((pages, memory)) = meter::try_read(account, GROUP_MAX_BYTES, attempt).await {
                 return Ok((scans, pages?, memory));
             }
             self.group_size = scans.len().div_ceil(4);
@@ -171,8 +175,8 @@ impl ReadBatchResponse {
 
     /// Writes the first pages of the next searches, up to the first search that has further pages. The searches after it
     /// are read again later, so the next group is no larger than the part of this one that was used.
-    async fn start_searches(&mut self, out: &mut Vec<u8>) -> Result<(), StoreError> {
-        let (scans, pages, memory) = self.read_group().await?;
+    async fn start_searches(&mut self, account: Account, out: &mut Vec<u8>) -> Result<(), StoreError> {
+        let (scans, pages, memory) = self.read_group(account).await?;
         for (index, (scan, page)) in scans.into_iter().zip(pages).enumerate() {
             self.queued.pop_front();
             out.push(if std::mem::take(&mut self.is_first) { b'[' } else { b',' });
@@ -198,14 +202,14 @@ impl ReadBatchResponse {
 }
 
 impl Document for ReadBatchResponse {
-    async fn write_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
+    async fn write_next(&mut self, account: Account, out: &mut Vec<u8>) -> Result<bool, StoreError> {
         if let Some(mut scan) = self.current.take() {
             let (store, bucket, mut page_bytes) = (&*self.server.items, &self.bucket, scan.cursor.page_bytes);
-            let (page, _memory) = meter::read(&mut page_bytes, || scan.read_page(store, bucket)).await?;
+            let (page, _memory) = meter::read(account, &mut page_bytes, || scan.read_page(store, bucket)).await?;
             scan.cursor.page_bytes = page_bytes;
             self.write_page(out, scan, page);
         } else {
-            self.start_searches(out).await?;
+            self.start_searches(account, out).await?;
         }
         let is_complete = self.current.is_none() && self.queued.is_empty();
         out.extend(is_complete.then_some(b']'));

@@ -12,6 +12,7 @@ use super::input::poll_timeout;
 use super::revocation::Revocation;
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
+use crate::http::budget::account::Account;
 use crate::http::budget::pool::Reservation;
 use crate::http::budget::{meter, transfer};
 use crate::http::connection::now;
@@ -28,6 +29,7 @@ pub(super) struct Shutdown(pub(super) watch::Receiver<bool>);
 pub(super) struct Wait {
     shutdown: Shutdown,
     revocation: Revocation,
+    account: Account,
     token_memory: Reservation,
 }
 
@@ -40,10 +42,11 @@ impl Wait {
         token: &str,
         shutdown: Shutdown,
     ) -> Result<Wait, S3Error> {
-        let connection = &request.body.raw_body.connection;
+        let requester = request.body.raw_body.requester();
         Ok(Wait {
             shutdown,
-            token_memory: transfer::reserve_for_poll(token.len() * BYTES_PER_TOKEN_CHARACTER, connection).await?,
+            account: requester.account,
+            token_memory: transfer::reserve_for_poll(token.len() * BYTES_PER_TOKEN_CHARACTER, &requester).await?,
             revocation: Revocation::watch(server, request, bucket)?,
         })
     }
@@ -55,11 +58,11 @@ impl Wait {
         timeout: Duration,
         poll: impl Fn(Duration) -> F,
     ) -> Result<Option<(T, Reservation)>, S3Error> {
-        let poll = &poll;
+        let (poll, account) = (&poll, self.account);
         let metered_poll = move |timeout: Duration| async move {
             let deadline = now() + timeout;
             let attempt = move || poll(deadline.saturating_duration_since(now()).max(poll_timeout(Some(0))));
-            meter::read(&mut 0, attempt).await
+            meter::read(account, &mut 0, attempt).await
         };
         let (change, memory) = tokio::select! {
             biased;

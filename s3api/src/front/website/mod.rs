@@ -430,7 +430,7 @@ impl WebsiteServer {
     async fn handle(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         let (parts, incoming) = request.into_parts();
         let (started, server) = (now(), &self.server);
-        let raw_body = RawBody::new(incoming, &parts.headers, activity);
+        let raw_body = RawBody::new(incoming, &parts, activity);
         raw_body.details.record_operation(OPERATION);
         let response_context = ResponseContext {
             method: parts.method.clone(),
@@ -458,7 +458,7 @@ impl WebsiteServer {
             response
         };
         let keep_alive = raw_body.discard_remainder(parts.version).await;
-        let mut response = respond(Ok(response), response_context);
+        let mut response = raw_body.charge_response(respond(Ok(response), response_context));
         response.headers_mut().extend(cors_headers);
         (self.config().served)(RequestMetrics::new(&raw_body, &response, started));
         if keep_alive == KeepAlive::Close {

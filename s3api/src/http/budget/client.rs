@@ -16,9 +16,10 @@ use crate::http::connection::now;
 const MIN_BYTES_PER_S: u64 = 128 << 10;
 /// A client with this lag is slow.
 const SLOW_LAG: Duration = Duration::from_secs(2);
-/// A client that has transferred nothing for this long is stalled. It is also the maximum lag, so that a client recovers
-/// from a pause.
-const STALLED_AFTER: Duration = Duration::from_secs(10);
+/// The maximum lag, so that a client recovers from a pause.
+const LAG_MAX: Duration = Duration::from_secs(10);
+/// A client that has not completed a chunk for this long is stalled.
+const STALLED_AFTER: Duration = Duration::from_secs(60);
 
 /// The client of one request.
 pub(crate) struct Client {
@@ -42,7 +43,7 @@ struct Progress {
 /// that the others finish even if evicted clients keep retrying.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    is_stalled: bool,
+    pub(super) is_stalled: bool,
     pub(super) is_slow: bool,
     transferred_bytes: Reverse<u64>,
 }
@@ -67,21 +68,21 @@ impl Client {
         let (now, mut progress) = (now(), self.progress());
         let credit = Duration::from_micros(bytes as u64 * 1_000_000 / MIN_BYTES_PER_S);
         let lag = progress.lag + progress.waiting_time(now).unwrap_or_default();
-        progress.lag = lag.saturating_sub(credit).min(STALLED_AFTER);
+        progress.lag = lag.saturating_sub(credit).min(LAG_MAX);
         progress.transferred_bytes += bytes as u64;
         progress.pending_chunks = progress.pending_chunks.saturating_sub(1);
         progress.waiting_since = (progress.pending_chunks > 0).then_some(now);
     }
 
-    /// The client's rank, or `None` if the server is not waiting for it.
-    pub(super) fn rank(&self, now: Instant) -> Option<Rank> {
+    /// The client's rank. It is slow or stalled only while the server is waiting for it.
+    pub(super) fn rank(&self, now: Instant) -> Rank {
         let progress = self.progress();
-        let waiting_time = progress.waiting_time(now)?;
-        Some(Rank {
-            is_stalled: waiting_time >= STALLED_AFTER,
-            is_slow: progress.lag + waiting_time >= SLOW_LAG,
+        let waiting_time = progress.waiting_time(now);
+        Rank {
+            is_stalled: waiting_time.is_some_and(|time| time >= STALLED_AFTER),
+            is_slow: waiting_time.is_some_and(|time| progress.lag + time >= SLOW_LAG),
             transferred_bytes: Reverse(progress.transferred_bytes),
-        })
+        }
     }
 
     /// Closes the client's connection. That is the only way to free the buffers of the HTTP library.
@@ -121,9 +122,9 @@ mod tests {
                 client.finish_transfer(bytes);
             }
             sleep(Duration::from_secs(60)).await;
-            assert!(client.rank(now()).is_none());
+            assert!(!client.rank(now()).is_slow);
             client.start_transfer();
-            let rank = client.rank(now()).unwrap();
+            let rank = client.rank(now());
             client.finish_transfer(0);
             rank.is_slow
         };

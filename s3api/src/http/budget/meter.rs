@@ -4,10 +4,11 @@
 //! the budget cannot cover that data, the read is dropped, waits for a larger reservation, and starts again.
 
 use std::cell::RefCell;
-use std::future::poll_fn;
+use std::future::{poll_fn, ready};
 use std::pin::pin;
 use std::task::Poll;
 
+use super::account::Account;
 use super::pool::Reservation;
 use super::{reserve, try_grow};
 use crate::error::StoreError;
@@ -17,16 +18,20 @@ use crate::error::StoreError;
 const BYTES_PER_RECEIVED_BYTE: usize = 3;
 /// The largest charge for one read. Stores bound their results, so a read that receives more has discarded the rest.
 const READ_MAX_BYTES: usize = 12 << 20;
-/// A read that starts again reserves this multiple of the charge at which it was dropped.
+/// A read that starts again reserves this multiple of the charge at which it was dropped, unless that was its final
+/// charge. Typically, it has received the first of three replies.
 const RETRY_FACTOR: usize = 3;
 
 /// The charges of one attempt.
 struct Meter {
+    account: Account,
     charged_bytes: usize,
     /// The charge at which the attempt is dropped even if the budget could cover it.
     limit_bytes: usize,
     reservation: Reservation,
     is_exceeded: bool,
+    /// Whether the read has reported all its memory.
+    is_final: bool,
 }
 
 tokio::task_local! {
@@ -57,41 +62,60 @@ pub(crate) fn charge(bytes: usize) {
         meter.charged_bytes = meter.charged_bytes.saturating_add(bytes);
         meter.is_exceeded = meter.is_exceeded
             || meter.charged_bytes > meter.limit_bytes
-            || !try_grow(&mut meter.reservation, meter.charged_bytes.min(READ_MAX_BYTES));
+            || !try_grow(
+                &mut meter.reservation,
+                meter.account,
+                meter.charged_bytes.min(READ_MAX_BYTES),
+            );
     });
+}
+
+/// Adds the last charge of the current read, for a response that is larger than the received data. It returns only if the
+/// read is within the budget, so that no response is built just to be dropped.
+pub(crate) async fn charge_response(bytes: usize) {
+    charge(bytes);
+    let _ = METER.try_with(|meter| meter.borrow_mut().is_final = true);
+    unless_exceeded(ready(())).await;
 }
 
 /// Runs a read, restarting it whenever it runs out of memory, and returns its result with the memory that covers it.
 ///
 /// `expected_bytes` is reserved in advance. It is then updated to the estimate for the next page of the same range.
 pub(crate) async fn read<T, E: From<StoreError>, F: Future<Output = Result<T, E>>>(
+    account: Account,
     expected_bytes: &mut usize,
     attempt: impl Fn() -> F,
 ) -> Result<(T, Reservation), E> {
     loop {
-        let reservation = reserve((*expected_bytes).min(READ_MAX_BYTES)).await?;
-        let (result, meter) = run(&attempt, reservation, usize::MAX).await;
+        let reservation = reserve(account, (*expected_bytes).min(READ_MAX_BYTES)).await?;
+        let (result, meter) = run(&attempt, account, reservation, usize::MAX).await;
         if let Some(result) = result {
             *expected_bytes = meter.charged_bytes.saturating_add(meter.charged_bytes / 8);
             return Ok((result?, meter.reservation));
         }
-        *expected_bytes = meter.charged_bytes.max(*expected_bytes).saturating_mul(RETRY_FACTOR);
+        let known_bytes = meter.charged_bytes.max(*expected_bytes);
+        *expected_bytes = match meter.is_final {
+            true => known_bytes.saturating_add(known_bytes / 8),
+            false => known_bytes.saturating_mul(RETRY_FACTOR),
+        };
     }
 }
 
 /// Like [`read`], for a read that returns a response, which is charged separately when it is sent.
 pub(crate) async fn respond<T, E: From<StoreError>, F: Future<Output = Result<T, E>>>(
+    account: Account,
     attempt: impl Fn() -> F,
 ) -> Result<T, E> {
-    Ok(read(&mut 0, attempt).await?.0)
+    Ok(read(account, &mut 0, attempt).await?.0)
 }
 
 /// Runs a read once. Returns `None` if its charge exceeds `limit_bytes` or the free memory.
 pub(crate) async fn try_read<F: Future>(
+    account: Account,
     limit_bytes: usize,
     attempt: impl Fn() -> F,
 ) -> Option<(F::Output, Reservation)> {
-    let (result, meter) = run(&attempt, Reservation::default(), limit_bytes).await;
+    let (result, meter) = run(&attempt, account, Reservation::default(), limit_bytes).await;
     Some((result?, meter.reservation))
 }
 
@@ -107,14 +131,17 @@ pub(crate) async fn unless_exceeded<F: Future>(part: F) -> F::Output {
 
 async fn run<F: Future>(
     attempt: &impl Fn() -> F,
+    account: Account,
     reservation: Reservation,
     limit_bytes: usize,
 ) -> (Option<F::Output>, Meter) {
     let meter = Meter {
+        account,
         charged_bytes: 0,
         limit_bytes,
         reservation,
         is_exceeded: false,
+        is_final: false,
     };
     let mut work = pin!(attempt());
     // A complete result is dropped too. Otherwise a store that never suspends would never be limited.
@@ -154,7 +181,7 @@ mod tests {
                 record_received(|| 1 << 20);
                 Ok::<_, StoreError>(())
             };
-            let _memory = read(&mut 0, attempt).await.unwrap();
+            let _memory = read(Account::default(), &mut 0, attempt).await.unwrap();
             held_mib.set(held_mib.get() + BYTES_PER_RECEIVED_BYTE);
             peak_mib.set(peak_mib.get().max(held_mib.get()));
             sleep(Duration::from_millis(10)).await;
@@ -173,8 +200,25 @@ mod tests {
                 charge(1000);
             })
         };
-        assert!(try_read(2500, || join_all((0..10).map(part))).await.is_none());
+        assert!(
+            try_read(Account::default(), 2500, || join_all((0..10).map(part)))
+                .await
+                .is_none()
+        );
         assert_eq!(started.get(), 3);
+    }
+
+    #[tokio::test]
+    async fn response_is_built_only_if_it_fits() {
+        for (limit_bytes, is_expected) in [(999, false), (1000, true)] {
+            let is_built = Cell::new(false);
+            let attempt = || async {
+                charge_response(1000).await;
+                is_built.set(true);
+            };
+            let result = try_read(Account::default(), limit_bytes, attempt).await;
+            assert_eq!((result.is_some(), is_built.get()), (is_expected, is_expected));
+        }
     }
 
     #[tokio::test]
@@ -185,6 +229,6 @@ mod tests {
                 record_waiting();
             }
         };
-        assert!(try_read(1000, attempt).await.is_some());
+        assert!(try_read(Account::default(), 1000, attempt).await.is_some());
     }
 }

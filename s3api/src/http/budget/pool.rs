@@ -1,55 +1,73 @@
-//! One share of the [budget](super), and the queue of the requests that wait for it.
+//! One share of the [budget](super), and the requests that wait for it.
 //!
-//! Memory is granted alternately to the oldest and the newest request. Serving the oldest bounds every wait. Serving
-//! the newest lets a request overtake a crowd of slow clients, each of which would hold the memory for seconds.
+//! Two rules share the memory between [accounts](super::account):
+//!
+//! - The next request is the one for which the load of its account plus its own size is lowest. The requests of one
+//!   account are served in order of arrival.
+//! - A request must leave memory free in proportion to the load of its account, as in the dynamic thresholds of a network
+//!   switch. A busy client therefore never takes the last bytes, and the request of another usually does not wait at all.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
-use tracing::warn;
 
+use super::account::{Account, LEVELS, Ledger};
 use super::client::Client;
+use super::eviction::{Demand, Holder, Holders};
 use crate::error::StoreError;
 use crate::http::connection::now;
 
-/// The maximum length of the queue. Beyond it, the oldest request fails.
-const WAITERS_MAX: usize = 4096;
-/// How long a request waits before slow clients are evicted for it, and the minimum time between two evictions.
+/// A single account can hold this multiple of the memory that stays free.
+const HELD_PER_FREE_BYTE: usize = 24;
+/// The maximum number of waiting requests. Beyond it, the newest request of the longest queue fails.
+pub(super) const WAITERS_MAX: usize = 4096;
+/// How long a request waits before slow clients are evicted for it.
 const EVICTION_DELAY: Duration = Duration::from_millis(200);
+/// How long a request waits before clients that hold far more memory are evicted for it, whatever their speed.
+const STARVING_AFTER: Duration = Duration::from_secs(10);
 /// The longest time between two attempts of a waiting request to evict clients.
 const EVICTION_INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// The minimum time between two warnings about evictions.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// The time after a search for clients to evict has failed, in which it is not repeated.
+const EVICTION_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A limit on the total size of reservations.
-pub(super) struct Pool {
-    total_bytes: usize,
-    state: Mutex<State>,
-}
+pub(super) struct Pool(Mutex<State>);
 
 struct State {
+    total_bytes: usize,
     reserved_bytes: usize,
     last_id: u64,
-    waiters: BTreeMap<u64, Waiter>,
-    is_newest_next: bool,
-    /// The reservations that end when their client is evicted, with their sizes.
-    holders: BTreeMap<u64, (usize, Arc<Client>)>,
-    evicted_at: Option<Instant>,
-    warned_at: Option<Instant>,
+    ledger: Ledger,
+    /// The waiting requests of each account, by their IDs. No queue is empty.
+    queues: BTreeMap<Account, BTreeMap<u64, Waiter>>,
+    holders: Holders,
+    eviction_failed_at: Option<Instant>,
 }
 
 struct Waiter {
     bytes: usize,
+    since: Instant,
     sender: oneshot::Sender<Reservation>,
 }
 
-/// A position in the queue. Dropping it leaves the queue.
+/// The first request of a queue. The lowest is served next.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    /// The load of the account plus the size of the request.
+    cost: usize,
+    id: u64,
+    account: Account,
+    bytes: usize,
+    since: Instant,
+}
+
+/// A position in a queue. Dropping it leaves the queue.
 struct Ticket {
     pool: &'static Pool,
+    account: Account,
     id: u64,
 }
 
@@ -57,168 +75,228 @@ struct Ticket {
 #[derive(Default)]
 pub(crate) struct Reservation {
     pool: Option<&'static Pool>,
+    account: Account,
     id: u64,
     bytes: usize,
 }
 
 impl Pool {
     pub(super) const fn new(total_bytes: usize) -> Pool {
-        let state = State {
+        Pool(Mutex::new(State {
+            total_bytes,
             reserved_bytes: 0,
             last_id: 0,
-            waiters: BTreeMap::new(),
-            is_newest_next: false,
-            holders: BTreeMap::new(),
-            evicted_at: None,
-            warned_at: None,
-        };
-        Pool {
-            total_bytes,
-            state: Mutex::new(state),
-        }
+            ledger: Ledger::new(),
+            queues: BTreeMap::new(),
+            holders: Holders::new(),
+            eviction_failed_at: None,
+        }))
     }
 
-    /// Grows a reservation, or moves it to this pool, if `spare_bytes` stay free. Only a reservation that is already in
-    /// this pool can overtake waiting requests.
-    pub(super) fn try_resize(&'static self, reservation: &mut Reservation, bytes: usize, spare_bytes: usize) -> bool {
-        let is_here = reservation.pool.is_some_and(|pool| std::ptr::eq(pool, self));
+    pub(super) fn total_bytes(&self) -> usize {
+        self.lock().total_bytes
+    }
+
+    pub(super) fn set_total(&'static self, total_bytes: usize) {
         let mut state = self.lock();
-        let others_bytes = state.reserved_bytes - if is_here { reservation.bytes } else { 0 };
-        if others_bytes + bytes + spare_bytes > self.total_bytes || (!is_here && !state.waiters.is_empty()) {
+        state.total_bytes = total_bytes;
+        state.grant(self);
+    }
+
+    /// Grows a reservation, or moves it to this pool and `account`, if `spare_bytes` stay free. A reservation that is
+    /// already in this pool keeps its account, and can overtake any waiting request.
+    pub(super) fn try_resize(
+        &'static self,
+        reservation: &mut Reservation,
+        account: Account,
+        bytes: usize,
+        spare_bytes: usize,
+    ) -> bool {
+        let mut state = self.lock();
+        if reservation.pool.is_some_and(|pool| std::ptr::eq(pool, self)) {
+            return state.try_grow(reservation, bytes, spare_bytes);
+        }
+        let load = state.ledger.load(account);
+        let is_next = !state.queues.contains_key(&account) && state.next().is_none_or(|next| load + bytes < next.cost);
+        if !is_next || state.missing_bytes(load, bytes + spare_bytes) > 0 {
             return false;
         }
-        if is_here {
-            (state.reserved_bytes, reservation.bytes) = (others_bytes + bytes, bytes);
-            state
-                .holders
-                .entry(reservation.id)
-                .and_modify(|holder| holder.0 = bytes);
-        } else {
-            let moved = state.add(self, bytes);
-            drop(state);
-            *reservation = moved;
-        }
+        let moved = state.add(self, account, bytes);
+        drop(state);
+        *reservation = moved;
         true
     }
 
-    /// Waits for memory, at most for `limit`. A request for more than the whole pool gets the whole pool.
-    pub(super) async fn reserve(&'static self, bytes: usize, limit: Duration) -> Result<Reservation, StoreError> {
-        let (bytes, mut reservation) = (bytes.min(self.total_bytes), Reservation::default());
-        match self.try_resize(&mut reservation, bytes, 0) {
+    /// Waits for memory, at most for `limit`. A request gets no more than three quarters of the pool, because it might
+    /// never find the pool empty.
+    pub(super) async fn reserve(
+        &'static self,
+        account: Account,
+        bytes: usize,
+        limit: Duration,
+    ) -> Result<Reservation, StoreError> {
+        let (bytes, mut reservation) = (bytes.min(self.total_bytes() / 4 * 3), Reservation::default());
+        match self.try_resize(&mut reservation, account, bytes, 0) {
             true => Ok(reservation),
-            false => Box::pin(self.wait(bytes, limit)).await,
+            false => Box::pin(self.wait(account, bytes, limit)).await,
         }
     }
 
-    async fn wait(&'static self, bytes: usize, limit: Duration) -> Result<Reservation, StoreError> {
-        let (sender, mut receiver) = oneshot::channel();
+    async fn wait(&'static self, account: Account, bytes: usize, limit: Duration) -> Result<Reservation, StoreError> {
+        let ((sender, mut receiver), since) = (oneshot::channel(), now());
         // The ticket is dropped before the receiver, so that no reservation is dropped under the pool's lock.
-        let _ticket = self.enqueue(Waiter { bytes, sender });
-        let (deadline, mut interval) = (now() + limit, EVICTION_DELAY);
+        let _ticket = self.enqueue(account, Waiter { bytes, since, sender });
+        let (deadline, mut interval) = (since + limit, EVICTION_DELAY);
         loop {
             match timeout(interval, &mut receiver).await {
                 Ok(result) => return result.map_err(|_| StoreError::SlowDown),
                 Err(_) if now() >= deadline => return Err(StoreError::SlowDown),
-                Err(_) => self.evict_for_waiters(now()),
+                Err(_) => self.lock().evict_for_next(),
             }
             interval = (2 * interval).min(EVICTION_INTERVAL_MAX);
         }
     }
 
-    fn enqueue(&'static self, waiter: Waiter) -> Ticket {
+    fn enqueue(&'static self, account: Account, waiter: Waiter) -> Ticket {
         let mut state = self.lock();
         state.last_id += 1;
         let id = state.last_id;
-        state.waiters.insert(id, waiter);
-        if state.waiters.len() > WAITERS_MAX {
-            state.waiters.pop_first();
+        state.queues.entry(account).or_default().insert(id, waiter);
+        if state.queues.values().map(BTreeMap::len).sum::<usize>() > WAITERS_MAX {
+            let queues = state.queues.iter();
+            let newest =
+                queues.filter_map(|(account, queue)| Some((queue.len(), *queue.last_key_value()?.0, *account)));
+            if let Some((_, id, account)) = newest.max() {
+                state.dequeue(account, id);
+            }
         }
         state.grant(self);
-        Ticket { pool: self, id }
+        Ticket {
+            pool: self,
+            account,
+            id,
+        }
     }
 
     /// Charges memory that is already allocated, even if the pool is full. New requests then wait until the excess is
     /// gone. If it reaches half of the pool, clients are evicted immediately, whatever their speed.
-    pub(super) fn overdraw(&'static self, bytes: usize) -> Reservation {
-        let mut state = self.lock();
-        let reservation = state.add(self, bytes.min(self.total_bytes));
-        let excess_bytes = state.reserved_bytes.saturating_sub(self.total_bytes / 2 * 3);
+    pub(super) fn overdraw(&'static self, account: Account, bytes: usize) -> Reservation {
+        let state = &mut *self.lock();
+        let reservation = state.add(self, account, bytes.min(state.total_bytes));
+        let excess_bytes = state.reserved_bytes.saturating_sub(state.total_bytes / 2 * 3);
         if excess_bytes > 0 {
-            state.evict(excess_bytes, false, now());
+            (state.holders).evict(&state.ledger, excess_bytes, Demand::Overdraft, now());
         }
         reservation
     }
 
-    fn evict_for_waiters(&self, now: Instant) {
-        let mut state = self.lock();
-        if state.evicted_at.is_none_or(|last| now >= last + EVICTION_DELAY) {
-            state.evicted_at = Some(now);
-            let wanted_bytes: usize = state.waiters.values().map(|waiter| waiter.bytes).sum();
-            let missing_bytes = (state.reserved_bytes + wanted_bytes).saturating_sub(self.total_bytes);
-            state.evict(missing_bytes, true, now);
-        }
+    #[cfg(test)]
+    pub(super) fn reserved_bytes(&self) -> usize {
+        self.lock().reserved_bytes
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl State {
-    fn add(&mut self, pool: &'static Pool, bytes: usize) -> Reservation {
+    /// The memory that must be freed before an account with this load can get `bytes` more.
+    fn missing_bytes(&self, load: usize, bytes: usize) -> usize {
+        let headroom_bytes = load / (LEVELS * HELD_PER_FREE_BYTE);
+        (self.reserved_bytes + bytes + headroom_bytes).saturating_sub(self.total_bytes)
+    }
+
+    fn add(&mut self, pool: &'static Pool, account: Account, bytes: usize) -> Reservation {
         self.reserved_bytes += bytes;
+        self.ledger.add(account, bytes);
         self.last_id += 1;
         Reservation {
             pool: Some(pool),
+            account,
             id: self.last_id,
             bytes,
         }
     }
 
+    fn remove(&mut self, reservation: &Reservation) {
+        self.holders.by_id.remove(&reservation.id);
+        self.ledger.remove(reservation.account, reservation.bytes);
+        self.reserved_bytes -= reservation.bytes;
+    }
+
+    fn try_grow(&mut self, reservation: &mut Reservation, bytes: usize, spare_bytes: usize) -> bool {
+        let added_bytes = bytes.saturating_sub(reservation.bytes);
+        let load = (self.ledger.load(reservation.account)).saturating_sub(LEVELS * reservation.bytes);
+        if self.missing_bytes(load, added_bytes + spare_bytes) > 0 {
+            return false;
+        }
+        self.reserved_bytes += added_bytes;
+        self.ledger.add(reservation.account, added_bytes);
+        reservation.bytes += added_bytes;
+        if let Some(holder) = self.holders.by_id.get_mut(&reservation.id) {
+            holder.bytes = reservation.bytes;
+        }
+        true
+    }
+
+    /// The waiting request that is served next.
+    fn next(&self) -> Option<Candidate> {
+        let candidates = self.queues.iter().filter_map(|(&account, queue)| {
+            let (&id, waiter) = queue.first_key_value()?;
+            Some(Candidate {
+                cost: self.ledger.load(account) + waiter.bytes,
+                id,
+                account,
+                bytes: waiter.bytes,
+                since: waiter.since,
+            })
+        });
+        candidates.min()
+    }
+
+    fn dequeue(&mut self, account: Account, id: u64) -> Option<Waiter> {
+        let queue = self.queues.get_mut(&account)?;
+        let waiter = queue.remove(&id);
+        if queue.is_empty() {
+            self.queues.remove(&account);
+        }
+        waiter
+    }
+
     /// Grants memory to waiting requests, until the next one does not fit.
     fn grant(&mut self, pool: &'static Pool) {
-        loop {
-            let free_bytes = pool.total_bytes.saturating_sub(self.reserved_bytes);
-            let next = match self.is_newest_next {
-                true => self.waiters.last_entry(),
-                false => self.waiters.first_entry(),
-            };
-            let Some(next) = next.filter(|next| next.get().bytes <= free_bytes) else {
-                return;
-            };
-            let Waiter { bytes, sender } = next.remove();
-            self.is_newest_next = !self.is_newest_next;
-            if let Err(mut unwanted) = sender.send(self.add(pool, bytes)) {
+        while let Some(next) = self.next() {
+            if self.missing_bytes(next.cost - next.bytes, next.bytes) > 0 {
+                return self.evict_for_next();
+            }
+            if let Some(waiter) = self.dequeue(next.account, next.id)
+                && let Err(mut unwanted) = waiter.sender.send(self.add(pool, next.account, next.bytes))
+            {
                 unwanted.pool = None;
-                self.reserved_bytes -= bytes;
+                self.remove(&unwanted);
             }
         }
     }
 
-    /// Evicts clients until `bytes` will be freed. Memory that already evicted clients have yet to release counts too.
-    fn evict(&mut self, mut bytes: usize, must_be_slow: bool, now: Instant) {
-        let mut candidates = Vec::new();
-        for (held_bytes, client) in self.holders.values() {
-            if client.is_evicted() {
-                bytes = bytes.saturating_sub(*held_bytes);
-            } else if let Some(rank) = client.rank(now).filter(|rank| rank.is_slow || !must_be_slow) {
-                candidates.push((rank, *held_bytes, client));
-            }
+    /// Evicts clients for the next request. Their memory is then granted to it, which continues with the one after.
+    fn evict_for_next(&mut self) {
+        let now = now();
+        if (self.eviction_failed_at).is_some_and(|last| now < last + EVICTION_BACKOFF) {
+            return;
         }
-        candidates.sort_by_key(|(rank, ..)| Reverse(*rank));
-        for (_, held_bytes, client) in candidates {
-            if bytes == 0 {
-                break;
-            }
-            if self.warned_at.is_none_or(|last| now >= last + WARNING_INTERVAL) {
-                self.warned_at = Some(now);
-                warn!(
-                    waiting_requests = self.waiters.len(),
-                    "memory budget exhausted; closing the connections of slow clients"
-                );
-            }
-            client.evict();
-            bytes = bytes.saturating_sub(held_bytes);
+        let Some(next) = self.next().filter(|next| now >= next.since + EVICTION_DELAY) else {
+            return;
+        };
+        let (load, bytes) = (next.cost - next.bytes, next.bytes);
+        let demand = Demand::Request {
+            load,
+            bytes,
+            is_starving: now >= next.since + STARVING_AFTER && !self.ledger.holds_memory(next.account),
+        };
+        let missing_bytes = self.missing_bytes(load, bytes);
+        if !self.holders.evict(&self.ledger, missing_bytes, demand, now) {
+            self.eviction_failed_at = Some(now);
         }
     }
 }
@@ -231,7 +309,12 @@ impl Reservation {
     /// Records that `client` holds this reservation, so that evicting the client frees the memory.
     pub(crate) fn held_by(self, client: &Arc<Client>) -> Reservation {
         if let Some(pool) = self.pool {
-            pool.lock().holders.insert(self.id, (self.bytes, Arc::clone(client)));
+            let holder = Holder {
+                account: self.account,
+                bytes: self.bytes,
+                client: Arc::clone(client),
+            };
+            pool.lock().holders.by_id.insert(self.id, holder);
         }
         self
     }
@@ -241,8 +324,7 @@ impl Drop for Reservation {
     fn drop(&mut self) {
         if let Some(pool) = self.pool {
             let mut state = pool.lock();
-            state.holders.remove(&self.id);
-            state.reserved_bytes -= self.bytes;
+            state.remove(self);
             state.grant(pool);
         }
     }
@@ -251,95 +333,8 @@ impl Drop for Reservation {
 impl Drop for Ticket {
     fn drop(&mut self) {
         let mut state = self.pool.lock();
-        if state.waiters.remove(&self.id).is_some() {
+        if state.dequeue(self.account, self.id).is_some() {
             state.grant(self.pool);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::pin::pin;
-
-    use futures_util::FutureExt as _;
-    use tokio::time::sleep;
-
-    use super::*;
-    use crate::http::connection::activity::Activity;
-
-    const LIMIT: Duration = Duration::from_secs(30);
-    const SECOND: Duration = Duration::from_secs(1);
-
-    fn pool() -> &'static Pool {
-        Box::leak(Box::new(Pool::new(100)))
-    }
-
-    /// A client that holds memory, and for which the server is waiting.
-    fn holder(pool: &'static Pool, bytes: usize) -> (Arc<Client>, Reservation) {
-        let client = Client::new(&Activity::new(1, 1));
-        client.start_transfer();
-        let reservation = pool.overdraw(bytes).held_by(&client);
-        (client, reservation)
-    }
-
-    fn transfer(client: &Client, bytes: usize) {
-        client.finish_transfer(bytes);
-        client.start_transfer();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn memory_goes_alternately_to_the_oldest_and_the_newest_request() {
-        let pool = pool();
-        let mut current = pool.overdraw(100);
-        let mut waiters: Vec<_> = (0..4).map(|_| pool.reserve(60, LIMIT).boxed()).collect();
-        assert!(waiters.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
-        for next in [0, 3, 1, 2] {
-            assert!((&mut waiters[next]).now_or_never().is_none());
-            drop(current);
-            current = (&mut waiters[next]).now_or_never().unwrap().unwrap();
-        }
-        drop(current);
-        assert_eq!(pool.lock().reserved_bytes, 0);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn request_that_fails_or_is_dropped_leaves_nothing_reserved() {
-        let pool = pool();
-        let held = pool.overdraw(50);
-        assert_eq!(pool.reserve(60, LIMIT).await.err(), Some(StoreError::SlowDown));
-        let (mut large, mut small) = (pool.reserve(500, LIMIT).boxed(), pool.reserve(10, LIMIT).boxed());
-        assert!((&mut large).now_or_never().is_none() && (&mut small).now_or_never().is_none());
-        drop(large);
-        assert_eq!(pool.lock().reserved_bytes, 60);
-        drop((small, held));
-        assert_eq!(pool.reserve(500, LIMIT).await.unwrap().bytes(), 100);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn slow_clients_are_evicted_only_as_far_as_a_request_needs_their_memory() {
-        let pool = pool();
-        let [fast, advanced, new] = [(); 3].map(|()| holder(pool, 33));
-        transfer(&advanced.0, 1 << 30);
-        for _ in 0..5 {
-            sleep(SECOND).await;
-            transfer(&fast.0, 1 << 20);
-        }
-        let evictions = || [&fast.0, &advanced.0, &new.0].map(|client| client.is_evicted());
-        assert_eq!(evictions(), [false; 3]);
-        let mut small = pin!(pool.reserve(30, LIMIT));
-        assert!(timeout(SECOND, &mut small).await.is_err());
-        assert_eq!(evictions(), [false, false, true]);
-        transfer(&fast.0, 1 << 20);
-        assert!(timeout(SECOND, pool.reserve(100, LIMIT)).await.is_err());
-        assert_eq!(evictions(), [false, true, true]);
-        drop(new.1);
-        assert!(small.await.is_ok());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn large_overdraft_evicts_immediately() {
-        let pool = pool();
-        let holders = [(); 4].map(|()| holder(pool, 50));
-        assert_eq!(holders.iter().filter(|(client, _)| client.is_evicted()).count(), 1);
     }
 }

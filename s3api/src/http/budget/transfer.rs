@@ -4,24 +4,24 @@
 //! chunk therefore shares the reservation of its response, and dropping it reports the client's progress.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_core::Stream;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
+use hyper::Response;
 use hyper::body::{Body as _, Frame};
 
+use super::account::{Account, Requester};
 use super::client::Client;
 use super::pool::Reservation;
-use super::{SMALL_MAX_BYTES, STREAMS, STREAMS_BYTES, WAIT_MAX, pools_for, reserve, reserve_for_stream};
+use super::{
+    SMALL_MAX_BYTES, STREAMS, UNCHARGED_BODY_MAX_BYTES, WAIT_MAX, body_wait_max, pools_for, reserve, reserve_for_stream,
+};
 use crate::body::ByteStream;
 use crate::error::StoreError;
-use crate::http::connection::activity::Activity;
 use crate::http::response::ResponseBody;
 
-/// A body up to this size is not charged.
-const UNCHARGED_BODY_MAX_BYTES: usize = 16 << 10;
 /// The usual size up to which a store keeps a body in its metadata, and so reads and writes it as a whole.
 const INLINE_MAX_BYTES: usize = 64 << 10;
 /// The usual size of the blocks in which a store reads and writes larger bodies.
@@ -32,10 +32,10 @@ const LIBRARY_BYTES: usize = 64 << 10;
 const CHUNK_BYTES: usize = 128 << 10;
 /// The amount that every download may read at once.
 pub const READ_MIN_BYTES: usize = 64 << 10;
-/// The larger amounts that a download may read at once, each with the memory that must stay free for other requests.
-const READ_SIZES: [(usize, usize); 2] = [(usize::MAX, STREAMS_BYTES / 8 * 5), (256 << 10, STREAMS_BYTES / 8 * 3)];
-/// The longest wait of an upload over HTTP/2. Its unread data fills the window that all streams of its connection share.
-const HTTP2_UPLOAD_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The larger amounts that a download may read at once, each with the eighths of the pool that must stay free.
+const READ_SIZES: [(usize, usize); 2] = [(usize::MAX, 5), (256 << 10, 3)];
+/// The memory of an upload of at least one block.
+pub(super) const UPLOAD_MAX_BYTES: usize = BLOCK_BYTES + LIBRARY_BYTES;
 
 /// The memory of a body, and the client that transfers it.
 struct Transfer {
@@ -65,10 +65,15 @@ tokio::task_local! {
 pub fn read_size(wanted_bytes: usize) -> usize {
     let permitted = DOWNLOAD.try_with(|transfer| {
         let mut reservation = transfer.reservation.lock().unwrap_or_else(PoisonError::into_inner);
-        for (max_bytes, spare_bytes) in READ_SIZES {
+        for (max_bytes, spare_eighths) in READ_SIZES {
             let bytes = wanted_bytes.min(max_bytes);
             let needed_bytes = bytes + LIBRARY_BYTES;
-            if needed_bytes <= reservation.bytes() || STREAMS.try_resize(&mut reservation, needed_bytes, spare_bytes) {
+            if needed_bytes <= reservation.bytes() {
+                return bytes;
+            }
+            // The reservation is in this pool, so it keeps its account.
+            let spare_bytes = STREAMS.total_bytes() / 8 * spare_eighths;
+            if STREAMS.try_resize(&mut reservation, Account::default(), needed_bytes, spare_bytes) {
                 return bytes;
             }
         }
@@ -81,19 +86,19 @@ pub fn read_size(wanted_bytes: usize) -> usize {
 pub(crate) async fn download(
     mut body: ByteStream,
     length: u64,
-    connection: &Activity,
+    requester: &Requester,
 ) -> Result<ByteStream, StoreError> {
-    let length = usize::try_from(length).unwrap_or(usize::MAX);
+    let (account, length) = (requester.account, usize::try_from(length).unwrap_or(usize::MAX));
     let reservation = if length <= UNCHARGED_BODY_MAX_BYTES {
         return Ok(body);
     } else if length <= INLINE_MAX_BYTES {
-        pools_for(length)[0].overdraw(length)
+        pools_for(length)[0].overdraw(account.with_size(length), length)
     } else if length <= SMALL_MAX_BYTES {
-        reserve(length).await?
+        reserve(account, length).await?
     } else {
-        reserve_for_stream(READ_MIN_BYTES + LIBRARY_BYTES).await?
+        (STREAMS.reserve(account.with_size(length), READ_MIN_BYTES + LIBRARY_BYTES, WAIT_MAX)).await?
     };
-    let transfer = Transfer::new(&Client::new(connection), reservation);
+    let transfer = Transfer::new(&Client::new(&requester.connection), reservation);
     Ok(Box::pin(stream::poll_fn(move |cx| {
         let next = match length <= SMALL_MAX_BYTES {
             true => body.poll_next_unpin(cx),
@@ -105,12 +110,17 @@ pub(crate) async fn download(
 
 /// Charges data that is already in memory until the client has read it.
 pub(crate) fn buffered(
-    mut bytes: Bytes,
+    bytes: Bytes,
+    account: Account,
     client: &Arc<Client>,
 ) -> impl Stream<Item = Result<Bytes, StoreError>> + Send + use<> {
-    // The buffer of a document has grown in steps, so it is larger than its content.
-    let capacity = bytes.len() + bytes.len() / 2;
-    let transfer = Transfer::new(client, pools_for(capacity)[0].overdraw(capacity));
+    // The buffer of a document has grown in steps, so it can be larger than its content.
+    let (capacity, mut bytes) = match bytes.try_into_mut() {
+        Ok(buffer) => (buffer.capacity(), buffer.freeze()),
+        Err(shared) => (shared.len(), shared),
+    };
+    let reservation = pools_for(capacity)[0].overdraw(account.with_size(capacity), capacity);
+    let transfer = Transfer::new(client, reservation);
     stream::iter(std::iter::from_fn(move || {
         let chunk = bytes.split_to(bytes.len().min(CHUNK_BYTES));
         (!chunk.is_empty()).then(|| Ok(transfer.chunk(chunk)))
@@ -118,27 +128,37 @@ pub(crate) fn buffered(
 }
 
 /// Charges a response body if it is in memory. A streamed body has no exact size, and is charged where it is created.
-pub(crate) fn charge_if_buffered(body: ResponseBody, connection: &Activity) -> ResponseBody {
-    if body.size_hint().exact() <= Some(UNCHARGED_BODY_MAX_BYTES as u64) {
-        return body;
+pub(crate) fn charge_if_buffered(
+    response: Response<ResponseBody>,
+    requester: impl FnOnce() -> Requester,
+) -> Response<ResponseBody> {
+    if response.body().size_hint().exact() <= Some(UNCHARGED_BODY_MAX_BYTES as u64) {
+        return response;
     }
-    let client = Client::new(connection);
-    let chunks = body.into_data_stream().map_ok(move |bytes| buffered(bytes, &client));
-    StreamBody::new(chunks.try_flatten().map_ok(Frame::data)).boxed_unsync()
+    let Requester { account, connection } = requester();
+    let client = Client::new(&connection);
+    response.map(|body| {
+        let chunks = (body.into_data_stream()).map_ok(move |bytes| buffered(bytes, account, &client));
+        StreamBody::new(chunks.try_flatten().map_ok(Frame::data)).boxed_unsync()
+    })
 }
 
 /// Waits for the memory to copy a body within the store, which reads one block while it hashes or writes another.
-pub(crate) async fn reserve_for_copy(length: u64) -> Result<Reservation, StoreError> {
-    reserve_for_stream(3 * usize::try_from(length).unwrap_or(usize::MAX).min(BLOCK_BYTES)).await
+pub(crate) async fn reserve_for_copy(account: Account, length: u64) -> Result<Reservation, StoreError> {
+    reserve_for_stream(
+        account,
+        3 * usize::try_from(length).unwrap_or(usize::MAX).min(BLOCK_BYTES),
+    )
+    .await
 }
 
 /// Waits for memory that a long poll holds without transferring anything. Its client counts as slow.
-pub(crate) async fn reserve_for_poll(bytes: usize, connection: &Activity) -> Result<Reservation, StoreError> {
-    let reservation = reserve_for_stream(bytes).await?;
+pub(crate) async fn reserve_for_poll(bytes: usize, requester: &Requester) -> Result<Reservation, StoreError> {
+    let reservation = reserve_for_stream(requester.account, bytes).await?;
     if reservation.bytes() == 0 {
         return Ok(reservation);
     }
-    let client = Client::new(connection);
+    let client = Client::new(&requester.connection);
     client.start_transfer();
     Ok(reservation.held_by(&client))
 }
@@ -173,21 +193,18 @@ impl Drop for Chunk {
 impl Upload {
     /// Waits for the memory to receive an object of this length. Returns `None` if the object is too small to be
     /// charged.
-    pub(crate) async fn start(length: Option<u64>, connection: &Activity) -> Result<Option<Upload>, StoreError> {
+    pub(crate) async fn start(length: Option<u64>, requester: &Requester) -> Result<Option<Upload>, StoreError> {
         let length = length.and_then(|length| usize::try_from(length).ok());
         let reservation = match length.unwrap_or(usize::MAX) {
             ..=UNCHARGED_BODY_MAX_BYTES => return Ok(None),
             // The store also copies the body into its row, and into the messages to its replicas.
-            length @ ..=INLINE_MAX_BYTES => reserve(3 * length).await?,
+            length @ ..=INLINE_MAX_BYTES => reserve(requester.account, 3 * length).await?,
             length => {
-                let limit = match connection.is_http2() {
-                    true => HTTP2_UPLOAD_WAIT_MAX,
-                    false => WAIT_MAX,
-                };
-                (STREAMS.reserve(length.min(BLOCK_BYTES) + 2 * LIBRARY_BYTES, limit)).await?
+                let bytes = length.saturating_add(LIBRARY_BYTES).min(UPLOAD_MAX_BYTES);
+                (STREAMS.reserve(requester.account.with_size(length), bytes, body_wait_max(requester))).await?
             }
         };
-        let client = Client::new(connection);
+        let client = Client::new(&requester.connection);
         Ok(Some(Upload {
             _reservation: reservation.held_by(&client),
             client,
@@ -208,27 +225,35 @@ impl Upload {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::http::connection::activity::Activity;
     use crate::http::connection::now;
 
     #[tokio::test]
     async fn server_waits_for_the_client_while_any_chunk_is_unsent() {
         let (client, data) = (Client::new(&Activity::new(1, 1)), Bytes::from(vec![7; CHUNK_BYTES + 1]));
-        let mut chunks: Vec<Bytes> = buffered(data.clone(), &client).try_collect().await.unwrap();
+        let mut chunks: Vec<Bytes> = buffered(data.clone(), Account::default(), &client)
+            .try_collect()
+            .await
+            .unwrap();
+        let later = now() + Duration::from_secs(60);
         assert!(chunks.len() == 2 && chunks.concat() == data);
         chunks.pop();
-        assert!(client.rank(now()).is_some());
+        assert!(client.rank(later).is_slow);
         chunks.pop();
-        assert!(client.rank(now()).is_none());
+        assert!(!client.rank(later).is_slow);
         assert_eq!(Arc::strong_count(&client), 1, "the reservation has ended");
     }
 
     #[tokio::test]
     async fn downloads_read_less_at_once_as_memory_becomes_scarce() {
-        let (connection, mut downloads, mut sizes) = (Activity::new(1, 1), Vec::new(), Vec::new());
+        let requester = Requester::for_test(Account::default());
+        let (mut downloads, mut sizes) = (Vec::new(), Vec::new());
         for _ in 0..200 {
             let body = stream::repeat_with(|| Ok(Bytes::from(vec![0; read_size(BLOCK_BYTES) >> 10])));
-            let mut body = download(Box::pin(body), 1 << 30, &connection).await.unwrap();
+            let mut body = download(Box::pin(body), 1 << 30, &requester).await.unwrap();
             sizes.push(body.next().await.unwrap().unwrap().len());
             downloads.push(body);
         }

@@ -129,6 +129,11 @@ impl Activity {
         OpenRequest(self.clone())
     }
 
+    /// Whether a request is in progress.
+    pub(crate) fn has_open_request(&self) -> bool {
+        self.state().requests > 0
+    }
+
     /// Records that a response was sent before its request was completely received.
     pub(crate) fn mark_body_unread(&self) {
         self.state().has_unread_body = true;

@@ -4,7 +4,6 @@
 //! element or attribute that the schema does not allow is an error. Ignoring such input is not safe: a lifecycle filter
 //! that is misread as empty expires every object in the bucket.
 
-pub(crate) mod budget;
 mod element;
 mod reader;
 pub(crate) mod schema;

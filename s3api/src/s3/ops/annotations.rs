@@ -61,8 +61,8 @@ pub(crate) async fn handle(
     };
     let response = match operation.name {
         "PutObjectAnnotation" => put(server, request, object).await,
-        "GetObjectAnnotation" => meter::respond(|| get(server, &request, object)).await,
-        "ListObjectAnnotations" => meter::respond(|| list(server, &request, object)).await,
+        "GetObjectAnnotation" => meter::respond(request.account(), || get(server, &request, object)).await,
+        "ListObjectAnnotations" => meter::respond(request.account(), || list(server, &request, object)).await,
         _ => delete(server, &request, object).await,
     };
     Ok(response?.opt_header(OBJECT_VERSION_ID, version.as_ref().map(VersionId::as_str)))

@@ -88,7 +88,7 @@ pub(crate) async fn copy_object(server: &ServerState, request: S3Request) -> Res
     };
     let (predictor, metadata) = (Predictor::new(server, &request, &bucket, &key), copy.metadata.clone());
     let size = source.info().size;
-    let _memory = transfer::reserve_for_copy(size).await?;
+    let _memory = transfer::reserve_for_copy(request.account(), size).await?;
     let prediction = async {
         Some(with_source(
             predictor.object(&metadata, size).await?,
@@ -127,7 +127,7 @@ pub(crate) async fn copy_part(server: &ServerState, request: S3Request) -> Resul
         return Err(Code::EntityTooLarge.into());
     }
     let customer_key = encryption::customer_key(server, &request, "")?;
-    let _memory = transfer::reserve_for_copy(range.end - range.start).await?;
+    let _memory = transfer::reserve_for_copy(request.account(), range.end - range.start).await?;
     let write = async {
         match customer_key {
             None => server.store.copy_part(&origin, source, range, &bucket, &target).await,

@@ -153,7 +153,8 @@ pub(crate) async fn delete_objects(server: &ServerState, mut request: S3Request)
     let delete = xml::read(&document, &DELETE)?;
     let objects: Vec<&Element> = delete.children("Object").collect();
     let parallelism = server.config.delete_parallelism.max(1);
-    let _memory = budget::reserve_for_stream(objects.len().min(parallelism) * DELETION_BYTES).await?;
+    let _memory =
+        budget::reserve_for_stream(request.account(), objects.len().min(parallelism) * DELETION_BYTES).await?;
     let results: Vec<Result<Deletion, S3Error>> = stream::iter(0..objects.len())
         .map(|index| delete_entry(server, &request, &authorizer, objects[index]))
         .buffered(parallelism)

@@ -47,7 +47,7 @@ pub(crate) async fn run(
     // it is logged.
     let should_log = request.caller != Caller::Anonymous || operation.is_form();
     let key_md5 = request.headers.get(CUSTOMER_KEY_MD5).cloned();
-    let connection = request.body.raw_body.connection.clone();
+    let requester = request.body.raw_body.requester();
     let mut result = match operation.check(&request.query, &request.headers) {
         Ok(()) if matches!(operation.method, "GET" | "HEAD") => dispatch(server, operation, request).await,
         Ok(()) => {
@@ -67,7 +67,7 @@ pub(crate) async fn run(
     }
     let mut response = result?;
     response.content = match response.content {
-        Content::Stream(body, length) => Content::Stream(transfer::download(body, length, &connection).await?, length),
+        Content::Stream(body, length) => Content::Stream(transfer::download(body, length, &requester).await?, length),
         content @ (Content::Empty
         | Content::Absent(_)
         | Content::Short(_)
@@ -94,7 +94,7 @@ fn dispatch<'a>(
     /// Runs a handler whose memory depends on the stored data. It changes nothing, so it can start again.
     macro_rules! metered {
         ($handler:path) => {
-            Box::pin(async move { meter::respond(|| $handler(server, &request)).await })
+            Box::pin(async move { meter::respond(request.account(), || $handler(server, &request)).await })
         };
     }
     match handler {

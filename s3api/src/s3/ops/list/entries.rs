@@ -4,6 +4,7 @@
 //! elements that follow it.
 
 use super::write_common_prefixes;
+use crate::http::budget::meter;
 use crate::http::xml::Writer;
 use crate::object::STANDARD;
 use crate::s3::ops::response::{KeyEncoding, write_checksum_kind, write_identity};
@@ -11,8 +12,8 @@ use crate::store::listing::{self, Entry, Listing};
 use crate::store::scan::ListedObject;
 use crate::store::versions::ListedVersion;
 
-/// The approximate size of an entry with a short key.
-const ENTRY_BYTES: usize = 384;
+/// The approximate size of an entry without its key.
+const ENTRY_BYTES: usize = 352;
 
 /// An entry of a listing.
 pub(super) trait XmlEntry: listing::Listed {
@@ -72,9 +73,17 @@ pub(super) struct ListingPage<'l, T> {
 }
 
 impl<T: XmlEntry> ListingPage<'_, T> {
+    /// Returns the document, once the memory budget covers it.
+    pub(super) async fn render(&self, mut writer: Writer) -> String {
+        let names = || self.listing.entries.iter().map(Entry::name);
+        let escape_bytes: usize = names().map(|name| escape_bytes(name, self.encoding)).sum();
+        meter::charge_response(escape_bytes).await;
+        writer.reserve(escape_bytes + names().map(|name| ENTRY_BYTES + name.len()).sum::<usize>());
+        self.finish(writer)
+    }
+
     /// Appends the entries and the common prefixes, and returns the document.
-    pub(super) fn finish(&self, mut writer: Writer) -> String {
-        writer.reserve(self.listing.entries.len() * ENTRY_BYTES);
+    fn finish(&self, mut writer: Writer) -> String {
         for entry in self.listing.entries.iter().filter_map(Entry::item) {
             writer.group(entry.element(), |writer| self.write(writer, entry));
         }
@@ -99,6 +108,15 @@ impl<T: XmlEntry> ListingPage<'_, T> {
         if let Some(object) = entry.object() {
             writer.text("StorageClass", object.storage_class.as_deref().unwrap_or(STANDARD));
         }
+    }
+}
+
+/// An upper bound for the bytes that escaping adds to a key.
+fn escape_bytes(key: &str, encoding: KeyEncoding) -> usize {
+    let is_escaped = |byte: &u8| matches!(byte, ..b' ' | b'&' | b'<' | b'>' | b'"' | b'\'');
+    match encoding {
+        KeyEncoding::Plain => 5 * key.bytes().filter(is_escaped).count(),
+        KeyEncoding::Url => 2 * key.bytes().filter(|byte| !byte.is_ascii_alphanumeric()).count(),
     }
 }
 

@@ -55,7 +55,7 @@ pub(crate) async fn list_objects_v1(server: &ServerState, request: &S3Request) -
         encoding,
         owner: Some(bucket.owner.as_str()),
     };
-    Ok(S3Response::xml(page.finish(writer)))
+    Ok(S3Response::xml(page.render(writer).await))
 }
 
 pub(crate) async fn list_objects_v2(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
@@ -102,7 +102,7 @@ pub(crate) async fn list_objects_v2(server: &ServerState, request: &S3Request) -
         encoding,
         owner,
     };
-    let response = S3Response::xml(page.finish(writer));
+    let response = S3Response::xml(page.render(writer).await);
     Ok(if is_search {
         search::with_applied_header(response)
     } else {
@@ -152,7 +152,7 @@ pub(crate) async fn versions(server: &ServerState, request: &S3Request) -> Resul
         encoding,
         owner: Some(bucket.owner.as_str()),
     };
-    Ok(S3Response::xml(page.finish(writer)))
+    Ok(S3Response::xml(page.render(writer).await))
 }
 
 fn parse_query(parameters: &Parameters, start: Option<&str>) -> Result<Query, S3Error> {

@@ -139,12 +139,13 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
     for algorithm in Algorithm::ALL {
         document_headers.remove(algorithm.header());
     }
+    let account = request.account();
     let document = request
         .body
         .document(&document_headers, server.config.xml_max_bytes)
         .await?;
     let parts = parse_parts(&document)?;
-    let _memory = budget::reserve_for_stream(parts.len() * COMPLETION_BYTES_PER_PART).await?;
+    let _memory = budget::reserve_for_stream(account, parts.len() * COMPLETION_BYTES_PER_PART).await?;
     let numbers: Vec<u16> = parts.iter().map(|part| part.number).collect();
     let completion = Completion {
         parts,
