@@ -66,6 +66,8 @@ pub mod table {
         ITEMS = b'K';
         /// The counts and the digest of the K2V items of each partition key.
         PARTITION_KEY_SUMS = b'P';
+        /// The last slow check of the block files of each partition.
+        BLOCK_SCANS = b'S';
         /// The values of K2V items.
         ITEM_VALUES = b'V';
         /// The version vector of the K2V items of each partition.
@@ -176,6 +178,7 @@ mod tests {
         assert_eq!(table::BUCKET_ITEM_SUMS, b'B');
         assert_eq!(table::ITEMS, b'K');
         assert_eq!(table::PARTITION_KEY_SUMS, b'P');
+        assert_eq!(table::BLOCK_SCANS, b'S');
         assert_eq!(table::ITEM_VALUES, b'V');
         assert_eq!(table::ITEM_VECTORS, b'W');
         assert_eq!(table::COUNTED_AT, b'U');

@@ -66,6 +66,10 @@ pub(crate) trait Files: Send + Sync {
     fn create_dir(&self, path: &Path) -> io::Result<()>;
     /// The sorted names in a directory.
     fn list(&self, path: &Path) -> io::Result<Vec<String>>;
+    /// The names in a directory with their inode numbers, in any order. Without inodes, all numbers are 0.
+    fn list_inodes(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
+        Ok(self.list(path)?.into_iter().map(|name| (name, 0)).collect())
+    }
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenFor) -> io::Result<Arc<dyn FileHandle>>;
     /// Opens a file for reading if that needs no disk I/O.
@@ -129,6 +133,10 @@ pub(crate) trait FileHandle: Send + Sync {
     /// Extends the file with zeros to at least `bytes` and allocates the space, so that a later `sync_data` need not
     /// wait for allocation.
     fn reserve(&self, bytes: u64) -> io::Result<()>;
+    /// Whether overwriting a part of the file reuses its space. A copy-on-write file system allocates new space.
+    fn overwrites_in_place(&self) -> bool {
+        true
+    }
     /// Truncates the file to `bytes`.
     fn truncate(&self, bytes: u64) -> io::Result<()>;
     /// The file's length.
@@ -351,6 +359,12 @@ impl FileHandle for RealFile {
             Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
             Err(error) => Err(error.into()),
         }
+    }
+
+    fn overwrites_in_place(&self) -> bool {
+        // The types that statfs(2) reports for Btrfs, ZFS, bcachefs and F2FS.
+        const COPY_ON_WRITE: [u32; 4] = [0x9123_683E, 0x2FC1_2FC1, 0xCA45_1A4E, 0xF2F5_2010];
+        !rustix::fs::fstatfs(&self.0).is_ok_and(|status| COPY_ON_WRITE.contains(&(status.f_type as u32)))
     }
 
     fn truncate(&self, bytes: u64) -> io::Result<()> {

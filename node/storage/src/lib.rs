@@ -32,6 +32,7 @@ mod rows;
 pub mod salvage;
 #[cfg(test)]
 mod tests;
+mod write_progress;
 
 // The loom tests include some files of this crate, and supply their own `crate::sync`.
 use trellis_env::sync;
@@ -45,6 +46,7 @@ pub use disk_rows::DiskRows;
 pub use disks::block_files::{BlockFiles, BlockSetup, DiskWatch};
 pub use disks::check_block_dirs;
 pub use disks::mounts::matches_host_mount;
+pub use disks::walk::{BlockWalk, WalkPosition};
 pub use disks::{AllowedLoss, BlockDirectoryInfo, BlockFolderConfig, FolderState, declare_block_directory_lost};
 pub use engine::{BATCH_MAX_BYTES, IndexStart, OpenReport, RowsConfig};
 pub use engine::{CheckCoverage, check_row_store};
@@ -56,3 +58,4 @@ pub use peek::has_other_rows;
 pub use reverse::start_of_last;
 pub use rows::{Batch, Change, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
 pub use rows::{CORRUPT_VALUE, corrupt_key};
+pub use write_progress::WriteProgress;

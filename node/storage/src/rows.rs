@@ -32,6 +32,8 @@ pub struct Verification {
     /// Segments with corrupt groups. Their rows are checked one by one at the end, from `key` on.
     pub damaged: BTreeSet<u64>,
     pub key: Bytes,
+    /// The bytes of the log that remained before the last step.
+    pub remaining_bytes: u64,
 }
 
 /// The sequence number of a batch in the commit log. A change is durable once the log is durable up to its position.

@@ -14,7 +14,9 @@
 pub(super) mod cached;
 mod chunks;
 mod faults;
+pub(crate) mod inode_order;
 mod recent;
+mod subdirectories;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -31,7 +33,8 @@ use super::{BLOCK_MAX_BYTES, Block, BlockName, BlockNames, BlocksError};
 use crate::data_dir::OpenError;
 use crate::direct::DirectWriter;
 use crate::fault::StorageFault;
-use crate::files::{Files, OpenFor, force_dir_sync, is_temporary, parent, touch_dir};
+use crate::files::{Files, OpenFor, force_dir_sync, is_temporary, parent};
+use crate::write_progress::{WriteCounter, WriteProgress};
 use cached::Buffers;
 pub(crate) use chunks::CHUNK_BYTES;
 use faults::read_error;
@@ -52,10 +55,11 @@ pub(crate) struct BlockDir {
     dir: PathBuf,
     min_free_bytes: u64,
     packing: Packing,
-    /// The first-level directories that are known to be durable, together with their subdirectories.
-    durable_dirs: Mutex<BTreeSet<u8>>,
-    /// Whether a missing file has shown that `durable_dirs` may be out of date.
-    is_durable_dirs_stale: AtomicBool,
+    /// Held while subdirectories are created.
+    creating_dirs: Mutex<()>,
+    /// Whether a write has found that a file or a directory was removed externally.
+    may_lack_dirs: AtomicBool,
+    writes: WriteCounter,
     syncs: DirSyncs,
     /// Buffers for reads from the page cache.
     buffers: Arc<Buffers>,
@@ -90,8 +94,9 @@ impl BlockDir {
             dir: dir.to_owned(),
             min_free_bytes,
             packing,
-            durable_dirs: Mutex::default(),
-            is_durable_dirs_stale: AtomicBool::new(false),
+            creating_dirs: Mutex::default(),
+            may_lack_dirs: AtomicBool::new(false),
+            writes: WriteCounter::default(),
             syncs: DirSyncs::default(),
             buffers: Arc::default(),
             recent: RecentBlocks::default(),
@@ -128,6 +133,10 @@ impl BlockDir {
         &self.files
     }
 
+    pub(crate) fn write_progress(&self) -> WriteProgress {
+        self.writes.progress()
+    }
+
     /// The number of distinct blocks that failed to read since the last successful read.
     pub(crate) fn consecutive_read_failures(&self) -> usize {
         self.failed_reads().len()
@@ -152,6 +161,7 @@ impl BlockDir {
     /// Stores a block that has already been verified.
     pub(crate) fn put(&self, block: &Block) -> Result<(), BlocksError> {
         self.check_open()?;
+        let _write = self.writes.begin();
         self.ensure_dirs(block.name())?;
         for form in Form::ALL {
             if self.has_intact_copy(block, form)? {
@@ -327,6 +337,7 @@ impl BlockDir {
 
     pub(crate) fn remove(&self, name: BlockName) -> Result<(), BlocksError> {
         self.check_open()?;
+        let _write = self.writes.begin();
         // Creating directories for a block that was never stored would use up the reserve of inodes.
         if self.is_out_of_inodes() && self.files.size(&self.leaf(name)).map_err(read_error)?.is_none() {
             return Ok(());
@@ -402,49 +413,6 @@ impl BlockDir {
                 return path;
             }
         }
-    }
-
-    /// The first bytes of the hashes whose directories are durable.
-    fn durable_dirs(&self) -> MutexGuard<'_, BTreeSet<u8>> {
-        self.durable_dirs.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Ensures that the block's directory and its fifteen siblings exist durably. If they were removed externally, they
-    /// are recreated so that the lost blocks can be stored again.
-    fn ensure_dirs(&self, name: BlockName) -> Result<(), BlocksError> {
-        let mut durable_dirs = self.durable_dirs();
-        if self.is_durable_dirs_stale.swap(false, Ordering::Relaxed) {
-            durable_dirs.clear();
-        }
-        let exists = self
-            .files
-            .size(&self.leaf(name))
-            .map_err(|error| self.handle_write_error(error))?
-            .is_some();
-        if exists && durable_dirs.contains(&name.0[0]) {
-            return Ok(());
-        }
-        if !exists && self.is_out_of_inodes() {
-            return Err(self.full_error());
-        }
-        let dir = self.dir.join(format!("{:02x}", name.0[0]));
-        self.create_leaf_dirs(&dir)
-            .map_err(|error| self.handle_write_error(error))?;
-        self.sync(&dir)?;
-        self.sync(&self.dir)?;
-        durable_dirs.insert(name.0[0]);
-        Ok(())
-    }
-
-    fn create_leaf_dirs(&self, dir: &Path) -> io::Result<()> {
-        for name in [INCOMING_DIR, QUARANTINE_DIR] {
-            self.files.create_dir(&self.dir.join(name))?;
-        }
-        self.files.create_dir(dir)?;
-        for leaf in LEAVES {
-            self.files.create_dir(&dir.join(leaf))?;
-        }
-        touch_dir(self.files.as_ref(), &dir.join(SCRATCH_FILE))
     }
 
     /// Makes the directory entry of a written block durable, and checks that the file was not removed externally.

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use trellis_env::Boxed;
 pub use trellis_spec::row::BlockName;
 
+use crate::disks::walk::BlockWalk;
 use crate::fault::StorageFault;
 pub use directory::cached::CachedBlock;
 use hashing::hash_block;
@@ -179,7 +180,7 @@ impl BlocksError {
     }
 }
 
-/// A sorted list of block hashes.
+/// A page of block hashes.
 #[derive(Debug, Default)]
 pub struct BlockNames {
     /// The hashes that were found.
@@ -227,6 +228,15 @@ pub trait Blocks: Send + Sync {
     fn remove(&self, name: BlockName) -> Boxed<'_, Result<(), BlocksError>>;
     /// The first `limit` hashes after `after`, in order. Unreadable directories are skipped and reported.
     fn list(&self, after: Option<BlockName>, limit: usize) -> Boxed<'_, Result<BlockNames, BlocksError>>;
+    /// Performs one short step of a pass over all blocks, in the order in which they are fastest to read. Returns at
+    /// most `limit` hashes, and possibly none before the pass [is finished](BlockWalk::is_finished).
+    fn walk(&self, mut walk: BlockWalk, limit: usize) -> Boxed<'_, Result<(BlockWalk, BlockNames), BlocksError>> {
+        Box::pin(async move {
+            let page = self.list(walk.last_block(), limit).await?;
+            walk.advance(&page.found, limit);
+            Ok((walk, page))
+        })
+    }
     /// Fails unless at least one disk is open for writing. That disk may be full.
     fn check_open(&self) -> Result<(), BlocksError> {
         Ok(())

@@ -17,6 +17,7 @@ use crate::engine::{Engine, OpenReport, RowsConfig};
 use crate::fault::StorageFault;
 use crate::files::{Files, RealFiles};
 use crate::rows::{Batch, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
+use crate::write_progress::WriteProgress;
 
 const ROWS_DIR: &str = "rows";
 
@@ -39,6 +40,7 @@ impl DiskRows {
         config: RowsConfig,
         random: Arc<dyn Random>,
     ) -> Result<(Self, OpenReport), OpenError> {
+        config.check().map_err(OpenError::io(dir.path()))?;
         let rows = dir.path().join(ROWS_DIR);
         RealFiles.create_dir(&rows).map_err(OpenError::io(&rows))?;
         RealFiles.sync_dir(dir.path()).map_err(OpenError::io(&rows))?;
@@ -100,6 +102,35 @@ impl DiskRows {
     /// The free space that a write of this kind requires.
     pub fn least_free_bytes(&self, class: SpaceClass) -> u64 {
         self.engine.least_free_bytes(class)
+    }
+
+    /// The progress of commits. One that waits for free space or for a writable disk does not count as pending.
+    pub fn write_progress(&self) -> WriteProgress {
+        WriteProgress {
+            finished: self.engine.durable_so_far().0,
+            is_pending: self.engine.is_commit_pending(),
+        }
+    }
+
+    /// Fails if the disk of the data directory `dir` has too little free space for the first commits of a new store.
+    pub fn check_space_for_new_store(dir: &Path, config: &RowsConfig) -> Result<(), OpenError> {
+        const MIB: u64 = 1 << 20;
+        let free = RealFiles.free_bytes(dir).map_err(OpenError::io(dir))?;
+        let needed = config.first_start_bytes();
+        if free >= needed {
+            return Ok(());
+        }
+        let message = format!(
+            "its disk has {} MiB free, but a new node needs {} MiB to start, and more than `storage.min_free_bytes` \
+             ({} MiB) to store data. Free some space, use another disk, or lower that setting",
+            free / MIB,
+            needed.div_ceil(MIB),
+            config.min_free_bytes.div_ceil(MIB)
+        );
+        Err(OpenError::io(dir)(std::io::Error::new(
+            std::io::ErrorKind::StorageFull,
+            message,
+        )))
     }
 
     /// The bytes of garbage in the log.

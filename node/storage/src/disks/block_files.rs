@@ -2,6 +2,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
@@ -11,11 +12,13 @@ use bytes::Bytes;
 use trellis_env::{Boxed, Random};
 
 use super::pool::Pool;
+use super::walk::BlockWalk;
 use super::{BlockDirectoryInfo, BlockFolderConfig, Disks};
 use crate::blocks::hashing::BlockHasher;
 use crate::blocks::packing::BlocksConfig;
 use crate::blocks::{Block, BlockName, BlockNames, Blocks, BlocksError, CachedBlock, Urgency};
 use crate::data_dir::{DataFolder, OpenError};
+use crate::write_progress::WriteProgress;
 
 /// The maximum number of reading threads per disk. Reads have a separate pool, so they never queue behind syncs.
 const READ_THREADS: usize = 4;
@@ -67,6 +70,11 @@ impl BlockFiles {
     #[doc(hidden)]
     pub fn folders(&self) -> Vec<BlockDirectoryInfo> {
         self.directories()
+    }
+
+    /// The progress of the writes to each block directory that is online. This never waits for a disk.
+    pub fn write_progress(&self) -> Vec<(PathBuf, WriteProgress)> {
+        self.disks.write_progress()
     }
 
     /// Starts monitoring the disks. `on_change` is called when one goes offline or returns.
@@ -165,6 +173,13 @@ impl Blocks for BlockFiles {
 
     fn list(&self, after: Option<BlockName>, limit: usize) -> Boxed<'_, Result<BlockNames, BlocksError>> {
         Box::pin(self.run(&self.reads, move |disks| Ok(disks.list(after, limit))))
+    }
+
+    fn walk(&self, mut walk: BlockWalk, limit: usize) -> Boxed<'_, Result<(BlockWalk, BlockNames), BlocksError>> {
+        Box::pin(self.run(&self.reads, move |disks| {
+            let page = disks.walk(&mut walk, limit);
+            Ok((walk, page))
+        }))
     }
 
     fn check_open(&self) -> Result<(), BlocksError> {

@@ -16,11 +16,12 @@ mod open_blocks;
 mod order;
 pub(crate) mod pool;
 pub(crate) mod rooted;
+pub(crate) mod walk;
 
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -31,6 +32,7 @@ use crate::blocks::directory::{BlockDir, CHUNK_BYTES};
 use crate::blocks::{Block, BlockName, BlockNames, BlocksError, CachedBlock};
 use crate::data_dir::OpenError;
 use crate::files::Files;
+use crate::write_progress::WriteProgress;
 use block_files::BlockSetup;
 pub use claim::check as check_block_dirs;
 pub use claim::{AllowedLoss, BlockFolderConfig, declare_block_directory_lost};
@@ -275,6 +277,12 @@ impl Disks {
             how: disk.dir_state(),
         };
         self.disks.iter().map(status).collect()
+    }
+
+    /// The progress of the writes to each online directory.
+    pub(crate) fn write_progress(&self) -> Vec<(PathBuf, WriteProgress)> {
+        let progress = |disk: &Disk| Some((disk.path().to_owned(), disk.dir()?.write_progress()));
+        self.disks.iter().filter_map(progress).collect()
     }
 
     fn offline_error(&self, name: BlockName) -> BlocksError {

@@ -70,15 +70,21 @@ impl Files for RootedFiles {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
-        for entry in Dir::new(self.dir(path)?)? {
-            let name = entry?.file_name().to_string_lossy().into_owned();
-            if name != "." && name != ".." {
-                names.push(name);
-            }
-        }
+        let mut names: Vec<String> = self.list_inodes(path)?.into_iter().map(|(name, _)| name).collect();
         names.sort();
         Ok(names)
+    }
+
+    fn list_inodes(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
+        let mut entries = Vec::new();
+        for entry in Dir::new(self.dir(path)?)? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if name != "." && name != ".." {
+                entries.push((name, entry.ino()));
+            }
+        }
+        Ok(entries)
     }
 
     fn open(&self, path: &Path, mode: OpenFor) -> io::Result<Arc<dyn FileHandle>> {

@@ -46,7 +46,10 @@ impl Engine {
         let last = segments.last().map_or(0, |last| last.header.segment);
         let remaining = pass.segment..=*pass.last_segment.get_or_insert(last);
         let is_remaining = |segment: &&std::sync::Arc<Segment>| remaining.contains(&segment.header.segment);
-        match segments.iter().find(is_remaining) {
+        let bytes: u64 = segments.iter().filter(is_remaining).map(|segment| segment.used()).sum();
+        let current = segments.iter().find(is_remaining);
+        pass.remaining_bytes = bytes.saturating_sub(pass.offset);
+        match current {
             Some(segment) => Ok(Some(self.verify_groups(segment, pass))),
             None if pass.damaged.is_empty() => Ok(None),
             None => self.verify_rows(pass).map(Some),

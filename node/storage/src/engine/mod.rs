@@ -47,6 +47,8 @@ use table::{State, Table, locked};
 
 /// A small `min_free_bytes` does not reduce the segment size below this, because each segment needs a file descriptor.
 const SHORT_SEGMENT_BYTES: u64 = 8 << 20;
+/// The limit of `segment_bytes`. The index stores offsets in 32 bits, and a segment can end with a group of any size.
+const SEGMENT_MAX_BYTES: u64 = 1 << 30;
 /// A lookup is retried if the cleaner moves the row between the index read and the log read. More attempts than this
 /// indicate corruption.
 const LOOKUPS_MAX: usize = 16;
@@ -83,6 +85,25 @@ impl Default for RowsConfig {
 }
 
 impl RowsConfig {
+    /// Rejects limits with which a store cannot work.
+    pub(crate) fn check(&self) -> std::io::Result<()> {
+        if (1..=SEGMENT_MAX_BYTES).contains(&self.segment_bytes) {
+            return Ok(());
+        }
+        let message = format!(
+            "segment_bytes = {} is out of range; set it to a value between 1 and {SEGMENT_MAX_BYTES} (1 GiB)",
+            self.segment_bytes
+        );
+        Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, message))
+    }
+
+    /// The free space that a new store needs in order to create its first segment and accept a commit.
+    pub(crate) fn first_start_bytes(&self) -> u64 {
+        const SMALL_FILES_BYTES: u64 = 256 << 10;
+        let files_bytes = reserve_step(self.log_segment_bytes()) + SMALL_FILES_BYTES;
+        self.least_free_bytes(SpaceClass::Upkeep).saturating_add(files_bytes)
+    }
+
     /// The free space that a write of this kind requires.
     pub fn least_free_bytes(&self, class: SpaceClass) -> u64 {
         match class {

@@ -96,6 +96,7 @@ impl Engine {
             folder: dir.to_owned(),
             error,
         };
+        config.check().map_err(io)?;
         let (log_dir, index_dir) = (dir.join(LOG_DIR), dir.join(INDEX_DIR));
         files.create_dir(&log_dir).map_err(io)?;
         files.create_dir(&index_dir).map_err(io)?;

@@ -31,6 +31,12 @@ impl Engine {
         table.admission
     }
 
+    /// Whether a batch is waiting for the disk, other than for free space or for the end of a fault.
+    pub(crate) fn is_commit_pending(&self) -> bool {
+        let table = locked(&self.table);
+        table.state == State::Open && !table.is_stalled && table.dirty.visible() > self.durable_so_far()
+    }
+
     /// Why commits are stalled, unless the disk is full.
     pub(crate) fn fault(&self) -> Option<StorageFault> {
         locked(&self.table).fault

@@ -16,14 +16,24 @@ use crate::files::is_temporary;
 use crate::rows::{Batch, Change, Position};
 use crate::sync::Ordering;
 
-/// The preallocation step of the last segment. Most commits then leave the file length unchanged, which on ext4 saves
-/// one of two waits for the disk.
+/// The preallocation step of the last segment. Most commits then neither allocate space nor change the file length.
 const RESERVE_STEP_BYTES: u64 = 4 << 20;
+/// Zeros are written ahead after [`SMALL_GROUPS_MIN`] consecutive groups of at most this size. For larger groups,
+/// writing every byte twice would cost more than it saves on a fast disk.
+const SMALL_GROUP_MAX_BYTES: usize = 128 << 10;
+const SMALL_GROUPS_MIN: u32 = 4;
+/// Zeros are written ahead in this many parts per preallocation step, so that one part delays a commit only briefly.
+const ZERO_STEPS: u64 = 4;
+static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
 
 /// The end of the log, for its only writer.
 pub(crate) struct Tail {
     segment: Arc<Segment>,
     reserved: u64,
+    /// The end of the zeros that this process has written to the segment.
+    zeroed: u64,
+    /// The number of consecutive small groups.
+    small_groups: u32,
     /// Whether the extent file records this segment, its reserved length and the current start count.
     is_recorded: bool,
     /// The next position.
@@ -55,6 +65,8 @@ impl Tail {
         Ok(Self {
             reserved: segment.file.size()?,
             segment,
+            zeroed: 0,
+            small_groups: 0,
             is_recorded: false,
             next,
             starts,
@@ -133,6 +145,7 @@ impl Tail {
             (self.reserved, self.is_recorded) = (reserved, false);
         }
         self.segment.file.write_at(start, &self.group)?;
+        self.write_zeros_after(end).map_err(AppendError::Failed)?;
         // After a failed sync, the state of the disk is unknown, whatever the cause.
         self.segment.file.sync_data().map_err(AppendError::Failed)?;
         self.segment.end.store(end, Ordering::Relaxed);
@@ -147,6 +160,33 @@ impl Tail {
             }
         }
         Ok(())
+    }
+
+    /// Writes zeros after the group that ends at `end`, if groups are small and have used up the previous zeros.
+    ///
+    /// A file system marks preallocated space as unwritten. The first write to it changes that mark, so its sync also
+    /// commits the journal, which is a second flush. An overwrite needs only one. Unwritten space reads as zeros too,
+    /// so recovery finds the same bytes, whichever part of this write reaches the disk.
+    fn write_zeros_after(&mut self, end: u64) -> io::Result<()> {
+        self.small_groups = match self.group.len() <= SMALL_GROUP_MAX_BYTES {
+            true => self.small_groups.saturating_add(1),
+            false => 0,
+        };
+        let file = &self.segment.file;
+        if self.small_groups < SMALL_GROUPS_MIN || end <= self.zeroed {
+            return Ok(());
+        }
+        let step_end = end + reserve_step(self.segment_bytes) / ZERO_STEPS;
+        self.zeroed = step_end.min(self.reserved).min(self.segment_bytes);
+        if !file.overwrites_in_place() {
+            return Ok(());
+        }
+        let write = |offset: u64| file.write_at(offset, &ZEROS[..ZEROS.len().min((self.zeroed - offset) as usize)]);
+        match (end..self.zeroed).step_by(ZEROS.len()).try_for_each(write) {
+            // The group does not depend on the zeros.
+            Err(error) if is_temporary(&error) => Ok(()),
+            result => result,
+        }
     }
 
     /// Durably records that the log reaches the current position, in a file of at least `bytes`.
@@ -192,7 +232,7 @@ impl Tail {
         self.record(log, end)?;
         // Release the unused preallocated space. If a power failure undoes this, the file merely ends with zeros.
         self.segment.file.truncate(end)?;
-        self.reserved = end;
+        (self.reserved, self.zeroed) = (end, 0);
         let next = self.segment.header.segment + 1;
         let header = new_segment_header(next, self.starts, self.next, end, self.random.as_ref());
         self.segment = log.add_segment(header, reserve_step(self.segment_bytes))?;

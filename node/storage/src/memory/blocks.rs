@@ -29,6 +29,10 @@ struct Contents {
     next_write_fails: bool,
     closed: bool,
     offline: bool,
+    /// The time of one access, when the queued accesses end, and the total time of all accesses.
+    seek_time: Duration,
+    busy_until: Duration,
+    busy_time: Duration,
 }
 
 impl MemoryBlockDisk {
@@ -59,6 +63,16 @@ impl MemoryBlockDisk {
     /// Sets whether the disk is offline, which makes reads and writes fail.
     pub fn set_offline(&self, offline: bool) {
         self.contents().offline = offline;
+    }
+
+    /// Makes every access to a block take this long. Accesses are served one at a time, as by a hard disk.
+    pub fn set_seek_time(&self, seek_time: Duration) {
+        self.contents().seek_time = seek_time;
+    }
+
+    /// The total time of all accesses.
+    pub fn busy_time(&self) -> Duration {
+        self.contents().busy_time
     }
 
     /// Makes the next put or removal fail, which closes the store for writing until it is opened again.
@@ -167,6 +181,7 @@ impl MemoryBlocks {
     pub fn open(disk: &MemoryBlockDisk, env: Env, write_time: Duration) -> Self {
         let mut contents = disk.contents();
         (contents.closed, contents.next_write_fails) = (false, false);
+        contents.busy_until = Duration::ZERO;
         drop(contents);
         Self {
             disk: disk.clone(),
@@ -175,7 +190,24 @@ impl MemoryBlocks {
         }
     }
 
+    /// Waits for one access to a disk that has a seek time.
+    async fn seek(&self) {
+        let wait = {
+            let mut contents = self.disk.contents();
+            let seek_time = contents.seek_time;
+            if seek_time.is_zero() {
+                return;
+            }
+            let now = self.env.clock.monotonic();
+            contents.busy_time += seek_time;
+            contents.busy_until = contents.busy_until.max(now) + seek_time;
+            contents.busy_until - now
+        };
+        self.env.clock.sleep(wait).await;
+    }
+
     async fn simulate_latency(&self) {
+        self.seek().await;
         if !self.write_time.is_zero() {
             let width = u64::try_from(self.write_time.as_nanos()).unwrap_or(u64::MAX);
             self.env
@@ -229,7 +261,10 @@ impl Blocks for MemoryBlocks {
     }
 
     fn get(&self, name: BlockName) -> Boxed<'_, Result<Option<Bytes>, BlocksError>> {
-        Box::pin(std::future::ready(self.load(name)))
+        Box::pin(async move {
+            self.seek().await;
+            self.load(name)
+        })
     }
 
     fn has(&self, name: BlockName) -> Boxed<'_, Result<bool, BlocksError>> {
@@ -239,9 +274,12 @@ impl Blocks for MemoryBlocks {
     }
 
     fn size(&self, name: BlockName) -> Boxed<'_, Result<Option<u64>, BlocksError>> {
-        let contents = self.disk.contents();
-        let bytes = |()| contents.blocks.get(&name).map(|data| data.len() as u64);
-        Box::pin(std::future::ready(contents.check_online().map(bytes)))
+        Box::pin(async move {
+            self.seek().await;
+            let contents = self.disk.contents();
+            let bytes = |()| contents.blocks.get(&name).map(|data| data.len() as u64);
+            contents.check_online().map(bytes)
+        })
     }
 
     fn remove(&self, name: BlockName) -> Boxed<'_, Result<(), BlocksError>> {

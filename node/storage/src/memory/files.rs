@@ -129,6 +129,12 @@ impl SimDisk {
         self.inner().steps.len()
     }
 
+    /// The offset and the data of the writes among these steps.
+    #[cfg(test)]
+    pub(crate) fn writes(&self, steps: Range<usize>) -> Vec<(usize, Bytes)> {
+        self.inner().steps[steps].iter().filter_map(Step::as_write).collect()
+    }
+
     /// The disk after a power failure that follows the first `steps` steps.
     pub(crate) fn after_power_cut(&self, steps: usize, loss: Loss, seed: u64) -> Self {
         let inner = self.inner();

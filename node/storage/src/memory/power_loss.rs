@@ -69,6 +69,15 @@ impl Step {
         }
     }
 
+    /// The offset and the data, if the step is a write.
+    #[cfg(test)]
+    pub(super) fn as_write(&self) -> Option<(usize, Bytes)> {
+        let Self::Write { offset, data, .. } = self else {
+            return None;
+        };
+        Some((*offset, data.clone()))
+    }
+
     /// The file whose content or length it changes.
     pub(super) fn written_file(&self) -> Option<usize> {
         match self {

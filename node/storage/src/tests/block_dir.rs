@@ -262,3 +262,35 @@ fn externally_removed_directories_are_recreated() {
     assert!(matches!(dir.get(first.name()), Err(BlocksError::Damaged { .. })));
     assert_eq!(dir.get(first.name()), Ok(None));
 }
+
+#[test]
+fn directories_are_not_synced_again_after_a_restart() {
+    let disk = SimDisk::new();
+    let steps_of_put = |dir: &BlockDir| {
+        let before = disk.steps();
+        dir.put(&block(1)).unwrap();
+        let steps = disk.steps() - before;
+        dir.remove(block(1).name()).unwrap();
+        steps
+    };
+    let dir = open_dir(&disk, 0);
+    let (first, second) = (steps_of_put(&dir), steps_of_put(&dir));
+    assert!(first > second);
+    assert_eq!(steps_of_put(&open_dir(&disk, 0)), second);
+}
+
+#[test]
+fn directories_left_unsynced_by_killed_process_are_durable_before_a_put_returns() {
+    let disk = SimDisk::new();
+    open_dir(&disk, 0).put(&block(1)).unwrap();
+    let name = block(1).name().to_string();
+    let leaf = Path::new("/").join(&name[..2]).join(&name[2..3]);
+    for steps in 0..=disk.steps() {
+        let killed = disk.after_kill(steps);
+        open_dir(&killed, 0).put(&block(1)).unwrap();
+        let crashed_disk = killed.after_power_cut(killed.steps(), Loss::Everything, 1);
+        for dir in leaf.ancestors() {
+            assert!(crashed_disk.size(dir).unwrap().is_some(), "{steps} steps, {dir:?}");
+        }
+    }
+}

@@ -12,11 +12,13 @@ mod disks;
 mod failed_sync;
 mod faulty;
 mod index;
+mod inode_order;
 mod power_cut;
 mod pressure;
 mod subjects;
 mod temporary_faults;
 mod workload;
+mod zeros;
 
 use std::future::Future;
 use std::pin::Pin;

@@ -85,7 +85,7 @@ impl BlockDir {
         }
         // A file was removed externally, which is no fault of the disk.
         if error.kind() == io::ErrorKind::NotFound {
-            self.is_durable_dirs_stale.store(true, Ordering::Relaxed);
+            self.may_lack_dirs.store(true, Ordering::Relaxed);
             return read_error(error);
         }
         let reason = self.closed.get_or_init(|| {

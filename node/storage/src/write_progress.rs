@@ -1,0 +1,58 @@
+//! The progress of a disk's writes, which reveals a stalled disk without writing to an idle one.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The state of the writes to one disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WriteProgress {
+    /// A number that changes whenever a write finishes.
+    pub finished: u64,
+    /// Whether a write is waiting for the disk.
+    pub is_pending: bool,
+}
+
+/// Counts the writes that have started and finished.
+#[derive(Default)]
+pub(crate) struct WriteCounter {
+    started: AtomicU64,
+    finished: AtomicU64,
+}
+
+/// A write in progress. Dropping it counts the write as finished.
+pub(crate) struct PendingWrite<'a>(&'a WriteCounter);
+
+impl WriteCounter {
+    pub(crate) fn begin(&self) -> PendingWrite<'_> {
+        self.started.fetch_add(1, Ordering::SeqCst);
+        PendingWrite(self)
+    }
+
+    pub(crate) fn progress(&self) -> WriteProgress {
+        let finished = self.finished.load(Ordering::SeqCst);
+        let is_pending = self.started.load(Ordering::SeqCst) > finished;
+        WriteProgress { finished, is_pending }
+    }
+}
+
+impl Drop for PendingWrite<'_> {
+    fn drop(&mut self) {
+        self.0.finished.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_are_pending_until_all_have_finished() {
+        let counter = WriteCounter::default();
+        let state = || (counter.progress().finished, counter.progress().is_pending);
+        assert_eq!(state(), (0, false));
+        let (first, second) = (counter.begin(), counter.begin());
+        drop(second);
+        assert_eq!(state(), (1, true));
+        drop(first);
+        assert_eq!(state(), (2, false));
+    }
+}
