@@ -47,7 +47,7 @@ pub struct K2vConfig {
 }
 
 /// The `[bandwidth]` section.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct BandwidthConfig {
@@ -56,10 +56,26 @@ pub struct BandwidthConfig {
     pub background_bytes_per_s: u64,
     /// Whether uploads skip the blocks that the replicas already have.
     pub deduplicate_uploads: bool,
+    /// The share of the disks' time that background work may use while clients are being served.
+    pub background_disk_percent: u8,
+}
+
+impl Default for BandwidthConfig {
+    fn default() -> Self {
+        BandwidthConfig {
+            background_bytes_per_s: 0,
+            deduplicate_uploads: false,
+            background_disk_percent: trellis_cluster::inventory::disk_share::DISK_PERCENT_DEFAULT,
+        }
+    }
 }
 
 impl BandwidthConfig {
     fn check(&self) -> Result<(), BadValue> {
+        if !(1..=100).contains(&self.background_disk_percent) {
+            let problem = format!("{} is not between 1 and 100", self.background_disk_percent);
+            return Err(bad_value("bandwidth.background_disk_percent", problem));
+        }
         match self.background_bytes_per_s {
             rate if rate == 0 || RATES.contains(&rate) => Ok(()),
             rate => Err(bad_value("bandwidth.background_bytes_per_s", InvalidLimit::Rate(rate))),

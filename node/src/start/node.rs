@@ -171,6 +171,9 @@ impl Node {
         if layout.members.iter().all(|member| member.key != name.key.0) {
             tracing::info!(id = %name, "the initial layout does not include this node");
         }
+        if !data_dir.log().exists() {
+            DiskRows::check_space_for_new_store(data_dir.folder.path(), &settings.rows)?;
+        }
         data_dir.record_first_layout(&layout.hash())?;
         let storage_dir = &data_dir.folder;
         check_rows(storage_dir.path())?;
@@ -210,6 +213,7 @@ impl Node {
         };
         let builder = NodeBuilder::open(env, parts)?;
         builder.replica().bandwidth.configure(bandwidth.background_bytes_per_s);
+        (builder.replica().repairs().disk_share).configure(bandwidth.background_disk_percent);
         let wrapping = SecretWrapping::new(cluster_secret.bytes());
         let verified =
             unrecorded_secret.map(|secret| secret.verify(SecretEvidence::local(builder.replica(), &wrapping)));
@@ -272,6 +276,12 @@ impl Node {
         for (name, worker) in node.workers(Arc::new(|_| {})) {
             spawn_worker(env, name, &stop, worker);
         }
+        spawn_worker(
+            env,
+            "probes",
+            &stop,
+            disks.clone().probe_on_request(coordinator.clone()),
+        );
         spawn_worker(env, "disks", &stop, disks.run());
         let removal_log = admin::log_removal(env.clone(), peer_trust.clone(), coordinator.layouts().clone(), name);
         spawn_worker(env, "removal", &stop, removal_log);
@@ -370,7 +380,14 @@ impl Node {
         drop(self.admin);
         self.mesh.close().await;
         let (rows, trace) = (self.rows, self.trace);
+        let clock = self
+            .context
+            .coordinator()
+            .replica
+            .peer_trust()
+            .map(|trust| trust.clock().clone());
         let close = move || {
+            clock.iter().for_each(|clock| clock.record_at_shutdown(rows.as_ref()));
             let closed = rows.close();
             // Close the trace only once no row can change, and only if all rows are durable. Otherwise the next run of
             // the node may start from an earlier state than the trace records.

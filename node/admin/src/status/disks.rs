@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::{StatVfsMountFlags, statvfs};
-use trellis_cluster::{ConditionReply, DiskContents, DiskProbe, DiskReport, DiskState, Missing, Reason, Redundancy};
+use trellis_cluster::{
+    ConditionReply, Coordinator, DiskContents, DiskProbe, DiskReport, DiskState, Missing, Reason, Redundancy,
+};
 use trellis_env::Env;
 use trellis_spec::quorum::NodeId;
 use trellis_storage::{
@@ -18,13 +20,15 @@ use trellis_storage::{
 };
 
 use super::sampler::Sampler;
-use super::stalls::{Probes, touch};
+use super::stalls::{PendingWrites, Probes, touch};
 use super::{DiskReportState, NodeDisks};
 
 /// How long a caller waits for a measurement before it gets the previous one.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often each disk is measured and probed in the background.
-const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often each disk is measured, which needs no disk access. It is also the minimum interval between two probes.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
+/// Disks are probed at multiples of this time since the Unix epoch, when idle nodes also record the date.
+const PROBE_PERIOD_US: u64 = 24 * 3_600_000_000;
 
 /// The disks of a running node. Other crates construct it, so its fields must not change.
 pub struct Disks {
@@ -44,16 +48,18 @@ pub struct DiskMonitor {
     disks: Arc<Disks>,
     sampler: Sampler<Vec<DiskReport>>,
     probes: Arc<Probes>,
+    pending_writes: PendingWrites,
 }
 
 impl DiskMonitor {
-    /// A monitor that detects stalls only while [`DiskMonitor::run`] is running.
+    /// A monitor that reliably detects stalls only while [`DiskMonitor::run`] is running.
     pub fn new(env: &Env, disks: Disks) -> Arc<Self> {
         Arc::new(DiskMonitor {
             env: env.clone(),
             disks: Arc::new(disks),
             sampler: Sampler::default(),
             probes: Arc::default(),
+            pending_writes: PendingWrites::default(),
         })
     }
 
@@ -66,21 +72,55 @@ impl DiskMonitor {
         })
     }
 
-    /// Probes the disks, and logs when one fills up, stalls or recovers.
+    /// Monitors the disks, probes them daily, and logs when one fills up, stalls or recovers.
     pub async fn run(self: Arc<Self>) {
-        let mut states = BTreeMap::new();
+        let (mut states, mut probed_period) = (BTreeMap::new(), None);
         loop {
+            let period = self.env.clock.wall_us() / PROBE_PERIOD_US;
+            let is_due = probed_period.replace(period) != Some(period);
             for disk in self.current().await {
-                // Nothing may be written to the mount point of a missing disk.
-                let is_in_use = !matches!(disk.state, DiskState::Away | DiskState::Resting | DiskState::ReadOnly);
-                if is_in_use || (disk.state == DiskState::ReadOnly && self.probes.is_read_only(&disk.folder)) {
-                    self.probes.start(&disk.folder, self.env.clock.monotonic(), touch);
+                // Only another probe shows that a disk which rejected one is writable again.
+                if is_due || self.probes.is_read_only(&disk.folder) {
+                    self.probe(&disk);
                 }
                 let previous_state = states.insert(disk.folder.clone(), disk.state);
                 log_change(&disk, previous_state.unwrap_or(DiskState::InUse));
             }
-            self.env.clock.sleep(PROBE_INTERVAL).await;
+            self.env.clock.sleep(MEASURE_INTERVAL).await;
         }
+    }
+
+    /// Probes the disks whenever an operator requests the status from any node.
+    pub async fn probe_on_request(self: Arc<Self>, coordinator: Arc<Coordinator>) {
+        loop {
+            coordinator.replica.repairs().probe.notified().await;
+            self.current().await.iter().for_each(|disk| self.probe(disk));
+            self.env.clock.sleep(MEASURE_INTERVAL).await;
+        }
+    }
+
+    fn probe(&self, disk: &DiskReport) {
+        // Nothing may be written to the mount point of a missing disk.
+        let is_in_use = !matches!(disk.state, DiskState::Away | DiskState::Resting | DiskState::ReadOnly);
+        if is_in_use || (disk.state == DiskState::ReadOnly && self.probes.is_read_only(&disk.folder)) {
+            self.probes.start(&disk.folder, self.env.clock.monotonic(), touch);
+        }
+    }
+
+    /// How long the node's own writes have been blocked, for each of the reported disks that is stalled.
+    fn blocked_writes(&self, disks: &[DiskReport], now: Duration) -> BTreeMap<String, Duration> {
+        let mut progress = self.disks.blocks.write_progress();
+        progress.push((self.disks.data.clone(), self.disks.rows.write_progress()));
+        let blocked = |(path, progress): (PathBuf, _)| {
+            let directory = path.display().to_string();
+            let waited = self.pending_writes.observe(&directory, progress, now)?;
+            // A block directory that is not reported is on the disk of the data directory.
+            match disks.iter().any(|disk| disk.folder == directory) {
+                true => Some((directory, waited)),
+                false => Some((self.disks.data.display().to_string(), waited)),
+            }
+        };
+        progress.into_iter().filter_map(blocked).collect()
     }
 
     async fn current(&self) -> Vec<DiskReport> {
@@ -90,8 +130,13 @@ impl DiskMonitor {
             .measure(&self.env, MEASURE_TIMEOUT, move || disks.measure())
             .await;
         let (mut disks, now) = (measurement.unwrap_or_default(), self.env.clock.monotonic());
+        let blocked = self.blocked_writes(&disks, now);
         for disk in &mut disks {
-            if let Some(waited) = self.probes.stalled_for(&disk.folder, now) {
+            if let Some(waited) = blocked
+                .get(&disk.folder)
+                .copied()
+                .max(self.probes.stalled_for(&disk.folder, now))
+            {
                 disk.state = DiskState::Stalled;
                 disk.why = Some(format!("a write has been pending for {} s", waited.as_secs()));
             } else if disk.state == DiskState::InUse && self.probes.is_read_only(&disk.folder) {
@@ -129,7 +174,7 @@ pub(super) fn write_admission(rows: &DiskRows, free_bytes: Option<u64>) -> Write
 }
 
 impl Disks {
-    /// A function that measures the disks on demand. Unlike a running [`DiskMonitor`], it does not detect stalls.
+    /// A function that measures the disks on demand. Unlike a running [`DiskMonitor`], it does not probe them.
     pub fn into_probe(self, env: &Env) -> DiskProbe {
         DiskMonitor::new(env, self).reporter()
     }

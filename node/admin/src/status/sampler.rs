@@ -9,6 +9,8 @@ use crate::sync::{Arc, Mutex, PoisonError};
 
 /// An expensive measurement is cached for this multiple of its duration, so that it uses at most 1% of the disk's time.
 const CACHE_TIME_FACTOR: u32 = 99;
+/// A measurement that takes this long may read from the disk, and would keep it from spinning down.
+const SLOW_MEASUREMENT: Duration = Duration::from_secs(1);
 
 /// Returns a fresh measurement, or the previous one after a timeout. Only one measurement runs at a time, so a hung
 /// disk blocks a single thread regardless of the number of callers.
@@ -22,6 +24,8 @@ struct Measurement<T> {
     value: T,
     /// The monotonic time until which `measure_throttled` reuses this value.
     expires_at: Duration,
+    /// The version of the data that was measured, if the measurement was slow.
+    version: Option<u64>,
 }
 
 impl<T> Default for Sampler<T> {
@@ -35,17 +39,19 @@ impl<T> Default for Sampler<T> {
 
 impl<T: Clone + Send + 'static> Sampler<T> {
     /// Like [`Self::measure`], for expensive measurements. The result is cached for a time proportional to the duration
-    /// of the measurement.
+    /// of the measurement. A slow one is also not repeated until the `version` of the data changes.
     pub(crate) async fn measure_throttled(
         &self,
         env: &Env,
         timeout: Duration,
+        version: u64,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let now = env.clock.monotonic();
-        match self.last().filter(|measurement| now < measurement.expires_at) {
+        let is_current = |last: &Measurement<T>| now < last.expires_at || last.version == Some(version);
+        match self.last().filter(is_current) {
             Some(measurement) => Some(measurement.value),
-            None => self.measure(env, timeout, read).await,
+            None => self.measure_version(env, timeout, Some(version), read).await,
         }
     }
 
@@ -61,6 +67,16 @@ impl<T: Clone + Send + 'static> Sampler<T> {
         timeout: Duration,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
+        self.measure_version(env, timeout, None, read).await
+    }
+
+    async fn measure_version(
+        &self,
+        env: &Env,
+        timeout: Duration,
+        version: Option<u64>,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
         let (last, permit, clock) = (self.last.clone(), self.permit.clone(), env.clock.clone());
         let refresh = async move {
             let permit = permit.acquire_owned().await;
@@ -69,7 +85,12 @@ impl<T: Clone + Send + 'static> Sampler<T> {
                 let value = read();
                 let now = clock.monotonic();
                 let expires_at = now + now.saturating_sub(started) * CACHE_TIME_FACTOR;
-                *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Measurement { value, expires_at });
+                let version = version.filter(|_| now.saturating_sub(started) >= SLOW_MEASUREMENT);
+                *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Measurement {
+                    value,
+                    expires_at,
+                    version,
+                });
                 drop(permit);
             });
             // The blocking task continues even if the caller times out.
@@ -144,18 +165,20 @@ mod tests {
             ..Env::real()
         };
         let (sampler, second) = (Sampler::default(), Duration::from_secs(1));
-        let count = |measurement: u32| {
+        let count = |measurement: u32, version: u64| {
             let (clock, env, sampler) = (clock.clone(), &env, &sampler);
             let read = move || {
                 clock.advance(second);
                 measurement
             };
-            async move { sampler.measure_throttled(env, second, read).await }
+            async move { sampler.measure_throttled(env, second, version, read).await }
         };
-        assert_eq!(count(1).await, Some(1));
+        assert_eq!(count(1, 1).await, Some(1));
         clock.advance(98 * second);
-        assert_eq!(count(2).await, Some(1));
+        assert_eq!(count(2, 2).await, Some(1));
         clock.advance(second);
-        assert_eq!(count(3).await, Some(3));
+        assert_eq!(count(3, 2).await, Some(3));
+        clock.advance(1000 * second);
+        assert_eq!(count(4, 2).await, Some(3), "the data has not changed");
     }
 }

@@ -1,5 +1,8 @@
 //! Detects disks that neither complete nor fail writes, such as a frozen file system or a hung device.
 //!
+//! A disk that is in use is monitored through the node's own writes ([`PendingWrites`]). An idle one is probed only rarely, so
+//! that it can spin down.
+//!
 //! A probe updates the modification time of a directory and syncs it. That is a real write, but it creates no file and
 //! needs no free space. Each directory has at most one probe in flight, so a stalled disk blocks one thread.
 //!
@@ -15,9 +18,30 @@ use std::time::Duration;
 
 use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens};
 use tokio::task::JoinHandle;
+use trellis_storage::WriteProgress;
 
-/// A disk is stalled once a probe has been in flight for this long: twice the default deadline of a request.
+/// A disk is stalled once a write has been pending for this long: twice the default deadline of a request.
 pub(super) const STALL_THRESHOLD: Duration = Duration::from_secs(10);
+
+/// The directories with pending writes: their counts of finished writes, and the monotonic time at which each count was
+/// first observed.
+#[derive(Debug, Default)]
+pub(super) struct PendingWrites(Mutex<BTreeMap<String, (u64, Duration)>>);
+
+impl PendingWrites {
+    /// Records the progress of a directory's writes. Returns how long none has finished, if its disk is stalled.
+    pub(super) fn observe(&self, directory: &str, progress: WriteProgress, now: Duration) -> Option<Duration> {
+        let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let previous = pending.remove(directory);
+        if !progress.is_pending {
+            return None;
+        }
+        let unchanged = previous.filter(|(finished, _)| *finished == progress.finished);
+        let since = unchanged.map_or(now, |(_, since)| since);
+        pending.insert(directory.to_owned(), (progress.finished, since));
+        Some(now.saturating_sub(since)).filter(|waited| *waited >= STALL_THRESHOLD)
+    }
+}
 
 /// The state of the probes of all directories.
 #[derive(Debug, Default)]
@@ -111,6 +135,20 @@ mod tests {
         thaw.send(()).unwrap();
         blocked.unwrap().await.unwrap();
         assert_eq!(probes.stalled_for("/frozen", late), None);
+    }
+
+    #[test]
+    fn disk_is_stalled_only_while_a_write_is_pending_and_none_finishes() {
+        let writes = PendingWrites::default();
+        let observe = |finished, is_pending, seconds| {
+            let progress = WriteProgress { finished, is_pending };
+            let waited = writes.observe("/disk", progress, Duration::from_secs(seconds));
+            waited.map(|waited| waited.as_secs())
+        };
+        assert_eq!([observe(1, false, 0), observe(1, false, 50)], [None; 2], "idle");
+        assert_eq!([observe(1, true, 100), observe(2, true, 150)], [None; 2], "busy");
+        assert_eq!([observe(2, true, 159), observe(2, true, 160)], [None, Some(10)]);
+        assert_eq!(observe(3, true, 161), None);
     }
 
     #[tokio::test]

@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use trellis_storage::{BlockDirectoryInfo, FolderState, Inodes, WriteAdmission};
+use trellis_storage::{BlockDirectoryInfo, FolderState, Inodes, Rows, WriteAdmission};
 
 use super::context::NodeComponents;
 use super::disks::{inodes, write_admission};
@@ -80,7 +80,12 @@ impl StorageMonitor {
         };
         let sizes = self
             .sizes
-            .measure_throttled(&components.env, MEASURE_TIMEOUT, count)
+            .measure_throttled(
+                &components.env,
+                MEASURE_TIMEOUT,
+                components.rows.durable_so_far().0,
+                count,
+            )
             .await
             .unwrap_or_default();
         let size = |directory: &Path| sizes.get(directory).copied();

@@ -23,10 +23,12 @@ use crate::replica::items::tables::{ITEM_TABLES, split_value_key};
 pub(super) async fn audit(coordinator: &Coordinator, partition: Partition) -> Result<bool, ReplicaError> {
     let (mut has_corruption, mut is_first) = (false, true);
     loop {
+        let permit = coordinator.replica.disk_permit().await;
         let step = coordinator
             .replica
             .items()
             .audit_items(context(coordinator, partition), is_first)?;
+        drop(permit);
         has_corruption |= step.found_damage || !step.incomplete.is_empty();
         for key in &step.incomplete {
             restore_values(coordinator, partition, key).await?;

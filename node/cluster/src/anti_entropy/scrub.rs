@@ -9,6 +9,9 @@
 //! The block store quarantines a corrupt block. It then counts as missing, and anti-entropy repair copies it again. A
 //! block that is not on its assigned disk, because that disk was full, unavailable or added later, is moved there.
 //!
+//! Blocks are read in the order in which they lie on the disk. Under client load, the scrub stays within the [share of
+//! disk time](crate::inventory::disk_share) for background work.
+//!
 //! A *place* is a partition with its replicas in the active layouts.
 
 use std::sync::Arc;
@@ -18,9 +21,9 @@ use std::time::Duration;
 use trellis_env::boxed;
 use trellis_spec::layout::Partition;
 use trellis_spec::row::{BlockName, Placement};
-use trellis_storage::{BlockNames, BlocksError, Verification};
+use trellis_storage::{BlockWalk, BlocksError, Verification};
 
-use super::scrub_log::{PassProgress, ScrubLog};
+use super::scrub_log::{PassProgress, ResumePoint, ScrubLog};
 use super::{corrupt_rows, items};
 use crate::blocks::block_store::BlockStore;
 use crate::common::amount::Amount;
@@ -28,8 +31,9 @@ use crate::common::keyspace::CellsError;
 use crate::common::running_total::ScanProgress;
 use crate::coordinator::Coordinator;
 use crate::health::missing_blocks::detect_lost_blocks;
+use crate::inventory::disk_share::DiskPermit;
 use crate::inventory::repair_state::RepairState;
-use crate::inventory::workers::Worker;
+use crate::inventory::workers::{Estimate, Worker};
 use crate::replica::digest::BETWEEN_STEPS;
 
 /// The maximum interval between two scrubs of the rows. Up to this limit, rows are scrubbed as often as blocks.
@@ -37,7 +41,9 @@ const ROWS_INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The delay before a retry if the blocks could not be listed.
 const RETRY_DELAY: Duration = Duration::from_secs(3600);
 /// The number of block hashes that are listed in one page.
-const PAGE_BLOCKS: usize = 256;
+const PAGE_BLOCKS: usize = 64;
+/// The minimum interval between two records of the progress.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The speed of a scrub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +52,18 @@ enum Speed {
     Throttled,
     /// Unlimited, because an operator has requested the scrub.
     Full,
+}
+
+/// A pass in progress.
+struct Pass {
+    speed: Speed,
+    log: ScrubLog,
+    progress: PassProgress,
+    point: ResumePoint,
+    /// The monotonic time at which the progress was last stored.
+    saved_at: Duration,
+    /// The bytes that have been read since the pass started or resumed.
+    read_bytes: u64,
 }
 
 /// The background worker that verifies stored blocks and rows against their checksums.
@@ -72,7 +90,7 @@ impl Scrubber {
     async fn scrub_rows(&self) {
         let delay = Duration::from_secs(self.coordinator.limits.scrub_pause_s).min(ROWS_INTERVAL_MAX);
         loop {
-            self.verify_rows().await;
+            self.verify_rows(Speed::Throttled).await;
             self.coordinator.env.clock.sleep(delay).await;
         }
     }
@@ -104,7 +122,7 @@ impl Scrubber {
 
     /// The delay until the first pass after a start. It is zero if a pass was interrupted or none has finished yet.
     fn first_pass_delay(&self, delay: Duration) -> Duration {
-        let log = ScrubLog::load(&self.coordinator.replica);
+        let (log, _) = ScrubLog::load(&self.coordinator.replica);
         let read_since_us = log.all_read_since_us.unwrap_or(0);
         self.repairs().scrubbed_us.store(read_since_us, Ordering::Relaxed);
         match (log.pass, log.last_ended_us) {
@@ -117,7 +135,7 @@ impl Scrubber {
     }
 
     /// Reads all readable rows, and checks them against the digests of the rows that were written.
-    async fn verify_rows(&self) {
+    async fn verify_rows(&self, speed: Speed) {
         let replica = &self.coordinator.replica;
         for partition in replica.partitions() {
             if !replica.is_block_partition(partition) {
@@ -127,7 +145,7 @@ impl Scrubber {
                     Err(error) => tracing::warn!(?partition, %error, "the scrub skips the K2V items of this partition"),
                 }
             }
-            match self.verify_partition_rows(partition).await {
+            match self.verify_partition_rows(partition, speed).await {
                 Ok(ScanProgress::More | ScanProgress::Finished) => {}
                 Ok(ScanProgress::Mismatch) => self.report_row_mismatch(partition),
                 Err(error) => {
@@ -146,10 +164,13 @@ impl Scrubber {
         }
     }
 
-    async fn verify_partition_rows(&self, partition: Partition) -> Result<ScanProgress, CellsError> {
+    async fn verify_partition_rows(&self, partition: Partition, speed: Speed) -> Result<ScanProgress, CellsError> {
         let replica = &self.coordinator.replica;
         loop {
-            match replica.digests().advance_scan(partition)? {
+            let permit = self.permit(speed).await;
+            let progress = replica.digests().advance_scan(partition)?;
+            drop(permit);
+            match progress {
                 ScanProgress::More => replica.sleep(BETWEEN_STEPS).await,
                 progress @ (ScanProgress::Finished | ScanProgress::Mismatch) => return Ok(progress),
             }
@@ -177,95 +198,112 @@ impl Scrubber {
     async fn run_pass(&self, speed: Speed) -> Result<(), BlocksError> {
         let replica = &self.coordinator.replica;
         let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
-        let counts = self.repairs().copies.all_sizes();
-        workers.begin(
-            env,
-            Worker::Scrub,
-            counts.values().map(|count| count.amount.blocks).sum(),
-        );
-        let is_log_verified = self.verify_log(speed).await;
-        if speed == Speed::Full {
-            self.verify_rows().await;
-        }
-        let mut log = ScrubLog::load(replica);
-        let mut progress = log.pass.filter(|_| speed == Speed::Throttled).unwrap_or(PassProgress {
+        let (log, point) = ScrubLog::load(replica);
+        let new_pass = PassProgress {
             began_us: env.clock.wall_us(),
             after: None,
             read_failures: 0,
-        });
-        if let Err(error) = self.resume_pass(&mut progress, &mut log, speed).await {
+        };
+        let (progress, point) = match log.pass.filter(|_| speed == Speed::Throttled) {
+            Some(progress) => (
+                PassProgress {
+                    after: None,
+                    ..progress
+                },
+                point,
+            ),
+            None => (new_pass, ResumePoint::default()),
+        };
+        let mut pass = Pass {
+            speed,
+            log,
+            progress,
+            point,
+            saved_at: env.clock.monotonic(),
+            read_bytes: 0,
+        };
+        workers.begin(env, Worker::Scrub, 0);
+        self.report_progress(&pass, 0);
+        if !pass.point.is_log_finished {
+            self.verify_log(&mut pass).await;
+        }
+        if speed == Speed::Full {
+            self.verify_rows(speed).await;
+        }
+        if let Err(error) = self.verify_blocks(&mut pass).await {
             tracing::warn!(%error, "cannot list blocks; the scrub will resume later");
             workers.failed(env, Worker::Scrub, &error);
             workers.pause(env, Worker::Scrub, "cannot list blocks".to_owned());
             return Err(error);
         }
-        self.find_missing_blocks().await;
-        progress.read_failures += u64::from(!is_log_verified);
+        self.find_missing_blocks(speed).await;
+        let Pass { mut log, progress, .. } = pass;
         if progress.read_failures == 0 {
             log.all_read_since_us = Some(progress.began_us);
             self.repairs().scrubbed_us.store(progress.began_us, Ordering::Relaxed);
         }
         log.pass = None;
         log.last_ended_us = Some(env.clock.wall_us());
-        log.store(replica);
+        log.store(&ResumePoint::default(), replica);
         workers.end(env, Worker::Scrub);
         tracing::info!(unread = progress.read_failures, "scrub finished");
         Ok(())
     }
 
-    /// Verifies the commit log and repairs its corrupt rows. Returns whether the entire log was read.
-    async fn verify_log(&self, speed: Speed) -> bool {
-        let (replica, mut pass) = (&self.coordinator.replica, Verification::default());
+    /// Verifies the rest of the commit log, and repairs its corrupt rows.
+    async fn verify_log(&self, pass: &mut Pass) {
+        let (replica, mut verification) = (&self.coordinator.replica, Verification::default());
         let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
+        verification.segment = pass.point.log_segment;
         let verified = loop {
-            match replica.cells().rows.verify(&mut pass) {
-                Ok(Some(bytes)) => {
-                    self.throttle(speed, bytes as usize).await;
-                    // The log is read on this thread, which serves requests in between.
-                    replica.sleep(BETWEEN_STEPS).await;
-                }
-                finished => break finished,
-            }
+            let permit = self.permit(pass.speed).await;
+            let started = env.clock.monotonic();
+            let step = replica.cells().rows.verify(&mut verification);
+            drop(permit);
+            let Ok(Some(bytes)) = step else { break step };
+            pass.read_bytes += bytes;
+            // The rows of corrupt segments are checked at the end, so a restart must find those segments again.
+            pass.point.log_segment = verification.damaged.first().copied().unwrap_or(verification.segment);
+            self.report_progress(pass, verification.remaining_bytes.saturating_sub(bytes));
+            self.save_if_due(pass);
+            self.throttle(pass.speed, bytes, started).await;
+            replica.sleep(BETWEEN_STEPS).await;
         };
         if let Err(error) = &verified {
             workers.failed(env, Worker::Scrub, error);
+            pass.progress.read_failures += 1;
         }
         corrupt_rows::repair_all(&self.coordinator).await;
-        verified.is_ok()
+        pass.point.is_log_finished = true;
     }
 
-    /// Verifies the remaining blocks of a pass, and persists the progress after each page.
-    async fn resume_pass(
-        &self,
-        progress: &mut PassProgress,
-        log: &mut ScrubLog,
-        speed: Speed,
-    ) -> Result<(), BlocksError> {
+    /// Verifies the remaining blocks of a pass.
+    async fn verify_blocks(&self, pass: &mut Pass) -> Result<(), BlocksError> {
         let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
         let block_store = self.coordinator.replica.block_store().clone();
-        let mut list_error = None;
-        loop {
-            let BlockNames {
-                found: names,
-                unread: page_error,
-            } = block_store.names(progress.after, PAGE_BLOCKS).await?;
+        let (mut walk, mut list_error) = (BlockWalk::after(pass.point.blocks), None);
+        while !walk.is_finished() {
+            let (permit, page);
+            permit = self.permit(pass.speed).await;
+            (walk, page) = block_store.walk(walk, PAGE_BLOCKS).await?;
+            drop(permit);
             // Counted immediately, so that the failure is persisted with the progress.
-            progress.read_failures += u64::from(page_error.is_some() && list_error.is_none());
-            list_error = list_error.or(page_error);
-            for name in &names {
-                let read_bytes = self.verify_block(&block_store, *name).await;
-                progress.read_failures += u64::from(read_bytes.is_none());
-                let bytes = read_bytes.unwrap_or(0);
-                workers.record_processed(Worker::Scrub, Amount::block(bytes as u64));
-                workers.step(Worker::Scrub);
-                self.throttle(speed, bytes).await;
+            pass.progress.read_failures += u64::from(page.unread.is_some() && list_error.is_none());
+            list_error = list_error.or(page.unread);
+            for name in page.found {
+                let permit = self.permit(pass.speed).await;
+                let started = env.clock.monotonic();
+                let read_bytes = self.verify_block(&block_store, name).await;
+                drop(permit);
+                pass.progress.read_failures += u64::from(read_bytes.is_none());
+                let bytes = read_bytes.unwrap_or(0) as u64;
+                (pass.read_bytes, pass.point.blocks_done) = (pass.read_bytes + bytes, pass.point.blocks_done + 1);
+                workers.record_processed(Worker::Scrub, Amount::block(bytes));
+                self.throttle(pass.speed, bytes, started).await;
             }
-            match names.last() {
-                Some(last) if names.len() == PAGE_BLOCKS => progress.after = Some(*last),
-                Some(_) | None => break,
-            }
-            log.pass = Some(*progress);
-            log.store(&self.coordinator.replica);
+            pass.point.blocks = walk.position();
+            self.report_progress(pass, 0);
+            self.save_if_due(pass);
         }
         if let Some(error) = list_error {
             tracing::error!(%error, "some blocks could not be listed; the others were read");
@@ -274,10 +312,40 @@ impl Scrubber {
         Ok(())
     }
 
+    fn save_if_due(&self, pass: &mut Pass) {
+        let now = self.coordinator.env.clock.monotonic();
+        if now.saturating_sub(pass.saved_at) >= SAVE_INTERVAL {
+            (pass.log.pass, pass.saved_at) = (Some(pass.progress), now);
+            pass.log.store(&pass.point, &self.coordinator.replica);
+        }
+    }
+
+    /// Reports the progress, given the bytes of the commit log that remain. The size of the blocks is read again each
+    /// time, because after a start it is known only for the partitions that have been compared.
+    fn report_progress(&self, pass: &Pass, log_bytes: u64) {
+        let (sizes, partitions) = (
+            self.repairs().copies.all_sizes(),
+            self.coordinator.replica.partitions_of_blocks(),
+        );
+        let counts = partitions.iter().filter_map(|partition| sizes.get(partition));
+        let counted = counts
+            .clone()
+            .fold(Amount::default(), |sum, count| sum.plus(count.amount));
+        let blocks = counted.blocks.saturating_mul(partitions.len() as u64) / counts.count().max(1) as u64;
+        let remaining_blocks = blocks.saturating_sub(pass.point.blocks_done);
+        let block_bytes = remaining_blocks.saturating_mul(counted.bytes / counted.blocks.max(1));
+        let estimate = Estimate {
+            done_bytes: pass.read_bytes,
+            remaining_bytes: log_bytes.saturating_add(block_bytes),
+        };
+        let steps_done = pass.point.blocks_done;
+        (self.repairs().workers).set_progress(Worker::Scrub, steps_done, steps_done + remaining_blocks, estimate);
+    }
+
     /// Detects missing blocks from their references, because a pass over the stored blocks cannot find them.
-    async fn find_missing_blocks(&self) {
+    async fn find_missing_blocks(&self, speed: Speed) {
         let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
-        match detect_lost_blocks(&self.coordinator).await {
+        match detect_lost_blocks(&self.coordinator, speed == Speed::Throttled).await {
             Ok(lost) if lost.is_empty() => {}
             Ok(lost) => {
                 let message = format!(
@@ -333,14 +401,24 @@ impl Scrubber {
         read_bytes
     }
 
-    /// Sleeps for the time that reading `bytes` may take at this speed.
-    async fn throttle(&self, speed: Speed, bytes: usize) {
-        let bytes_per_s = self.coordinator.limits.scrub_bytes_per_s.max(1);
-        let full_delay = Duration::from_micros(1_000_000_u64.saturating_mul(bytes as u64) / bytes_per_s);
-        let delay = match speed {
-            Speed::Full => return,
-            Speed::Throttled => full_delay / self.coordinator.throttle.speedup(),
-        };
-        self.coordinator.env.clock.sleep(delay).await;
+    /// Waits until the next step may use the disk. A scrub at full speed needs no permit.
+    async fn permit(&self, speed: Speed) -> Option<DiskPermit<'_>> {
+        match speed {
+            Speed::Throttled => Some(self.coordinator.replica.disk_permit().await),
+            Speed::Full => None,
+        }
+    }
+
+    /// Sleeps until the rate limit covers a read of `bytes` that began at the monotonic time `started`.
+    async fn throttle(&self, speed: Speed, bytes: u64, started: Duration) {
+        let (clock, bytes_per_s) = (
+            &self.coordinator.env.clock,
+            self.coordinator.limits.scrub_bytes_per_s.max(1),
+        );
+        let busy_time = Duration::from_micros(1_000_000_u64.saturating_mul(bytes) / bytes_per_s);
+        let delay = (started + busy_time / self.coordinator.throttle.speedup()).saturating_sub(clock.monotonic());
+        if speed == Speed::Throttled && !delay.is_zero() {
+            clock.sleep(delay).await;
+        }
     }
 }

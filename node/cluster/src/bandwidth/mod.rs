@@ -13,6 +13,7 @@ pub mod throughput;
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trellis_env::Env;
@@ -38,6 +39,9 @@ pub(crate) enum BandwidthRequest {
     Reserve(Reservation),
     /// Requests an [`UplinkReport`].
     Report,
+    /// Reports this many reads for background work. The reply is the time for which the sender must then rest, so that
+    /// the work stays within its share of the receiver's disks.
+    ChargeReads(u32),
 }
 
 /// The announcement of a background transfer to its sender.
@@ -109,11 +113,17 @@ impl Bandwidth {
     }
 
     /// The reply to a message, if it is a [`BandwidthRequest`].
-    pub(crate) fn serve(&self, env: &Env, message: &Message) -> Option<Message> {
+    pub(crate) fn serve(
+        &self,
+        env: &Env,
+        message: &Message,
+        charge_reads: impl FnOnce(u32) -> Duration,
+    ) -> Option<Message> {
         Some(match untagged::<BandwidthRequest>(BANDWIDTH, message)? {
             BandwidthRequest::Configured => tagged(BANDWIDTH, &self.configured()),
             BandwidthRequest::Reserve(reservation) => tagged(BANDWIDTH, &self.reserve(env, reservation)),
             BandwidthRequest::Report => tagged(BANDWIDTH, &self.report()),
+            BandwidthRequest::ChargeReads(reads) => tagged(BANDWIDTH, &charge_reads(reads)),
         })
     }
 }

@@ -23,7 +23,7 @@ use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
 use trellis_spec::row::{BlockName, BlockReference, VersionId};
 use trellis_spec::trace::{DeleteStep, Record, Release, ReleaseStep};
-use trellis_storage::{Block, BlockNames, Blocks, BlocksError, Rows};
+use trellis_storage::{Block, Blocks, BlocksError, Rows};
 
 use super::presence::{LocalCopy, LocalReference};
 use super::references::{MarkedBlock, References};
@@ -159,11 +159,6 @@ impl BlockStore {
     /// Records that a block's data was not found. Returns whether the block is newly suspect.
     pub fn suspect(&self, block: BlockName) -> bool {
         self.inner.suspects.not_found(block)
-    }
-
-    /// The first `limit` block hashes that follow `after`.
-    pub async fn names(&self, after: Option<BlockName>, limit: usize) -> Result<BlockNames, BlocksError> {
-        self.inner.blocks.list(after, limit).await
     }
 
     /// Moves a block to its assigned disk, if the node has several disks and the block is on another one.

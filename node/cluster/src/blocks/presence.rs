@@ -2,9 +2,9 @@
 //!
 //! The digest trees that replicas compare cover only references ([`super::references`]), so missing data must be
 //! detected separately. That costs one disk access per block that the kernel has not cached: minutes for one partition
-//! of a large store on a hard disk. The result of a scan is therefore reused for a time that is proportional to its
-//! duration. During that time, only suspect blocks are looked up, and all others are assumed to be present. A small
-//! store is scanned for every comparison.
+//! of a large store on a hard disk. The result of a scan is therefore reused for a time that is proportional to the
+//! duration of a *pass*: one scan of every partition. During that time, only suspect blocks are looked up, and all
+//! others are assumed to be present. A small store is scanned for every comparison.
 //!
 //! The node's own changes to its blocks are known without a scan. A loss that is caused by another process or a disk is
 //! detected when the block is read, when a status request samples the blocks, or by the next scan.
@@ -12,17 +12,28 @@
 //! A *reference* is the record, stored with a block, that an object version uses the block. A *suspect* block is one
 //! that is referenced, but whose data is still being stored or was not found.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trellis_spec::block::{Data, PulledReference};
+use trellis_spec::digest::leaves::{LeafSet, Tree};
 use trellis_spec::layout::Partition;
-use trellis_spec::row::BlockReference;
+use trellis_spec::row::{BlockName, BlockReference, VersionId};
 
 use crate::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The result of a scan stays valid for this multiple of the scan's duration.
+/// The result of a scan stays valid for this multiple of the duration of a pass.
 const VALIDITY_FACTOR: u32 = 20;
+/// A pass that takes this long reads from the disk. It is repeated at most daily, so that the disk can spin down.
+const SLOW_PASS: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+const VALIDITY_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// How long the result of a scan stays valid if a pass takes this long.
+pub fn validity(pass: Duration) -> Duration {
+    let min = if pass < SLOW_PASS { Duration::ZERO } else { DAY };
+    pass.saturating_mul(VALIDITY_FACTOR).clamp(min, VALIDITY_MAX)
+}
 
 /// A reference, and the state of its data on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,23 +107,67 @@ pub struct DiskScans(Mutex<Table>);
 #[derive(Debug, Default)]
 struct Table {
     last: BTreeMap<Partition, ScanState>,
-    /// When the last completed scan started.
-    completed: BTreeMap<Partition, Duration>,
+    completed: BTreeMap<Partition, CompletedScan>,
+    /// The sum of the costs in `completed`.
+    pass: Duration,
+    /// The partitions that have been scanned or invalidated since the process started.
+    known: BTreeSet<Partition>,
     /// The number of scans that have started.
     started_count: u64,
 }
 
+/// The last completed scan of a partition, whether or not its result is still valid.
+#[derive(Debug, Clone, Copy)]
+struct CompletedScan {
+    /// The monotonic time at which it started, and the age that its result already had then.
+    started: Duration,
+    initial_age: Duration,
+    cost: Duration,
+}
+
 /// The state of a scan of all blocks of a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 enum ScanState {
     /// The scan with this number is in progress.
     InProgress(u64),
-    /// The scan has finished.
+    /// The request that was scanning has timed out. The next one continues, or a slow scan would never finish.
+    Interrupted(Box<PartialScan>),
+    /// The scan finished at this monotonic time.
     Done {
-        /// The result is valid until this monotonic time.
-        valid_until: Duration,
+        finished: Duration,
+        /// How long the result stays valid, if the duration of a pass does not determine that.
+        validity: Option<Duration>,
         totals: ScanTotals,
     },
+}
+
+/// The progress of a scan.
+#[derive(Debug, Default)]
+pub struct PartialScan {
+    /// The monotonic time at which the scan started.
+    pub started: Duration,
+    /// The digest tree of the references when the scan started; `None` before its first step.
+    pub references: Option<Tree>,
+    /// The result from before a restart that this scan only updates, if any.
+    pub restored: Option<RestoredScan>,
+    /// The last reference that was checked.
+    pub after: Option<(BlockName, VersionId)>,
+    pub missing: Vec<BlockName>,
+    pub totals: ScanTotals,
+    /// The time spent on lookups, without any waiting between them.
+    pub cost: Duration,
+}
+
+/// The result of a scan from before a restart.
+#[derive(Debug, Clone, Copy)]
+pub struct RestoredScan {
+    /// The leaves that need a new check, because their references have changed or their data was missing.
+    pub changed: LeafSet,
+    pub totals: ScanTotals,
+    pub cost: Duration,
+    pub age: Duration,
+    /// How much longer the result is valid.
+    pub validity: Duration,
 }
 
 /// The exclusive right to scan a partition.
@@ -121,7 +176,9 @@ pub struct ScanGuard<'a> {
     scans: &'a DiskScans,
     partition: Partition,
     number: u64,
-    started: Duration,
+    /// Whether nothing is known about the partition since the process started, so that a stored result may be used.
+    pub is_first: bool,
+    pub progress: Box<PartialScan>,
 }
 
 /// Whether the caller must scan a partition of blocks.
@@ -139,33 +196,57 @@ impl DiskScans {
     /// Returns the result of a recent scan, or else the right to scan unless another task has it.
     pub fn try_scan(&self, partition: Partition, now: Duration) -> ScanDecision<'_> {
         let mut table = self.table();
-        match table.last.get(&partition).copied() {
-            Some(ScanState::InProgress(_)) => return ScanDecision::Busy,
-            Some(ScanState::Done { valid_until, totals }) if now < valid_until => return ScanDecision::Cached(totals),
-            Some(ScanState::Done { .. }) | None => {}
+        if let Some(totals) = table.valid_totals(partition, now) {
+            return ScanDecision::Cached(totals);
+        }
+        if matches!(table.last.get(&partition), Some(ScanState::InProgress(_))) {
+            return ScanDecision::Busy;
         }
         table.started_count += 1;
         let number = table.started_count;
-        table.last.insert(partition, ScanState::InProgress(number));
+        let progress = match table.last.insert(partition, ScanState::InProgress(number)) {
+            Some(ScanState::Interrupted(progress)) => progress,
+            Some(ScanState::InProgress(_) | ScanState::Done { .. }) | None => Box::new(PartialScan {
+                started: now,
+                ..PartialScan::default()
+            }),
+        };
         ScanDecision::Scan(ScanGuard {
             scans: self,
             partition,
             number,
-            started: now,
+            is_first: table.known.insert(partition),
+            progress,
         })
+    }
+
+    /// Whether the result of the partition's last scan is still valid.
+    pub fn is_valid(&self, partition: Partition, now: Duration) -> bool {
+        self.table().valid_totals(partition, now).is_some()
     }
 
     /// The time since the last completed scan of a partition started. It is zero for partitions of rows, which need no
     /// scans.
     pub fn age(&self, partition: Partition, now: Duration) -> Duration {
         let completed = self.table().completed.get(&partition).copied();
-        now.saturating_sub(completed.unwrap_or(now))
+        completed.map_or(Duration::ZERO, |scan| {
+            now.saturating_sub(scan.started) + scan.initial_age
+        })
     }
 
     /// Forces a new scan because data may be missing. A scan in progress is invalidated too, because it may have passed
     /// that data.
     pub fn invalidate(&self, partitions: &[Partition]) {
-        self.table().last.retain(|partition, _| !partitions.contains(partition));
+        let mut table = self.table();
+        table.last.retain(|partition, _| !partitions.contains(partition));
+        table.known.extend(partitions);
+    }
+
+    /// Removes all partitions except these from the duration of a pass.
+    pub fn retain(&self, assigned: &[Partition]) {
+        let mut table = self.table();
+        table.completed.retain(|partition, _| assigned.contains(partition));
+        table.pass = table.completed.values().map(|scan| scan.cost).sum();
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
@@ -174,37 +255,72 @@ impl DiskScans {
     }
 }
 
+impl Table {
+    fn valid_totals(&self, partition: Partition, now: Duration) -> Option<ScanTotals> {
+        let Some(ScanState::Done {
+            finished,
+            validity: fixed,
+            totals,
+        }) = self.last.get(&partition)
+        else {
+            return None;
+        };
+        let valid_until = finished.saturating_add(fixed.unwrap_or_else(|| validity(self.pass)));
+        (now < valid_until).then_some(*totals)
+    }
+
+    /// Whether a scan has been neither invalidated nor finished.
+    fn is_running(&self, scan: &ScanGuard<'_>) -> bool {
+        matches!(self.last.get(&scan.partition), Some(ScanState::InProgress(number)) if *number == scan.number)
+    }
+}
+
 impl ScanGuard<'_> {
-    /// Finishes the scan. Any missing blocks must already be recorded as suspect.
-    pub fn done(self, now: Duration, totals: ScanTotals) {
-        let elapsed = now.saturating_sub(self.started);
+    /// Finishes the scan. Any missing blocks must already be recorded as suspect. Returns `false` if the scan has been
+    /// invalidated.
+    pub fn done(self, now: Duration, totals: ScanTotals) -> bool {
         let state = ScanState::Done {
-            valid_until: now.saturating_add(elapsed.saturating_mul(VALIDITY_FACTOR)),
+            finished: now,
+            validity: self.progress.restored.map(|restored| restored.validity),
             totals,
         };
-        let mut table = self.scans.table();
-        // The scan may have been invalidated in the meantime.
-        if table.last.get(&self.partition) == Some(&ScanState::InProgress(self.number)) {
-            table.last.insert(self.partition, state);
-            table.completed.insert(self.partition, self.started);
-        }
+        self.finish(Some(state))
     }
 
     /// Finishes a scan that found too many blocks missing for its result to be reused.
     pub(crate) fn finish_without_caching(self) {
+        self.finish(None);
+    }
+
+    fn finish(&self, state: Option<ScanState>) -> bool {
         let mut table = self.scans.table();
-        if table.last.get(&self.partition) == Some(&ScanState::InProgress(self.number)) {
-            table.completed.insert(self.partition, self.started);
+        if !table.is_running(self) {
+            return false;
         }
+        table.last.remove(&self.partition);
+        table.last.extend(state.map(|state| (self.partition, state)));
+        let restored = self.progress.restored;
+        let scan = CompletedScan {
+            started: self.progress.started,
+            initial_age: restored.map_or(Duration::ZERO, |restored| restored.age),
+            cost: restored.map_or(self.progress.cost, |restored| restored.cost),
+        };
+        let previous = table.completed.insert(self.partition, scan);
+        let other_costs = table
+            .pass
+            .saturating_sub(previous.map_or(Duration::ZERO, |previous| previous.cost));
+        table.pass = other_costs.saturating_add(scan.cost);
+        true
     }
 }
 
 impl Drop for ScanGuard<'_> {
-    /// After a scan that was abandoned or cannot be reused, the next caller scans again.
+    /// Keeps the progress of an unfinished scan for the next caller.
     fn drop(&mut self) {
         let mut table = self.scans.table();
-        if table.last.get(&self.partition) == Some(&ScanState::InProgress(self.number)) {
-            table.last.remove(&self.partition);
+        if table.is_running(self) {
+            let state = ScanState::Interrupted(std::mem::take(&mut self.progress));
+            table.last.insert(self.partition, state);
         }
     }
 }

@@ -53,7 +53,7 @@ pub struct Limits {
     /// The delay between the end of a scrub, which verifies the hash of every block, and the start of the next.
     #[serde(rename = "scrub_interval_s", alias = "scrub_pause_s")]
     pub scrub_pause_s: u64,
-    /// The read rate of a scrub under client load. A scrub is faster on an idle node, or if an operator requested it.
+    /// The maximum read rate of a scrub under client load. A scrub is faster on an idle node, or if an operator requested it.
     pub scrub_bytes_per_s: u64,
     /// How far a stamp may be ahead of a replica's clock. A node with more clock skew cannot coordinate requests.
     pub clock_skew_max_ms: u64,
@@ -145,7 +145,7 @@ impl Default for Limits {
             repair_pause_ms: 600_000,
             absent_after_s: 900,
             scrub_pause_s: 7 * 24 * 3600,
-            scrub_bytes_per_s: 4 << 20,
+            scrub_bytes_per_s: 32 << 20,
             clock_skew_max_ms: 10_000,
             inline_max_bytes: 64 << 10,
             block_bytes: 1 << 20,

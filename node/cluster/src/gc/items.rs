@@ -29,19 +29,23 @@ pub(super) enum CollectError {
 }
 
 /// Purges the items of a partition that have only tombstones from before `before_ms`, and adds their number to
-/// `purged`. It needs only a quorum.
+/// `purged`. It needs only a quorum. Returns the time after which `before_ms` selects one of the items that it has
+/// found.
 #[boxed]
 pub(super) async fn collect(
     coordinator: &Coordinator,
     partition: Partition,
     before_ms: u64,
     purged: &mut u64,
-) -> Result<(), CollectError> {
+) -> Result<u64, CollectError> {
     let (replica, client) = (&coordinator.replica, &ItemClient::new(coordinator));
-    let mut from = Vec::new();
+    let (mut from, mut oldest_ms) = (Vec::new(), u64::MAX);
     loop {
         let context = coordinator.place_of(partition, Spread::Majorities).sync_context();
+        let permit = replica.disk_permit().await;
         let page = replica.items().sweep_items(context, &from, before_ms)?;
+        drop(permit);
+        oldest_ms = oldest_ms.min(page.oldest_ms.unwrap_or(u64::MAX));
         for keys in page.gated.chunk_by(|a, b| bucket_in(a) == bucket_in(b)) {
             let bucket = Target::of(Address::bucket(bucket_in(&keys[0])));
             if let Some(bucket) = coordinator
@@ -63,7 +67,7 @@ pub(super) async fn collect(
         }
         match page.next {
             Some(next) => from = next,
-            None => return Ok(()),
+            None => return Ok(oldest_ms),
         }
         coordinator.throttle_steps(1).await;
     }

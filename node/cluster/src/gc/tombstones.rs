@@ -3,7 +3,8 @@
 //! Each round scans the local rows, and queries all replicas about the old tombstones. A tombstone is purged if every
 //! replica holds it or has already purged it. This node purges it last, so that it retries until all other replicas
 //! have confirmed. Each replica applies the rules of [`trellis_spec::tombstone`] itself; this module only selects
-//! candidates.
+//! candidates. A partition is not scanned again until this node commits or one of its tombstones is old enough, so that
+//! an idle disk can spin down.
 //!
 //! Some rows need preparation. A tombstone is first copied to any replica that is missing it, either because it missed
 //! the deletion or because it executed a purge request that others did not receive. A row that has only an old promise,
@@ -29,6 +30,7 @@ use trellis_spec::shard::{Fence, object_key_of};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::{is_unsettled, tombstone_ballot};
 use trellis_spec::trace::PurgeDecision;
+use trellis_storage::Position;
 
 use super::items;
 use super::round::Round;
@@ -83,6 +85,10 @@ struct OldRows {
 pub struct TombstoneGc {
     coordinator: Arc<Coordinator>,
     counts: PurgeCounts,
+    /// For each partition, this node's last commit before the last complete scan, and the `oldest_us` of that scan.
+    scans: BTreeMap<Partition, (Position, u64)>,
+    /// The time of the oldest tombstone or unsettled row that the current scan has found.
+    oldest_us: u64,
 }
 
 impl TombstoneGc {
@@ -91,6 +97,8 @@ impl TombstoneGc {
         TombstoneGc {
             coordinator,
             counts: PurgeCounts::default(),
+            scans: BTreeMap::new(),
+            oldest_us: 0,
         }
     }
 
@@ -131,11 +139,7 @@ impl TombstoneGc {
         round.begin(partitions.len() as u64);
         let mut blocked_count = 0_u64;
         for partition in partitions.into_iter().take_while(|_| coordinator.allows_deletion()) {
-            let before_ms = self.until_us(partition) / 1000;
-            if let Err(error) = items::collect(&coordinator, partition, before_ms, &mut self.counts.tombstones).await {
-                tracing::debug!(?partition, %error, "cannot purge deleted K2V items; this will be retried");
-            }
-            match self.walk(partition).await {
+            match self.collect(partition).await {
                 Ok(Progress::Finished) => {}
                 Ok(Progress::Blocked) => blocked_count += 1,
                 Err(error) => {
@@ -160,8 +164,36 @@ impl TombstoneGc {
         self.counts
     }
 
-    async fn walk(&mut self, partition: Partition) -> Result<Progress, CellsError> {
-        let place = self.coordinator.place_of(partition, Spread::Majorities);
+    /// Purges the old tombstones of a partition's rows and K2V items, unless the last scan shows that there are none.
+    async fn collect(&mut self, partition: Partition) -> Result<Progress, CellsError> {
+        let coordinator = self.coordinator.clone();
+        let (until_us, last_commit) = (self.until_us(partition), coordinator.replica.last_commit());
+        let is_current = |(commit, oldest_us): &(Position, u64)| Some(*commit) == last_commit && until_us < *oldest_us;
+        if self.scans.get(&partition).is_some_and(is_current) {
+            let is_blocked = self.is_blocked(&coordinator.place_of(partition, Spread::Majorities));
+            return Ok(if is_blocked {
+                Progress::Blocked
+            } else {
+                Progress::Finished
+            });
+        }
+        self.oldest_us =
+            match items::collect(&coordinator, partition, until_us / 1000, &mut self.counts.tombstones).await {
+                Ok(oldest_ms) => oldest_ms.saturating_mul(1000),
+                Err(error) => {
+                    tracing::debug!(?partition, %error, "cannot purge deleted K2V items; this will be retried");
+                    0
+                }
+            };
+        let progress = self.walk(partition).await?;
+        if let (Progress::Finished, Some(commit)) = (progress, last_commit) {
+            self.scans.insert(partition, (commit, self.oldest_us));
+        }
+        Ok(progress)
+    }
+
+    /// Whether the partition is in a layout transition, or one of its replicas does not respond.
+    fn is_blocked(&self, place: &Place) -> bool {
         let members = place.sets.members();
         let absent = self
             .coordinator
@@ -169,8 +201,12 @@ impl TombstoneGc {
             .repairs()
             .contact
             .unreachable(|node| members.contains(&node));
-        let is_moving = place.view.lo < place.view.hi;
-        if is_moving || !absent.is_empty() {
+        place.view.lo < place.view.hi || !absent.is_empty()
+    }
+
+    async fn walk(&mut self, partition: Partition) -> Result<Progress, CellsError> {
+        let place = self.coordinator.place_of(partition, Spread::Majorities);
+        if self.is_blocked(&place) {
             return Ok(Progress::Blocked);
         }
         let Some(epoch) = self.coordinator.replica.epoch(partition) else {
@@ -193,8 +229,13 @@ impl TombstoneGc {
         loop {
             coordinator.throttle_steps(1).await;
             let cells = coordinator.replica.cells();
+            let permit = coordinator.replica.disk_permit().await;
             let range = cells.scan_intact(epoch, &from, &end, REQUEST_MAX_ROWS, max_bytes)?;
-            let old = OldRows::of(range.cells, self.until_us(place.partition));
+            drop(permit);
+            let mut old = OldRows::of(range.cells);
+            let times = old.tombstones.iter().chain(&old.unsettled).map(|(_, stamp)| stamp.time);
+            self.oldest_us = times.fold(self.oldest_us, u64::min);
+            old.retain_until(self.until_us(place.partition));
             if self.purge_and_settle(place, old).await == Progress::Blocked {
                 return Ok(Progress::Blocked);
             }
@@ -335,17 +376,23 @@ impl TombstoneGc {
 }
 
 impl OldRows {
-    /// Selects the rows whose stamp is at or before `until_us`.
-    fn of(cells: Vec<(RowKey, Cell<Row>)>, until_us: u64) -> Self {
-        let mut old = OldRows::default();
-        let is_old = |(_, stamp): &(RowKey, Stamp)| stamp.time <= until_us;
+    /// Selects the tombstones and the unsettled rows, of any age.
+    fn of(cells: Vec<(RowKey, Cell<Row>)>) -> Self {
+        let mut rows = OldRows::default();
         for (key, cell) in cells {
             if is_unsettled(&cell) {
-                old.unsettled.extend(Some((key, cell.promised)).filter(is_old));
+                rows.unsettled.push((key, cell.promised));
             } else if let Some(tombstone) = tombstone_ballot(&cell) {
-                old.tombstones.extend(Some((key, tombstone)).filter(is_old));
+                rows.tombstones.push((key, tombstone));
             }
         }
-        old
+        rows
+    }
+
+    /// Keeps the rows whose stamp is at or before `until_us`.
+    fn retain_until(&mut self, until_us: u64) {
+        for rows in [&mut self.tombstones, &mut self.unsettled] {
+            rows.retain(|(_, stamp)| stamp.time <= until_us);
+        }
     }
 }

@@ -26,6 +26,8 @@ use crate::replica::Replica;
 pub enum Inquiry {
     /// A query for the node's condition.
     Condition,
+    /// Like `Condition`, for an operator. The node also probes its disks with a write, which wakes them.
+    Probe,
     /// A notification that the node has missed writes to these partitions, and must repair them.
     Missed(Vec<Partition>),
     /// A request to notify another node of missed writes, because the sender cannot reach it.
@@ -102,13 +104,16 @@ impl StatusServer<'_> {
             Inquiry::Lost(from) => self.lost_page(from),
             Inquiry::MissingKeys(after) => self.missing_keys_page(after.as_ref()),
             Inquiry::Traffic => self.traffic_reply(),
-            Inquiry::Condition | Inquiry::Missed(_) | Inquiry::MissedBy(..) => {
+            Inquiry::Condition | Inquiry::Probe | Inquiry::Missed(_) | Inquiry::MissedBy(..) => {
                 encode_status(&self.handle_inquiry(inquiry).await)
             }
         }
     }
 
     async fn handle_inquiry(&self, inquiry: Inquiry) -> Condition {
+        if inquiry == Inquiry::Probe {
+            self.replica.repairs().probe.notify_one();
+        }
         if let Inquiry::MissedBy(node, partitions) = &inquiry {
             let (misses, now_us) = (&self.replica.repairs().misses, self.replica.env.clock.wall_us());
             for partition in partitions {

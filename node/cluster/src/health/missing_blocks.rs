@@ -23,7 +23,7 @@ use crate::coordinator::rows::operations::ClusterError;
 use crate::replica::Replica;
 
 /// The number of references that are checked in one page.
-const PAGE_REFERENCES: usize = 500;
+const PAGE_REFERENCES: usize = 128;
 /// The time that a block's data usually needs at most to reach the disk after its reference.
 const STORE_GRACE: Duration = Duration::from_secs(1);
 
@@ -35,6 +35,7 @@ pub(crate) async fn leaves_without_data(
 ) -> Result<LeafSet, BlockStoreError> {
     let (mut missing, mut after) = (LeafSet::default(), None);
     loop {
+        let _permit = replica.disk_permit().await;
         let (references, next) = replica
             .block_store()
             .local_references(partition, after, PAGE_REFERENCES, extent)
@@ -48,12 +49,20 @@ pub(crate) async fn leaves_without_data(
     }
 }
 
-/// Returns the partitions that have lost blocks since their last comparison, and schedules their repair.
-pub(crate) async fn detect_lost_blocks(coordinator: &Coordinator) -> Result<Vec<Partition>, BlockStoreError> {
+/// Returns the partitions that have lost blocks since their last comparison, and schedules their repair. A routine
+/// check skips the partitions whose last scan is still valid, because a scan can take as long as a scrub.
+pub(crate) async fn detect_lost_blocks(
+    coordinator: &Coordinator,
+    is_routine: bool,
+) -> Result<Vec<Partition>, BlockStoreError> {
     let mut lost = Vec::new();
     for partition in coordinator.replica.partitions_of_blocks() {
         // A partition that is not in sync is due for a comparison anyway.
         if !coordinator.replica.repairs().copies.is_in_sync(partition) {
+            continue;
+        }
+        let now = coordinator.env.clock.monotonic();
+        if is_routine && coordinator.replica.repairs().disk_scans.is_valid(partition, now) {
             continue;
         }
         let already_missing = coordinator.replica.repairs().copies.missing_leaves(partition);

@@ -129,7 +129,8 @@ pub async fn assess_redundancy(coordinator: &Coordinator) -> Redundancy {
     assess(coordinator, false).await
 }
 
-/// Like [`assess_redundancy`], for frequent callers. The sizes of partitions are transferred only if data is missing.
+/// Like [`assess_redundancy`], for frequent callers. The sizes of partitions are transferred only if data is missing,
+/// and no disk is probed with a write.
 pub async fn survey_redundancy(coordinator: &Coordinator) -> Redundancy {
     assess(coordinator, true).await
 }
@@ -162,7 +163,8 @@ async fn assess(coordinator: &Coordinator, is_brief: bool) -> Redundancy {
     let queries = members.into_iter().flatten().map(|member| async move {
         let requested_at = misses.logical_time();
         let request_report = || query_replicas(coordinator, member.id, is_brief);
-        let condition = coordinator.calls.inquire(member.id, &Inquiry::Condition);
+        let inquiry = if is_brief { Inquiry::Condition } else { Inquiry::Probe };
+        let condition = coordinator.calls.inquire(member.id, &inquiry);
         let (mut report, condition) = join(request_report(), coordinator.env.timeout(QUERY_TIMEOUT, condition)).await;
         // If the node's first comparison finished between the two responses, the report is outdated and would suggest
         // that the comparison found a difference. It is therefore requested again.

@@ -7,6 +7,7 @@ pub mod contact;
 pub(crate) mod copies;
 pub(crate) mod copy_counter;
 pub(crate) mod corrupt;
+pub mod disk_share;
 pub mod disks;
 pub mod due;
 pub mod lost;

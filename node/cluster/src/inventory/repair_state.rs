@@ -1,6 +1,7 @@
 //! The state of a node's replicas: when each partition was last in sync, its size, and what prevents its repair.
 //!
-//! The state is not persisted, because a disk may change while the node is stopped.
+//! The state is not persisted, because a disk may change while the node is stopped. Only the progress of the scrub and
+//! the results of slow scans of block files are.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use super::contact::{COMPARE_DELAY, Contact};
 use super::copies::Copies;
 use super::copy_counter::CopyCounter;
 use super::corrupt::Unrepaired;
+use super::disk_share::DiskShare;
 use super::due::{Due, Priority};
 use super::misses::Misses;
 use super::reclaimable::ReclaimableSpace;
@@ -87,6 +89,10 @@ pub struct RepairState {
     pub workers: Workers,
     /// The latest disk scan of each partition of blocks.
     pub disk_scans: DiskScans,
+    /// Held during each step of a disk scan, so that scans occupy only one of the threads that read blocks.
+    pub(crate) scan_lock: tokio::sync::Mutex<()>,
+    /// The use of the disks by background work.
+    pub disk_share: DiskShare,
     /// The digest trees whose roots were sent to peers.
     pub sent_trees: SentTrees,
     /// The data that anti-entropy repair has copied since the process started.
@@ -103,6 +109,8 @@ pub struct RepairState {
     pub recovery: RecoveryProgress,
     /// Signals that an operator has requested a scrub.
     pub scrub: Notify,
+    /// Signals that an operator has requested the status, for which the disks are probed with a write.
+    pub probe: Notify,
 }
 
 impl RepairState {
@@ -142,6 +150,7 @@ impl RepairState {
     /// Discards the state of all partitions except these.
     pub fn retain(&self, assigned: &[Partition]) {
         self.copies.retain(assigned);
+        self.disk_scans.retain(assigned);
         self.due.retain(assigned);
     }
 

@@ -182,6 +182,14 @@ pub struct PartitionWork {
     pub seconds: u64,
 }
 
+/// The progress of a run in bytes, from which its remaining time is estimated.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Estimate {
+    /// The bytes since the run began. They exclude work from before a restart, whose duration is unknown.
+    pub done_bytes: u64,
+    pub remaining_bytes: u64,
+}
+
 /// All workers of a node.
 #[derive(Debug, Default)]
 pub struct Workers {
@@ -195,6 +203,7 @@ struct Work {
     steps: u64,
     steps_done: u64,
     done: Amount,
+    estimate: Option<Estimate>,
     started: Duration,
     /// The starts of the previous and the current [`RATE_PERIOD`], with the bytes that were done by then.
     rate_samples: [(Duration, u64); 2],
@@ -227,13 +236,20 @@ impl Workers {
             work.paused = None;
             (work.steps, work.steps_done, work.done) = (steps, 0, Amount::default());
             (work.started, work.duration) = (now, Duration::ZERO);
-            work.rate_samples = [(now, 0); 2];
+            (work.rate_samples, work.estimate) = ([(now, 0); 2], None);
         });
     }
 
     /// Counts a completed step.
     pub fn step(&self, worker: Worker) {
         self.update(worker, |work| work.steps_done += 1);
+    }
+
+    /// Sets the progress of a run that can resume, or whose steps do not cover all its work.
+    pub(crate) fn set_progress(&self, worker: Worker, steps_done: u64, steps: u64, estimate: Estimate) {
+        self.update(worker, |work| {
+            (work.steps_done, work.steps, work.estimate) = (steps_done, steps, Some(estimate));
+        });
     }
 
     /// Sets the number of steps that remain after those in progress.
@@ -387,11 +403,14 @@ impl Work {
         }
     }
 
-    /// Estimates the remaining time from the rate of the completed steps.
+    /// Estimates the remaining time from the rate of the completed bytes or steps.
     fn time_left(&self, duration: Duration) -> Option<Duration> {
-        let remaining = self.steps.checked_sub(self.steps_done)?;
-        let is_known = self.state == WorkerState::Working && self.steps_done > 0;
-        let millis = duration.as_millis() * u128::from(remaining) / u128::from(self.steps_done.max(1));
+        let (done, remaining) = match self.estimate {
+            Some(estimate) => (estimate.done_bytes, estimate.remaining_bytes),
+            None => (self.steps_done, self.steps.checked_sub(self.steps_done)?),
+        };
+        let is_known = self.state == WorkerState::Working && done > 0;
+        let millis = duration.as_millis() * u128::from(remaining) / u128::from(done.max(1));
         is_known.then(|| Duration::from_millis(millis.try_into().unwrap_or(u64::MAX)))
     }
 }

@@ -13,7 +13,7 @@ use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table;
 use trellis_link::PeerId;
 use trellis_spec::date::{Calendar, Dates, Now, Reading, Record, Trust};
-use trellis_storage::{Change, Rows, RowsError, SpaceClass};
+use trellis_storage::{Change, Position, Rows, RowsError, SpaceClass};
 
 use crate::changes::Signal;
 use crate::wire::{decode, encode};
@@ -24,6 +24,9 @@ pub(crate) const RECORD_KEY: &[u8] = &[table::CLOCK];
 const FIRST_CHECK_DELAY: Duration = Duration::from_millis(100);
 /// The interval at which the record is compared with the stored one.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// An idle node updates its record only at multiples of this time, so that its disk can spin down. All nodes then write
+/// at the same times, which matters because each commit also makes the peers write.
+const IDLE_PERIOD_US: u64 = 12 * 3_600_000_000;
 /// How long a disputed clock waits for the replies of the other peers.
 const DISPUTE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -145,6 +148,25 @@ impl CheckedClock {
         }
     }
 
+    /// The record that should be stored now, if there is one.
+    fn current_record(&self) -> Option<Record> {
+        self.with_calendar(|calendar, now| {
+            // A member of a cluster needs a record too, because a forced layout can leave it alone.
+            let is_confirmed = calendar.dates::<NodeRules>(now).trust == Trust::Confirmed;
+            calendar.record().or(is_confirmed.then(|| Record::at(now.wall_us)))
+        })
+    }
+
+    /// Updates the record before the row store is closed, because that of an idle node can be hours old. This blocks.
+    pub fn record_at_shutdown(&self, rows: &dyn Rows) {
+        if let (Some(record), Some(stored)) = (self.current_record(), load(rows))
+            && record.supersedes(&stored)
+            && let Err(error) = apply(rows, &record)
+        {
+            tracing::debug!(%error, "cannot record the date");
+        }
+    }
+
     /// Loads the record, and keeps it up to date for as long as the row store is open.
     pub(crate) fn persist_in(self: &Arc<Self>, rows: &Arc<dyn Rows>) {
         if let Some(record) = load(rows.as_ref()) {
@@ -160,26 +182,35 @@ fn load(rows: &dyn Rows) -> Option<Record> {
     decode(&rows.get(RECORD_KEY).ok()?.value?).ok()
 }
 
-async fn store(rows: &dyn Rows, record: &Record) -> Result<(), RowsError> {
+fn apply(rows: &dyn Rows, record: &Record) -> Result<Position, RowsError> {
     let batch = vec![(Bytes::from_static(RECORD_KEY), Change::Put(encode(record)))];
-    let position = rows.apply_within(batch, SpaceClass::Upkeep)?;
-    rows.durable(position).await
+    rows.apply_within(batch, SpaceClass::Upkeep)
+}
+
+async fn store(rows: &dyn Rows, record: &Record) -> Result<(), RowsError> {
+    rows.durable(apply(rows, record)?).await
 }
 
 async fn keep_record(env: Env, clock: Weak<CheckedClock>, rows: Weak<dyn Rows>) {
     env.clock.sleep(FIRST_CHECK_DELAY).await;
+    // The last commit and the idle period at the previous check, unless the next check is due regardless.
+    let mut checked_at = None;
     while let (Some(clock), Some(rows)) = (clock.upgrade(), rows.upgrade()) {
         let mut changes = clock.changes.subscribe();
-        let record = clock.with_calendar(|calendar, now| {
-            // A member of a cluster needs a record too, because a forced layout can leave it alone.
-            let is_confirmed = calendar.dates::<NodeRules>(now).trust == Trust::Confirmed;
-            calendar.record().or(is_confirmed.then(|| Record::at(now.wall_us)))
-        });
-        if let Some(record) = record
-            && load(rows.as_ref()).is_none_or(|stored| record.supersedes(&stored))
-            && let Err(error) = store(rows.as_ref(), &record).await
+        let state = (rows.durable_so_far(), env.clock.wall_us() / IDLE_PERIOD_US);
+        // The grace period after a jump counts running time, of which a crash must not lose much.
+        let has_jumped = matches!(clock.dates().trust, Trust::Jumped { .. });
+        if let Some(record) = clock
+            .current_record()
+            .filter(|_| has_jumped || checked_at != Some(state))
         {
-            tracing::debug!(%error, "cannot record the date; retrying");
+            checked_at = (!has_jumped).then_some(state);
+            if load(rows.as_ref()).is_none_or(|stored| record.supersedes(&stored))
+                && let Err(error) = store(rows.as_ref(), &record).await
+            {
+                tracing::debug!(%error, "cannot record the date; retrying");
+                checked_at = None;
+            }
         }
         drop((clock, rows));
         let _ = env.timeout(CHECK_INTERVAL, changes.changed()).await;

@@ -218,6 +218,12 @@ impl PeerTrust {
         self.last_served.set(self.env.clock.monotonic());
     }
 
+    /// Whether this node or a peer has recently served clients.
+    pub(crate) fn cluster_serves_clients(&self) -> bool {
+        let now = self.env.clock.monotonic();
+        self.last_served.was_within(CLIENT_ACTIVITY_WINDOW, now) || self.peers_serve_clients()
+    }
+
     /// Whether any peer has recently reported that it serves clients.
     pub(crate) fn peers_serve_clients(&self) -> bool {
         // In a large cluster, the one peer that serves clients is greeted only once per rotation.

@@ -19,36 +19,23 @@
 
 use std::time::Duration;
 
-use trellis_env::boxed;
 use trellis_spec::digest::comparison::DigestScope;
-use trellis_spec::digest::leaves::{Digest, Extent, Leaf, Tree};
+use trellis_spec::digest::leaves::{Digest, Tree};
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
-use trellis_spec::row::{BlockName, RowKey, VersionId};
+use trellis_spec::row::RowKey;
 use trellis_storage::{Position, Versioned};
 
 use super::Replica;
 use super::cells::totals::RowSum;
 use super::cells::writer::SCAN_STEP_ROWS;
 use super::fencing::{ReplicaError, RequestContext};
-use crate::blocks::block_store::BlockStoreError;
-use crate::blocks::presence::{ScanDecision, ScanTotals};
 use crate::blocks::references::ReferenceTotals;
 use crate::common::amount::{Amount, Count};
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::common::running_total::ScanProgress;
 
-/// The number of references that are read before other tasks can run.
-const STEP_REFERENCES: usize = 500;
 pub(crate) const BETWEEN_STEPS: Duration = Duration::from_millis(1);
-
-/// How often a request waits for `WAIT_INTERVAL` while another request is scanning the partition's blocks. Most scans
-/// are short, and a waiting request occupies a slot that others need.
-const WAITS_MAX: usize = 50;
-const WAIT_INTERVAL: Duration = Duration::from_millis(20);
-
-/// The result of a scan is cached only if at most this many blocks are missing.
-const MISSING_CACHED_MAX: usize = 1_000;
 
 /// Computes and serves the digest trees of a replica's partitions.
 pub struct Digests<'a> {
@@ -87,24 +74,30 @@ impl Digests<'_> {
             return self.tree_of_rows(context, scope).await;
         }
         self.replica.admit(context)?;
-        let ReferenceTotals { mut tree, count } = self.sum_of_references(context.partition).await?;
+        let references = self.sum_of_references(context.partition).await?;
         // Check the blocks after the references, so that every block in the tree is either present or reported missing.
         let missing = self
-            .missing_blocks(context.partition, count)
+            .missing_blocks(context.partition, &references)
             .await?
             .ok_or(ReplicaError::ScanRunning)?;
         self.replica.admit(context)?;
+        let mut tree = references.tree;
         tree.salt_leaves(&missing, self.replica.layouts().now().peer.me);
         Ok(tree)
     }
 
     async fn tree_of_rows(&self, context: RequestContext, scope: DigestScope) -> Result<Tree, ReplicaError> {
+        // Only the first scan after a start needs more than one step.
+        let mut permit = None;
         loop {
-            if let Some(tree) = self.cached_tree_of_rows(context, scope)? {
+            let tree = self.cached_tree_of_rows(context, scope)?;
+            drop(permit.take());
+            if let Some(tree) = tree {
                 self.replica.durable(tree.written_at).await?;
                 return Ok(tree.value);
             }
             self.replica.sleep(BETWEEN_STEPS).await;
+            permit = Some(self.replica.disk_permit().await);
         }
     }
 
@@ -190,7 +183,7 @@ impl Digests<'_> {
     }
 
     /// An empty count with the current time and layout.
-    fn empty_count(&self) -> Count {
+    pub(super) fn empty_count(&self) -> Count {
         Count {
             amount: Amount::default(),
             at_us: self.replica.env.clock.wall_us(),
@@ -206,137 +199,10 @@ impl Digests<'_> {
                 self.replica.durable(sum.written_at).await?;
                 return Ok(sum.value);
             }
+            let permit = self.replica.disk_permit().await;
             references.advance_scan(partition)?;
+            drop(permit);
             self.replica.sleep(BETWEEN_STEPS).await;
         }
-    }
-
-    /// The tree of a partition's blocks that are referenced but missing. `references` is the partition's number of
-    /// references. Returns `None` if another request is scanning the blocks, which may take long.
-    async fn missing_blocks(&self, partition: Partition, references: u64) -> Result<Option<Tree>, BlockStoreError> {
-        let now = || self.replica.env.clock.monotonic();
-        for _ in 0..WAITS_MAX {
-            let missing = match self.replica.repairs().disk_scans.try_scan(partition, now()) {
-                ScanDecision::Busy => {
-                    self.replica.sleep(WAIT_INTERVAL).await;
-                    continue;
-                }
-                ScanDecision::Cached(totals) => {
-                    let (blocks, bytes) = totals.scaled_to(references);
-                    self.record_block_size(partition, self.empty_count(), (blocks, bytes));
-                    self.known_to_be_missing(partition).await?
-                }
-                ScanDecision::Scan(scan) => {
-                    let (missing, totals) = self.scan_for_missing(partition).await?;
-                    // Interrupted uploads normally leave a few blocks missing. If there are many, the scan is repeated
-                    // until they have been repaired.
-                    if missing.len() <= MISSING_CACHED_MAX {
-                        missing
-                            .iter()
-                            .for_each(|block| _ = self.replica.block_store().suspect(*block));
-                        scan.done(now(), totals);
-                    } else {
-                        scan.finish_without_caching();
-                    }
-                    missing
-                }
-            };
-            let leaves = missing.iter().map(|block| Leaf::of(&block.0)).collect();
-            self.replica.repairs().copies.record_missing_leaves(partition, leaves);
-            let mut tree = Tree::default();
-            missing.iter().for_each(|block| tree.add(&block.0, &[]));
-            return Ok(Some(tree));
-        }
-        Ok(None)
-    }
-
-    /// The blocks that are known to be missing without a full scan.
-    async fn known_to_be_missing(&self, partition: Partition) -> Result<Vec<BlockName>, BlockStoreError> {
-        let snapshot = self.replica.layouts().now();
-        let Some(newest) = snapshot.peer.knowledge.newest() else {
-            return Ok(Vec::new());
-        };
-        let is_in_partition = |block: &BlockName| newest.block_partition_of(&block.0) == partition;
-        self.replica.block_store().missing(partition, is_in_partition).await
-    }
-
-    /// Checks every block of a partition on disk, and records the size of those that are present.
-    async fn scan_for_missing(&self, partition: Partition) -> Result<(Vec<BlockName>, ScanTotals), BlockStoreError> {
-        let (mut missing, mut totals, started) = (Vec::new(), ScanTotals::default(), self.empty_count());
-        let (mut after, mut last): (Option<(BlockName, VersionId)>, _) = (None, None);
-        loop {
-            let (references, next) = self
-                .replica
-                .block_store()
-                .local_references(partition, after, STEP_REFERENCES, &Extent::Everything)
-                .await?;
-            for local in &references {
-                totals.references += 1;
-                // The references to one block are adjacent.
-                if last.replace(local.reference.block) == Some(local.reference.block) {
-                    continue;
-                }
-                match local.bytes() {
-                    Some(bytes) => {
-                        totals.blocks += 1;
-                        totals.bytes = totals.bytes.saturating_add(bytes);
-                    }
-                    None => missing.push(local.reference.block),
-                }
-            }
-            match next {
-                Some(next) => after = Some(next),
-                None => break,
-            }
-            self.replica.sleep(BETWEEN_STEPS).await;
-        }
-        self.record_block_size(partition, started, (totals.blocks, totals.bytes));
-        Ok((missing, totals))
-    }
-
-    fn record_block_size(&self, partition: Partition, started: Count, (blocks, bytes): (u64, u64)) {
-        let amount = Amount { rows: 0, blocks, bytes };
-        self.replica
-            .repairs()
-            .copies
-            .record_size(partition, Count { amount, ..started });
-    }
-
-    /// Spot-checks blocks that were present. If one has disappeared, a whole directory may have, so all block
-    /// partitions are marked as unverified. A health query thus detects the loss before the next anti-entropy repair.
-    pub(crate) async fn spot_check_blocks(&self) {
-        const SAMPLES: usize = 256;
-        let complete = self.replica.repairs().copies.complete(&self.replica.layouts().now());
-        let step = (complete.len() / SAMPLES).max(1);
-        for partition in complete.iter().step_by(step) {
-            if self.is_first_block_missing(*partition).await {
-                tracing::warn!(
-                    ?partition,
-                    "a stored block has disappeared; comparing all block partitions"
-                );
-                return self.replica.repairs().report_loss(&self.replica.partitions_of_blocks());
-            }
-        }
-    }
-
-    /// Whether the data of a partition's first block has disappeared.
-    async fn is_first_block_missing(&self, partition: Partition) -> bool {
-        let Some(block) = self.first_without_data(partition).await else {
-            return false;
-        };
-        // The block is checked again, because its data may have been on its way to the disk.
-        self.replica.block_store().suspect(block) && self.first_without_data(partition).await.is_some()
-    }
-
-    /// The first block of a partition, if its data is missing. Read errors are left to anti-entropy repair.
-    #[boxed]
-    async fn first_without_data(&self, partition: Partition) -> Option<BlockName> {
-        let first = self
-            .replica
-            .block_store()
-            .local_references(partition, None, 1, &Extent::Everything);
-        let (references, _) = first.await.ok()?;
-        let without_data = references.iter().find(|local| local.bytes().is_none());
-        without_data.map(|local| local.reference.block)
     }
 }

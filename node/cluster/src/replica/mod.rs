@@ -8,6 +8,7 @@
 //! that is derived from a clock, and also serves as a Paxos ballot. A *gate* is the row that rejects writes while a
 //! bucket is being deleted, and records whether it has versioning.
 
+mod background;
 pub mod blocks;
 pub mod cells;
 pub(crate) mod changes;
@@ -20,6 +21,7 @@ pub mod items;
 mod page_slots;
 mod partitions;
 mod payload;
+mod presence;
 mod references;
 pub(crate) mod relay;
 pub mod rows;
@@ -390,12 +392,12 @@ impl Replica {
             Call::ReferBlock(reference) => Box::pin(self.store_block(context, reference, None)).await,
             Call::FetchBlock(name) => match self.admit(context) {
                 Ok(admitted) => {
-                    let read_result = Box::pin(self.block_store.fetch(name)).await;
+                    let read_result = Box::pin(self.fetch_timed(name)).await;
                     return self.block_reply(admitted.partition(), name, read_result);
                 }
                 // A former owner keeps its blocks until the new ones are synced, and their hashes make it a safe
                 // source.
-                Err(rejection) if rejection.is_not_owner() => match Box::pin(self.block_store.fetch(name)).await {
+                Err(rejection) if rejection.is_not_owner() => match Box::pin(self.fetch_timed(name)).await {
                     Ok(Some(data)) => return (CallReply::Block, data),
                     Ok(None) | Err(_) => Err(rejection),
                 },

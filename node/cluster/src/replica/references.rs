@@ -49,10 +49,12 @@ impl Replica {
         let mut references: Vec<LocalReference> = Vec::new();
         for _ in 0..STEPS_MAX {
             let step_limit = STEP.min(limit - references.len());
+            let permit = self.repairs.disk_share.immediate_permit(&self.env);
             let (page, next) = self
                 .block_store
                 .local_references(partition, after, step_limit, extent)
                 .await?;
+            drop(permit);
             references.extend(page);
             after = next;
             if after.is_none() || references.len() == limit {

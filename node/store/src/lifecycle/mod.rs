@@ -10,8 +10,9 @@ mod candidates;
 mod rules;
 pub(crate) mod versions;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use trellis_cluster::{Amount, Coordinator, Worker};
@@ -22,7 +23,8 @@ use trellis_s3api::object::{ObjectKey, Timestamp};
 use trellis_s3api::settings::Setting;
 use trellis_s3api::settings::lifecycle::{Action, Lifecycle};
 use trellis_spec::register::{Content, Fetch};
-use trellis_spec::row::{Row, RowKey, UploadId};
+use trellis_spec::row::{Placement, Row, RowKey, UploadId};
+use trellis_storage::Position;
 
 use crate::buckets::Buckets;
 use crate::commit::{Commit, CommitMode, CommitResult, Committer, Outcome};
@@ -51,6 +53,16 @@ pub struct LifecycleCounters {
     pub rounds: AtomicU64,
 }
 
+/// The shards in which nothing can become due before the next midnight or the next commit of this node. They are not
+/// scanned again, so that an idle disk can spin down.
+#[derive(Default)]
+struct FinishedShards {
+    /// That day's number, and this node's last commit.
+    as_of: Option<(u64, Position)>,
+    /// The rules with which each shard was scanned.
+    rules: BTreeMap<Placement, Lifecycle>,
+}
+
 /// The worker that applies lifecycle rules.
 #[derive(Clone)]
 pub(crate) struct LifecycleWorker {
@@ -72,6 +84,7 @@ impl LifecycleWorker {
         let clock = &env.clock;
         progress.register(Worker::Lifecycle);
         let interval = Duration::from_millis((self.day_ms / ROUNDS_PER_DAY).max(1));
+        let mut finished = FinishedShards::default();
         loop {
             clock.sleep(interval).await;
             self.coordinator.pause_until_date_known(Worker::Lifecycle).await;
@@ -79,7 +92,7 @@ impl LifecycleWorker {
             progress.begin(env, Worker::Lifecycle, 0);
             match self.buckets.all_buckets().await {
                 Ok(buckets) => {
-                    self.apply_to_buckets(&buckets).await;
+                    self.apply_to_buckets(&buckets, &mut finished).await;
                     self.counters.rounds.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(error) => {
@@ -91,11 +104,16 @@ impl LifecycleWorker {
         }
     }
 
-    async fn apply_to_buckets(&self, buckets: &[BucketInfo]) {
+    async fn apply_to_buckets(&self, buckets: &[BucketInfo], finished: &mut FinishedShards) {
+        let day = self.coordinator.due_ms() / self.day_ms.max(1);
+        let as_of = self.coordinator.replica.last_commit().map(|commit| (day, commit));
+        if std::mem::replace(&mut finished.as_of, as_of) != as_of || as_of.is_none() {
+            finished.rules.clear();
+        }
         let (env, progress) = (&self.coordinator.env, self.coordinator.worker_progress());
         for bucket in buckets.iter().filter(|bucket| !self.local_shards(bucket).is_empty()) {
             self.coordinator.throttle_steps(1).await;
-            match self.apply_to_bucket(bucket).await {
+            match self.apply_to_bucket(bucket, finished).await {
                 Ok(0) | Err(StoreError::NoSuchBucket) => {}
                 Ok(changes) => {
                     let bucket = bucket.name.as_str();
@@ -112,31 +130,45 @@ impl LifecycleWorker {
     }
 
     /// Applies the rules of a bucket, and returns the number of changes.
-    async fn apply_to_bucket(&self, bucket: &BucketInfo) -> Result<u64, StoreError> {
+    async fn apply_to_bucket(&self, bucket: &BucketInfo, finished: &mut FinishedShards) -> Result<u64, StoreError> {
         let mut changes = 0;
         for index in self.local_shards(bucket) {
-            changes += self.apply_to_shard(bucket, index).await?;
+            changes += self.apply_to_shard(bucket, index, finished).await?;
         }
         Ok(changes)
     }
 
-    async fn apply_to_shard(&self, bucket: &BucketInfo, index: BucketIndex) -> Result<u64, StoreError> {
+    async fn apply_to_shard(
+        &self,
+        bucket: &BucketInfo,
+        index: BucketIndex,
+        finished: &mut FinishedShards,
+    ) -> Result<u64, StoreError> {
         let Some(rules) = self.rules_of(bucket).await? else {
             return Ok(0);
         };
+        if finished.rules.get(&index.placement()) == Some(&rules.lifecycle) {
+            return Ok(0);
+        }
         let objects = match self.buckets.versioning(bucket).await? {
             Some(_) => Cursor::Key(RowKey::new()),
             None => Cursor::Objects(index.objects_from(b"")),
         };
         let (objects, uploads) = (rules.affect_objects().then_some(objects), index.uploads_from(b"", None));
-        let mut changes = 0;
+        let (lifecycle, mut changes, mut is_finished) = (rules.lifecycle, 0, true);
         for mut next in [objects, Some(Cursor::Uploads(uploads))] {
             // The rules are read for every step, because they may have been changed or removed.
-            while let Some(cursor) = next
-                && let Some(rules) = self.rules_of(bucket).await?
-            {
+            while let Some(cursor) = next {
+                let Some(rules) = self.rules_of(bucket).await? else {
+                    return Ok(changes);
+                };
                 let mut due_candidates;
+                let permit = self.coordinator.replica.disk_permit().await;
                 (due_candidates, next) = candidates::scan(&self.coordinator, index, &rules, cursor)?;
+                drop(permit);
+                is_finished &= due_candidates.is_empty()
+                    && rules.lifecycle == lifecycle
+                    && !rules.has_expiring_lock.load(Ordering::Relaxed);
                 // All replicas find the same candidates. In random order, they share the work instead of competing for
                 // it.
                 due_candidates.sort_by_cached_key(|_| self.coordinator.env.random_u64());
@@ -154,6 +186,9 @@ impl LifecycleWorker {
                 self.coordinator.throttle_steps(1).await;
             }
         }
+        if is_finished {
+            finished.rules.insert(index.placement(), lifecycle);
+        }
         Ok(changes)
     }
 
@@ -167,6 +202,7 @@ impl LifecycleWorker {
             lifecycle,
             now: Timestamp::from_ms(self.coordinator.due_ms()),
             day_ms: self.day_ms,
+            has_expiring_lock: AtomicBool::new(false),
         }))
     }
 

@@ -1,5 +1,7 @@
 //! Evaluates lifecycle rules on stored objects, versions and uploads.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use trellis_s3api::object::{ObjectKey, Timestamp};
 use trellis_s3api::settings::lifecycle::{Action, Lifecycle, Position, Subject, VersionSubject};
 use trellis_s3api::tags::{self, Tags};
@@ -16,6 +18,8 @@ pub(super) struct Rules {
     pub(super) now: Timestamp,
     /// The length of a day, in milliseconds.
     pub(super) day_ms: u64,
+    /// Set when a deletion waits for a lock that expires before the next midnight.
+    pub(super) has_expiring_lock: AtomicBool,
 }
 
 impl Rules {
@@ -87,6 +91,13 @@ impl Policy for KeyRules<'_> {
         let (rules, created) = (self.rules, Timestamp::from_ms(created_ms(version)));
         let is_deletable = version.lock.permits_deletion(rules.now.ms(), Bypass::None);
         let action = rules.action(self.key, created, version.body.object(), position);
-        action.filter(|action| *action != Action::DeleteVersion || is_deletable)
+        if is_deletable || !matches!(action, Some(Action::DeleteVersion)) {
+            return action;
+        }
+        let midnight_ms = (rules.now.ms() + 1).next_multiple_of(rules.day_ms.max(1));
+        if version.lock.permits_deletion(midnight_ms, Bypass::None) {
+            rules.has_expiring_lock.store(true, Ordering::Relaxed);
+        }
+        None
     }
 }

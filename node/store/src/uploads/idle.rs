@@ -74,12 +74,23 @@ impl UploadExpiry {
         clock
             .sleep(Duration::from_millis(self.coordinator.limits.collect_pause_ms))
             .await;
+        // This node's last commit before a scan that found no upload. The scan is not repeated until the next commit,
+        // so that an idle disk can spin down.
+        let mut empty_at = None;
         loop {
             self.coordinator.pause_until_reconciled(Worker::UploadExpiry).await;
             self.coordinator.pause_until_date_known(Worker::UploadExpiry).await;
             progress.begin(env, Worker::UploadExpiry, 0);
-            match self.scan_uploads().await {
-                Ok(totals) => *self.unfinished.lock().unwrap_or_else(PoisonError::into_inner) = Some(totals),
+            let last_commit = self.coordinator.replica.last_commit();
+            let result = match last_commit.is_some() && last_commit == empty_at {
+                true => Ok(UnfinishedUploads::default()),
+                false => self.scan_uploads().await,
+            };
+            match result {
+                Ok(mut totals) => {
+                    (totals.seen_ms, empty_at) = (self.coordinator.now_ms(), last_commit.filter(|_| totals.count == 0));
+                    *self.unfinished.lock().unwrap_or_else(PoisonError::into_inner) = Some(totals);
+                }
                 Err(error) => {
                     tracing::warn!(%error, "scan of incomplete multipart uploads failed; retrying in the next run");
                     progress.failed(env, Worker::UploadExpiry, &error);
@@ -102,7 +113,6 @@ impl UploadExpiry {
         for partition in local_partitions {
             self.scan_partition(partition, &mut totals).await?;
         }
-        totals.seen_ms = self.coordinator.now_ms();
         Ok(totals)
     }
 
@@ -111,7 +121,9 @@ impl UploadExpiry {
         let mut last_lookup: Option<(BucketId, Option<BucketInfo>)> = None;
         let mut from = Some(UPLOADS.to_vec());
         while let Some(start) = from {
+            let permit = self.coordinator.replica.disk_permit().await;
             let (candidates, next) = self.candidates(partition, &start)?;
+            drop(permit);
             for candidate in candidates {
                 let id = candidate.bucket;
                 // Candidates are ordered by bucket, so the last lookup can be reused.

@@ -81,8 +81,9 @@ fn waiting_worker_is_woken_when_a_partition_is_due() {
 /// Scans the partition. A scan of the old state takes 2 s and is cached until 42 s. A scan of the new state takes 1 s
 /// and is cached until 21 s.
 fn scan(scans: &DiskScans, state: &AtomicU64) {
-    if let ScanDecision::Scan(in_progress) = scans.try_scan(PARTITION, Duration::ZERO) {
+    if let ScanDecision::Scan(mut in_progress) = scans.try_scan(PARTITION, Duration::ZERO) {
         let observed_state = state.load(Ordering::SeqCst);
+        in_progress.progress.cost = Duration::from_secs(3 - observed_state);
         in_progress.done(Duration::from_secs(3 - observed_state), ScanTotals::default());
     }
 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use trellis_storage::{Block, BlockName, BlocksError, CachedBlock, Urgency};
+use trellis_storage::{Block, BlockName, BlockNames, BlockWalk, BlocksError, CachedBlock, Urgency};
 
 use super::BlockStore;
 
@@ -21,6 +21,11 @@ impl BlockStore {
     /// The block, if the range `within` can be read without waiting for a disk.
     pub(crate) fn cached(&self, name: BlockName, length: usize, within: &Range<usize>) -> Option<CachedBlock> {
         self.inner.blocks.cached(name, length, within)
+    }
+
+    /// One step of a pass over all blocks, in the order in which they are fastest to read.
+    pub(crate) async fn walk(&self, walk: BlockWalk, limit: usize) -> Result<(BlockWalk, BlockNames), BlocksError> {
+        self.inner.blocks.walk(walk, limit).await
     }
 
     /// Hashes data, so that it can be stored as a block.

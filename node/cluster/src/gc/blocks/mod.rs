@@ -20,6 +20,7 @@
 
 mod attempt_logs;
 mod future;
+mod marks;
 mod quiet;
 pub mod rate_limit;
 mod rows;
@@ -39,8 +40,7 @@ use trellis_spec::row::{Address, BlockReference, Row, VersionId, bucket_of};
 
 use super::missing::record_before_drop;
 use super::round::Round;
-use crate::blocks::block_store::{BlockStore, BlockStoreError, DeleteOutcome};
-use crate::blocks::references::MarkedBlock;
+use crate::blocks::block_store::{BlockStore, BlockStoreError};
 use crate::common::amount::Amount;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Target;
@@ -159,7 +159,10 @@ impl Collector {
         if self.block_store().is_low_on_space() {
             self.speed = Speed::Urgent;
         }
-        if let Err(error) = self.walk_all().await {
+        let last_commit = coordinator.replica.last_commit();
+        if self.quiet.begin_scan(last_commit)
+            && let Err(error) = self.walk_all().await
+        {
             tracing::warn!(%error, "garbage collection round failed");
             round.report_error(&error);
             self.quiet.require_full_round();
@@ -211,7 +214,9 @@ impl Collector {
     async fn walk_references(&mut self) -> Result<(), BlockStoreError> {
         let (mut from, mut count) = (None, 0);
         loop {
+            let permit = self.coordinator.replica.disk_permit().await;
             let page = self.block_store().references().walk(from, STEP_ROWS)?;
+            drop(permit);
             count += page.found.len() as u64;
             let versions = page.found.iter().map(|(_, reference)| version_of(reference));
             self.check_versions(versions).await?;
@@ -366,44 +371,6 @@ impl Collector {
             Err(error) if error.is_corrupt() => Ok(None),
             loaded => Ok(loaded?),
         }
-    }
-
-    async fn walk_marks(&mut self) -> Result<(), BlockStoreError> {
-        let grace_us = self.grace_us();
-        self.reclaimable.begin_marks();
-        // The grace period of a mark with a future date counts from when the mark was first found.
-        let (started, first_found_at) = (self.coordinator.env.clock.monotonic(), self.future.marks.take());
-        let are_future_due = first_found_at.is_some_and(|found_at| started.saturating_sub(found_at) >= self.grace());
-        let mut from = None;
-        while self.coordinator.allows_deletion() {
-            let page = self.block_store().references().walk_marks(from, STEP_ROWS)?;
-            let due_us = |marked: &MarkedBlock| marked.mark.since_us.saturating_add(grace_us);
-            let is_future = |marked: &MarkedBlock| self.coordinator.is_far_ahead(marked.mark.since_us);
-            if !are_future_due && page.found.iter().any(is_future) {
-                self.future.marks = first_found_at.or(Some(started));
-            }
-            let now_us = self.coordinator.due_us();
-            let is_due = |marked: &MarkedBlock| due_us(marked) <= now_us || (are_future_due && is_future(marked));
-            let (due, not_due): (Vec<MarkedBlock>, Vec<MarkedBlock>) = page.found.into_iter().partition(is_due);
-            for marked in not_due {
-                self.reclaimable.mark(marked.block, due_us(&marked));
-            }
-            let (count, block_store) = (due.len() as u64, self.block_store());
-            let deletions = stream::iter(due).map(|marked| {
-                let now_us = now_us.max(due_us(&marked));
-                block_store.delete(marked, now_us, grace_us)
-            });
-            let mut deletions = pin!(deletions.buffer_unordered(CONCURRENCY));
-            while let Some(deleted) = deletions.next().await {
-                self.collected.blocks += u64::from(deleted? == DeleteOutcome::Done);
-            }
-            match page.next {
-                Some(next) => from = Some(next),
-                None => return Ok(()),
-            }
-            self.throttle_removals(1 + count).await;
-        }
-        Ok(())
     }
 
     /// The time at which a deadline has passed on every clock within the allowed skew.

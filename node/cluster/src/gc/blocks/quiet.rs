@@ -2,8 +2,9 @@
 //!
 //! An object version can become garbage (*dead*) only if a row changes, or if the deadline for writing it passes. If a
 //! round finds every version alive, later rounds are *quiet* until some node stores a row, a deadline passes, or this
-//! node's references change. A quiet round still scans the local disk, but does not query other nodes. Skipping a check
-//! can only delay a deletion.
+//! node's references change. A quiet round does not query other nodes. It scans the local disk only if this node has
+//! committed since the last scan, or if blocks are waiting for their deletion. Skipping a check can only delay a
+//! deletion.
 
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use futures_util::future::join_all;
 use trellis_link::SINCE_QUIET_PEERS;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::Address;
+use trellis_storage::Position;
 
 use super::{Collector, LIVE_SAMPLE_RATIO};
 use crate::coordinator::Coordinator;
@@ -32,6 +34,8 @@ pub(super) struct Quiet {
     /// The number of references in the last round.
     references: u64,
     is_quiet: bool,
+    /// This node's last commit before the last scan, unless that scan must be repeated.
+    scanned_at: Option<Position>,
 }
 
 impl Quiet {
@@ -45,6 +49,17 @@ impl Quiet {
 
     pub(super) fn is_quiet(&self) -> bool {
         self.is_quiet
+    }
+
+    /// Returns whether this round must scan the disk, given this node's last commit.
+    pub(super) fn begin_scan(&mut self, last_commit: Option<Position>) -> bool {
+        let scanned_at = std::mem::replace(&mut self.scanned_at, last_commit);
+        !self.is_quiet || last_commit.is_none() || scanned_at != last_commit
+    }
+
+    /// Makes the next round scan the disk, even if it is quiet.
+    pub(super) fn require_scan(&mut self) {
+        self.scanned_at = None;
     }
 
     /// Makes the next round a full one, because this one has left work unfinished.

@@ -61,7 +61,9 @@ impl Collector {
         let end = successor(table).expect("a table's tag is below 0xff");
         let mut from = table.to_vec();
         loop {
+            let permit = replica.disk_permit().await;
             let mut range = replica.cells().scan_intact(epoch, &from, &end, STEP_ROWS, max_bytes)?;
+            drop(permit);
             if table == ATTEMPT_LOGS && !range.cells.is_empty() {
                 self.collect_attempt_logs(partition, std::mem::take(&mut range.cells))
                     .await?;

@@ -30,6 +30,9 @@ pub(crate) struct SweepPage {
     pub deleted: Vec<RowKey>,
     /// The items whose bucket may have been deleted, because its gate is closed.
     pub(crate) gated: Vec<RowKey>,
+    /// The time of the first deletion of an item that has only tombstones. It is 0 if an item needs another sweep
+    /// regardless of its age.
+    pub oldest_ms: Option<u64>,
     /// The start of the next page, if there is one.
     pub next: Option<RowKey>,
 }
@@ -55,6 +58,12 @@ impl ItemReplica<'_> {
                 };
                 last_gate = Some((bucket, gate));
                 let is_old = (item.entries.values()).all(|entry| entry.length.is_none() && entry.time_ms < before_ms);
+                let deleted_ms = match gate.is_closed() || !item.early.is_empty() {
+                    true => Some(0),
+                    false if item.entries.values().any(|entry| entry.length.is_some()) => None,
+                    false => item.entries.values().map(|entry| entry.time_ms).max(),
+                };
+                page.oldest_ms = page.oldest_ms.into_iter().chain(deleted_ms).min();
                 if gate.is_closed() {
                     page.gated.push(key.clone());
                 } else if is_old && !item.entries.is_empty() {

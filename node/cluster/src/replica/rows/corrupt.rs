@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{
-    BLOCK_MARKS, CEILINGS, CLOCK, CORRUPT_KEYS, COUNTED_AT, DISAGREEMENTS, FLOORS, HEADS, INLINE_BODIES, LAYOUTS,
-    SCRUB, TALLIES,
+    BLOCK_MARKS, BLOCK_SCANS, CEILINGS, CLOCK, CORRUPT_KEYS, COUNTED_AT, DISAGREEMENTS, FLOORS, HEADS, INLINE_BODIES,
+    LAYOUTS, SCRUB, TALLIES,
 };
 use trellis_spec::derived;
 use trellis_spec::layout::Partition;
@@ -180,8 +180,9 @@ impl RowRepair<'_> {
             // A block's deletion mark can be rewritten safely, because it has no effect while the block has a
             // reference.
             Some(&BLOCK_MARKS) => Change::Put(encode(&derived::mark(self.replica.dates().creation_us))),
-            // The scrub starts over, the next start counts the usage again, and the date is recorded again.
-            Some(&(SCRUB | COUNTED_AT | CLOCK)) => Change::Remove,
+            // The scrub starts over, the next start checks the block files and counts the usage again, and the date is
+            // recorded again.
+            Some(&(SCRUB | BLOCK_SCANS | COUNTED_AT | CLOCK)) => Change::Remove,
             Some(_) | None => return Ok(Corrupt::Other),
         };
         let row = (Bytes::copy_from_slice(physical_key), change);

@@ -151,8 +151,10 @@ impl<S: Scope> PartitionSync<'_, S> {
         let (block_store, partition, name) = (self.block_store(), self.place.partition, reference.block);
         // The reference is checked before the data, because data that has a reference cannot be deleted between the two
         // checks.
+        let permit = self.coordinator.replica.disk_permit().await;
         let refers = block_store.refers(partition, &reference)?;
         let is_here = block_store.data(name).await == Data::Verified;
+        drop(permit);
         if refers && is_here || !refers && self.is_dead_in_repair(&reference).await {
             return Ok(None);
         }
@@ -192,13 +194,16 @@ impl<S: Scope> PartitionSync<'_, S> {
                 continue;
             }
             let bytes = data.len();
+            let permit = coordinator.replica.disk_permit().await;
             let result = block_store
                 .store(partition, reference.clone(), Some(Block::received(name, data)))
                 .await;
+            drop(permit);
             match result {
                 Ok(CallReply::Stored) => {
                     drop(fetch);
                     coordinator.scheduler.record_block_bytes(bytes as u64);
+                    self.rate_limiter.record_read(coordinator, holder).await;
                     self.record_copy_and_wait(Amount::block(bytes as u64)).await;
                     return Ok(None);
                 }

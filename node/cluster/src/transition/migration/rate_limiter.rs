@@ -3,17 +3,27 @@
 //! Rows are queued only behind other rows. Blocks are queued behind other blocks and half the cost of rows. A block is
 //! as large as thousands of rows, so rows would barely progress in a shared queue, and until a node has its rows,
 //! clients also depend on the previous replicas. Blocks still make progress regardless of the number of rows.
+//!
+//! A source cannot distinguish the reads of a sync from those of clients. The syncs therefore report their reads to it,
+//! and rest for as long as its [share of disk time](crate::inventory::disk_share) requires.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use trellis_spec::quorum::NodeId;
+
+use crate::bandwidth::{BANDWIDTH_MESSAGE, BandwidthRequest};
 use crate::common::amount::Amount;
 use crate::coordinator::Coordinator;
+use crate::peers::logs::locked;
 
 /// The rate limiter that all syncs of a node share.
 #[derive(Debug, Default)]
 pub(crate) struct RateLimiter {
     next: Mutex<NextSlots>,
+    /// The reads at each source that have not been reported to it.
+    unreported_reads: Mutex<BTreeMap<NodeId, u32>>,
 }
 
 /// The next free slots, in monotonic time.
@@ -29,8 +39,38 @@ struct NextSlots {
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest wait. Timers are too coarse for a small row, so its cost delays later copies instead.
 const WAIT_MIN: Duration = Duration::from_millis(10);
+/// The number of reads in one report to a source, and the timeout for its reply.
+const REPORT_READS: u32 = 32;
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl RateLimiter {
+    /// Counts a read at a source, and delays the next copies if its disks need a rest. A source that runs an earlier
+    /// release requests none.
+    pub(crate) async fn record_read(&self, coordinator: &Coordinator, source: NodeId) {
+        if !coordinator.throttle.is_busy() || !self.completes_report(source) {
+            return;
+        }
+        let request = BandwidthRequest::ChargeReads(REPORT_READS);
+        let reply: Option<Duration> = (coordinator.calls)
+            .query(source, BANDWIDTH_MESSAGE, &request, REPORT_TIMEOUT)
+            .await;
+        let rested_at = coordinator
+            .env
+            .clock
+            .monotonic()
+            .saturating_add(reply.unwrap_or_default());
+        let mut next = locked(&self.next);
+        (next.row, next.block) = (next.row.max(rested_at), next.block.max(rested_at));
+    }
+
+    /// Counts a read, and returns whether it is the last one of a report.
+    fn completes_report(&self, source: NodeId) -> bool {
+        let mut unreported_reads = locked(&self.unreported_reads);
+        let reads = unreported_reads.entry(source).or_default();
+        *reads = (*reads + 1) % REPORT_READS;
+        *reads == 0
+    }
+
     /// Reserves a slot for copied data, and returns its time. If no clients are being served, there is no delay.
     pub(crate) fn reserve(&self, coordinator: &Coordinator, copied: Amount) -> Duration {
         let now = coordinator.env.clock.monotonic();

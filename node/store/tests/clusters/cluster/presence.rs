@@ -18,8 +18,15 @@ fn secs(seconds: u64) -> Duration {
 }
 
 fn scan(scans: &DiskScans, from: u64, to: u64) {
-    match scans.try_scan(PARTITION, secs(from)) {
-        ScanDecision::Scan(guard) => guard.done(secs(to), TOTALS),
+    scan_partition(scans, PARTITION, from, to);
+}
+
+fn scan_partition(scans: &DiskScans, partition: Partition, from: u64, to: u64) {
+    match scans.try_scan(partition, secs(from)) {
+        ScanDecision::Scan(mut guard) => {
+            guard.progress.cost = secs(to - from);
+            assert!(guard.done(secs(to), TOTALS));
+        }
         other @ (ScanDecision::Cached(_) | ScanDecision::Busy) => panic!("{other:?}"),
     }
 }
@@ -38,6 +45,35 @@ fn scan_stays_valid_in_proportion_to_its_duration() {
     // The result of an instant scan expires immediately.
     scan(&scans, 60, 60);
     assert!(!is_cached(60));
+}
+
+#[test]
+fn scan_stays_valid_in_proportion_to_the_entire_pass() {
+    const DAY: u64 = 24 * 3600;
+    for (cost, validity) in [(1, 200), (6, DAY), (1000, 200_000), (DAY, 30 * DAY)] {
+        let scans = DiskScans::default();
+        for number in 0..10 {
+            let from = u64::from(number) * cost;
+            scan_partition(&scans, Partition(number), from, from + cost);
+        }
+        let is_valid = |now| scans.is_valid(Partition(0), secs(cost + now));
+        assert!(is_valid(validity - 1) && !is_valid(validity), "{cost}");
+    }
+}
+
+#[test]
+fn interrupted_scan_keeps_its_progress_unless_it_is_invalidated() {
+    let scans = DiskScans::default();
+    let step = || match scans.try_scan(PARTITION, secs(1)) {
+        ScanDecision::Scan(mut guard) => {
+            guard.progress.totals.blocks += 1;
+            (guard.progress.totals.blocks, guard.is_first)
+        }
+        other @ (ScanDecision::Cached(_) | ScanDecision::Busy) => panic!("{other:?}"),
+    };
+    assert_eq!([step(), step()], [(1, true), (2, false)]);
+    scans.invalidate(&[PARTITION]);
+    assert_eq!(step(), (1, false));
 }
 
 #[test]

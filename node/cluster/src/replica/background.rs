@@ -1,0 +1,41 @@
+//! How background work shares the disks with clients, and avoids waking an idle disk.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use trellis_spec::row::BlockName;
+use trellis_storage::{BlocksError, Position};
+
+use super::Replica;
+use crate::inventory::disk_share::DiskPermit;
+use crate::peers::trust::PeerTrust;
+
+impl Replica {
+    /// Waits until background work may use the disks for one short step, which lasts until the permit is dropped. The
+    /// step must not wait for another node or for another permit.
+    pub async fn disk_permit(&self) -> DiskPermit<'_> {
+        let is_busy = || self.are_clients_served();
+        self.repairs.disk_share.permit(&self.env, is_busy).await
+    }
+
+    /// Counts reads that another node has made for background work. Returns how long that node must rest.
+    pub(super) fn charge_reads(&self, reads: u32) -> Duration {
+        (self.repairs.disk_share).charge_reads(&self.env, reads, self.are_clients_served())
+    }
+
+    /// Reads an entire block, and measures how long that takes.
+    pub(super) async fn fetch_timed(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
+        let _read = self.repairs.disk_share.time_read(&self.env);
+        self.block_store.fetch(name).await
+    }
+
+    /// The position of the last commit; `None` if the row store does not track it. While it stays the same, a periodic
+    /// scan would find the same rows, and would only keep the disk from spinning down.
+    pub fn last_commit(&self) -> Option<Position> {
+        Some(self.cells.rows.durable_so_far()).filter(|position| *position != Position::default())
+    }
+
+    fn are_clients_served(&self) -> bool {
+        self.peer_trust().is_some_and(PeerTrust::cluster_serves_clients)
+    }
+}

@@ -1,0 +1,309 @@
+//! Checks that the referenced blocks of a partition exist on disk, on the schedule of [`crate::blocks::presence`].
+//!
+//! The result of a slow scan is stored with the digest tree of the references that it covered. After a restart, only
+//! the leaves that differ from that tree are checked. They include every reference whose data a crash has cut off.
+//!
+//! A *reference* is the record, stored with a block, that an object version uses the block. A *leaf* is one hash range
+//! of a partition's digest tree (`docs/design/anti-entropy.md`).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use trellis_env::boxed;
+use trellis_env::tags::table::BLOCK_SCANS;
+use trellis_spec::digest::leaves::{Extent, Leaf, Tree};
+use trellis_spec::layout::{LayoutVersion, Partition};
+use trellis_spec::row::BlockName;
+use trellis_storage::{Change, SpaceClass};
+
+use super::digest::{BETWEEN_STEPS, Digests};
+use crate::blocks::block_store::BlockStoreError;
+use crate::blocks::presence::{PartialScan, RestoredScan, ScanDecision, ScanGuard, ScanTotals, validity};
+use crate::blocks::references::ReferenceTotals;
+use crate::common::amount::{Amount, Count};
+use crate::peers::trust::as_us;
+use crate::wire::{decode, encode};
+
+/// The number of references in one step, which takes about a second on a hard disk.
+const STEP_REFERENCES: usize = 128;
+
+/// How often a request waits for `WAIT_INTERVAL` while another request is scanning the partition's blocks. Most scans
+/// are short, and a waiting request occupies a slot that others need.
+const WAITS_MAX: usize = 50;
+const WAIT_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The result of a scan is cached only if at most this many blocks are missing.
+const MISSING_CACHED_MAX: usize = 1_000;
+
+/// A result is stored only if the scan took this long, for this many blocks. Other scans are repeated after a restart,
+/// because a disk may change while the node is stopped.
+const STORED_COST_MIN: Duration = Duration::from_secs(1);
+const STORED_BLOCKS_MIN: u64 = 8;
+
+/// The stored result of a scan. Times are in microseconds since the Unix epoch, by this node's clock.
+#[derive(Serialize, Deserialize)]
+struct StoredScan {
+    /// The newest layout. Under a later one, the node may have left the partition and entered it again.
+    layout: LayoutVersion,
+    started_us: u64,
+    valid_until_us: u64,
+    cost: Duration,
+    references: u64,
+    blocks: u64,
+    bytes: u64,
+    /// The references when the scan started. Leaves with missing data are salted, so that they match no other tree.
+    tree: Tree,
+}
+
+fn scan_key(partition: Partition) -> Bytes {
+    let [high, low] = partition.0.to_be_bytes();
+    vec![BLOCK_SCANS, high, low].into()
+}
+
+fn tree_of(blocks: &[BlockName]) -> Tree {
+    let mut tree = Tree::default();
+    blocks.iter().for_each(|block| tree.add(&block.0, &[]));
+    tree
+}
+
+impl Digests<'_> {
+    /// The tree of a partition's blocks that are referenced but missing. Returns `None` if another request is scanning
+    /// the blocks, which may take long.
+    #[boxed]
+    pub(super) async fn missing_blocks(
+        &self,
+        partition: Partition,
+        references: &ReferenceTotals,
+    ) -> Result<Option<Tree>, BlockStoreError> {
+        let (repairs, clock) = (self.replica.repairs(), &self.replica.env.clock);
+        for _ in 0..WAITS_MAX {
+            let missing = match repairs.disk_scans.try_scan(partition, clock.monotonic()) {
+                ScanDecision::Busy => {
+                    self.replica.sleep(WAIT_INTERVAL).await;
+                    continue;
+                }
+                ScanDecision::Cached(totals) => {
+                    self.record_block_size(partition, self.empty_count(), totals.scaled_to(references.count));
+                    self.known_to_be_missing(partition).await?
+                }
+                ScanDecision::Scan(scan) => self.scan(partition, references, scan).await?,
+            };
+            let leaves = missing.iter().map(|block| Leaf::of(&block.0)).collect();
+            repairs.copies.record_missing_leaves(partition, leaves);
+            return Ok(Some(tree_of(&missing)));
+        }
+        Ok(None)
+    }
+
+    /// The blocks that are known to be missing without a full scan.
+    async fn known_to_be_missing(&self, partition: Partition) -> Result<Vec<BlockName>, BlockStoreError> {
+        let snapshot = self.replica.layouts().now();
+        let Some(newest) = snapshot.peer.knowledge.newest() else {
+            return Ok(Vec::new());
+        };
+        let is_in_partition = |block: &BlockName| newest.block_partition_of(&block.0) == partition;
+        self.replica.block_store().missing(partition, is_in_partition).await
+    }
+
+    /// Starts or resumes a scan, and records the size of the partition. Returns the missing blocks.
+    async fn scan(
+        &self,
+        partition: Partition,
+        references: &ReferenceTotals,
+        mut scan: ScanGuard<'_>,
+    ) -> Result<Vec<BlockName>, BlockStoreError> {
+        let (count, is_resumed) = (self.empty_count(), scan.progress.references.is_some());
+        if !is_resumed {
+            scan.progress.restored = self.restore(partition, &references.tree, scan.is_first).await;
+            scan.progress.references = Some(references.tree.clone());
+        }
+        let extent = match scan.progress.restored {
+            Some(restored) => (!restored.changed.is_empty()).then_some(Extent::Leaves(restored.changed)),
+            None => (references.count > 0).then_some(Extent::Everything),
+        };
+        while let Some(extent) = &extent
+            && self.scan_step(partition, extent, &mut scan.progress).await?
+        {
+            self.replica.sleep(BETWEEN_STEPS).await;
+        }
+        let (totals, size) = match (scan.progress.restored, scan.progress.totals) {
+            (Some(RestoredScan { totals, .. }), _) => (totals, totals.scaled_to(references.count)),
+            (None, totals) => (totals, (totals.blocks, totals.bytes)),
+        };
+        self.record_block_size(partition, count, size);
+        let mut missing = std::mem::take(&mut scan.progress.missing);
+        // Interrupted uploads normally leave a few blocks missing. If there are many, the scan is repeated until they
+        // have been repaired.
+        if missing.len() > MISSING_CACHED_MAX {
+            scan.finish_without_caching();
+        } else {
+            missing
+                .iter()
+                .for_each(|block| _ = self.replica.block_store().suspect(*block));
+            let stored = self.stored_form(&scan.progress, &missing);
+            if scan.done(self.replica.env.clock.monotonic(), totals)
+                && let Some(stored) = stored
+            {
+                self.change_stored_scan(partition, Change::Put(encode(&stored)));
+            }
+        }
+        if is_resumed {
+            // References may have been added to the part that an earlier request has scanned.
+            missing.extend(self.known_to_be_missing(partition).await?);
+        }
+        Ok(missing)
+    }
+
+    /// Looks up the blocks of the next references. Returns whether more references follow.
+    async fn scan_step(
+        &self,
+        partition: Partition,
+        extent: &Extent,
+        progress: &mut PartialScan,
+    ) -> Result<bool, BlockStoreError> {
+        let (block_store, clock) = (self.replica.block_store(), &self.replica.env.clock);
+        let _lock = self.replica.repairs().scan_lock.lock().await;
+        let _permit = self.replica.disk_permit().await;
+        let started = clock.monotonic();
+        let (references, next) = block_store
+            .local_references(partition, progress.after, STEP_REFERENCES, extent)
+            .await?;
+        progress.cost += clock.monotonic().saturating_sub(started);
+        let mut last_block = progress.after.map(|(block, _)| block);
+        for local in &references {
+            progress.totals.references += 1;
+            // The references to one block are adjacent.
+            if last_block.replace(local.reference.block) == Some(local.reference.block) {
+                continue;
+            }
+            match local.bytes() {
+                Some(bytes) => {
+                    progress.totals.blocks += 1;
+                    progress.totals.bytes = progress.totals.bytes.saturating_add(bytes);
+                }
+                None => progress.missing.push(local.reference.block),
+            }
+        }
+        progress.after = next;
+        Ok(next.is_some())
+    }
+
+    /// The stored result of the partition's last scan, if `may_restore` is set and the result is still valid. Any other
+    /// result is removed, so that it is not used after a crash during the new scan.
+    async fn restore(&self, partition: Partition, references: &Tree, may_restore: bool) -> Option<RestoredScan> {
+        let row = self.replica.cells().rows.get(&scan_key(partition)).ok()?.value?;
+        let (now_us, layout) = (self.replica.env.clock.wall_us(), self.replica.layouts().now().newest());
+        let is_valid = |stored: &StoredScan| {
+            may_restore && stored.layout == layout && (stored.started_us..stored.valid_until_us).contains(&now_us)
+        };
+        let stored = decode::<StoredScan>(&row).ok().filter(is_valid);
+        let mut restored = stored.map(|stored| RestoredScan {
+            changed: Leaf::all()
+                .filter(|leaf| stored.tree.leaf(*leaf) != references.leaf(*leaf))
+                .collect(),
+            totals: ScanTotals {
+                references: stored.references,
+                blocks: stored.blocks,
+                bytes: stored.bytes,
+            },
+            cost: stored.cost,
+            age: Duration::from_micros(now_us - stored.started_us),
+            validity: Duration::from_micros(stored.valid_until_us - now_us),
+        });
+        // One block per partition suffices to detect a disk that was replaced or emptied while the node was stopped.
+        if let Some(RestoredScan { changed, .. }) = restored
+            && let Some(block) = self.first_without_data(partition).await
+            && !changed.has(Leaf::of(&block.0))
+        {
+            self.report_disappearance(partition);
+            restored = None;
+        }
+        if restored.is_none() {
+            self.change_stored_scan(partition, Change::Remove);
+        }
+        restored
+    }
+
+    /// The result of a finished scan, if it is worth storing.
+    fn stored_form(&self, progress: &PartialScan, missing: &[BlockName]) -> Option<StoredScan> {
+        let (totals, cost) = (progress.totals, progress.cost);
+        if progress.restored.is_some() || cost < STORED_COST_MIN || totals.blocks < STORED_BLOCKS_MIN {
+            return None;
+        }
+        let (clock, layouts) = (&self.replica.env.clock, self.replica.layouts().now());
+        let mut tree = progress.references.clone()?;
+        tree.salt_leaves(&tree_of(missing), layouts.peer.me);
+        // The pass may be incomplete. Blocks are spread evenly, so its duration is estimated from this partition.
+        let partitions = u32::try_from(self.replica.partitions_of_blocks().len()).unwrap_or(u32::MAX);
+        let (now_us, elapsed) = (clock.wall_us(), clock.monotonic().saturating_sub(progress.started));
+        Some(StoredScan {
+            layout: layouts.newest(),
+            started_us: now_us.saturating_sub(as_us(elapsed)),
+            valid_until_us: now_us.saturating_add(as_us(validity(cost.saturating_mul(partitions)))),
+            cost,
+            references: totals.references,
+            blocks: totals.blocks,
+            bytes: totals.bytes,
+            tree,
+        })
+    }
+
+    fn change_stored_scan(&self, partition: Partition, change: Change) {
+        let batch = vec![(scan_key(partition), change)];
+        if let Err(error) = self.replica.cells().rows.apply_within(batch, SpaceClass::Upkeep) {
+            tracing::debug!(?partition, %error, "cannot store the result of a check of block files");
+        }
+    }
+
+    /// Schedules a scan of all partitions of blocks, because a block of this one has disappeared.
+    fn report_disappearance(&self, partition: Partition) {
+        tracing::warn!(
+            ?partition,
+            "a stored block has disappeared; comparing all block partitions"
+        );
+        self.replica.repairs().report_loss(&self.replica.partitions_of_blocks());
+    }
+
+    fn record_block_size(&self, partition: Partition, started: Count, (blocks, bytes): (u64, u64)) {
+        let amount = Amount { rows: 0, blocks, bytes };
+        self.replica
+            .repairs()
+            .copies
+            .record_size(partition, Count { amount, ..started });
+    }
+
+    /// Spot-checks blocks that were present. If one has disappeared, a whole directory may have, so all block
+    /// partitions are marked as unverified. A health query thus detects the loss before the next anti-entropy repair.
+    pub(crate) async fn spot_check_blocks(&self) {
+        const SAMPLES: usize = 256;
+        let complete = self.replica.repairs().copies.complete(&self.replica.layouts().now());
+        let step = (complete.len() / SAMPLES).max(1);
+        for partition in complete.iter().step_by(step) {
+            if self.is_first_block_missing(*partition).await {
+                return self.report_disappearance(*partition);
+            }
+        }
+    }
+
+    /// Whether the data of a partition's first block has disappeared.
+    async fn is_first_block_missing(&self, partition: Partition) -> bool {
+        let Some(block) = self.first_without_data(partition).await else {
+            return false;
+        };
+        // The block is checked again, because its data may have been on its way to the disk.
+        self.replica.block_store().suspect(block) && self.first_without_data(partition).await.is_some()
+    }
+
+    /// The first block of a partition, if its data is missing. Read errors are left to anti-entropy repair.
+    #[boxed]
+    async fn first_without_data(&self, partition: Partition) -> Option<BlockName> {
+        let first = self
+            .replica
+            .block_store()
+            .local_references(partition, None, 1, &Extent::Everything);
+        let (references, _) = first.await.ok()?;
+        let without_data = references.iter().find(|local| local.bytes().is_none());
+        without_data.map(|local| local.reference.block)
+    }
+}
