@@ -236,6 +236,7 @@ impl AssembledNode {
             worker("uploads", store().run_upload_expiry()),
             worker("lifecycle", store().run_lifecycle_worker()),
             worker("sharding", store().balance_shards()),
+            worker("healing", self.store.healer.clone().run()),
             worker("reconciliation", store().reconcile_buckets()),
         ]
     }

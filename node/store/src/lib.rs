@@ -21,6 +21,7 @@
 //! | `Items` | K2V items. |
 //! | `Sharding` | Splitting, merging and moving the shards of buckets. |
 //! | `Reconciler` | Reconciling buckets and finding lost data after a [forced layout](trellis_spec::layout::Forced). |
+//! | `Healer` | Leaving out offline nodes, and readmitting them, without an operator. |
 //! | `LifecycleWorker`, `UploadExpiry` | Expiring objects and uploads in the background. |
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
@@ -35,6 +36,7 @@ pub(crate) mod encryption;
 mod entries;
 mod events;
 mod former_names;
+pub mod healing;
 mod items;
 pub mod keys;
 mod lifecycle;
@@ -67,6 +69,7 @@ use commit::Committer;
 use common::credentials::CredentialCache;
 use encryption::keyring::EncryptionKeys;
 use events::Notifier;
+use healing::Healer;
 use items::Items;
 use keys::AccessKeys;
 use lifecycle::{LifecycleCounters, LifecycleWorker};
@@ -108,6 +111,7 @@ pub struct ClusterStore {
     lifecycle: Arc<LifecycleWorker>,
     upload_expiry: Arc<UploadExpiry>,
     pub sharding: Arc<Sharding>,
+    pub healer: Arc<Healer>,
 }
 
 impl ClusterStore {
@@ -194,6 +198,10 @@ impl ClusterStore {
             buckets: buckets.clone(),
         });
         ClusterStore {
+            healer: Arc::new(Healer::new(
+                coordinator.clone(),
+                access_keys.wrapping.keychain().clone(),
+            )),
             coordinator,
             buckets,
             sharding,

@@ -14,6 +14,7 @@ pub(crate) mod discard;
 pub(crate) mod documents;
 pub(crate) mod exposure;
 pub(crate) mod forget;
+pub(crate) mod healing;
 pub(crate) mod import;
 pub(crate) mod items;
 pub(crate) mod key_names;
@@ -117,6 +118,10 @@ pub(crate) async fn route(
             Ok(to_json(&layout::preview_force(context, parse_body(body)?).await?))
         }
         (Method::POST, ["v1", "layout", "force"]) => Ok(to_json(&layout::force(context, parse_body(body)?).await?)),
+        (Method::POST, ["v1", "layout", "healing"]) => {
+            Ok(to_json(&healing::set_period(context, parse_body(body)?).await?))
+        }
+        (Method::POST, ["v1", "layout", "hold"]) => Ok(to_json(&healing::hold(context, parse_body(body)?).await?)),
         (Method::GET, ["v1", "layout", "history"]) => Ok(to_json(&layout::history(context).await?)),
         (Method::POST, ["v1", "repair", "compare"]) => {
             cluster::compare_now(&storage_coordinator(context)?.replica);

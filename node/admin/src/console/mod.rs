@@ -46,6 +46,7 @@ const FILES: &[(&str, &[u8])] = files![
     "pages/download.js"
     "pages/entries.js"
     "pages/files.js"
+    "pages/healing.js"
     "pages/history.js"
     "pages/item.js"
     "pages/items.js"

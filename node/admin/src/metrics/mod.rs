@@ -8,6 +8,7 @@ mod buckets;
 mod certificates;
 pub mod copies;
 mod gauges;
+mod healing;
 pub mod layout;
 mod nodes;
 mod process;
@@ -38,9 +39,12 @@ use trellis_s3api::front::RequestMetrics;
 use trellis_storage::Inodes;
 
 use crate::layout::{self as layouts, LayoutReport};
-use crate::{AdminContext, Assessment, HealthReport, NodeStatus, StorageStatus, Uplink, UploadsStatus};
+use crate::{AdminContext, Assessment, HealingReport, HealthReport, NodeStatus, StorageStatus, Uplink, UploadsStatus};
 use gauges::Gauges;
 pub use serving::{MetricsPort, serve};
+
+/// How long the settings of automatic re-replication are cached, so that most scrapes do not read them.
+const HEALING_SETTINGS_MAX_AGE: Duration = Duration::from_secs(60);
 
 /// The counters and histograms of client requests. Clones share them.
 #[derive(Clone, Debug)]
@@ -139,6 +143,9 @@ impl Metrics {
         if let Some(layout) = &snapshot.layout {
             layout::register(&mut gauges, layout);
         }
+        if let Some(healing) = &snapshot.healing {
+            healing::register(&mut gauges, healing);
+        }
         nodes::register(&mut gauges, &snapshot.nodes, &snapshot.uplink);
         workers::register(&mut gauges, &snapshot.workers);
         buckets::register(&mut gauges, &snapshot.buckets);
@@ -177,6 +184,8 @@ struct Snapshot {
     layout_version: u64,
     /// `None` if the file with the unapplied layout changes cannot be read.
     layout: Option<LayoutReport>,
+    /// `None` if the node has not been able to read the settings.
+    healing: Option<HealingReport>,
     nodes: Vec<NodeStatus>,
     uplink: Uplink,
     workers: Vec<WorkerReport>,
@@ -199,11 +208,11 @@ impl Snapshot {
             let status = context.recent_status().await;
             (status, join(context.health_report(), layouts::show(context)).await)
         };
-        let ((status, (health, layout)), buckets, inodes, uplink) = join4(
+        let ((status, (health, layout)), buckets, inodes, (uplink, healing)) = join4(
             cluster,
             buckets::collect_figures(context),
             context.inodes(),
-            context.uplink(),
+            join(context.uplink(), context.healing(HEALING_SETTINGS_MAX_AGE)),
         )
         .await;
         let local_disks = status.disks.into_iter().filter(|node| node.id == status.id);
@@ -221,6 +230,7 @@ impl Snapshot {
             uploads: context.uploads(),
             layout_version: context.layouts().newest().0,
             layout: layout.ok(),
+            healing,
             nodes: status.nodes,
             uplink,
             workers: cluster::worker_reports(context.coordinator()),

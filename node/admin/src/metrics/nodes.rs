@@ -6,7 +6,7 @@ use super::gauges::Gauges;
 use crate::{LinkState, NodeRole, NodeStatus, Uplink};
 
 /// The length of an abbreviated node ID.
-const NODE_DIGITS: usize = 16;
+pub(super) const NODE_DIGITS: usize = 16;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct NodeLabels {

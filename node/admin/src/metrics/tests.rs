@@ -50,6 +50,7 @@ fn exported_metrics() -> BTreeSet<String> {
             uploads: status.uploads,
             layout_version: status.layout.version,
             layout: Some(layout(&mut choices)),
+            healing: choices.any(),
             nodes: status.nodes,
             workers: choices.any(),
             buckets: choices.any(),

@@ -2,17 +2,20 @@
 
 use std::time::Duration;
 
-use futures_util::future::join3;
+use futures_util::future::join4;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::bandwidth::throughput::Throughput;
 use trellis_cluster::folder::NodeName;
 use trellis_spec::quorum::NodeId;
 
 use super::context::AdminContext;
+use super::healing::HealingReport;
 use super::{NodeStatus, Status};
 
 /// How long the status waits for the current limits, after which it shows the last known ones.
 const LIMITS_TIMEOUT: Duration = Duration::from_millis(500);
+/// The maximum age of the settings of automatic re-replication in a brief status.
+const BRIEF_HEALING_MAX_AGE: Duration = Duration::from_secs(30);
 
 /// The status of a node and its view of the cluster.
 // Other programs construct `Status`, so it cannot gain fields.
@@ -25,6 +28,8 @@ pub struct StatusReport {
     pub uplink: Uplink,
     /// Whether the node can serve at least some requests, as `/health/serving` reports.
     pub serving: bool,
+    /// The state of automatic re-replication. Null if the node has not been able to read its settings.
+    pub healing: Option<HealingReport>,
 }
 
 /// The links of a node.
@@ -61,21 +66,23 @@ impl Uplink {
 impl AdminContext {
     /// The response of `/v1/status`.
     pub(crate) async fn status_report(&self) -> StatusReport {
-        self.report_with(self.status()).await
+        self.report_with(self.status(), Duration::ZERO).await
     }
 
     /// The response of `/v1/status/brief`.
     pub(crate) async fn brief_status_report(&self) -> StatusReport {
-        self.report_with(self.recent_status()).await
+        self.report_with(self.recent_status(), BRIEF_HEALING_MAX_AGE).await
     }
 
-    async fn report_with(&self, status: impl Future<Output = Status>) -> StatusReport {
-        let (status, uplink, probe) = join3(status, self.uplink(), self.serving_report()).await;
+    async fn report_with(&self, status: impl Future<Output = Status>, healing_max_age: Duration) -> StatusReport {
+        let healing = self.healing(healing_max_age);
+        let (status, uplink, probe, healing) = join4(status, self.uplink(), self.serving_report(), healing).await;
         let serving = probe.serving;
         StatusReport {
             status,
             uplink,
             serving,
+            healing,
         }
     }
 

@@ -10,6 +10,7 @@ pub(crate) mod context;
 pub mod copies;
 mod descriptors;
 pub(crate) mod disks;
+pub(crate) mod healing;
 pub(crate) mod health;
 pub(crate) mod links;
 pub(crate) mod mismatch;

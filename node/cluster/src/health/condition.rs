@@ -34,6 +34,8 @@ pub enum Inquiry {
     MissedBy(NodeId, Vec<Partition>),
     /// A query for the references to lost blocks, from this index on, which has a separate reply ([`super::lost`]).
     Lost(u64),
+    /// A query for the node's observation for automatic re-replication, which has a separate reply ([`super::healing`]).
+    Healing,
     /// A query for the node's traffic history, which has a separate reply ([`super::traffic`]).
     Traffic,
     /// A query for the keys that the node has recorded as missing after this one, which has a separate reply
@@ -103,6 +105,7 @@ impl StatusServer<'_> {
         match inquiry {
             Inquiry::Lost(from) => self.lost_page(from),
             Inquiry::MissingKeys(after) => self.missing_keys_page(after.as_ref()),
+            Inquiry::Healing => self.healing_reply().await,
             Inquiry::Traffic => self.traffic_reply(),
             Inquiry::Condition | Inquiry::Probe | Inquiry::Missed(_) | Inquiry::MissedBy(..) => {
                 encode_status(&self.handle_inquiry(inquiry).await)

@@ -8,6 +8,7 @@ pub mod bandwidth;
 pub mod census;
 pub mod condition;
 pub mod format;
+pub mod healing;
 pub(crate) mod local;
 pub mod lost;
 pub(crate) mod misses;

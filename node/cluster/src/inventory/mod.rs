@@ -10,6 +10,7 @@ pub(crate) mod corrupt;
 pub mod disk_share;
 pub mod disks;
 pub mod due;
+pub mod healing;
 pub mod lost;
 pub(crate) mod misses;
 pub mod reclaimable;

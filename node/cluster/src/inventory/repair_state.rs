@@ -20,6 +20,7 @@ use super::copy_counter::CopyCounter;
 use super::corrupt::Unrepaired;
 use super::disk_share::DiskShare;
 use super::due::{Due, Priority};
+use super::healing::HealingState;
 use super::misses::Misses;
 use super::reclaimable::ReclaimableSpace;
 use super::recovery::RecoveryProgress;
@@ -107,6 +108,8 @@ pub struct RepairState {
     /// The space that garbage collection will reclaim, and when.
     pub reclaimable: ReclaimableSpace,
     pub recovery: RecoveryProgress,
+    /// The timers of automatic re-replication.
+    pub healing: HealingState,
     /// Signals that an operator has requested a scrub.
     pub scrub: Notify,
     /// Signals that an operator has requested the status, for which the disks are probed with a write.

@@ -40,6 +40,8 @@ fn replacement(snapshot: &LayoutSnapshot, key: &[u8]) -> Option<Change> {
         layout_record::ELECTIONS if version? <= snapshot.newest() => Change::Remove,
         // Without this record, the node repeats the reconciliation that follows a forced layout at its next start.
         layout_record::RECOVERY => Change::Remove,
+        // Without this record, the countdowns of automatic re-replication start again after a restart.
+        layout_record::HEALING => Change::Remove,
         // These records serve only reports.
         layout_record::DAMAGED_RANGES | layout_record::MISSING_KEYS => Change::Remove,
         _ => return None,

@@ -3,6 +3,7 @@
 mod disks;
 mod force;
 mod format;
+pub(super) mod healing;
 mod offline;
 pub(super) mod show;
 mod steps;
@@ -13,6 +14,7 @@ use trellis_admin::layout::{History as Layouts, LayoutReport};
 use super::CliResult;
 use super::terminal::admin::AdminArgs;
 use force::Force;
+use healing::Hold;
 use steps::{Apply, Assign, Config, Preview, Remove, Revert};
 
 pub(super) use steps::stage;
@@ -38,6 +40,7 @@ pub(super) enum Layout {
     Apply(Apply),
     Revert(Revert),
     History(History),
+    Hold(Hold),
     Force(Force),
 }
 
@@ -77,6 +80,7 @@ impl Layout {
             Layout::Preview(command) => command.run(),
             Layout::Apply(command) => command.run(),
             Layout::Revert(command) => command.run(),
+            Layout::Hold(command) => command.run(),
             Layout::Force(command) => command.run(),
         }
     }

@@ -7,6 +7,7 @@ use trellis_admin::{Client, ClientError};
 use trellis_config::Redundancy;
 use trellis_env::size::parse_bytes;
 
+use super::healing::{self, DurationOrOff, parse_duration_or_off};
 use super::offline::waiting_for;
 use super::{disks, show};
 use crate::cli::CliResult;
@@ -57,14 +58,16 @@ pub(in crate::cli) struct Remove {
     admin: AdminArgs,
 }
 
-/// Stage a change of the replication factor or the zone redundancy.
+/// Stage a change of the replication factor or the zone redundancy, or set up automatic re-replication.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trellis layout config --replication-factor 5
   trellis layout config --zone-redundancy maximum
+  trellis layout config --heal-after 24h
 
-The change is staged on the queried node, and takes effect with `trellis layout apply`.")]
+--heal-after applies to the whole cluster at once. Other changes are staged on the queried node, and take effect with
+`trellis layout apply`.")]
 pub(in crate::cli) struct Config {
     /// The number of replicas of each object.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
@@ -76,6 +79,11 @@ pub(in crate::cli) struct Config {
     /// (`leave-out`, the default), or wait for them (`keep`).
     #[arg(long, value_name = "keep|leave-out", value_parser = parse_offline_policy)]
     away: Option<OfflinePolicy>,
+    /// Automatically re-replicate the data of a node that has been offline for this time, such as 24h, and readmit the
+    /// node once it has been back for this time. The default is `off`.
+    #[arg(long, value_name = "DURATION|off", value_parser = parse_duration_or_off)]
+    #[arg(conflicts_with_all = ["replication_factor", "zone_redundancy", "away"])]
+    heal_after: Option<DurationOrOff>,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -157,6 +165,9 @@ impl Remove {
 
 impl Config {
     pub(super) fn run(self) -> CliResult {
+        if let Some(period) = self.heal_after {
+            return healing::set_period(&self.admin, period);
+        }
         let change = Change::Config {
             replication_factor: self.replication_factor,
             zone_redundancy: self.zone_redundancy,

@@ -16,12 +16,13 @@ use clap::Args;
 use serde::Deserialize;
 use trellis_admin::layout::Transition;
 use trellis_admin::{
-    self as admin, Assessment, BlockFolderStatus, HealthState, LayoutStatus, LegacyVerdict, LinkState, NoRole,
-    NodeRole, NodeStatus, StatusReport, StorageStatus, Uplink, Verdict, describe_address_conflict,
+    self as admin, Assessment, BlockFolderStatus, HealingReport, HealthState, LayoutStatus, LegacyVerdict, LinkState,
+    NoRole, NodeRole, NodeStatus, StatusReport, StorageStatus, Uplink, Verdict, describe_address_conflict,
 };
 use trellis_cluster::{DiskReport, DiskState};
 use trellis_storage::{FolderState, WriteAdmission};
 
+use super::layout::healing::status_lines;
 use super::names::Names;
 use super::terminal::admin::AdminArgs;
 use super::terminal::output::{Exit, bit_rate, bytes, counted, format_duration, quoted, short_id, table};
@@ -69,9 +70,15 @@ impl Status {
                 uplink: Uplink::deserialize(&json)?,
                 // Older nodes report only their readiness.
                 serving: json["serving"].as_bool().unwrap_or(json["health"]["state"] == "well"),
+                healing: Option::deserialize(&json["healing"])?,
             };
             admin.print(&report, |report| {
-                to_text(&report.status, &report.uplink, &admin.options())
+                to_text(
+                    &report.status,
+                    &report.uplink,
+                    report.healing.as_ref(),
+                    &admin.options(),
+                )
             })?;
             match LegacyVerdict::of(&report.status) {
                 _ if admin.is_json() => Ok(()),
@@ -83,7 +90,7 @@ impl Status {
     }
 }
 
-fn to_text(status: &admin::Status, uplink: &Uplink, options: &str) -> String {
+fn to_text(status: &admin::Status, uplink: &Uplink, healing: Option<&HealingReport>, options: &str) -> String {
     let (layout, storage) = (&status.layout, &status.storage);
     let names = Names::of(&status.nodes);
     let writable = storage.free_bytes.saturating_sub(storage.min_free_bytes);
@@ -131,7 +138,7 @@ fn to_text(status: &admin::Status, uplink: &Uplink, options: &str) -> String {
 data     {directory}
 health   {health}
 layout   {number}: {partitions} partitions, {replicas} each{migration}{too_few}
-replicas {copies}{work}{moves}{limit}
+replicas {copies}{work}{moves}{limit}{healing}
 storage  log {log}, index {index}, blocks {blocks}; {free} free (excluding a reserve of {min_free}), {accepted_writes}; start {start}{reclaimable}{block_directories}
 uploads  {uploads}{webhooks}{upgrade}
 
@@ -149,6 +156,7 @@ uploads  {uploads}{webhooks}{upgrade}
         copies = copies::copies(status, &names, options),
         work = work::work(&status.work, &names),
         moves = shards::moves(status.moves.as_deref().unwrap_or_default(), &names),
+        healing = healing.map_or_else(String::new, |healing| status_lines(healing, &names)),
         limit = uplink.background_limit_bytes_per_s.map_or_else(String::new, background_limit),
         disks = disks::table_of(&status.disks, &names),
         uploads = uploads::uploads(status.uploads.as_ref()),

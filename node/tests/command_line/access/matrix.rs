@@ -177,6 +177,8 @@ const ADMIN_ROUTES: &[Rule] = &[
         "POST /v1/layout/apply",
         "POST /v1/layout/force/preview",
         "POST /v1/layout/force",
+        "POST /v1/layout/healing",
+        "POST /v1/layout/hold",
         "POST /v1/repair/compare",
         "POST /v1/repair/discard",
         "POST /v1/repair/reconcile",

@@ -18,10 +18,11 @@ use crate::schemas::{Consistency, Quota, Rate};
 use crate::status::settings::NodeListeners;
 use crate::{
     BandwidthChange, BandwidthReport, BucketDocuments, BucketReport, BucketSummary, ConfirmLifecycle, DiscardVersion,
-    Documents, Exposure, ForgetNode, ForgottenNode, ImportCheck, ImportState, ImportedSecret, InvitationResponse,
-    KeySecret, Me, MergeShards, NewAlias, NewBucket, NewBucketKey, NewImportedKey, NewInvitation, NewKeyEnd,
-    NewKeyName, NewKeyRights, NewNode, NewRight, NewSecret, NewToken, NewVersioning, NodeStatus, ObjectLock, PurgePage,
-    PurgeRequest, SplitShard, StatusReport, TokenSecret, TokenSummary, VersioningReport,
+    Documents, Exposure, ForgetNode, ForgottenNode, HealingReport, ImportCheck, ImportState, ImportedSecret,
+    InvitationResponse, KeySecret, Me, MergeShards, NewAlias, NewBucket, NewBucketKey, NewHealingPeriod, NewHold,
+    NewImportedKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NewSecret, NewToken,
+    NewVersioning, NodeStatus, ObjectLock, PurgePage, PurgeRequest, SplitShard, StatusReport, TokenSecret,
+    TokenSummary, VersioningReport,
 };
 use crate::{BucketConfiguration, DeleteItems, DeletedItems, KeyDetails, ListedBucket};
 
@@ -238,6 +239,9 @@ fn cluster() -> Vec<Route> {
         post::<Applied>("/v1/layout/apply", "Apply the staged changes").body::<Apply>(),
         post::<ForceReport>("/v1/layout/force/preview", "Preview a forced layout").body::<Force>(),
         post::<ForceReport>("/v1/layout/force", "Force a layout that excludes lost nodes").body::<Force>(),
+        post::<HealingReport>("/v1/layout/healing", "Turn automatic re-replication on or off")
+            .body::<NewHealingPeriod>(),
+        post::<HealingReport>("/v1/layout/hold", "Suspend automatic re-replication").body::<NewHold>(),
         post::<()>("/v1/repair/compare", "Start anti-entropy repair on this node"),
         post::<()>("/v1/repair/discard", "Discard a version whose metadata is lost").body::<DiscardVersion>(),
         post::<()>(

@@ -20,6 +20,7 @@ import { bytes, shortId, some } from "./text.js";
  *     seconds_left: number | null },
  *   work: { id: string, work: { worker: string, bytes_per_s: number, seconds_left: number }[] }[],
  *   layout: { version: number, replication_factor: number, transition: Transition },
+ *   healing: import("./pages/healing.js").Report | null,
  *   uploads: { unfinished: number, bytes: number } | null }} Status
  */
 

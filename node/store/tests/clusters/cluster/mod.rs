@@ -62,8 +62,8 @@ use crate::fixtures::{get, key, member, origin};
 /// Objects above this size are one block each.
 const INLINE_MAX_BYTES: usize = 64 << 10;
 
-/// The workers that remove or move objects, uploads, blocks and events. A test that needs one starts it.
-const STARTED_BY_TESTS: [&str; 5] = ["collector", "events", "uploads", "lifecycle", "sharding"];
+/// The workers that remove or move objects, uploads, blocks, events and replicas. A test that needs one starts it.
+const STARTED_BY_TESTS: [&str; 6] = ["collector", "events", "uploads", "lifecycle", "sharding", "healing"];
 
 /// The network and configuration that all nodes share.
 struct World {

@@ -5,6 +5,7 @@ import { admin } from "../session.js";
 import { bytes, duration, parseBytes, percent, shortId, some } from "../text.js";
 import { Copyable, Dialog, FormDialog, html, Live, Meter, Name, useDialog, useLoad } from "../ui.js";
 import { Bandwidth } from "./bandwidth.js";
+import { Healing } from "./healing.js";
 import { Staged } from "./staged.js";
 import { NodeName } from "./zones.js";
 
@@ -46,6 +47,7 @@ export function Cluster({ status }) {
       <div class="cards">
         <${Applied} layout=${layout} open=${open} />
         <${Staged} layout=${layout} reload=${reload} />
+        <${Healing} status=${status.value} reload=${status.reload} />
       </div>
     <//>
     <${Bandwidth} layout=${layout} status=${status.value} />

@@ -1,0 +1,92 @@
+// Automatic re-replication: its settings, and the countdown or the blocking guard of each pending change.
+
+import { called } from "../health.js";
+import { admin } from "../session.js";
+import { duration } from "../text.js";
+import { FormDialog, html, Name, useDialog } from "../ui.js";
+
+/**
+ * @typedef {import("../health.js").Status} Status
+ * @typedef {{ id: string, change: "leave-out" | "readmit", seconds_left: number,
+ *   blocked: { guard: string, reason: string } | null }} Pending
+ * @typedef {{ after_s: number | null, hold_left_s: number | null, warning: string | null, pending: Pending[] }} Report
+ */
+
+const HOUR_S = 3600;
+const YEAR_HOURS = 365 * 24;
+const CHANGES = { "leave-out": "left out", readmit: "readmitted" };
+
+/** @param {{ status: Status | null, reload: () => Promise<void> }} props */
+export function Healing({ status, reload }) {
+  const { dialog, open, close } = useDialog();
+  if (!status?.healing) return null;
+  const { after_s: after, hold_left_s: hold, warning } = status.healing;
+  const change = async (/** @type {string} */ path, /** @type {object} */ body) => {
+    await admin("POST", path, body);
+    await reload();
+  };
+  return html`<section class="card">
+    <h2>Automatic re-replication</h2>
+    <p>${after === null ? "Off." : `On for nodes that are offline for ${duration(after)}.`}</p>
+    ${hold !== null && html`<p>Suspended for another ${duration(hold)}.</p>`}
+    ${warning && html`<p class="notice warning">Note: ${warning}.</p>`}
+    <${PendingChanges} status=${status} />
+    <button type="button" onClick=${() => open({ period: true })}>Set period…</button>${" "}
+    ${after !== null && html`<button type="button" onClick=${() => open({ hold: true })}>Hold…</button>`}
+    ${
+      dialog.period &&
+      html`<${HoursDialog}
+        title="Automatic re-replication"
+        label="Hours offline"
+        hint="The data of a node that is offline for this time is copied to the other nodes. 0 turns this off."
+        seconds=${after ?? 24 * HOUR_S}
+        save=${(/** @type {number} */ seconds) => change("/v1/layout/healing", { after_s: seconds || null })}
+        onClose=${close}
+      />`
+    }
+    ${
+      dialog.hold &&
+      html`<${HoursDialog}
+        title="Hold automatic re-replication"
+        label="Hours from now"
+        hint="No node is left out or readmitted automatically during the hold. 0 ends it."
+        seconds=${72 * HOUR_S}
+        save=${(/** @type {number} */ seconds) => change("/v1/layout/hold", { duration_s: seconds })}
+        onClose=${close}
+      />`
+    }
+  </section>`;
+}
+
+/** @param {{ status: Status }} props */
+function PendingChanges({ status }) {
+  return (status.healing?.pending ?? []).map(({ id, change, seconds_left: left, blocked }) => {
+    const node = status.nodes.find((node) => node.id === id);
+    const outcome = blocked
+      ? `cannot be ${CHANGES[change]} (${blocked.guard} guard): ${blocked.reason}`
+      : left === 0
+        ? `is about to be ${CHANGES[change]}`
+        : `will be ${CHANGES[change]} in ${duration(left)}`;
+    return html`<p key=${id} class=${blocked ? "notice warning" : "notice"}>
+      <${Name} text=${called(node, id)} /> ${outcome}.
+    </p>`;
+  });
+}
+
+/**
+ * @param {{ title: string, label: string, hint: string, seconds: number, save: (seconds: number) => Promise<void>,
+ *   onClose: () => void }} props
+ */
+const HoursDialog = ({ title, label, hint, seconds, save, onClose }) =>
+  html`<${FormDialog}
+    title=${title}
+    button="Save"
+    save=${(/** @type {FormData} */ form) => save(Math.round(Number(form.get("hours")) * HOUR_S))}
+    onClose=${onClose}
+  >
+    <label>
+      ${label}
+      <input name="hours" type="number" min="0" max=${YEAR_HOURS} step="any" required autofocus defaultValue=${seconds / HOUR_S} />
+    </label>
+    <p class="hint">${hint}</p>
+  <//>`;

@@ -1,0 +1,199 @@
+//! The worker that keeps the healing timers, evaluates the decision and proposes its layouts.
+//!
+//! While every storage node is connected and no absent node is, it sends no messages and writes nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join;
+use serde_json::json;
+use trellis_cluster::folder::NodeName;
+use trellis_cluster::health::census::census;
+use trellis_cluster::health::healing::{Timekeeper, collect_evidence, connected_members};
+use trellis_cluster::{ElectionResult, elect};
+use trellis_env::seeded::NodeRules;
+use trellis_env::{audit, boxed};
+use trellis_link::fanout::until_tick;
+use trellis_spec::healing::{Blocker, Decision, Evidence, Proposal, RoleChange, decide};
+use trellis_spec::layout::{Layout, LayoutVersion, Member};
+use trellis_spec::quorum::NodeId;
+
+use super::{Healer, HealingPolicy};
+
+/// The interval between two samples of the connections.
+const TICK: Duration = Duration::from_secs(2);
+/// The most time that one sample counts for.
+const SAMPLE_MAX: Duration = Duration::from_secs(5);
+/// The time that a starting node has to connect to its peers. Without it, every restart would reset the timers of
+/// readmissions.
+const START_DELAY: Duration = Duration::from_secs(5);
+/// The interval between two evaluations while nothing changes, unless a tenth of the period is shorter.
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// The longest random delay before a proposal, unless the interval is shorter. It makes rival proposals rare.
+const PROPOSAL_DELAY_MAX: Duration = Duration::from_secs(10);
+/// With more than this product of members and partitions, planning is too slow for a thread that serves requests.
+const INLINE_PLANNING_MAX: usize = 4_096;
+/// The actor of automatic layouts in the audit trail.
+const ACTOR: &str = "heal-after";
+
+/// The inputs whose change causes an evaluation at the next tick.
+#[derive(PartialEq, Eq)]
+struct Situation {
+    /// The storage nodes that are offline, and the absent nodes that are online.
+    changing: BTreeSet<NodeId>,
+    layout: LayoutVersion,
+    policy: Option<HealingPolicy>,
+}
+
+impl Healer {
+    /// Runs until the node stops.
+    #[boxed]
+    pub(crate) async fn run(self: Arc<Self>) {
+        let timekeeper = Timekeeper::start(&self.coordinator, SAMPLE_MAX);
+        self.coordinator.env.clock.sleep(START_DELAY).await;
+        join(self.keep_time(timekeeper), self.evaluate_repeatedly()).await;
+    }
+
+    async fn tick(&self) {
+        let clock = &self.coordinator.env.clock;
+        clock.sleep(until_tick(clock.monotonic(), TICK)).await;
+    }
+
+    /// Runs separately from the evaluations, which can take longer than a sample may count for.
+    async fn keep_time(&self, mut timekeeper: Timekeeper<'_>) {
+        loop {
+            let period_ms = self.policy().map_or(Some(0), HealingPolicy::period_ms);
+            timekeeper.sample(period_ms.filter(|_| self.is_storage_node())).await;
+            self.tick().await;
+        }
+    }
+
+    async fn evaluate_repeatedly(&self) {
+        let (mut previous, mut evaluated_at) = (None, Duration::ZERO);
+        loop {
+            let (situation, now) = (self.situation(), self.coordinator.env.clock.monotonic());
+            let was_queried = self.coordinator.replica.repairs().healing.take_queried();
+            let is_enabled_elsewhere = was_queried && situation.policy.and_then(|policy| policy.after_s).is_none();
+            let is_due = now.saturating_sub(evaluated_at) + TICK / 2 >= self.interval();
+            if situation.changing.is_empty() {
+                self.state().progress.pending.clear();
+            } else if is_due || is_enabled_elsewhere || previous.as_ref() != Some(&situation) {
+                evaluated_at = now;
+                self.evaluate().await;
+            }
+            previous = Some(situation);
+            self.tick().await;
+        }
+    }
+
+    fn situation(&self) -> Situation {
+        let (snapshot, connected) = (
+            self.coordinator.layouts().now(),
+            connected_members(&self.coordinator.replica),
+        );
+        let is_changing = |member: &&Member| RoleChange::of(member, connected.contains(&member.id)).is_some();
+        let newest = snapshot.peer.knowledge.newest().into_iter();
+        let changing = newest.flat_map(|newest| &newest.members).filter(is_changing);
+        Situation {
+            changing: changing.map(|member| member.id).collect(),
+            layout: snapshot.newest(),
+            policy: self.policy(),
+        }
+    }
+
+    fn interval(&self) -> Duration {
+        match self.policy().map(HealingPolicy::period_ms) {
+            Some(Some(period_ms)) => Duration::from_millis(period_ms / 10).clamp(TICK, INTERVAL_MAX),
+            Some(None) => INTERVAL_MAX,
+            // The timers stand still until the settings have been read.
+            None => TICK,
+        }
+    }
+
+    fn is_storage_node(&self) -> bool {
+        let snapshot = self.coordinator.layouts().now();
+        let newest = snapshot.peer.knowledge.newest();
+        let member = newest.and_then(|newest| newest.member(snapshot.peer.me));
+        member.is_some_and(|member| member.role.stores())
+    }
+
+    fn revoked_members(&self) -> BTreeSet<NodeId> {
+        let (snapshot, keychain) = (self.coordinator.layouts().now(), self.keychain.state());
+        let newest = snapshot.peer.knowledge.newest().into_iter();
+        let members = newest.flat_map(|newest| &newest.members);
+        let revoked = members.filter(|member| keychain.history().revoked().contains(&member.key));
+        revoked.map(|member| member.id).collect()
+    }
+
+    /// Evaluates the decision. A proposal is confirmed after a random delay, with new evidence and new counts.
+    async fn evaluate(&self) {
+        let (env, decision) = (&self.coordinator.env, self.decide().await);
+        let is_uncounted = (decision.pending.iter()).any(|pending| pending.blocker == Some(Blocker::Uncounted));
+        if !self.is_storage_node() || decision.proposal.is_none() && !is_uncounted {
+            return;
+        }
+        let delay_max = self.interval().min(PROPOSAL_DELAY_MAX);
+        let per_mille = u32::try_from(env.random_u64() % 1000).unwrap_or(0);
+        env.clock.sleep(delay_max / 1000 * per_mille).await;
+        let snapshot = self.coordinator.layouts().now();
+        if (decision.proposal).is_some_and(|proposal| proposal.layout.version <= snapshot.newest()) {
+            return;
+        }
+        let newest = snapshot.peer.knowledge.newest().into_iter();
+        let partitions = newest.flat_map(Layout::partitions).collect();
+        census(&self.coordinator, partitions).await;
+        // The date of the election determines whether a node is flapping, so a wrong clock must not supply it.
+        if let Some(proposal) = self.decide().await.proposal
+            && self.coordinator.check_clock().await.is_ok()
+        {
+            self.propose(proposal).await;
+        }
+    }
+
+    /// Decides on current evidence, and publishes the result. It has a proposal only if a quorum has just confirmed the
+    /// settings, because an operator may have placed a hold through another node.
+    async fn decide(&self) -> Decision {
+        let is_confirmed = self.refresh().await;
+        let policy = self.policy().unwrap_or_default();
+        let Some(period_ms) = policy.period_ms() else {
+            return Decision::default();
+        };
+        let evidence = Evidence {
+            period_ms,
+            hold_until_us: policy.hold_until_ms.saturating_mul(1000),
+            revoked: self.revoked_members(),
+            ..collect_evidence(&self.coordinator).await
+        };
+        let mut decision = decide_without_blocking(evidence).await;
+        self.state().progress.pending.clone_from(&decision.pending);
+        decision.proposal = decision.proposal.filter(|_| is_confirmed);
+        decision
+    }
+
+    async fn propose(&self, Proposal { change, nodes, layout }: Proposal) {
+        let members = layout.members.iter().filter(|member| nodes.contains(&member.id));
+        let nodes: Vec<String> = members.map(|member| NodeName::of(member).to_string()).collect();
+        let version = layout.version.0;
+        match elect(&self.coordinator, layout).await {
+            Ok(ElectionResult::Won) => {
+                let details = match change {
+                    RoleChange::LeaveOut => json!({ "version": version, "left_out": nodes }),
+                    RoleChange::Readmit => json!({ "version": version, "readmitted": nodes }),
+                };
+                audit::automatic(ACTOR, "apply a layout", details);
+            }
+            Ok(ElectionResult::Lost(_)) => tracing::debug!(version, "another layout won against an automatic layout"),
+            Err(error) => tracing::info!(version, ?change, ?nodes, %error, "an automatic layout was not confirmed"),
+        }
+    }
+}
+
+async fn decide_without_blocking(evidence: Evidence) -> Decision {
+    let size = |newest: &Layout| newest.members.len() * newest.assignment.len();
+    if evidence.knowledge.newest().map_or(0, size) <= INLINE_PLANNING_MAX {
+        return decide::<NodeRules>(&evidence);
+    }
+    let planning = tokio::task::spawn_blocking(move || decide::<NodeRules>(&evidence));
+    planning.await.unwrap_or_default()
+}
