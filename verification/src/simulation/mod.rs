@@ -26,6 +26,7 @@ mod cluster;
 mod config;
 mod dates;
 mod faults;
+mod healing;
 mod inspection;
 mod interceptor;
 mod items;
@@ -72,6 +73,7 @@ pub use config::features::{Feature, Features};
 pub use config::profile::FaultProfile;
 pub use config::setup::{FaultClass, Scale, Setup};
 pub use config::shrink::shrink;
+pub use healing::guards::healing_scenarios;
 pub use items::ITEM_OPERATIONS;
 pub use reads::SEEDED_READ_BUGS;
 pub use records::counters::Counters;
@@ -177,6 +179,10 @@ async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run
         Box::pin(busy::run_workload(&world, setup.seed)).await;
         return conclude(setup, &simulation, &world, &workloads);
     }
+    if setup.profile == FaultProfile::HealingGuards {
+        Box::pin(healing::guards::run(&world, setup.seed)).await;
+        return conclude(setup, &simulation, &world, &workloads);
+    }
     if world.params.pace == Pace::Uplinks {
         Box::pin(uplinks::transfer_before_faults(&world)).await;
     }
@@ -187,6 +193,7 @@ async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run
             if is_intact {
                 Box::pin(progress::verify(&world, &workloads)).await;
                 inject::end(&world).await;
+                if_any(world.params.heals.then(|| healing::turn_off(&world))).await;
                 relayout::await_transitions(&world).await;
             }
             faults_ended.set(true);
@@ -215,7 +222,8 @@ async fn fault_phase(world: &World, workloads: &Workloads) -> bool {
     let head_start = dates::HEAD_START * u32::from(workloads.dates.is_some());
     let outage = (workloads.reads.as_ref()).zip(params.local_reads.filter(|reads| reads.has_outage));
     let outage_time = outage.map_or(Duration::ZERO, |(_, reads)| reads::outage::duration(reads));
-    let random_until = sim.now() + head_start + outage_time + params.fault_time;
+    let healing_time = healing::DURATION * u32::from(params.heals);
+    let random_until = sim.now() + head_start + outage_time + healing_time + params.fault_time;
     let is_restored_under_load = params.has(Feature::Snapshots) && sim.percent(50);
     let until = random_until + snapshots::DURATION * u32::from(is_restored_under_load);
 
@@ -223,6 +231,7 @@ async fn fault_phase(world: &World, workloads: &Workloads) -> bool {
     let faults = async {
         sim.sleep(head_start).await;
         if_any(outage.map(|(workload, reads)| reads::outage::run(workload, reads))).await;
+        if_any(params.heals.then(|| healing::run(world))).await;
         inject::run(world, random_until).await;
         if is_restored_under_load {
             let layouts = params.has(Feature::Layouts).then(|| relayout::run(world, until));

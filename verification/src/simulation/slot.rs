@@ -4,7 +4,7 @@
 use std::sync::atomic::AtomicU16;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use trellis_node::cluster::{Limits, PeerLogs};
+use trellis_node::cluster::{DiskReport, Limits, PeerLogs};
 use trellis_node::link::{Service, VERSION};
 use trellis_node::storage::{MemoryBlockDisk, MemoryBlocks, MemoryDisk, Rows};
 use trellis_node::store::assembly::AssembledNode;
@@ -18,6 +18,8 @@ pub(super) struct Slot {
     pub(super) limits: Limits,
     /// The version of the protocol between nodes with which the node starts.
     pub(super) link_version: AtomicU16,
+    /// The disks that the node reports to its peers.
+    pub(super) disk_reports: Arc<Mutex<Vec<DiskReport>>>,
     machine: Mutex<Machine>,
     process: Mutex<Process>,
     backup: Mutex<Option<Backup>>,
@@ -59,6 +61,7 @@ impl Slot {
         Slot {
             limits,
             link_version: AtomicU16::new(VERSION),
+            disk_reports: Arc::default(),
             machine: Mutex::new(Machine::new(member)),
             process: Mutex::new(process),
             backup: Mutex::new(None),

@@ -9,6 +9,7 @@ mod disk_health;
 mod faulty_store;
 mod formats;
 mod full_disk;
+mod healing;
 mod lost_disk;
 mod namespace;
 mod object_store;

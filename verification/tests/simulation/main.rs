@@ -6,6 +6,7 @@ mod busy;
 mod clusters;
 mod dates_and_snapshots;
 mod features;
+mod healing;
 mod k2v;
 mod reads;
 mod scenarios;

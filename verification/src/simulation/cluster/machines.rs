@@ -3,6 +3,8 @@
 
 use std::sync::atomic::Ordering;
 
+use trellis_node::store::ClusterStore;
+
 use super::SimulatedCluster;
 use crate::simulation::faults::older_peers::FIRST_FORMAT;
 use crate::simulation::slot::Machine;
@@ -31,6 +33,11 @@ impl SimulatedCluster {
         if self.is_mixed {
             self.row_disk(index).set_format(FIRST_FORMAT);
         }
+    }
+
+    /// A node's object store, unless it is down.
+    pub(crate) fn running_store(&self, index: usize) -> Option<ClusterStore> {
+        Some(self.slots[index].process().running()?.store.clone())
     }
 
     pub(crate) fn link_version(&self, index: usize) -> u16 {

@@ -4,6 +4,7 @@
 //! (chunks of objects). docs/concepts/glossary.md defines *layout*, *sync*, *coordinator* and *scenario*.
 
 mod clocks;
+mod disks;
 mod impairments;
 mod machines;
 
@@ -63,6 +64,8 @@ pub(crate) struct SimulatedCluster {
     damage: Option<Damage>,
     /// Whether new disks start in the first data format, because some nodes can be older.
     is_mixed: bool,
+    /// Whether the nodes run the worker for automatic re-replication.
+    heals: bool,
     outages: Outages,
     sabotage: Sabotage,
     message_sabotage: MessageSabotage,
@@ -109,6 +112,9 @@ impl SimulatedCluster {
                 cluster.set_link_version(index, older.first_version(index));
             }
         }
+        if params.heals {
+            (0..params.nodes).for_each(|index| cluster.report_empty_disk(index));
+        }
         (0..params.nodes).for_each(|index| cluster.start(index));
         cluster
     }
@@ -149,6 +155,7 @@ impl SimulatedCluster {
             lifecycle_day_ms: params.lifecycle_day_ms,
             damage: params.damage,
             is_mixed: params.older_peers.is_some(),
+            heals: params.heals,
             outages: Outages::default(),
             sabotage: Sabotage::None,
             message_sabotage: MessageSabotage::default(),
@@ -343,6 +350,7 @@ impl SimulatedCluster {
             .with_recorder(self.recording.begin(self.id(index)))
             .with_unchecked_clock(self.interceptor.is_some())
             .with_lifecycle_day(self.lifecycle_day_ms)
+            .with_disks(self.disk_probe(index))
             .connect(SecretWrapping::new(&[7; 32]), attach)
             .expect("the event queue can be read at a start");
         // The worker named "standing" checks whether the peers accept this node's data.
@@ -421,6 +429,7 @@ impl SimulatedCluster {
         let workers = node.workers(Arc::new(move |round| counters.count_gc_round(round)));
         for (name, worker) in workers.into_iter().filter(|(name, _)| is_selected(name)) {
             match name {
+                "healing" if !self.heals => {}
                 "sharding" => self.balancers.start(worker, env),
                 _ => env.spawner.spawn(name, worker),
             }

@@ -19,7 +19,7 @@ use super::setup::{FaultClass, Setup};
 use super::sim::SimHandle;
 use crate::simulation::faults::older_peers::OlderPeers;
 use crate::simulation::sabotage::Sabotage;
-use crate::simulation::{busy, uplinks};
+use crate::simulation::{busy, healing, uplinks};
 
 /// The maximum duration of a flush on fast, ordinary and slow disks.
 const FLUSHES_MAX: [Duration; 3] = [
@@ -83,6 +83,8 @@ pub(crate) struct Params {
     pub(crate) older_peers: Option<OlderPeers>,
     /// The uplink of each node in bytes per second. Empty if bandwidth is unlimited.
     pub(crate) uplinks: Vec<u64>,
+    /// Whether the nodes run the worker for [automatic re-replication](healing).
+    pub(crate) heals: bool,
 }
 
 /// The workloads that write objects. Each has its own buckets.
@@ -164,6 +166,12 @@ impl Params {
         if setup.profile == FaultProfile::Busy {
             busy::adjust(&mut params);
         }
+        if setup.profile == FaultProfile::Healing {
+            healing::adjust(&mut params);
+        }
+        if setup.profile == FaultProfile::HealingGuards {
+            healing::guards::adjust(&mut params, setup.seed);
+        }
         match setup.sabotage {
             Sabotage::FalseReports => {
                 // Frequent anti-entropy repair would fix the rows before any client noticed.
@@ -206,6 +214,7 @@ impl Params {
             local_reads: None,
             older_peers: None,
             uplinks: Vec::new(),
+            heals: false,
         }
     }
 

@@ -44,6 +44,12 @@ pub enum FaultProfile {
     /// No faults, but 100 ms between sites, a key that is overwritten without pause, and mass deletions. No read,
     /// listing or tag change may fail.
     Busy,
+    /// A node dies and returns while the others crash, and is left out and readmitted automatically. Uses at least four
+    /// nodes.
+    Healing,
+    /// No random faults, but one scenario for each guard of automatic re-replication. The seed selects the scenario, and
+    /// with it the number of nodes.
+    HealingGuards,
 }
 
 /// The sizes and timings of a run. Each is described at the [`FaultProfile`] of the same name.
@@ -136,9 +142,28 @@ impl FaultProfile {
                 bounds: (4, 3, 30),
                 ..ORDINARY
             },
-            FaultProfile::Busy => Filter {
+            FaultProfile::Busy | FaultProfile::HealingGuards => Filter {
                 required: &[],
                 nodes: FEATURE.nodes,
+                ..ORDINARY
+            },
+            FaultProfile::Healing => Filter {
+                required: &[],
+                optional: &[
+                    Versions,
+                    Locks,
+                    Lifecycle,
+                    K2v,
+                    Shards,
+                    ReadModes,
+                    Search,
+                    Feature::Encryption,
+                    Corruption,
+                    Layouts,
+                    Feature::ForcedLayouts,
+                ],
+                nodes: &[4, 4, 5],
+                bounds: (3, 3, 15),
                 ..ORDINARY
             },
             FaultProfile::Decay => Filter {

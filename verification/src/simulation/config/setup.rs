@@ -124,6 +124,16 @@ impl Setup {
         Setup::with_profile(FaultProfile::Busy, seed, nodes)
     }
 
+    /// A run in which a dead node is left out automatically.
+    pub fn healing(seed: u64, nodes: usize) -> Self {
+        Setup::with_profile(FaultProfile::Healing, seed, nodes)
+    }
+
+    /// The scenario for one guard of automatic re-replication.
+    pub fn healing_guards(seed: u64) -> Self {
+        Setup::with_profile(FaultProfile::HealingGuards, seed, 4)
+    }
+
     /// A run with large objects on slow uplinks.
     pub fn uplinks(seed: u64, nodes: usize) -> Self {
         Setup::with_profile(FaultProfile::Uplinks, seed, nodes)
