@@ -52,6 +52,19 @@ tests:
       - { expr: 'count(ALERTS{alertname="TrellisLayoutStuck"}) or vector(0)', eval_time: 3h, exp_samples: [{ labels: "{}", value: 0 }] }
       - { expr: 'count(ALERTS{alertname="TrellisLayoutStuck", alertstate="firing"})', eval_time: 7h, exp_samples: [{ labels: "{}", value: 1 }] }
 
+  - name: re-replication counts down for one node, is blocked for another, and is on hold for a third
+    interval: 1m
+    input_series:
+      - { series: 'trellis_healing_countdown_seconds{instance="a", node="1", change="leave-out"}', values: "86400-60x100" }
+      - { series: 'trellis_healing_blocked{instance="a", node="2", change="leave-out", guard="zones"}', values: "1x100" }
+      - { series: 'trellis_healing_blocked{instance="a", node="3", change="leave-out", guard="hold"}', values: "1x100" }
+    promql_expr_test:
+      - expr: 'count by (alertname, node) (ALERTS{alertstate="firing"})'
+        eval_time: 1h
+        exp_samples:
+          - { labels: '{alertname="TrellisHealingPending", node="1"}', value: 1 }
+          - { labels: '{alertname="TrellisHealingBlocked", node="2"}', value: 1 }
+
   - name: one disk is nearly full, and another is away
     interval: 1m
     input_series:

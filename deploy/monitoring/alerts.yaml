@@ -175,6 +175,22 @@ groups:
           summary: "A data migration is not making progress"
           runbook: "Run `trellis layout history` to see what it is waiting for: docs/operate/add-and-remove-nodes.md"
 
+      - alert: TrellisHealingPending
+        expr: min by (node) (trellis_healing_countdown_seconds{change="leave-out"})
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The data of node {{ $labels.node }} will be re-replicated in {{ $value | humanizeDuration }}"
+          runbook: "Start the node, or run `trellis layout hold 3d` if it will return later: docs/operate/automatic-re-replication.md"
+
+      - alert: TrellisHealingBlocked
+        expr: max by (node, change, guard) (trellis_healing_blocked{guard!~"hold|migration"}) == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.guard }} guard blocks the automatic change ({{ $labels.change }}) of node {{ $labels.node }}"
+          runbook: "Run `trellis status` for the cause and the next step: docs/operate/automatic-re-replication.md"
+
       - alert: TrellisLayoutForgotten
         expr: trellis_layout_staged_changes > 0
         for: 1d

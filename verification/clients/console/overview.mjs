@@ -93,3 +93,34 @@ export async function checkBandwidth(page, address) {
   await zone.getByText("default", { exact: true }).waitFor();
   await page.getByRole("link", { name: "Overview", exact: true }).click();
 }
+
+/** Turns automatic re-replication on and off, and returns to the overview. @param {Page} page @param {string} address */
+export async function checkHealing(page, address) {
+  const { go } = tools(page, address);
+  const save = async (/** @type {string} */ button, /** @type {string} */ label, /** @type {string} */ hours) => {
+    await page.getByRole("button", { name: button }).click();
+    await page.getByLabel(label).fill(hours);
+    await page.getByRole("button", { name: "Save" }).click();
+  };
+  await go("/cluster");
+  await save("Set period…", "Hours offline", "12");
+  await page.getByText("On for nodes that are offline for 12 h").waitFor();
+  await save("Hold…", "Hours from now", "2");
+  await page.getByText("Suspended for another").waitFor();
+  await page.route("**/v1/status", async (route) => {
+    const json = await (await route.fetch()).json();
+    const blocked = { guard: "zones", reason: "some partitions would span fewer zones" };
+    json.healing.pending = [
+      { id: json.nodes[1].id, change: "leave-out", seconds_left: 600, blocked },
+      { id: json.nodes[2].id, change: "readmit", seconds_left: 7200, blocked: null },
+    ];
+    await route.fulfill({ json });
+  });
+  await page.getByText("cannot be left out (zones guard)").waitFor();
+  await page.getByText("will be readmitted in 2 h").waitFor();
+  await portray(page, "healing");
+  await page.unroute("**/v1/status");
+  await save("Set period…", "Hours offline", "0");
+  await page.getByText("Off.", { exact: true }).waitFor();
+  await page.getByRole("link", { name: "Overview", exact: true }).click();
+}

@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 
 import { portray, signedIn } from "./browser.mjs";
-import { checkBandwidth, checkFullDisk, checkTrafficAndMap, checkWebsiteUrl } from "./overview.mjs";
+import { checkBandwidth, checkFullDisk, checkHealing, checkTrafficAndMap, checkWebsiteUrl } from "./overview.mjs";
 
 const WAIT = { timeout: 60_000 };
 
@@ -127,6 +127,7 @@ export async function loseAndReplace(browser, program) {
     );
     await checkWebsiteUrl(page, first.console);
     await checkBandwidth(page, first.console);
+    await checkHealing(page, first.console);
     await checkFullDisk(page, first.console);
 
     // Without a quorum, both the open page and a new session name the unreachable nodes.
