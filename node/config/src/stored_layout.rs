@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde::Deserialize;
 
+use trellis_env::blocking;
 use trellis_env::secret_file::{self, SecretFileError};
 
 use crate::initial_layout::{InitialLayout, LayoutNode};
@@ -39,7 +40,7 @@ pub fn parse(text: &str) -> Option<InitialLayout> {
 
 /// The stored `[initial_layout]` table without comments, or `None` before the node's first start.
 pub fn read_text(data: &Path) -> Option<String> {
-    let stored = std::fs::read_to_string(data.join(FILE)).ok()?;
+    let stored = blocking::run(|| std::fs::read_to_string(data.join(FILE))).ok()?;
     let lines = stored.lines().filter(|line| !line.starts_with('#'));
     Some(lines.map(|line| format!("{line}\n")).collect())
 }

@@ -11,6 +11,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::blocking;
 use crate::secret_file::{self, SecretFileError};
 
 /// The log target of all entries.
@@ -99,7 +100,7 @@ pub fn log_queued(data_dir: &Path) {
 /// The actor for a local user. `sudo_user` is the user who ran `sudo`, if there is one.
 pub fn local_user(uid: u32, sudo_user: Option<&str>) -> String {
     let (users, uid) = (
-        std::fs::read_to_string("/etc/passwd").unwrap_or_default(),
+        blocking::run(|| std::fs::read_to_string("/etc/passwd")).unwrap_or_default(),
         uid.to_string(),
     );
     let record = users.lines().find(|line| line.split(':').nth(2) == Some(uid.as_str()));

@@ -8,6 +8,7 @@
 
 pub mod advice;
 pub mod audit;
+pub mod blocking;
 pub mod choices;
 pub mod hex;
 pub mod http;

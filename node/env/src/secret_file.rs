@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::stat;
 
 use crate::advice::advice;
+use crate::blocking;
 use crate::ownership::{inherit_owner, parent_dir};
 use crate::text;
 
@@ -52,6 +53,10 @@ pub enum SecretFileError {
 
 /// Reads a secret file, or returns `None` if it does not exist. Fails if other users can access it.
 pub fn read(path: &Path) -> Result<Option<Vec<u8>>, SecretFileError> {
+    blocking::run(|| read_private(path))
+}
+
+fn read_private(path: &Path) -> Result<Option<Vec<u8>>, SecretFileError> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(io_error(path))?,
@@ -104,12 +109,12 @@ pub fn read_provided(path: &Path) -> Result<String, String> {
 
 /// Writes a file that only its owner can read.
 pub fn write(path: &Path, content: &[u8]) -> Result<(), SecretFileError> {
-    replace(path, content, SECRET_MODE).map_err(io_error(path))
+    blocking::run(|| replace(path, content, SECRET_MODE)).map_err(io_error(path))
 }
 
 /// Writes a world-readable file.
 pub fn write_public(path: &Path, text: &str) -> Result<(), SecretFileError> {
-    replace(path, text.as_bytes(), PUBLIC_MODE).map_err(io_error(path))
+    blocking::run(|| replace(path, text.as_bytes(), PUBLIC_MODE)).map_err(io_error(path))
 }
 
 /// The error for a file that does not hold `expected`.

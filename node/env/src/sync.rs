@@ -5,5 +5,6 @@
 
 pub use std::sync::atomic::{AtomicU64, Ordering};
 pub use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+pub use std::thread_local;
 
 pub use tokio::sync::{Notify, oneshot};

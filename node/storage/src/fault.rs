@@ -21,6 +21,9 @@ pub enum StorageFault {
     /// A disk returned an I/O error.
     #[error("a disk has failed")]
     DiskFailed = 4,
+    /// Too many requests are waiting for the disk.
+    #[error("a disk is overloaded")]
+    Overloaded = 5,
 }
 
 impl StorageFault {
@@ -42,7 +45,13 @@ impl StorageFault {
 
     /// Decodes the body of a failure reply. Returns `None` if it has no fault that this version knows.
     pub fn decode(body: &[u8]) -> Option<Self> {
-        let all = [Self::ReadOnly, Self::NoDescriptors, Self::DiskMissing, Self::DiskFailed];
+        let all = [
+            Self::ReadOnly,
+            Self::NoDescriptors,
+            Self::DiskMissing,
+            Self::DiskFailed,
+            Self::Overloaded,
+        ];
         all.into_iter().find(|fault| body == [*fault as u8])
     }
 }

@@ -11,7 +11,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustix::buffer::spare_capacity;
-use rustix::fs::{FallocateFlags, StatVfs, XattrFlags, fallocate, fgetxattr, fsetxattr, fstat, stat, statvfs};
+use rustix::fs::{
+    FallocateFlags, FsWord, OFlags, StatVfs, XattrFlags, fallocate, fcntl_setfl, fgetxattr, fsetxattr, fstat, stat,
+    statfs, statvfs,
+};
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
 
 use trellis_env::ownership::{inherit_dir_owner, inherit_owner};
@@ -92,6 +95,10 @@ pub(crate) trait Files: Send + Sync {
     }
     /// Whether the file system is known to be mounted read-only.
     fn is_read_only(&self) -> bool {
+        false
+    }
+    /// Whether this path is on a file system without a disk, such as tmpfs.
+    fn is_in_memory(&self, _: &Path) -> bool {
         false
     }
     /// Whether the path of the root directory still leads to the directory that was opened.
@@ -234,6 +241,8 @@ impl Files for RealFiles {
             OpenFor::Create => options.write(true).create_new(true),
         };
         let file = options.open(path)?;
+        // A read that updates the access time can wait for the file system's journal. Only the owner may prevent that.
+        let _ = fcntl_setfl(&file, OFlags::NOATIME);
         if mode == OpenFor::Create {
             inherit_owner(&file, || stat(parent(path)));
         }
@@ -263,6 +272,12 @@ impl Files for RealFiles {
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
         let status = statvfs(path)?;
         Ok(status.f_bavail.saturating_mul(status.f_frsize))
+    }
+
+    fn is_in_memory(&self, path: &Path) -> bool {
+        /// The type of tmpfs in statfs(2).
+        const TMPFS_MAGIC: FsWord = 0x0102_1994;
+        statfs(path).is_ok_and(|status| status.f_type == TMPFS_MAGIC)
     }
 }
 

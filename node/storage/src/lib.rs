@@ -10,10 +10,12 @@
 //! - Corrupt data is never returned as valid, and a corrupt row is never reported as absent.
 //! - A row store that has lost commits does not open, and a missing disk is never mistaken for an empty one.
 //! - Nothing relies on a file whose sync has failed.
+//! - No thread waits for the disk while it serves the network, or holds a lock that reads need ([`cold`]).
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
 
 pub mod blocks;
+pub mod cold;
 mod data_dir;
 mod direct;
 mod dirty;
@@ -53,7 +55,7 @@ pub use engine::{CheckCoverage, check_row_store};
 pub use fault::StorageFault;
 pub use files::Inodes;
 pub use memory::blocks::{MemoryBlockDisk, MemoryBlocks};
-pub use memory::{FileDamage, Flush, MemoryDisk, MemoryRows, StoreFile};
+pub use memory::{ColdCache, FileDamage, Flush, MemoryDisk, MemoryRows, StoreFile};
 pub use peek::has_other_rows;
 pub use reverse::start_of_last;
 pub use rows::{Batch, Change, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};

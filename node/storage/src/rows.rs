@@ -195,6 +195,11 @@ pub trait Rows: Send + Sync {
     fn enter_format(&self, _format: u32) -> Result<(), RowsError> {
         Ok(())
     }
+    /// Runs a job that reads this store's files, on a thread that may wait for the disk.
+    fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> Boxed<'_, ()> {
+        trellis_env::blocking::run(job);
+        Box::pin(std::future::ready(()))
+    }
     /// Returns when everything up to `position` is on disk.
     fn durable(&self, position: Position) -> Boxed<'_, Result<(), RowsError>>;
 }

@@ -208,7 +208,7 @@ fn add_to_index(index: &Index, commit: Commit) -> Result<(), IndexError> {
         index.checkpoint(Checkpoint::default())?;
         while index.merge_step()? {}
     }
-    for (key, entry) in index_entries(commit)? {
+    for (key, entry) in index_entries(index, commit)? {
         index.set(&key, entry.as_ref())?;
     }
     Ok(())

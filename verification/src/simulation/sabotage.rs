@@ -188,6 +188,10 @@ impl Rows for SabotagedRows {
         self.rows.verify(pass)
     }
 
+    fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> Boxed<'_, ()> {
+        self.rows.run_blocking(job)
+    }
+
     fn taking(&self) -> WriteAdmission {
         self.rows.taking()
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 pub(crate) use loom::sync::atomic::{AtomicU64, Ordering};
 pub(crate) use loom::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+pub(crate) use loom::thread_local;
 
 /// A condition variable whose timeouts expire immediately if they are zero, and otherwise never, so that they cannot
 /// hide a missed wake-up.

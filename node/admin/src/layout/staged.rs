@@ -9,6 +9,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
 use trellis_config::Redundancy;
+use trellis_env::blocking;
 use trellis_env::secret_file::{self, SecretFileError};
 use trellis_spec::layout::{Layout, LayoutRequirements, Member};
 use trellis_spec::quorum::NodeId;
@@ -118,7 +119,7 @@ pub enum StagedError {
 impl Staged {
     /// Reads the staged changes from a file. A missing file means that nothing is staged.
     pub fn load(file: &Path) -> Result<Self, SecretFileError> {
-        match std::fs::read_to_string(file) {
+        match blocking::run(|| std::fs::read_to_string(file)) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Staged::default()),
             Err(error) => Err(secret_file::io_error(file)(error)),
             Ok(text) => serde_json::from_str(&text).map_err(|_| {

@@ -17,7 +17,7 @@ use std::{fmt, io};
 use serde::{Deserialize, Serialize};
 use trellis_env::choices::Choices;
 use trellis_env::secret_file::SecretFileError;
-use trellis_env::{Env, secret_file};
+use trellis_env::{Env, blocking, secret_file};
 use trellis_link::{Identity, PeerId};
 use trellis_s3api::object::{hex, unhex};
 use trellis_spec::layout::Member;
@@ -373,7 +373,7 @@ fn create_disk_id(directory: &Path, env: &Env) -> Result<[u8; 16], FolderError> 
 
 /// Reads a file that holds no secret. Returns `None` if it does not exist.
 pub fn read_public(path: &Path) -> Result<Option<String>, SecretFileError> {
-    match fs::read_to_string(path) {
+    match blocking::run(|| fs::read_to_string(path)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some).map_err(secret_file::io_error(path)),
     }

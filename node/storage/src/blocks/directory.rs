@@ -12,6 +12,7 @@
 //! All methods block. [`crate::BlockFiles`] calls them from a thread pool.
 
 pub(super) mod cached;
+mod checksum_cache;
 mod chunks;
 mod faults;
 pub(crate) mod inode_order;
@@ -36,6 +37,7 @@ use crate::fault::StorageFault;
 use crate::files::{Files, OpenFor, force_dir_sync, is_temporary, parent};
 use crate::write_progress::{WriteCounter, WriteProgress};
 use cached::Buffers;
+use checksum_cache::ChecksumCache;
 pub(crate) use chunks::CHUNK_BYTES;
 use faults::read_error;
 use recent::RecentBlocks;
@@ -63,6 +65,7 @@ pub(crate) struct BlockDir {
     syncs: DirSyncs,
     /// Buffers for reads from the page cache.
     buffers: Arc<Buffers>,
+    checksums: ChecksumCache,
     recent: RecentBlocks,
     direct: DirectWriter,
     /// Makes temporary file names unique within this process.
@@ -99,6 +102,7 @@ impl BlockDir {
             writes: WriteCounter::default(),
             syncs: DirSyncs::default(),
             buffers: Arc::default(),
+            checksums: ChecksumCache::default(),
             recent: RecentBlocks::default(),
             direct: DirectWriter::default(),
             counter: AtomicU64::new(0),
@@ -225,7 +229,7 @@ impl BlockDir {
                 false => file.write_at(0, &data)?,
             }
             // The checksums only speed up reads, so a failure is harmless.
-            let _ = file.set_checksums(&chunks::checksums(block.data()));
+            let _ = file.set_checksums(&self.cache_checksums(block.name(), block.data()));
             file.sync_data()?;
             self.unsynced().insert(block.name());
             self.files.rename(&incoming, &self.path(block.name(), form))?;

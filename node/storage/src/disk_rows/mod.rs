@@ -1,25 +1,35 @@
 //! The row store on real files: an [`Engine`] with one thread for each of its three workers (the writer, the indexer
-//! and the cleaner).
+//! and the cleaner), and a pool of threads that load data which is not cached.
 
+mod format;
 mod sled_index;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{Builder, JoinHandle};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use trellis_env::{Boxed, Random};
+use trellis_env::{Boxed, Random, blocking};
 
-use crate::data_dir::{self, DataFolder, OpenError, format_of};
-use crate::engine::{Engine, OpenReport, RowsConfig};
+use crate::cold;
+use crate::data_dir::{DataFolder, OpenError};
+use crate::disks::pool::Pool;
+use crate::engine::{Conversion, Engine, OpenReport, RowsConfig, Step};
 use crate::fault::StorageFault;
 use crate::files::{Files, RealFiles};
 use crate::rows::{Batch, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
 use crate::write_progress::WriteProgress;
+use format::DirFormat;
 
 const ROWS_DIR: &str = "rows";
+/// The maximum number of concurrent loads. Requests use at most two thirds of them, so background work still advances.
+const READ_THREADS: usize = 12;
+/// The converter pauses for this many times the duration of each step, and so uses a quarter of the disk's time.
+const CONVERSION_PAUSE_FACTOR: u32 = 3;
+const CONVERSION_PAUSE_MIN: Duration = Duration::from_millis(20);
 
 /// The row store in a data directory.
 ///
@@ -27,9 +37,8 @@ const ROWS_DIR: &str = "rows";
 /// the log from the last checkpoint of the index.
 pub struct DiskRows {
     engine: Arc<Engine>,
-    /// The data directory, and its format.
-    dir: PathBuf,
-    format: Mutex<u32>,
+    format: Arc<DirFormat>,
+    reads: Pool,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -48,8 +57,8 @@ impl DiskRows {
         let (engine, report) = Engine::open(Arc::new(RealFiles), &rows, config, random)?;
         let store = Self {
             engine: Arc::new(engine),
-            dir: dir.path().to_owned(),
-            format: Mutex::new(format_of(dir.path()).map_err(OpenError::io(dir.path()))?),
+            format: Arc::new(DirFormat::read(dir.path()).map_err(OpenError::io(dir.path()))?),
+            reads: Pool::new("rows-read", READ_THREADS).map_err(OpenError::io(&rows))?,
             threads: Mutex::new(Vec::new()),
         };
         store.start_threads(&rows)?;
@@ -59,6 +68,9 @@ impl DiskRows {
     fn start_threads(&self, dir: &Path) -> Result<(), OpenError> {
         self.start("rows-write", dir, Engine::run_writer)?;
         self.start("rows-index", dir, Engine::run_indexer)?;
+        if self.engine.needs_conversion() {
+            self.start("rows-convert", dir, convert_index)?;
+        }
         self.start("rows-clean", dir, Engine::run_cleaner)
     }
 
@@ -147,6 +159,22 @@ impl DiskRows {
     }
 }
 
+/// Converts the index of an earlier release, until that is done or the store closes.
+#[expect(clippy::disallowed_methods, reason = "a simulation does not run this thread")]
+fn convert_index(engine: &Engine) {
+    tracing::info!("adding metadata to the index of an earlier version, in the background");
+    let mut conversion = Conversion::default();
+    loop {
+        let started = Instant::now();
+        match engine.convert_step(&mut conversion) {
+            Ok(Step::Idle) => return tracing::info!("index conversion finished"),
+            Ok(Step::Worked | Step::Stalled) => {}
+            Err(error) => return tracing::debug!(%error, "index conversion will resume at the next start"),
+        }
+        engine.pause(CONVERSION_PAUSE_MIN.max(started.elapsed() * CONVERSION_PAUSE_FACTOR));
+    }
+}
+
 impl Drop for DiskRows {
     fn drop(&mut self) {
         self.engine.abandon();
@@ -164,23 +192,23 @@ impl Rows for DiskRows {
     }
 
     fn format(&self) -> u32 {
-        *self.format.lock().unwrap_or_else(PoisonError::into_inner)
+        self.format.get()
     }
 
     fn enter_format(&self, format: u32) -> Result<(), RowsError> {
-        let mut current = self.format.lock().unwrap_or_else(PoisonError::into_inner);
-        if *current < format {
-            data_dir::enter_format(&self.dir, format).map_err(|error| {
-                let dir = self.dir.display();
-                RowsError::Closed(format!("cannot record the new format of {dir}: {error}"))
-            })?;
-            tracing::info!(
-                format,
-                "data directory upgraded to a new format; older versions can no longer read it"
-            );
-            *current = format;
+        if self.format.get() >= format {
+            return Ok(());
         }
-        Ok(())
+        let dir_format = self.format.clone();
+        cold::run_task(move || dir_format.raise(format))
+    }
+
+    fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> Boxed<'_, ()> {
+        Box::pin(async move {
+            if self.reads.run(job).await.is_err() {
+                self.engine.fail("a read of the row store panicked; this is a bug");
+            }
+        })
     }
 
     fn get(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
@@ -220,7 +248,7 @@ impl Rows for DiskRows {
     }
 
     fn verify(&self, pass: &mut Verification) -> Result<Option<u64>, RowsError> {
-        self.engine.verify(pass)
+        blocking::run(|| self.engine.verify(pass))
     }
 
     fn durable(&self, position: Position) -> Boxed<'_, Result<(), RowsError>> {

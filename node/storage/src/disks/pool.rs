@@ -20,10 +20,10 @@ type Job = Box<dyn FnOnce() + Send>;
 /// The job panicked, or the pool has shut down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the job did not finish")]
-pub(super) struct Unfinished;
+pub(crate) struct Unfinished;
 
 /// A bounded thread pool. Dropping it waits for all submitted jobs.
-pub(super) struct Pool {
+pub(crate) struct Pool {
     jobs: Option<Sender<Job>>,
     slots: Arc<Semaphore>,
     /// The first thread, which joins all others before it exits.
@@ -31,7 +31,7 @@ pub(super) struct Pool {
 }
 
 impl Pool {
-    pub(super) fn new(name: &str, threads_max: usize) -> io::Result<Self> {
+    pub(crate) fn new(name: &str, threads_max: usize) -> io::Result<Self> {
         let (jobs, queue) = channel();
         let workers = Workers {
             name: name.to_owned(),
@@ -52,7 +52,7 @@ impl Pool {
     }
 
     /// Runs `job` on a pool thread. Once submitted, the job runs even if this future is dropped.
-    pub(super) async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Unfinished> {

@@ -102,7 +102,13 @@ impl Files for RootedFiles {
 
     fn open_cached(&self, path: &Path) -> Option<Arc<dyn FileHandle>> {
         let (flags, cached) = (OFlags::RDONLY | OFlags::CLOEXEC, ResolveFlags::CACHED);
-        let opened = openat2(&self.handle, self.relative(path).ok()?, flags, Mode::empty(), cached);
+        let path = self.relative(path).ok()?;
+        let open = |flags| openat2(&self.handle, path, flags, Mode::empty(), cached);
+        // A read that updates the access time can wait for the file system's journal. Only the owner may prevent that.
+        let opened = match open(flags | OFlags::NOATIME) {
+            Err(Errno::PERM) => open(flags),
+            opened => opened,
+        };
         if matches!(opened, Err(Errno::NOSYS)) {
             static WARNING: Once = Once::new();
             WARNING.call_once(|| {

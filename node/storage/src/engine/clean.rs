@@ -26,7 +26,7 @@ use crate::sync::PoisonError;
 
 /// The maximum bytes that one step copies and reads. A step may exceed them by one group.
 pub(super) const COPY_BYTES: usize = 256 << 10;
-const READ_BYTES: u64 = 4 << 20;
+pub(super) const READ_BYTES: u64 = 4 << 20;
 
 /// The state of the cleaner.
 #[derive(Clone)]
@@ -234,12 +234,16 @@ impl Engine {
         if self.free_bytes()? < self.config.cleaning_free_bytes() {
             return Err(self.full_error(SpaceClass::Upkeep));
         }
+        self.read(|| self.append_unchanged(&candidates))
+    }
+
+    fn append_unchanged(&self, candidates: &[Candidate]) -> Result<Position, RowsError> {
         let mut table = self.open_table()?;
         let batch = match self.filter_unchanged(&table, candidates) {
             Ok(batch) => batch,
             Err(error) => {
                 drop(table);
-                return Err(self.fail(error));
+                return Err(self.read_error(error));
             }
         };
         let position = if batch.is_empty() {
@@ -252,16 +256,17 @@ impl Engine {
         Ok(position)
     }
 
-    fn filter_unchanged(&self, table: &Table, candidates: Vec<Candidate>) -> Result<Batch, IndexError> {
-        let mut batch = Batch::new();
-        for (key, change, location) in candidates {
-            let is_current = table.dirty.get(&key).is_none()
-                && self.index.get(&key)?.is_some_and(|entry| entry.location == location);
-            if is_current {
-                batch.push((key, change));
+    fn filter_unchanged(&self, table: &Table, candidates: &[Candidate]) -> Result<Batch, IndexError> {
+        let (mut batch, mut failure) = (Batch::new(), None);
+        for (key, change, location) in candidates.iter().filter(|(key, ..)| table.dirty.get(key).is_none()) {
+            match self.index.get(key) {
+                Ok(Some(entry)) if entry.location == *location => batch.push((key.clone(), change.clone())),
+                Ok(_) => {}
+                // The remaining rows are visited too, so that one attempt finds all misses.
+                Err(error) => failure = Some(error),
             }
         }
-        Ok(batch)
+        failure.map_or(Ok(batch), Err)
     }
 
     /// Removes the segment once everything up to the barrier is indexed (and hence durable).

@@ -11,7 +11,7 @@ use super::gather::GATHER_MAX;
 use super::{AppendedRow, Engine, Position, State, Step, Table, locked};
 use crate::dirty::Group;
 use crate::fault::StorageFault;
-use crate::index::{Checkpoint, Entry, Index, IndexError};
+use crate::index::{Checkpoint, Index, IndexError, Previous};
 use crate::log::{AppendError, Log, RecordLocation};
 use crate::rows::RowsError;
 use crate::sync::PoisonError;
@@ -189,9 +189,13 @@ impl Engine {
     fn add_to_index(&self, rows: &RowsToIndex) -> Result<(), IndexError> {
         let mut rows = rows.iter();
         while rows.len() > 0 {
+            // The lookups may wait for the disk, so they precede the lock. Only this thread changes entries.
+            let chunk = rows.by_ref().take(INDEX_CHUNK_ROWS);
+            let chunk = chunk.map(|(key, row)| Ok((key, row, self.index.previous(key)?)));
+            let chunk = chunk.collect::<Result<Vec<_>, IndexError>>()?;
             let _scan_guard = self.scan_lock.write().unwrap_or_else(PoisonError::into_inner);
-            for (key, row) in rows.by_ref().take(INDEX_CHUNK_ROWS) {
-                update_entry(&self.index, &self.log, key, row.as_ref())?;
+            for (key, row, previous) in chunk {
+                update_entry(&self.index, &self.log, key, previous, row.as_ref());
             }
         }
         Ok(())
@@ -253,19 +257,13 @@ impl Table {
 }
 
 /// Points the index to the row, and updates the segments' counts of live bytes.
-fn update_entry(
-    index: &Index,
-    log: &Log,
-    key: &Bytes,
-    row: Option<&(RecordLocation, Bytes)>,
-) -> Result<(), IndexError> {
-    let entry = row.map(|(location, value)| Entry::new(key, *location, value));
-    let old = index.set(key, entry.as_ref())?;
+fn update_entry(index: &Index, log: &Log, key: &Bytes, previous: Previous, row: Option<&(RecordLocation, Bytes)>) {
+    let entry = row.map(|(location, value)| index.entry(key, *location, value));
+    index.replace(key, &previous, entry.as_ref());
     if let Some(entry) = entry {
         log.add_live(entry.location);
     }
-    if let Some(old) = old {
+    if let Some(old) = previous.entry {
         log.remove_live(old.location);
     }
-    Ok(())
 }

@@ -11,6 +11,7 @@ use trellis_env::tags::table::INLINE_BODIES;
 
 use super::clean::{COPY_BYTES, Candidate};
 use super::{Engine, RowsError, WriteAdmission};
+use crate::cold;
 use crate::index::Entry;
 use crate::log::format::{GROUP_HEADER_BYTES, GroupKind, SEGMENT_HEADER_BYTES};
 use crate::log::{LogRead, Segment};
@@ -27,6 +28,10 @@ impl Engine {
     pub(super) fn report_corrupt(&self, key: &[u8], reason: &str) -> RowsError {
         let list_key = corrupt_key(key);
         let is_listed = self.get(&list_key).is_ok_and(|row| row.value.is_some());
+        // After a miss, the row's parity or its entry in the list may be unread, so the next attempt decides.
+        if let Err(miss) = cold::check() {
+            return miss;
+        }
         if !is_listed && let Ok(mut table) = self.open_table() {
             tracing::error!(key = %key.escape_ascii(), why = reason, "a row is corrupt; check the disk");
             // A full disk has no space for the entry. The next read or scrub of the row then reports it again.
@@ -137,7 +142,7 @@ impl Engine {
 
     /// The next index entries from `from` on that point into the selected segments.
     fn sweep(&self, from: &[u8], is_selected: impl Fn(u64) -> bool) -> Result<SweepPage, RowsError> {
-        let entries = self.with_index(|index| index.range(from, &KEYS_END, SWEEP_ROWS + 1))?;
+        let entries = self.read(|| self.with_index(|index| index.range(from, &KEYS_END, SWEEP_ROWS + 1)))?;
         let (mut selected, mut bytes) = (Vec::new(), 0);
         for (number, (key, entry)) in entries.into_iter().enumerate() {
             if number == SWEEP_ROWS || bytes >= COPY_BYTES {

@@ -18,6 +18,7 @@
 
 mod clean;
 mod commit;
+mod convert;
 mod corrupt;
 mod gather;
 mod open;
@@ -25,19 +26,22 @@ mod replay;
 mod space;
 mod table;
 
+use std::fmt::Display;
 use std::path::PathBuf;
 
 use bytes::Bytes;
 
 use trellis_env::tags::table::INLINE_BODIES;
 
+use crate::cold;
 use crate::dirty::merge;
-use crate::index::{Entry, Index, IndexError, IndexSizes};
+use crate::index::{Entry, Index, IndexError, IndexSizes, METADATA_MAX_BYTES, SMALL_VALUE_MAX_BYTES};
 use crate::log::{AppendedRow, Log, LogRead, Tail, reserve_step};
 use crate::progress::Progress;
 use crate::rows::{CORRUPT_VALUE, Position, RowsError, SpaceClass, Versioned, WriteAdmission};
 use crate::sync::{Condvar, Mutex, Notify, PoisonError, RwLock};
 use clean::Cleaning;
+pub(crate) use convert::Conversion;
 pub use open::{CheckCoverage, IndexStart, OpenReport, check_row_store};
 pub(crate) use open::{INDEX_DIR, LOG_DIR, closed_at};
 pub(crate) use replay::index_entries;
@@ -156,6 +160,7 @@ impl RowsConfig {
             table_bytes: memtable_bytes / 2,
             page_bytes: (memtable_bytes / 8).min(4 << 10) as usize,
             cache_bytes: self.cache_bytes,
+            metadata_max_bytes: (memtable_bytes as usize / 64).clamp(SMALL_VALUE_MAX_BYTES, METADATA_MAX_BYTES),
             least_free_bytes: self.index_free_bytes(),
         }
     }
@@ -167,6 +172,8 @@ pub(crate) struct Engine {
     pub starts: u64,
     dir: PathBuf,
     config: RowsConfig,
+    /// Whether the file system has no disk, so that reads never wait.
+    is_in_memory: bool,
     log: Log,
     tail: Mutex<Tail>,
     index: Index,
@@ -186,11 +193,26 @@ pub(crate) struct Engine {
 
 impl Engine {
     pub(crate) fn get(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
-        let row = self.find(key)?;
-        match row.value.as_deref() == Some(CORRUPT_VALUE) && key.first() != Some(&INLINE_BODIES) {
-            true => Err(self.report_corrupt(key, "its value was lost")),
-            false => Ok(row),
+        self.read(|| {
+            let row = self.find(key)?;
+            match row.value.as_deref() == Some(CORRUPT_VALUE) && key.first() != Some(&INLINE_BODIES) {
+                true => Err(self.report_corrupt(key, "its value was lost")),
+                false => Ok(row),
+            }
+        })
+    }
+
+    /// Runs `work`, which may read the files while it holds locks. It may run several times: see [`cold`].
+    fn read<T>(&self, work: impl FnMut() -> T) -> T {
+        match self.is_in_memory {
+            true => cold::without_misses(work),
+            false => cold::complete(work),
         }
+    }
+
+    /// The error for a failed read. It closes the store, unless the data only has to be loaded.
+    fn read_error(&self, error: impl Display) -> RowsError {
+        cold::check().err().unwrap_or_else(|| self.fail(error))
     }
 
     fn find(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
@@ -218,6 +240,10 @@ impl Engine {
         to: &[u8],
         limit: usize,
     ) -> Result<Versioned<Vec<(Bytes, Bytes)>>, RowsError> {
+        self.read(|| self.find_range(from, to, limit))
+    }
+
+    fn find_range(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Bytes)>>, RowsError> {
         for _ in 0..LOOKUPS_MAX {
             let snapshot = self.snapshot(from, to, limit)?;
             if let Some(value) = self.load_all(snapshot.value)? {
@@ -231,7 +257,7 @@ impl Engine {
     }
 
     pub(crate) fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<Bytes>>, RowsError> {
-        let Versioned { value, written_at } = self.snapshot(from, to, limit)?;
+        let Versioned { value, written_at } = self.read(|| self.snapshot(from, to, limit))?;
         let value = value.into_iter().map(|(key, _)| key).collect();
         Ok(Versioned { value, written_at })
     }
@@ -263,13 +289,15 @@ impl Engine {
                 Row::Dirty(value) => Some(value),
                 Row::Indexed(entry) => match self.load(&key, &entry) {
                     Err(RowsError::Corrupt) => Some(Bytes::from_static(CORRUPT_VALUE)),
+                    // The remaining rows are visited too, so that one attempt finds all misses.
+                    Err(_) if cold::has_missed() => continue,
                     loaded => loaded?,
                 },
             };
             let Some(value) = value else { return Ok(None) };
             loaded.push((key, value));
         }
-        Ok(Some(loaded))
+        cold::check().map(|()| Some(loaded))
     }
 
     /// Loads the value of an index entry. Returns `None` if the cleaner has moved the row in the meantime.
@@ -281,12 +309,12 @@ impl Engine {
             Ok(LogRead::Moved) => Ok(None),
             Ok(LogRead::Value(value) | LogRead::Rebuilt(value)) => Ok(Some(value)),
             Ok(LogRead::Corrupt(reason)) => Err(self.report_corrupt(key, &reason)),
-            Err(error) => Err(self.fail(error)),
+            Err(error) => Err(self.read_error(error)),
         }
     }
 
     pub(crate) fn with_index<T>(&self, read: impl FnOnce(&Index) -> Result<T, IndexError>) -> Result<T, RowsError> {
-        read(&self.index).map_err(|error| self.fail(error))
+        read(&self.index).map_err(|error| self.read_error(error))
     }
 }
 

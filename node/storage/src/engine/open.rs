@@ -153,6 +153,7 @@ impl Engine {
             starts: report.start_counter,
             dir: dir.to_owned(),
             config,
+            is_in_memory: files.is_in_memory(dir),
             log,
             tail: Mutex::new(tail),
             index,

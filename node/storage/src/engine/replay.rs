@@ -115,7 +115,7 @@ impl Replay<'_> {
                 self.index.merge_step()?;
             }
         }
-        for (key, entry) in index_entries(commit)? {
+        for (key, entry) in index_entries(self.index, commit)? {
             if let Some(old) = self.index.set(&key, entry.as_ref())? {
                 let live = live.entry(old.location.segment).or_default();
                 let remaining = live.checked_sub(u64::from(old.location.bytes));
@@ -132,7 +132,7 @@ impl Replay<'_> {
 }
 
 /// The index entries for the rows of a commit, and `None` for removals. A corrupt row has an entry: it is not absent.
-pub(crate) fn index_entries(commit: Commit) -> io::Result<Vec<(Bytes, Option<Entry>)>> {
+pub(crate) fn index_entries(index: &Index, commit: Commit) -> io::Result<Vec<(Bytes, Option<Entry>)>> {
     let location = |offset, bytes| RecordLocation::new(commit.segment.segment, commit.start, offset, bytes);
     let mut entries = Vec::with_capacity(commit.rows.len());
     for row in commit.rows {
@@ -140,7 +140,7 @@ pub(crate) fn index_entries(commit: Commit) -> io::Result<Vec<(Bytes, Option<Ent
         let entry = row
             .change
             .into_value()
-            .map(|value| Entry::new(&row.key, location, &value));
+            .map(|value| index.entry(&row.key, location, &value));
         entries.push((row.key, entry));
     }
     for record in commit.corrupt {

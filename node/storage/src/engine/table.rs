@@ -8,8 +8,11 @@ use std::collections::VecDeque;
 use std::fmt::Display;
 use std::sync::Arc;
 
+use trellis_env::blocking;
+
 use super::gather::Gather;
 use super::{AppendedRow, Engine, Position, RowsError, SpaceClass, WriteAdmission};
+use crate::cold;
 use crate::dirty::{Dirty, content_bytes};
 use crate::fault::StorageFault;
 use crate::rows::{Batch, SHUTTING_DOWN};
@@ -65,14 +68,12 @@ impl Engine {
     }
 
     pub(crate) fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
+        cold::check()?;
         check_size(&batch)?;
         let mut table = self.open_table()?;
         self.check_space(&mut table, class)?;
         while table.dirty.unindexed_bytes() > UNINDEXED_HARD_MAX_BYTES {
-            table = self
-                .capacity_changed
-                .wait(table)
-                .unwrap_or_else(PoisonError::into_inner);
+            table = blocking::run(|| self.capacity_changed.wait(table)).unwrap_or_else(PoisonError::into_inner);
             table.check()?;
         }
         let is_first = table.dirty.is_idle();

@@ -2,13 +2,15 @@
 
 use bytes::Bytes;
 
-use trellis_env::tags::table::INLINE_BODIES;
+use trellis_env::tags::table::{INLINE_BODIES, ITEM_VALUES};
 
 use super::IndexError;
 use crate::log::RecordLocation;
 
-/// Values up to this size are also stored in the index. The metadata of most rows is smaller.
-const INDEX_VALUE_MAX_BYTES: usize = 512;
+/// Metadata up to this size is also stored in the index.
+pub(crate) const METADATA_MAX_BYTES: usize = 8 << 10;
+/// The limit for the values of K2V items, which every merge would copy. Earlier releases applied it to metadata too.
+pub(crate) const SMALL_VALUE_MAX_BYTES: usize = 512;
 
 /// Flags in the first byte of a slot (an encoded entry or removal).
 const LIVE: u8 = 1;
@@ -25,8 +27,12 @@ pub(crate) struct Entry {
 
 impl Entry {
     /// The entry for a row with this key, log location and value.
-    pub(crate) fn new(key: &[u8], location: RecordLocation, value: &Bytes) -> Self {
-        let is_stored_in_index = value.len() <= INDEX_VALUE_MAX_BYTES && key.first() != Some(&INLINE_BODIES);
+    pub(crate) fn new(key: &[u8], location: RecordLocation, value: &Bytes, metadata_max_bytes: usize) -> Self {
+        let is_stored_in_index = match key.first() {
+            Some(&INLINE_BODIES) => false,
+            Some(&ITEM_VALUES) => value.len() <= SMALL_VALUE_MAX_BYTES,
+            Some(_) | None => value.len() <= metadata_max_bytes,
+        };
         Self {
             location,
             value: is_stored_in_index.then(|| value.clone()),

@@ -2,19 +2,23 @@
 //!
 //! It is replaced atomically, after new tables are durable and before obsolete ones are removed. Any table file that
 //! the manifest does not list was left behind by a crash.
+//!
+//! It ends with the log segments that remain to be converted (`engine/convert.rs`). Earlier releases ignore and omit
+//! that field, so the conversion starts again after a rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::run::Run;
 use super::table::{Summary, Table};
-use super::{Index, Layers};
+use super::{Index, IndexError, Layers, unless_postponed};
 use crate::files::{Files, force_dir_sync, read_file, replace_file};
 use crate::log::format::{SegmentHeader, decode_small_file, encode_small_file};
 
@@ -42,6 +46,11 @@ impl Checkpoint {
     pub(crate) fn read(files: &dyn Files, dir: &Path) -> Option<Self> {
         let data = read_file(files, &dir.join(MANIFEST_FILE)).ok()??;
         decode_small_file::<(Option<Checkpoint>, Vec<Run<Summary>>)>(INDEX_FORMAT, &data)?.0
+    }
+
+    /// The log segments to which the tables can point.
+    pub(super) fn segments(&self) -> Range<u64> {
+        0..self.segment + 1
     }
 
     pub(crate) fn new(position: u64, segment: &SegmentHeader, live: BTreeMap<u64, u64>) -> Self {
@@ -95,6 +104,7 @@ impl Index {
     /// Empties the index, and removes its files.
     pub(crate) fn clear(&self) -> io::Result<()> {
         *self.manifest() = None;
+        self.set_unconverted(0..0);
         *self.layers_mut() = Layers::new(self.sizes);
         let (files, dir) = (&self.dir.files, &self.dir.path);
         for name in files.list(dir)? {
@@ -109,6 +119,13 @@ impl Index {
         };
         let (checkpoint, runs): (Option<Checkpoint>, Vec<Run<Summary>>) = decode_small_file(INDEX_FORMAT, &data)
             .ok_or_else(|| io::Error::other("its manifest is corrupt or from another version"))?;
+        let extended = decode_small_file::<(Option<Checkpoint>, Vec<Run<Summary>>, Range<u64>)>(INDEX_FORMAT, &data);
+        let unconverted = extended.map(|(.., unconverted)| unconverted);
+        self.set_unconverted(
+            unconverted
+                .or(checkpoint.as_ref().map(Checkpoint::segments))
+                .unwrap_or_default(),
+        );
         let open = |run: &Run<Summary>| {
             let tables = run.tables.iter().map(|table| Table::open(&self.dir, table.clone()));
             Ok(run.with_tables(tables.collect::<io::Result<Vec<Arc<Table>>>>()?))
@@ -117,12 +134,39 @@ impl Index {
         Ok(checkpoint.map(|checkpoint| (checkpoint, runs)))
     }
 
+    /// The log segments with rows whose entries may lack their metadata.
+    pub(crate) fn unconverted(&self) -> Range<u64> {
+        self.unconverted.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn set_unconverted(&self, segments: Range<u64>) {
+        *self.unconverted.lock().unwrap_or_else(PoisonError::into_inner) = segments;
+    }
+
+    /// Records that the segments before `next` are converted. On a full disk, a later manifest persists that.
+    pub(crate) fn record_conversion(&self, next: u64) -> Result<(), IndexError> {
+        let checkpoint = self.manifest();
+        self.set_unconverted(next..self.unconverted().end);
+        let runs = self.layers().runs.clone();
+        unless_postponed(self.write_manifest(checkpoint.as_ref(), &runs).map_err(IndexError)).map(drop)
+    }
+
+    /// Rewrites the manifest as an earlier release would.
+    #[cfg(test)]
+    pub(crate) fn write_earlier_manifest(&self) -> io::Result<()> {
+        let (files, path) = (self.dir.files.as_ref(), self.dir.path.join(MANIFEST_FILE));
+        let data = read_file(files, &path)?.ok_or(io::ErrorKind::NotFound)?;
+        let fields: (Option<Checkpoint>, Vec<Run<Summary>>) =
+            decode_small_file(INDEX_FORMAT, &data).ok_or(io::ErrorKind::InvalidData)?;
+        replace_file(files, &path, &encode_small_file(INDEX_FORMAT, &fields))
+    }
+
     pub(super) fn write_manifest(&self, checkpoint: Option<&Checkpoint>, runs: &[Run]) -> io::Result<()> {
         let runs: Vec<Run<&Summary>> = runs
             .iter()
             .map(|run| run.with_tables(run.tables.iter().map(|table| &table.summary).collect()))
             .collect();
-        let data = encode_small_file(INDEX_FORMAT, &(checkpoint, runs));
+        let data = encode_small_file(INDEX_FORMAT, &(checkpoint, runs, self.unconverted()));
         replace_file(self.dir.files.as_ref(), &self.dir.path.join(MANIFEST_FILE), &data)
     }
 }

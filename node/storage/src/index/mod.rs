@@ -5,7 +5,7 @@
 //! replayed at startup. A lookup searches the memtable, and then the runs from newest to oldest. Runs are merged in the
 //! background.
 //!
-//! The index can always be rebuilt from the log, and is rebuilt if its files are corrupt. It also stores small values,
+//! The index can always be rebuilt from the log, and is rebuilt if its files are corrupt. It also stores metadata,
 //! so that a listing reads one ordered structure instead of one log location per row.
 
 mod cache;
@@ -21,6 +21,7 @@ mod scan;
 mod table;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,10 +30,11 @@ use std::{fmt, io};
 use bytes::Bytes;
 
 use crate::files::{Files, is_temporary};
+use crate::log::RecordLocation;
 use crate::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use cache::Cache;
-pub(crate) use entry::Entry;
 use entry::Slot;
+pub(crate) use entry::{Entry, METADATA_MAX_BYTES, SMALL_VALUE_MAX_BYTES};
 use filter::KeyHash;
 pub(crate) use manifest::Checkpoint;
 use memtable::Memtable;
@@ -62,6 +64,8 @@ pub(crate) struct IndexSizes {
     pub(crate) table_bytes: u64,
     pub page_bytes: usize,
     pub cache_bytes: u64,
+    /// Metadata up to this size is stored in its entry.
+    pub(crate) metadata_max_bytes: usize,
     /// With less free space than this the index does not grow on disk.
     pub least_free_bytes: u64,
 }
@@ -78,6 +82,16 @@ pub(crate) struct Index {
     /// The number of stale slots (entries or removals that a newer run overrides) that scans have read since the last
     /// checkpoint.
     stale_reads: AtomicU64,
+    /// The log segments with rows whose entries an earlier release may have written without their metadata.
+    unconverted: Mutex<Range<u64>>,
+}
+
+/// The state of a key before a change.
+pub(crate) struct Previous {
+    pub(crate) entry: Option<Entry>,
+    /// Whether the runs, ignoring the memtable, have an entry for the key.
+    shadows: bool,
+    key_hash: KeyHash,
 }
 
 struct Layers {
@@ -104,13 +118,14 @@ impl Index {
             dir: Arc::new(TableDir {
                 files,
                 path: dir.to_owned(),
-                cache: Cache::new(sizes.cache_bytes / sizes.page_bytes as u64),
+                cache: Cache::new(sizes.cache_bytes, sizes.page_bytes),
             }),
             sizes,
             layers: RwLock::new(Layers::new(sizes)),
             manifest: Mutex::new(None),
             next_table: AtomicU64::new(1),
             stale_reads: AtomicU64::new(0),
+            unconverted: Mutex::new(0..0),
         };
         index.restore()?;
         Ok(index)
@@ -137,17 +152,37 @@ impl Index {
         Ok((None, false))
     }
 
+    /// The entry for a row with this key, log location and value.
+    pub(crate) fn entry(&self, key: &[u8], location: RecordLocation, value: &Bytes) -> Entry {
+        Entry::new(key, location, value, self.sizes.metadata_max_bytes)
+    }
+
     /// Sets or removes an entry, and returns the previous one.
     pub(crate) fn set(&self, key: &[u8], entry: Option<&Entry>) -> Result<Option<Entry>, IndexError> {
+        let previous = self.previous(key)?;
+        self.replace(key, &previous, entry);
+        Ok(previous.entry)
+    }
+
+    /// The first half of [`Self::set`], which may read the disk.
+    pub(crate) fn previous(&self, key: &[u8]) -> Result<Previous, IndexError> {
         let key_hash = KeyHash::of(key);
-        let (old, shadows) = self.find(key, key_hash)?;
-        let slot = (entry.is_some() || shadows).then(|| Bytes::from(Slot::encode(entry, shadows)));
+        let (entry, shadows) = self.find(key, key_hash)?;
+        Ok(Previous {
+            entry,
+            shadows,
+            key_hash,
+        })
+    }
+
+    /// The second half of [`Self::set`], which only changes memory.
+    pub(crate) fn replace(&self, key: &[u8], previous: &Previous, entry: Option<&Entry>) {
+        let slot = (entry.is_some() || previous.shadows).then(|| Bytes::from(Slot::encode(entry, previous.shadows)));
         let mut layers = self.layers_mut();
         if entry.is_some() {
             layers.gaps.fill(key);
         }
-        layers.memtable.set(key, key_hash, slot);
-        Ok(old)
+        layers.memtable.set(key, previous.key_hash, slot);
     }
 
     pub(crate) fn is_memtable_full(&self) -> bool {
@@ -184,12 +219,14 @@ impl Index {
         }
     }
 
-    /// Fills an empty index. The entries must be in key order, and complete up to the checkpoint.
+    /// Fills an empty index from that of an earlier release. The entries must be in key order, and complete up to the
+    /// checkpoint.
     pub(crate) fn import(
         &self,
         mut entries: impl Iterator<Item = Result<(Bytes, Entry), IndexError>>,
         checkpoint: &Checkpoint,
     ) -> Result<(), IndexError> {
+        self.set_unconverted(checkpoint.segments());
         self.add_run(checkpoint.clone(), |writer| {
             let mut live: BTreeMap<u64, u64> = checkpoint.live.keys().map(|segment| (*segment, 0)).collect();
             while let Some((key, entry)) = entries.next().transpose()? {

@@ -103,17 +103,20 @@ impl Layers {
 
     /// Moves the cursor from the removal of `first` to the next entry, or to `to`.
     fn skip_gap<'a>(&'a self, first: Vec<u8>, cursor: &mut MergingCursor<'a>, to: &[u8]) -> Result<(), IndexError> {
-        let mut end = Vec::new();
-        while let Some((key, _)) = cursor.current().filter(|(key, slot)| *key < to && !slot.is_live()) {
+        let (mut end, mut result) = (Vec::new(), Ok(()));
+        while result.is_ok()
+            && let Some((key, _)) = cursor.current().filter(|(key, slot)| *key < to && !slot.is_live())
+        {
             if let Some((_, gap_end)) = self.gaps.gap_containing(key) {
                 end = gap_end;
-                *cursor = self.seek(&end)?;
+                result = self.seek(&end).map(|moved| *cursor = moved);
             } else {
                 end = next_key(key);
-                cursor.advance()?;
+                result = cursor.advance().map(drop);
             }
         }
+        // The gap is cached even if a page was not, so that the next attempt continues from there.
         self.gaps.insert_gap(first, end);
-        Ok(())
+        result
     }
 }

@@ -14,11 +14,14 @@ use serde::{Deserialize, Serialize};
 use zstd::bulk::{Compressor, Decompressor};
 use zstd::zstd_safe::get_frame_content_size;
 
+use trellis_env::blocking;
+
 use super::IndexError;
 use super::cache::Cache;
 use super::entry::Slot;
 use super::filter::{KeyHash, filter};
 use super::page::{Page, PageWriter};
+use crate::cold::{self, Access};
 use crate::files::{FileHandle, Files, OpenFor};
 
 const LINK_BYTES: usize = 12;
@@ -103,7 +106,7 @@ impl Table {
     pub(super) fn open(dir: &Arc<TableDir>, summary: Summary) -> io::Result<Arc<Self>> {
         let file = dir.files.open(&dir.table(summary.number), OpenFor::Read)?;
         Ok(Arc::new(Self {
-            root: read(file.as_ref(), summary.root)?,
+            root: read(&file, summary.root, Access::Random)?,
             summary,
             file,
             dir: dir.clone(),
@@ -139,9 +142,16 @@ impl Table {
         if let Some(page) = self.dir.cache.get(id) {
             return Ok(page);
         }
-        let page = read(self.file.as_ref(), link).map_err(|error| {
+        let access = match hint {
+            ReadHint::Again => Access::Random,
+            ReadHint::Once => Access::Sequential,
+        };
+        let page = read(&self.file, link, access).map_err(|error| {
+            if cold::has_missed() {
+                return IndexError(error);
+            }
             let path = self.dir.table(self.summary.number);
-            let _ = self.dir.files.remove(&path);
+            let _ = blocking::run(|| self.dir.files.remove(&path));
             let path = path.display();
             IndexError::new(format!("{path}: {error}; the next start rebuilds it from the log"))
         })?;
@@ -152,8 +162,8 @@ impl Table {
     }
 }
 
-fn read(file: &dyn FileHandle, link: Link) -> io::Result<Page> {
-    let data = file.read_at(u64::from(link.offset), link.bytes as usize)?;
+fn read(file: &Arc<dyn FileHandle>, link: Link, access: Access) -> io::Result<Page> {
+    let data = cold::read(file, u64::from(link.offset), link.bytes as usize, access)?;
     if data.len() != link.bytes as usize || crc32fast::hash(&data) != link.checksum {
         let what = format!("the page at byte {} is corrupt", link.offset);
         return Err(io::Error::new(io::ErrorKind::InvalidData, what));

@@ -101,7 +101,7 @@ impl Segment {
         let GroupKind::Rows { batches } = header.kind else {
             return Ok(None);
         };
-        let payload = Bytes::from(self.file.read_at(start, header.payload_bytes as usize)?);
+        let payload = self.read_durable(start, header.payload_bytes as usize)?;
         let is_complete = payload.len() == header.payload_bytes as usize;
         Ok(parity::rebuild(&payload, batches, header.parity_bytes).filter(|_| is_complete))
     }
@@ -125,7 +125,7 @@ impl Segment {
         let mut to = offset;
         while to > SEGMENT_HEADER_BYTES as u64 && offset - to < GROUP_MAX_BYTES {
             let from = to.saturating_sub((SEARCH_BYTES + GROUP_HEADER_BYTES) as u64);
-            let window = self.file.read_at(from, (to - from) as usize)?;
+            let window = self.read_durable(from, (to - from) as usize)?;
             if let Some(found) = self.headers_in(&window, from).next_back() {
                 return Ok(Some(found));
             }

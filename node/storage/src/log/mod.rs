@@ -20,6 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rustix::io::Errno;
 
+use crate::cold::{self, Access};
 use crate::fault::StorageFault;
 use crate::files::{FileHandle, Files, OpenFor, is_temporary};
 use crate::rows::Change;
@@ -85,6 +86,11 @@ impl Segment {
         Ok(is_intact.then(|| (header, Bytes::from(payload))))
     }
 
+    /// Reads part of the durable groups, without waiting if an [attempt](cold) is in progress.
+    fn read_durable(&self, offset: u64, bytes: usize) -> io::Result<Bytes> {
+        cold::read(&self.file, offset, bytes, Access::Random)
+    }
+
     /// The value of `key`, whose record is at `location`.
     pub(crate) fn read(&self, location: RecordLocation, key: &[u8]) -> io::Result<LogRead> {
         let corrupt = |reason: &str| {
@@ -93,8 +99,8 @@ impl Segment {
                 location.segment, location.offset
             ))
         };
-        let record = match self.file.read_at(u64::from(location.offset), location.bytes as usize) {
-            Ok(record) => Bytes::from(record),
+        let record = match self.read_durable(u64::from(location.offset), location.bytes as usize) {
+            Ok(record) => record,
             Err(error) if is_bad_sector(&error) => return Ok(corrupt(&error.to_string())),
             Err(error) => return Err(error),
         };

@@ -11,6 +11,7 @@ use fastrand::Rng;
 
 use trellis_env::Random;
 
+use super::cache::{ColdCache, PageCache};
 use super::damage::{FileDamage, StoreFile};
 use super::files::SimDisk;
 use super::power_loss::{LOSSES, Loss};
@@ -32,6 +33,8 @@ pub struct MemoryDisk(Arc<Mutex<Contents>>);
 
 struct Contents {
     files: SimDisk,
+    /// The settings of the cache survive a crash, unlike `files`.
+    cache: Arc<PageCache>,
     config: RowsConfig,
     /// The durable rows, for tests that inspect the disk directly.
     durable: BTreeMap<Bytes, Bytes>,
@@ -66,6 +69,7 @@ impl MemoryDisk {
     fn from_parts(files: SimDisk, config: RowsConfig, durable: BTreeMap<Bytes, Bytes>) -> Self {
         Self(Arc::new(Mutex::new(Contents {
             files,
+            cache: Arc::default(),
             config,
             durable,
             process: None,
@@ -138,6 +142,7 @@ impl MemoryDisk {
             self.crash();
         }
         let mut contents = self.contents();
+        contents.files.cache = contents.cache.clone();
         let (files, config) = (Arc::new(contents.files.clone()), contents.config.clone());
         let open = || Engine::open(files.clone(), Path::new("/"), config.clone(), random.clone());
         let (mut engine, mut report) = open()?;
@@ -181,6 +186,27 @@ impl MemoryDisk {
     /// Sets whether the disk is read-only. A store notices this at its next commit, which then waits.
     pub fn set_read_only(&self, is_read_only: bool) {
         self.contents().files.set_read_only(is_read_only);
+    }
+
+    /// Sets which reads have to wait for the disk. By default, none do.
+    ///
+    /// While the cache is cold, a read of rows panics if it could wait while a partition is locked.
+    pub fn set_cold_cache(&self, cache: Option<ColdCache>) {
+        self.contents().cache.set_cold(cache);
+    }
+
+    /// The number of reads from files that could wait for the disk.
+    pub fn disk_reads(&self) -> u64 {
+        self.contents().cache.disk_reads()
+    }
+
+    /// The number of times that a reader has missed the cold cache, and waited as a task for its data.
+    pub fn loads(&self) -> u64 {
+        self.contents().cache.loads()
+    }
+
+    pub(super) fn cache(&self) -> Arc<PageCache> {
+        self.contents().cache.clone()
     }
 
     /// Sets the free space.

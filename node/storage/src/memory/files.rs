@@ -6,6 +6,8 @@
 //! As on Linux, reads come from a page cache that outlives the process. After a failed sync, the cache shows data that
 //! no later sync will write, until that data is evicted.
 
+mod handle;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
@@ -15,8 +17,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use fastrand::Rng;
 
+use super::cache::PageCache;
 use super::power_loss::{EntryChange, Loss, Step, surviving_steps, sync_outcomes};
 use crate::files::{FileHandle, Files, OpenFor, parent};
+use handle::SimFile;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Node {
@@ -100,7 +104,10 @@ struct Inner {
 
 /// A simulated file system. Clones refer to the same disk.
 #[derive(Debug, Clone)]
-pub(crate) struct SimDisk(Arc<Mutex<Inner>>);
+pub(crate) struct SimDisk {
+    inner: Arc<Mutex<Inner>>,
+    pub(super) cache: Arc<PageCache>,
+}
 
 impl SimDisk {
     pub(crate) fn new() -> Self {
@@ -121,7 +128,12 @@ impl SimDisk {
             fails_after: None,
             flipped,
         };
-        Self(Arc::new(Mutex::new(inner)))
+        Self::from_inner(inner)
+    }
+
+    fn from_inner(inner: Inner) -> Self {
+        let (inner, cache) = (Arc::new(Mutex::new(inner)), Arc::default());
+        Self { inner, cache }
     }
 
     /// The number of recorded steps, excluding those that were compacted.
@@ -159,7 +171,7 @@ impl SimDisk {
             flipped: inner.flipped.clone(),
         };
         survivor.reload_cache();
-        Self(Arc::new(Mutex::new(survivor)))
+        Self::from_inner(survivor)
     }
 
     /// Evicts the changes whose sync failed from the page cache.
@@ -234,7 +246,7 @@ impl SimDisk {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -357,64 +369,6 @@ impl Files for SimDisk {
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {
         Ok(self.inner().free())
     }
-}
-
-struct SimFile {
-    disk: SimDisk,
-    file: usize,
-}
-
-impl FileHandle for SimFile {
-    fn read_at(&self, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
-        let inner = self.disk.inner();
-        let size = inner.live.files[self.file].len();
-        let start = size.min(to_usize(offset)?);
-        Ok(inner.read(self.file, start..size.min(start + bytes)))
-    }
-
-    fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let mut inner = self.disk.inner();
-        if inner.is_read_only {
-            return Err(io::ErrorKind::ReadOnlyFilesystem.into());
-        }
-        let offset = to_usize(offset)?;
-        let growth = (offset + data.len()).saturating_sub(inner.live.files[self.file].len());
-        let shortfall = (growth as u64).saturating_sub(inner.free());
-        // Write as much as fits.
-        let writable = data.len() - to_usize(shortfall)?;
-        inner.write(self.file, offset, Bytes::copy_from_slice(&data[..writable]))?;
-        if shortfall > 0 {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        Ok(())
-    }
-
-    fn reserve(&self, bytes: u64) -> io::Result<()> {
-        let mut inner = self.disk.inner();
-        let size = inner.live.files[self.file].len();
-        let bytes = to_usize(bytes)?.max(size);
-        if (bytes - size) as u64 > inner.free() {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        inner.step(Step::Resize { file: self.file, bytes })
-    }
-
-    fn truncate(&self, bytes: u64) -> io::Result<()> {
-        let bytes = to_usize(bytes)?;
-        self.disk.inner().step(Step::Resize { file: self.file, bytes })
-    }
-
-    fn size(&self) -> io::Result<u64> {
-        Ok(self.disk.inner().live.files[self.file].len() as u64)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.disk.inner().step(Step::Sync { file: self.file })
-    }
-}
-
-fn to_usize(bytes: u64) -> io::Result<usize> {
-    usize::try_from(bytes).map_err(io::Error::other)
 }
 
 #[cfg(test)]

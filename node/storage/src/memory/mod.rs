@@ -7,6 +7,7 @@
 
 pub(crate) mod blocks;
 
+mod cache;
 mod damage;
 mod disk;
 mod files;
@@ -20,10 +21,13 @@ use tokio::sync::Notify;
 
 use trellis_env::{Boxed, Env};
 
+use crate::cold;
 use crate::data_dir::OpenError;
 use crate::engine::{OpenReport, Step};
 use crate::fault::StorageFault;
 use crate::rows::{Batch, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
+pub use cache::ColdCache;
+use cache::PageCache;
 pub use damage::{FileDamage, StoreFile};
 pub use disk::MemoryDisk;
 use disk::Process;
@@ -56,6 +60,7 @@ pub struct MemoryRows(Arc<Store>);
 
 struct Store {
     disk: MemoryDisk,
+    cache: Arc<PageCache>,
     env: Env,
     process: Arc<Process>,
     to_write: Notify,
@@ -76,6 +81,7 @@ impl MemoryRows {
         let (process, report) = disk.open(env.random.clone())?;
         let store = Arc::new(Store {
             disk: disk.clone(),
+            cache: disk.cache(),
             env,
             process,
             to_write: Notify::new(),
@@ -153,11 +159,17 @@ impl Store {
 
 impl Rows for MemoryRows {
     fn get(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
+        self.0.cache.check_reader();
         self.0.process.engine.get(key)
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Bytes)>>, RowsError> {
+        self.0.cache.check_reader();
         self.0.process.engine.scan(from, to, limit)
+    }
+
+    fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> Boxed<'_, ()> {
+        Box::pin(self.0.cache.run(&self.0.env, job))
     }
 
     fn ready(&self) -> Boxed<'_, Result<(), RowsError>> {
@@ -201,8 +213,18 @@ impl Rows for MemoryRows {
     }
 
     fn enter_format(&self, format: u32) -> Result<(), RowsError> {
-        self.0.disk.set_format(self.format().max(format));
-        Ok(())
+        if self.format() >= format {
+            return Ok(());
+        }
+        let disk = self.0.disk.clone();
+        let raise = move || {
+            disk.set_format(disk.format().max(format));
+            Ok(())
+        };
+        match self.0.cache.settings() {
+            Some(_) => cold::run_task(raise),
+            None => raise(),
+        }
     }
 
     fn durable(&self, position: Position) -> Boxed<'_, Result<(), RowsError>> {

@@ -29,7 +29,7 @@ fn entry(number: u64) -> Entry {
         offset: 1,
         bytes: 2,
     };
-    Entry::new(b"", location, &vec![7; (number % 20) as usize].into())
+    Entry::new(b"", location, &vec![7; (number % 20) as usize].into(), 512)
 }
 
 fn key(number: usize) -> Bytes {
@@ -204,6 +204,6 @@ fn scan_reads_range_of_removals_only_once() {
 #[test]
 fn small_bodies_are_not_stored_in_index() {
     let (location, value) = (entry(1).location, Bytes::from_static(b"small"));
-    assert_eq!(Entry::new(&[INLINE_BODIES, 1], location, &value).value, None);
-    assert_eq!(Entry::new(b"head", location, &value).value, Some(value));
+    assert_eq!(Entry::new(&[INLINE_BODIES, 1], location, &value, 512).value, None);
+    assert_eq!(Entry::new(b"head", location, &value, 512).value, Some(value));
 }

@@ -170,6 +170,12 @@ impl FileHandle for Handle {
         }))
     }
 
+    fn read_cached(&self, offset: u64, data: &mut [u8]) -> bool {
+        let content = self.read_at(offset, data.len()).ok();
+        let content = content.filter(|content| content.len() == data.len());
+        content.map(|content| data.copy_from_slice(&content)).is_some()
+    }
+
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let offset = usize::try_from(offset).unwrap();
         self.with_file(|file| {

@@ -4,6 +4,8 @@
 //! to the commit log, the *indexer* thread then moves it into the index, and the *cleaner* thread compacts the log
 //! (docs/design/storage-engine.md).
 
+#[path = "../../../../node/storage/src/cold/mod.rs"]
+pub(crate) mod cold;
 #[path = "../../../../node/storage/src/blocks/dir_syncs.rs"]
 mod dir_syncs;
 #[path = "../../../../node/storage/src/direct.rs"]

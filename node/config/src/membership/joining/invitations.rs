@@ -13,7 +13,7 @@ use trellis_cluster::Layouts;
 use trellis_cluster::folder::NodeName;
 use trellis_env::audit::{Entry, Via};
 use trellis_env::secret_file::{self, SecretFileError};
-use trellis_env::{Boxed, Env};
+use trellis_env::{Boxed, Env, blocking};
 use trellis_link::{ClusterSecret, Host, PeerId};
 use trellis_s3api::object::hex;
 use trellis_spec::row::BlockName;
@@ -77,6 +77,11 @@ impl Invitations {
 
     /// Issues an invitation to dial `address`, which admits `machines` machines within `valid_s` seconds.
     pub fn issue(&self, address: String, machines: u32, valid_s: u64) -> Result<Invitation, SecretFileError> {
+        // The lock is held while the file is written, so even acquiring it can wait for the disk.
+        blocking::run(|| self.record_invitation(address, machines, valid_s))
+    }
+
+    fn record_invitation(&self, address: String, machines: u32, valid_s: u64) -> Result<Invitation, SecretFileError> {
         let secret = self.env.random_id();
         let now_ms = self.now_ms();
         let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
@@ -173,7 +178,7 @@ impl Invitations {
 
 impl Host for Invitations {
     fn receive(&self, guest: PeerId, request: Bytes) -> Boxed<'_, (Bytes, Option<String>)> {
-        let (reply, rejection) = match self.admit(guest, &request) {
+        let (reply, rejection) = match blocking::run(|| self.admit(guest, &request)) {
             Ok(welcome) => (JoinReply::Welcome(welcome), None),
             Err(reason) => (JoinReply::Refused(reason.clone()), Some(reason)),
         };

@@ -42,15 +42,18 @@ impl BlockDir {
         if within.is_empty() || within.end > length || self.unsynced().contains(&name) {
             return None;
         }
+        let checksums = self.checksums.get(name)?;
         let file = self.files.open_cached(&self.path(name, Form::Raw))?;
         // If both ends of the range are cached, the rest usually is too.
         let is_byte_cached = |at: usize| file.read_cached(at as u64, &mut [0]);
         let is_cached = is_byte_cached(within.start) && (within.len() < CHUNK_BYTES || is_byte_cached(within.end - 1));
-        let checksums = is_cached.then(|| file.checksums().ok().flatten()).flatten()?;
+        if !is_cached {
+            return None;
+        }
         self.record_read(name);
         Some(CachedBlock {
             file,
-            checksums: checksums.into(),
+            checksums,
             length,
             buffers: self.buffers.clone(),
         })

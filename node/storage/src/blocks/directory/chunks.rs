@@ -6,6 +6,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -67,17 +68,28 @@ impl BlockDir {
         let computed = self::checksums(&data);
         let is_valid = stored.starts_with(&computed) && (data.len() >= needed_bytes || stored.len() == computed.len());
         let within = within.start - from..within.end.saturating_sub(from);
+        if is_valid {
+            self.checksums.insert(name, checksums.into());
+        }
         Ok(is_valid.then(|| data.slice(clamped(&within, data.len()))))
     }
 
     /// Stores the chunk checksums of a block whose hash was verified. If that fails, the next read verifies the hash
     /// again.
     fn restore_checksums(&self, name: BlockName, data: &[u8]) {
+        let checksums = self.cache_checksums(name, data);
         for form in Form::ALL {
             if let Ok(file) = self.files.open(&self.path(name, form), OpenFor::Write) {
-                let _ = file.set_checksums(&checksums(data));
+                let _ = file.set_checksums(&checksums);
             }
         }
+    }
+
+    /// Computes the chunk checksums of a verified block, and keeps them for reads from the page cache.
+    pub(super) fn cache_checksums(&self, name: BlockName, data: &[u8]) -> Arc<[u8]> {
+        let checksums: Arc<[u8]> = checksums(data).into();
+        self.checksums.insert(name, checksums.clone());
+        checksums
     }
 }
 
@@ -88,7 +100,6 @@ fn clamped(within: &Range<usize>, length: usize) -> Range<usize> {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::sync::Arc;
 
     use proptest::prelude::{ProptestConfig, prop_assert_eq, proptest};
 
