@@ -355,7 +355,7 @@ impl LayoutServer<'_> {
         if !is_trusted || !is_elector || is_decided || snapshot.fenced().is_some() {
             return Ok(LayoutResponse::Nothing);
         }
-        let (reply, position) = layouts.serve_election(version, request)?;
+        let (reply, position) = self.replica.read(|| layouts.serve_election(version, request)).await?;
         self.replica
             .cells()
             .durable(position)

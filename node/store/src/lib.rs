@@ -277,7 +277,7 @@ fn read_failed(error: ClusterError) -> StoreError {
         ClusterError::Unreached | ClusterError::Unknown => {
             StoreError::Unavailable("too few replicas responded in time".to_owned())
         }
-        ClusterError::Gated => StoreError::SlowDown,
+        ClusterError::Gated | ClusterError::Overloaded => StoreError::SlowDown,
         ClusterError::Full => StoreError::StorageFull,
         ClusterError::Unwritable(_) => StoreError::Unavailable(error.to_string()),
         ClusterError::Clock => StoreError::Unavailable("this node's clock is skewed".to_owned()),
@@ -292,6 +292,7 @@ fn write_failed(error: ClusterError) -> StoreError {
         | ClusterError::Gated
         | ClusterError::Full
         | ClusterError::Unwritable(_)
+        | ClusterError::Overloaded
         | ClusterError::Clock => read_failed(error),
     }
 }

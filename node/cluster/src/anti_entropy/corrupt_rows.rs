@@ -98,7 +98,9 @@ pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
 /// Returns the state of the row after the attempt.
 async fn repair(coordinator: &Coordinator, physical_key: &[u8]) -> Result<Corrupt, CellsError> {
     let replica = &coordinator.replica;
-    let corruption = replica.row_repair().examine(physical_key)?;
+    let examine = || replica.row_repair().examine(physical_key);
+    let restore_locally = |epoch, key: &RowKey| replica.row_repair().restore_body_locally(epoch, key);
+    let corruption = replica.read(examine).await?;
     let (epoch, key, above) = match &corruption {
         Corrupt::Resolved => return Ok(corruption),
         Corrupt::Other => {
@@ -106,16 +108,16 @@ async fn repair(coordinator: &Coordinator, physical_key: &[u8]) -> Result<Corrup
                 return Ok(corruption);
             };
             references::restore(coordinator, partition, block, version).await?;
-            return replica.row_repair().examine(physical_key);
+            return replica.read(examine).await;
         }
         // The body is copied instead of settling the row, because settling could spread the altered body to other
         // replicas.
         Corrupt::Altered(epoch, key) => {
-            if !replica.row_repair().restore_body_locally(*epoch, key)? {
+            if !replica.read(|| restore_locally(*epoch, key)).await? {
                 let place = coordinator.place_of(epoch.partition, Spread::Majorities);
                 restore_body(coordinator, &place, *epoch, key).await?;
             }
-            return replica.row_repair().examine(physical_key);
+            return replica.read(examine).await;
         }
         Corrupt::Body(epoch, key, accepted) => (*epoch, key, accepted.ballot),
         // A corrupt row behaves as if it had promised the microsecond after the ceiling, so the repair must exceed that
@@ -124,20 +126,24 @@ async fn repair(coordinator: &Coordinator, physical_key: &[u8]) -> Result<Corrup
     };
     if let Some(shard) = derived_rows::shard_of(key) {
         derived_rows::restore(coordinator, epoch, key, shard).await?;
-        return replica.row_repair().examine(physical_key);
+        return replica.read(examine).await;
     }
     let place = coordinator.place_of(epoch.partition, Spread::Majorities);
     let is_restored = matches!(corruption, Corrupt::Body(..))
-        && (replica.row_repair().restore_body_locally(epoch, key)?
+        && (replica.read(|| restore_locally(epoch, key)).await?
             || restore_body(coordinator, &place, epoch, key).await?);
     if replica.is_sole_replica(epoch.partition) {
-        replica.versions().restore_version(epoch, key, above)?;
-        replica.versions().reset_current_row(epoch, key, above)?;
+        replica
+            .read(|| replica.versions().restore_version(epoch, key, above))
+            .await?;
+        replica
+            .read(|| replica.versions().reset_current_row(epoch, key, above))
+            .await?;
     } else if !is_restored {
         let (place, key) = coordinator.place_stored(epoch.partition, key, Spread::Majorities);
         coordinator.settle(place, &key, above, Contention::Expected).await;
     }
-    let state_after = replica.row_repair().examine(physical_key)?;
+    let state_after = replica.read(examine).await?;
     if matches!(state_after, Corrupt::Resolved) {
         tracing::info!(key = %physical_key.escape_ascii(), "a corrupt row was repaired");
     }
@@ -156,9 +162,12 @@ async fn restore_body(
     others.retain(|node| *node != me);
     others.sort_by_key(|node| absent.contains_key(node));
     let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
+    let replica = &coordinator.replica;
     for node in others {
         if let Some(offered) = coordinator.fetch_stored(place, node, key, timeout).await
-            && coordinator.replica.row_repair().restore_body(epoch, key, &offered)?
+            && replica
+                .read(|| replica.row_repair().restore_body(epoch, key, &offered))
+                .await?
         {
             return Ok(true);
         }

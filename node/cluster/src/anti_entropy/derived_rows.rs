@@ -57,7 +57,13 @@ pub(super) async fn restore<'a>(
         let copy = coordinator.fetch_stored(&place, node, row, timeout).await;
         newest = derived::newest::<_, NodeRules>(newest, copy);
     }
-    coordinator.replica.row_repair().restore_derived(epoch, row, newest)
+    let restore = || {
+        coordinator
+            .replica
+            .row_repair()
+            .restore_derived(epoch, row, newest.clone())
+    };
+    coordinator.replica.read(restore).await
 }
 
 /// The row of the bucket that a shard belongs to, according to a quorum.

@@ -48,10 +48,10 @@ impl Repairer {
             layout: coordinator.layouts().now().newest(),
         };
         let mut remaining = replica.partitions_of_rows();
-        let candidates: Vec<Candidate<'_>> = remaining
-            .iter()
-            .filter_map(|partition| self.candidate(*partition, &check))
-            .collect();
+        let mut candidates = Vec::new();
+        for partition in &remaining {
+            candidates.extend(self.candidate(*partition, &check).await);
+        }
         let Some((view, newest)) = candidates.first().map(|first| (first.place.view, first.place.newest)) else {
             return remaining;
         };
@@ -88,14 +88,14 @@ impl Repairer {
     }
 
     /// Starts the comparison of a partition, if it was in sync and has only the newest layout and current replicas.
-    fn candidate(&self, partition: Partition, check: &SyncCheck) -> Option<Candidate<'_>> {
+    async fn candidate(&self, partition: Partition, check: &SyncCheck) -> Option<Candidate<'_>> {
         let place = self.coordinator.place_of(partition, Spread::Majorities);
         let is_current = |node| self.coordinator.calls.supports(node, SINCE_QUIET_PEERS);
         let is_eligible = (place.view.lo, place.view.hi) == (check.layout, check.layout)
             && self.repairs().copies.is_in_sync(partition)
             && place.sets.members().into_iter().all(is_current);
         let guard = is_eligible.then(|| self.repairs().due.claim(partition))??;
-        let started = self.coordinator.replica.rows().start_comparison(partition);
+        let started = self.coordinator.replica.rows().start_comparison(partition).await;
         Some(Candidate { guard, place, started })
     }
 

@@ -27,7 +27,8 @@ pub(super) async fn audit(coordinator: &Coordinator, partition: Partition) -> Re
         let step = coordinator
             .replica
             .items()
-            .audit_items(context(coordinator, partition), is_first)?;
+            .audit_items(context(coordinator, partition), is_first)
+            .await?;
         drop(permit);
         has_corruption |= step.found_damage || !step.incomplete.is_empty();
         for key in &step.incomplete {
@@ -56,9 +57,12 @@ pub(super) async fn repair_row(coordinator: &Coordinator, physical_key: &[u8], a
     let partition = epoch.partition;
     let repaired = match (table, split_value_key(physical_key)) {
         (ITEM_VALUES, Some((key, _))) => restore_values(coordinator, partition, &key.to_vec()).await,
-        (ITEM_VECTORS, _) => replica
-            .items()
-            .restore_vector(context(coordinator, partition), physical_key),
+        (ITEM_VECTORS, _) => {
+            replica
+                .items()
+                .restore_vector(context(coordinator, partition), physical_key)
+                .await
+        }
         _ if audited.insert(partition) => audit(coordinator, partition).await.map(drop),
         _ => Ok(()),
     };
@@ -78,6 +82,7 @@ async fn restore_values(coordinator: &Coordinator, partition: Partition, key: &R
         .replica
         .items()
         .restore_values(context(coordinator, partition), key, siblings.values().to_vec())
+        .await
 }
 
 fn context(coordinator: &Coordinator, partition: Partition) -> RequestContext {

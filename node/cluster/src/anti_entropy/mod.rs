@@ -269,7 +269,7 @@ impl Repairer {
         if place.view.lo < place.view.hi {
             return None;
         }
-        let started = self.coordinator.replica.rows().start_comparison(partition);
+        let started = self.coordinator.replica.rows().start_comparison(partition).await;
         let difference = compare(&self.coordinator, &place).await?;
         let mut differing_leaves = difference.doubtful;
         // Read before the repair, which can be slow: a disk scan during the repair is not part of this comparison.

@@ -168,7 +168,7 @@ impl Scrubber {
         let replica = &self.coordinator.replica;
         loop {
             let permit = self.permit(speed).await;
-            let progress = replica.digests().advance_scan(partition)?;
+            let progress = replica.digests().advance_scan(partition).await?;
             drop(permit);
             match progress {
                 ScanProgress::More => replica.sleep(BETWEEN_STEPS).await,

@@ -4,6 +4,7 @@
 //! Each operation holds the block's lock from start to finish, even if the caller is cancelled. A reference is
 //! therefore never added between the check for references and the deletion. [`trellis_spec::block`] defines the rules.
 
+mod completion;
 mod corrupt;
 mod data;
 mod error;
@@ -12,7 +13,6 @@ mod free_space;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use tokio::sync::oneshot;
 use trellis_env::Env;
 use trellis_spec::block::{
     Data, Dead, DropOutcome, ReferenceState, StoreEvent, StorePayload, StoreReply, StoreStep, drop_if_dead,
@@ -31,6 +31,7 @@ use super::suspects::SuspectBlocks;
 use super::traced;
 use crate::common::key_locks::KeyLocks;
 use crate::common::keyspace::CellsError;
+use crate::common::reader::read;
 use crate::trace::Recorder;
 use free_space::SpaceTracker;
 
@@ -130,7 +131,8 @@ impl BlockStore {
         limit: usize,
         extent: &Extent,
     ) -> Result<(Vec<LocalReference>, Option<(BlockName, VersionId)>), BlockStoreError> {
-        let (mut references, next, written_at) = self.inner.references.page_after(partition, after, limit)?;
+        let page = || self.inner.references.page_after(partition, after, limit);
+        let (mut references, next, written_at) = read(&*self.inner.rows, page).await?;
         references.retain(|reference| extent.has(&reference.block.0));
         let local_references = self.inner.with_data(references).await;
         self.inner.durable(written_at).await?;
@@ -265,22 +267,6 @@ impl BlockStore {
         })
         .await
     }
-
-    /// Runs `work` in a separate task, so that it finishes even if the caller is cancelled.
-    async fn run_to_completion<T: Send + 'static>(
-        &self,
-        name: &'static str,
-        work: impl Future<Output = Result<T, BlockStoreError>> + Send + 'static,
-    ) -> Result<T, BlockStoreError> {
-        let (sender, receiver) = oneshot::channel();
-        let task = async move {
-            let result = work.await;
-            // The caller may have stopped waiting.
-            let _ = sender.send(result);
-        };
-        self.env.spawner.spawn(name, Box::pin(task));
-        receiver.await.map_err(|_| BlockStoreError::Stopping)?
-    }
 }
 
 impl Inner {
@@ -316,7 +302,7 @@ impl Inner {
             let event = match step {
                 StoreStep::Refer => {
                     self.rows.ready().await.map_err(CellsError::from)?;
-                    let position = self.references.refer(partition, reference)?;
+                    let position = read(&*self.rows, || self.references.refer(partition, reference)).await?;
                     self.durable(position).await?;
                     StoreEvent::Done(step)
                 }
@@ -387,9 +373,9 @@ impl Inner {
     ) -> Result<DropOutcome, BlockStoreError> {
         self.rows.ready().await.map_err(CellsError::from)?;
         let _lock = self.locks.lock(&reference.block.0).await;
-        let has_others = self.references.has_others(partition, reference)?;
+        let has_others = read(&*self.rows, || self.references.has_others(partition, reference)).await?;
         let dropped = drop_if_dead(reference, proof, has_others, now_us);
-        self.remove(partition, reference, dropped)?;
+        read(&*self.rows, || self.remove(partition, reference, dropped)).await?;
         self.record(&reference.block, || {
             Record::Released(ReleaseStep {
                 partition,
@@ -438,9 +424,9 @@ impl Inner {
         if !may_leave() {
             return Ok(false);
         }
-        let has_others = self.references.has_others(partition, reference)?;
+        let has_others = read(&*self.rows, || self.references.has_others(partition, reference)).await?;
         let outcome = drop_reference(has_others, now_us);
-        self.remove(partition, reference, outcome)?;
+        read(&*self.rows, || self.remove(partition, reference, outcome)).await?;
         self.record(&reference.block, || {
             Record::Released(ReleaseStep {
                 partition,

@@ -176,13 +176,6 @@ impl References {
 
     /// Reads the next page of a partition's references, to build its tree or to verify it.
     pub fn advance_scan(&self, partition: Partition) -> Result<ScanProgress, CellsError> {
-        let next = self
-            .trees
-            .lock(partition)
-            .get(&partition)
-            .map(|running_total| running_total.next().to_vec());
-        // Loads the page into the cache first, so that no task waits for the disk while it waits for the lock.
-        self.read_from(partition, &next.unwrap_or_default(), STEP_REFERENCES)?;
         let mut trees = self.trees.lock(partition);
         let running_total = trees.entry(partition).or_default();
         let page = self.read_from(partition, running_total.next(), STEP_REFERENCES)?;

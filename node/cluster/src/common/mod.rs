@@ -5,6 +5,7 @@ pub mod item_keys;
 pub(crate) mod key_locks;
 pub mod keyspace;
 pub mod limits;
+pub mod reader;
 pub mod recorded;
 pub mod row_names;
 pub mod running_total;

@@ -9,9 +9,11 @@
 //!
 //! Scan steps and changes both hold the lock of their partition (`PartitionLocks`).
 
+use std::ops::{Deref, DerefMut};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use trellis_spec::layout::Partition;
+use trellis_storage::cold::HeldLock;
 use trellis_storage::{Position, Versioned};
 
 /// A running total, and the state of the scan that computes or verifies it.
@@ -117,20 +119,41 @@ impl<T> RunningTotal<T> {
 }
 
 /// A lock for each partition, with the state that it protects. Several partitions may share a lock.
+///
+/// Network threads wait for these locks, so a holder may read rows only within the functions of `common::reader`.
 #[derive(Debug)]
 pub(crate) struct PartitionLocks<T>(Vec<RwLock<T>>);
 
-/// A shared guard of a partition's lock. Readers must not rely on the totals, because only a writer resets them after a
-/// panic.
-pub(crate) struct SharedGuard<'a, T> {
-    guard: RwLockReadGuard<'a, T>,
+/// The guard of a partition's lock.
+pub(crate) struct PartitionGuard<G> {
+    guard: G,
+    _held: HeldLock,
 }
 
-impl<T> std::ops::Deref for SharedGuard<'_, T> {
-    type Target = T;
+/// Readers must not rely on the totals, because only a writer resets them after a panic.
+pub(crate) type SharedGuard<'a, T> = PartitionGuard<RwLockReadGuard<'a, T>>;
+pub(crate) type ExclusiveGuard<'a, T> = PartitionGuard<RwLockWriteGuard<'a, T>>;
 
-    fn deref(&self) -> &T {
+impl<G> PartitionGuard<G> {
+    fn new(guard: G) -> Self {
+        PartitionGuard {
+            guard,
+            _held: HeldLock::default(),
+        }
+    }
+}
+
+impl<G: Deref> Deref for PartitionGuard<G> {
+    type Target = G::Target;
+
+    fn deref(&self) -> &G::Target {
         &self.guard
+    }
+}
+
+impl<G: DerefMut> DerefMut for PartitionGuard<G> {
+    fn deref_mut(&mut self) -> &mut G::Target {
+        &mut self.guard
     }
 }
 
@@ -140,21 +163,22 @@ impl<T: Default> PartitionLocks<T> {
         PartitionLocks((0..LOCKS).map(|_| RwLock::default()).collect())
     }
 
-    pub(crate) fn lock(&self, partition: Partition) -> RwLockWriteGuard<'_, T> {
+    pub(crate) fn lock(&self, partition: Partition) -> ExclusiveGuard<'_, T> {
         let lock = self.lock_for(partition);
-        lock.write().unwrap_or_else(|poisoned| {
+        let guard = lock.write().unwrap_or_else(|poisoned| {
             // Batches are atomic, so a panic leaves the store consistent, but the totals may be missing its change.
             lock.clear_poison();
             let mut state = poisoned.into_inner();
             *state = T::default();
             state
-        })
+        });
+        PartitionGuard::new(guard)
     }
 
     /// Locks a partition for reading, which excludes writers but not other readers.
     pub(crate) fn lock_shared(&self, partition: Partition) -> SharedGuard<'_, T> {
         let guard = self.lock_for(partition).read().unwrap_or_else(PoisonError::into_inner);
-        SharedGuard { guard }
+        PartitionGuard::new(guard)
     }
 
     fn lock_for(&self, partition: Partition) -> &RwLock<T> {

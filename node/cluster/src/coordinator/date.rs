@@ -154,7 +154,8 @@ impl Coordinator {
     /// the future. The other replicas are queried only if this node has seen such a ballot, so most writes need no
     /// round trip.
     pub async fn deadline_extension_us(&self, row: &Address) -> u64 {
-        let local_us = deadline_extension_us::<NodeRules>(self.latest_us(), self.local_bound(row).time);
+        let local_bound = self.replica.serve_read(|| Ok(self.local_bound(row))).await;
+        let local_us = deadline_extension_us::<NodeRules>(self.latest_us(), local_bound.unwrap_or_default().time);
         match local_us > 0
             || self
                 .last_future_ballot

@@ -43,7 +43,7 @@ pub(super) async fn collect(
     loop {
         let context = coordinator.place_of(partition, Spread::Majorities).sync_context();
         let permit = replica.disk_permit().await;
-        let page = replica.items().sweep_items(context, &from, before_ms)?;
+        let page = replica.items().sweep_items(context, &from, before_ms).await?;
         drop(permit);
         oldest_ms = oldest_ms.min(page.oldest_ms.unwrap_or(u64::MAX));
         for keys in page.gated.chunk_by(|a, b| bucket_in(a) == bucket_in(b)) {
@@ -54,7 +54,7 @@ pub(super) async fn collect(
                 .live()
                 .and_then(Row::bucket)
             {
-                replica.items().discard_items(context, keys, &bucket.state)?;
+                replica.items().discard_items(context, keys, &bucket.state).await?;
             }
         }
         let purges = stream::iter(page.deleted).map(|key| async move { client.purge(&key, before_ms).await });
@@ -63,7 +63,7 @@ pub(super) async fn collect(
         if outcomes.contains(&false) {
             // This replica may have missed the purge. A purge does not change the version vectors, so anti-entropy
             // repair would not notice that.
-            replica.items().set_items_need_sync(context, true)?;
+            replica.items().set_items_need_sync(context, true).await?;
         }
         match page.next {
             Some(next) => from = next,

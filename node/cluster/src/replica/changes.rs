@@ -83,7 +83,8 @@ impl Replica {
         let (mut fingerprints, mut position) = (Vec::new(), Position::default());
         for step in partitions.chunks(STEP_PARTITIONS) {
             for partition in step {
-                let fingerprint_and_position = self.fingerprint(RequestContext::of_sync(*partition, view, newest));
+                let context = RequestContext::of_sync(*partition, view, newest);
+                let fingerprint_and_position = self.read(|| self.fingerprint(context)).await;
                 position = position.max(
                     fingerprint_and_position
                         .map(|(_, written_at)| written_at)

@@ -23,12 +23,10 @@ use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::{Digest, Tree};
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
-use trellis_spec::row::RowKey;
-use trellis_storage::{Position, Versioned};
+use trellis_storage::{Position, Versioned, cold};
 
 use super::Replica;
 use super::cells::totals::RowSum;
-use super::cells::writer::SCAN_STEP_ROWS;
 use super::fencing::{ReplicaError, RequestContext};
 use crate::blocks::references::ReferenceTotals;
 use crate::common::amount::{Amount, Count};
@@ -90,7 +88,7 @@ impl Digests<'_> {
         // Only the first scan after a start needs more than one step.
         let mut permit = None;
         loop {
-            let tree = self.cached_tree_of_rows(context, scope)?;
+            let tree = self.replica.read(|| self.cached_tree_of_rows(context, scope)).await?;
             drop(permit.take());
             if let Some(tree) = tree {
                 self.replica.durable(tree.written_at).await?;
@@ -115,6 +113,7 @@ impl Digests<'_> {
                 amount: value.amount.plus(self.replica.items().item_amount(context.partition)),
                 ..self.empty_count()
             };
+            cold::check().map_err(CellsError::from)?;
             self.replica.repairs().copies.record_size(context.partition, size);
         }
         let value = value.tree;
@@ -129,41 +128,25 @@ impl Digests<'_> {
         scope: DigestScope,
     ) -> Result<Option<Versioned<RowSum>>, ReplicaError> {
         let (me, now_us) = (self.replica.layouts().now().peer.me, self.replica.env.clock.wall_us());
-        let next = {
-            let mut rows = self.replica.cells().lock(context.partition);
-            let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
-            let sum = rows.sum(epoch, scope, me, now_us);
-            if sum.is_some() {
-                return Ok(sum);
-            }
-            (epoch, rows.next(epoch))
-        };
-        self.prefetch_rows(next)?;
         let mut rows = self.replica.cells().lock(context.partition);
         let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
+        let sum = rows.sum(epoch, scope, me, now_us);
+        if sum.is_some() {
+            return Ok(sum);
+        }
         rows.advance_scan(epoch, now_us)?;
         Ok(rows.sum(epoch, scope, me, now_us))
     }
 
-    /// Loads the next rows of a scan into the page cache, so that the scan does not wait for the disk while it holds
-    /// the lock.
-    fn prefetch_rows(&self, (epoch, next): (PartitionEpoch, RowKey)) -> Result<(), CellsError> {
-        self.replica
-            .cells()
-            .scan(epoch, &next, None, SCAN_STEP_ROWS, usize::MAX)
-            .map(|_| ())
+    /// Advances the scan that verifies the running totals of a partition's rows or references by one step.
+    pub async fn advance_scan(&self, partition: Partition) -> Result<ScanProgress, CellsError> {
+        self.replica.read(|| self.advance_scan_locked(partition)).await
     }
 
-    /// Advances the scan that verifies the running totals of a partition's rows or references by one step.
-    pub fn advance_scan(&self, partition: Partition) -> Result<ScanProgress, CellsError> {
+    fn advance_scan_locked(&self, partition: Partition) -> Result<ScanProgress, CellsError> {
         if self.replica.is_block_partition(partition) {
             return self.replica.block_store().references().advance_scan(partition);
         }
-        let Some(epoch) = self.replica.epoch(partition) else {
-            return Ok(ScanProgress::Finished);
-        };
-        let next = self.replica.cells().lock(partition).next(epoch);
-        self.prefetch_rows((epoch, next))?;
         let mut rows = self.replica.cells().lock(partition);
         match self.replica.epoch(partition) {
             Some(epoch) => rows.advance_scan(epoch, self.replica.env.clock.wall_us()),
@@ -200,7 +183,7 @@ impl Digests<'_> {
                 return Ok(sum.value);
             }
             let permit = self.replica.disk_permit().await;
-            references.advance_scan(partition)?;
+            self.advance_scan(partition).await?;
             drop(permit);
             self.replica.sleep(BETWEEN_STEPS).await;
         }

@@ -19,6 +19,7 @@ use trellis_storage::{Position, Rows, RowsError, StorageFault};
 use super::{Replica, ReplyWithBody};
 use crate::blocks::block_store::BlockStoreError;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
+use crate::common::reader::Overloaded;
 use crate::layouts::{LayoutSnapshot, LayoutsError};
 use crate::wire::DecodeError;
 
@@ -127,6 +128,8 @@ pub enum ReplicaError {
     #[error("this replica is not ready for the request")]
     Declined,
     #[error(transparent)]
+    Overloaded(#[from] Overloaded),
+    #[error(transparent)]
     Cells(#[from] CellsError),
     #[error(transparent)]
     Layouts(#[from] LayoutsError),
@@ -162,6 +165,7 @@ impl ReplicaError {
             | ReplicaError::OtherLayouts
             | ReplicaError::ScanRunning
             | ReplicaError::Declined
+            | ReplicaError::Overloaded(_)
             | ReplicaError::Resharded(_) => false,
         }
     }
@@ -170,6 +174,9 @@ impl ReplicaError {
     fn fault(&self, rows: &dyn Rows) -> Option<StorageFault> {
         if let ReplicaError::BlockStore(BlockStoreError::Blocks(error)) = self {
             return error.fault();
+        }
+        if let ReplicaError::Overloaded(_) = self {
+            return Some(StorageFault::Overloaded);
         }
         self.is_full().then(|| rows.fault()).flatten()
     }
@@ -184,6 +191,7 @@ impl ReplicaError {
             | ReplicaError::OtherLayouts
             | ReplicaError::ScanRunning
             | ReplicaError::Declined
+            | ReplicaError::Overloaded(_)
             | ReplicaError::Resharded(_) => false,
         }
     }
@@ -246,7 +254,10 @@ impl Replica {
         let reason = match rejection {
             ReplicaError::StaleView(refusal) => FencingRejection::Refused(*refusal),
             ReplicaError::OtherLayouts => FencingRejection::OtherLayouts,
-            ReplicaError::ScanRunning | ReplicaError::Declined | ReplicaError::Resharded(_) => return,
+            ReplicaError::ScanRunning
+            | ReplicaError::Declined
+            | ReplicaError::Resharded(_)
+            | ReplicaError::Overloaded(_) => return,
             ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::BlockStore(_) => return,
         };
         if let Some(recorder) = self.recorder().filter(|recorder| recorder.is_traced(key)) {
@@ -289,7 +300,7 @@ impl Replica {
             // Nothing is logged here, because the gossip about layouts logs the peer and the remedy.
             ReplicaError::OtherLayouts => CallReply::Failed,
             // The peer retries later.
-            ReplicaError::ScanRunning | ReplicaError::Declined => CallReply::Failed,
+            ReplicaError::ScanRunning | ReplicaError::Declined | ReplicaError::Overloaded(_) => CallReply::Failed,
             ReplicaError::Resharded(fence) => CallReply::Resharded {
                 bucket: fence.bucket,
                 shard: fence.shard,

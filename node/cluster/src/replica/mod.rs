@@ -22,6 +22,7 @@ mod page_slots;
 mod partitions;
 mod payload;
 mod presence;
+mod reading;
 mod references;
 pub(crate) mod relay;
 pub mod rows;
@@ -56,6 +57,7 @@ use crate::bandwidth::Bandwidth;
 use crate::blocks::block_store::BlockStore;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::common::limits::Limits;
+use crate::common::reader::RowReader;
 use crate::events::Queue;
 use crate::inventory::disks::DiskProbe;
 use crate::inventory::repair_state::RepairState;
@@ -91,6 +93,7 @@ pub struct Replica {
     /// The keys whose writes are delayed in favour of a read.
     pub(crate) held_keys: HeldKeys,
     page_slots: PageSlots,
+    reader: RowReader,
     pub shards: ShardState,
     pub block_store: BlockStore,
     repairs: RepairState,
@@ -135,6 +138,11 @@ impl Replica {
             change_count: AtomicU64::new(env.clock.wall_us()),
             block_store: BlockStore::new(env.clone(), rows.clone(), blocks),
             held_keys: HeldKeys::new(env.clone(), &limits),
+            reader: RowReader::new(
+                env.clone(),
+                rows.clone(),
+                Duration::from_millis(limits.request_deadline_ms),
+            ),
             env,
             layouts,
             cells: Cells::new(rows, Periods::of_age(limits.tombstone_age_us())).with_counters(has_counters),

@@ -452,7 +452,7 @@ fn conflict_error(id: &str, current: Option<&Accepted<Row>>) -> KeyError {
 fn change_failed(error: ClusterError, unknown_outcome: impl FnOnce(StoreError) -> KeyError) -> KeyError {
     match error {
         // Even if too many disks are full, the other replicas may have accepted the write.
-        ClusterError::Unknown | ClusterError::Full | ClusterError::Unwritable(_) => {
+        ClusterError::Unknown | ClusterError::Full | ClusterError::Unwritable(_) | ClusterError::Overloaded => {
             unknown_outcome(write_failed(error))
         }
         ClusterError::Unreached | ClusterError::Gated | ClusterError::Clock => write_failed(error).into(),

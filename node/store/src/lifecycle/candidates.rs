@@ -44,7 +44,7 @@ pub(super) enum Cursor {
 pub(super) type Step = (Vec<Candidate>, Option<Cursor>);
 
 /// Reads the next rows of one shard. The scan ends early if this node no longer stores them.
-pub(super) fn scan(
+pub(super) async fn scan(
     coordinator: &Coordinator,
     index: BucketIndex,
     rules: &Rules,
@@ -75,6 +75,7 @@ pub(super) fn scan(
     let page = replica
         .versions()
         .scan_versions(epoch, &range, below)
+        .await
         .map_err(internal_error)?
         .value;
     let mut candidates = Vec::new();

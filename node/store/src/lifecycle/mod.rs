@@ -164,7 +164,7 @@ impl LifecycleWorker {
                 };
                 let mut due_candidates;
                 let permit = self.coordinator.replica.disk_permit().await;
-                (due_candidates, next) = candidates::scan(&self.coordinator, index, &rules, cursor)?;
+                (due_candidates, next) = candidates::scan(&self.coordinator, index, &rules, cursor).await?;
                 drop(permit);
                 is_finished &= due_candidates.is_empty()
                     && rules.lifecycle == lifecycle

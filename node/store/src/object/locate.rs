@@ -1,5 +1,6 @@
 //! Finds the version of an object that a request addresses, in a bucket with or without versioning.
 
+use trellis_cluster::ClusterError;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectInfo, ObjectKey};
@@ -160,12 +161,13 @@ impl Objects {
         chosen_row: &mut Option<(Address, Stamp)>,
     ) -> Result<Option<FoundVersion>, StoreError> {
         let target = BucketIndex::of(object_ref.bucket).object(object_ref.key);
-        let to_store_error = |error| match self.coordinator.is_corrupt_here(&target) {
-            true => StoreError::Unavailable(
-                "the object is corrupt on this node, and no intact replica responded".to_owned(),
-            ),
-            false => read_failed(error),
-        };
+        let to_store_error =
+            |error| match error != ClusterError::Overloaded && self.coordinator.is_corrupt_here(&target) {
+                true => StoreError::Unavailable(
+                    "the object is corrupt on this node, and no intact replica responded".to_owned(),
+                ),
+                false => read_failed(error),
+            };
         let found = self
             .coordinator
             .read_row(&target, fetch)

@@ -101,6 +101,7 @@ impl From<ClusterError> for ClaimError {
             | ClusterError::Unknown
             | ClusterError::Full
             | ClusterError::Unwritable(_)
+            | ClusterError::Overloaded
             | ClusterError::Clock => ClaimError::Failed(write_failed(error)),
         }
     }

@@ -5,6 +5,7 @@ use trellis_spec::row::BlockReference;
 
 use super::BlockStore;
 use crate::common::keyspace::CellsError;
+use crate::common::reader::read;
 
 impl BlockStore {
     /// Stores `reference` if the row with its block and version is still corrupt.
@@ -14,9 +15,11 @@ impl BlockStore {
         reference: &BlockReference,
     ) -> Result<(), CellsError> {
         let _lock = self.inner.locks.lock(&reference.block.0).await;
-        if self.inner.references.is_corrupt(partition, reference) {
-            self.inner.references.refer(partition, reference)?;
-        }
-        Ok(())
+        let references = &self.inner.references;
+        let restore = || match references.is_corrupt(partition, reference) {
+            true => references.refer(partition, reference).map(drop),
+            false => Ok(()),
+        };
+        read(&*self.inner.rows, restore).await
     }
 }

@@ -59,7 +59,8 @@ impl ItemClient<'_> {
         });
         let (mut merged, mut bound) = (BTreeMap::new(), None);
         for result in join_all(scans).await {
-            let mut page = self.record_gate(result).ok_or(ClusterError::Unreached)?;
+            let error = result.rejections.of_range();
+            let mut page = self.record_gate(result).ok_or(error)?;
             merged.append(&mut page.counts);
             bound = bound.into_iter().chain(page.bound).min();
         }

@@ -166,8 +166,9 @@ impl ItemClient<'_> {
             })
         };
         let scan = (self.coordinator).exchange::<Scan<DirectedKey, Blob, NodeRules>>(place, (), call_for, None);
-        let page = self.record_gate(scan.await);
-        Ok(page.ok_or(ClusterError::Unreached)?)
+        let result = scan.await;
+        let error = result.rejections.of_range();
+        Ok(self.record_gate(result).ok_or(error)?)
     }
 
     /// Resolves the suspects of a page, and drops those that turn out to have no value.

@@ -21,6 +21,7 @@ use trellis_spec::hold::HoldId;
 use trellis_spec::layout::{Partition, Refusal, View};
 use trellis_spec::peer::{CallReply, Envelope};
 use trellis_spec::quorum::NodeId;
+use trellis_storage::StorageFault;
 
 use super::transfer::DeferredBytes;
 use crate::common::limits::Limits;
@@ -166,6 +167,7 @@ impl Calls {
         let Some(peer) = self.peer_of(node) else {
             return (CallReply::Failed, Bytes::new());
         };
+        let mut was_lost = false;
         loop {
             let call = match holding.filter(|_| self.network.version(peer) >= SINCE_HOLDS) {
                 Some(holding) => self.network.call_since(SINCE_HOLDS, peer, lane, holding.clone()),
@@ -174,9 +176,17 @@ impl Calls {
             match call.await {
                 Ok(reply) => {
                     budget::record_received(|| reply.size_bytes());
-                    return decode_reply(reply);
+                    let (reply, body) = decode_reply(reply);
+                    // A rejection for overload shows that nothing was stored only if no earlier copy was served.
+                    let is_inconclusive = was_lost
+                        && reply == CallReply::Failed
+                        && StorageFault::decode(&body) == Some(StorageFault::Overloaded);
+                    return (reply, if is_inconclusive { Bytes::new() } else { body });
                 }
-                Err(LinkError::NotConnected | LinkError::Lost) => self.env.clock.sleep(self.resend_delay).await,
+                Err(error @ (LinkError::NotConnected | LinkError::Lost)) => {
+                    was_lost |= error == LinkError::Lost;
+                    self.env.clock.sleep(self.resend_delay).await;
+                }
                 Err(error @ LinkError::TooLarge { .. }) => {
                     tracing::error!(%error, "cannot send a request to a peer");
                     return (CallReply::Failed, Bytes::new());

@@ -61,9 +61,18 @@ impl Rejections {
         }
     }
 
+    /// The error of a read of several rows or items that found no quorum.
+    pub(in crate::coordinator) fn of_range(self) -> ClusterError {
+        match self.fault == Some(StorageFault::Overloaded) {
+            true => ClusterError::Overloaded,
+            false => ClusterError::Unreached,
+        }
+    }
+
     /// The error of an attempt that has stored no value.
     pub(in crate::coordinator) fn or_unreached(self) -> ClusterError {
         match (self.fault, self.by_all) {
+            (Some(StorageFault::Overloaded), _) => ClusterError::Overloaded,
             (Some(fault), _) => ClusterError::Unwritable(fault),
             (None, true) => ClusterError::Full,
             (None, false) => ClusterError::Unreached,

@@ -128,10 +128,11 @@ impl Coordinator {
             listing.record_event(|run| run.events.push(ListingEvent::Asked(node)));
             let call = V::call(span, self.calls.supports(place.node_of(node), SINCE_SUMMARIES));
             let pending_reply = self.call_member(place, node, Lane::Control, call);
-            calls.push(async move { (node, pending_reply.await.0) });
+            calls.push(async move { (node, pending_reply.await) });
         }
-        let mut gate = Gate::Open;
-        while let Some((node, reply)) = calls.next().await {
+        let (mut gate, mut error) = (Gate::Open, ClusterError::Unreached);
+        while let Some((node, (reply, body))) = calls.next().await {
+            error = error.after_rejection(&body);
             if is_redirection(&reply)
                 && let Some(new_place) = self.redirect(place, &span.from, &reply).await
             {
@@ -153,7 +154,7 @@ impl Coordinator {
                 ListingStep::Overtaken => return Scan::Failed(ClusterError::Gated),
             }
         }
-        Scan::Failed(ClusterError::Unreached)
+        Scan::Failed(error)
     }
 
     /// Repairs every suspect by reading it, in concurrent batches.

@@ -222,15 +222,17 @@ impl Coordinator {
             let (mut calls, mut pages) = (FuturesUnordered::new(), Replies::new());
             for member in place.sets.members() {
                 let pending_reply = self.call_member(&place, member, Lane::Control, call.clone());
-                calls.push(async move { (member, pending_reply.await.0) });
+                calls.push(async move { (member, pending_reply.await) });
             }
             let end = place.key_end().filter(|end| end.starts_with(&range.prefix)).cloned();
+            let mut error = ClusterError::Unreached;
             loop {
-                let (member, reply) = tokio::select! {
+                let (member, (reply, body)) = tokio::select! {
                     biased;
-                    received = calls.next() => received.ok_or(ClusterError::Unreached)?,
-                    () = &mut deadline => return Err(ClusterError::Unreached),
+                    received = calls.next() => received.ok_or(error)?,
+                    () = &mut deadline => return Err(error),
                 };
+                error = error.after_rejection(&body);
                 if is_redirection(&reply)
                     && let Some(new_place) = self
                         .redirect(&place, &range.bucket.currents_from(&range.from), &reply)

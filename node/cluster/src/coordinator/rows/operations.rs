@@ -49,9 +49,22 @@ pub enum ClusterError {
     /// Too many replicas cannot write for another reason than lack of space. Nothing was acknowledged.
     #[error("too few replicas can write metadata: {0}")]
     Unwritable(StorageFault),
+    /// Too many replicas have rejected the request, because their disks are overloaded. Nothing was acknowledged.
+    #[error("too many disks are overloaded")]
+    Overloaded,
     /// The other nodes contradict this node's clock. Nothing was written.
     #[error("this node's clock is out of sync with its peers")]
     Clock,
+}
+
+impl ClusterError {
+    /// The error of an operation without a quorum, after a replica has sent this body instead of a result.
+    pub(crate) fn after_rejection(self, body: &[u8]) -> Self {
+        match StorageFault::decode(body) == Some(StorageFault::Overloaded) {
+            true => ClusterError::Overloaded,
+            false => self,
+        }
+    }
 }
 
 /// The result of a read.

@@ -33,7 +33,9 @@ impl Driver<'_> {
             return Some(match result.err()? {
                 ClusterError::Gated => Step::Done(KeyOutcome::Gated),
                 // A repair changes nothing that clients can observe.
-                ClusterError::Unknown | ClusterError::Unreached => self.operation.on(Input::Deadline),
+                ClusterError::Unknown | ClusterError::Unreached | ClusterError::Overloaded => {
+                    self.operation.on(Input::Deadline)
+                }
                 error @ (ClusterError::Full | ClusterError::Unwritable(_) | ClusterError::Clock) => {
                     self.failure = Some(error);
                     self.operation.on(Input::Deadline)

@@ -76,7 +76,7 @@ impl Cells {
     }
 
     /// Locks a partition for reading. Readers also see a row and its gate consistently, but do not wait for each
-    /// other's I/O.
+    /// other.
     pub(super) fn lock_shared(&self, partition: Partition) -> SharedGuard<'_, PartitionState> {
         self.partitions.lock_shared(partition)
     }

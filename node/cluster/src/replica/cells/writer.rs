@@ -8,7 +8,6 @@
 //! partition.
 
 use std::collections::BTreeMap;
-use std::sync::RwLockWriteGuard;
 
 use bytes::Bytes;
 use trellis_env::tags::table::{DISAGREEMENTS, FLOORS, HEADS, INLINE_BODIES, TALLIES};
@@ -18,14 +17,14 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Cell, Fetch};
 use trellis_spec::row::{BlockName, BucketId, Row, RowKey, VersionedKey};
 use trellis_spec::stamp::Stamp;
-use trellis_storage::{Batch, Change, Position, SpaceClass, Versioned, corrupt_key};
+use trellis_storage::{Batch, Change, Position, SpaceClass, Versioned, cold, corrupt_key};
 
 use super::counters::EpochCounters;
 use super::object_counts::{ObjectCounts, ShadowChanges};
 use super::totals::{EpochTotals, RowSum};
 use super::{Cells, has_separate_body, live_mut};
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
-use crate::common::running_total::ScanProgress;
+use crate::common::running_total::{ExclusiveGuard, ScanProgress};
 use crate::replica::items::tables::ITEM_TABLES;
 use crate::replica::rows::corrupt::Ceilings;
 use crate::replica::rows::tombstone_runs::RunCache;
@@ -34,12 +33,12 @@ use crate::replica::versions::keys::mark_of;
 use crate::wire::{encode, format_for};
 
 /// The number of rows in one step of a scan, which bounds the delay for clients.
-pub(in crate::replica) const SCAN_STEP_ROWS: usize = 100;
+const SCAN_STEP_ROWS: usize = 100;
 
 /// The in-memory state of the epochs under one lock. Large values are boxed, because there is usually one epoch and a
 /// map node has space for eleven.
 #[derive(Debug, Default)]
-pub struct PartitionState {
+pub(crate) struct PartitionState {
     /// The running totals of the epochs whose scan has started.
     totals: BTreeMap<PartitionEpoch, Box<EpochTotals>>,
     /// The usage counters, loaded on demand; `None` for an epoch whose rows have not been counted.
@@ -83,11 +82,11 @@ impl<'a> Mark<'a> {
 /// Exclusive access to the rows of a partition.
 pub struct Writer<'a> {
     pub(in crate::replica) cells: &'a Cells,
-    pub(in crate::replica) state: RwLockWriteGuard<'a, PartitionState>,
+    pub(in crate::replica) state: ExclusiveGuard<'a, PartitionState>,
 }
 
 impl<'a> Writer<'a> {
-    pub fn new(cells: &'a Cells, state: RwLockWriteGuard<'a, PartitionState>) -> Self {
+    pub(super) fn new(cells: &'a Cells, state: ExclusiveGuard<'a, PartitionState>) -> Self {
         Writer { cells, state }
     }
 
@@ -366,6 +365,9 @@ impl<'a> Writer<'a> {
     /// Advances the scan that computes or verifies an epoch's totals by one step.
     pub fn advance_scan(&mut self, epoch: PartitionEpoch, now_us: u64) -> Result<ScanProgress, CellsError> {
         let (cells, periods) = (self.cells, self.cells.periods);
+        // The last step cannot be repeated, so the counters that it needs are loaded first. It reports their errors.
+        let _ = self.counters(epoch, &[]);
+        cold::check()?;
         let totals = self.state.totals.entry(epoch).or_default();
         let rows = cells.scan(epoch, totals.next(), None, SCAN_STEP_ROWS, usize::MAX)?;
         let shadowed = cells.shadowed_among(epoch, &rows.value.cells, |key| totals.may_have_counterpart(key))?;

@@ -9,13 +9,14 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{BUCKET_ITEM_SUMS, PARTITION_KEY_SUMS};
 use trellis_spec::causal::{self, Dot, ItemChange, ItemRows, Offer, Request, Value};
 use trellis_spec::gate::Gate;
 use trellis_spec::row::{Blob, RowKey};
 use trellis_spec::trace::items::ReplicaEvent;
-use trellis_storage::{Batch, Change, SpaceClass};
+use trellis_storage::{Batch, Change, SpaceClass, cold};
 
 use super::ItemReplica;
 use super::sums::{Sums, digest};
@@ -68,8 +69,8 @@ pub struct AuditStep {
 
 impl ItemReplica<'_> {
     /// Audits the next page. `restart` abandons the audit in progress.
-    pub fn audit_items(&self, context: RequestContext, restart: bool) -> Result<AuditStep, ReplicaError> {
-        self.writing_items(context, |writer| {
+    pub async fn audit_items(&self, context: RequestContext, restart: bool) -> Result<AuditStep, ReplicaError> {
+        self.update_items(context, |writer| {
             if restart {
                 writer.state.audit = Audit::default();
             }
@@ -77,18 +78,20 @@ impl ItemReplica<'_> {
             if step.as_ref().is_ok_and(|step| step.found_damage) {
                 writer.state.needs_sync = true;
             }
+            cold::check()?;
             step.inspect_err(|_| writer.state.audit = Audit::default())
         })
+        .await
     }
 
     /// Repairs the missing and corrupt value rows of an item, given the values that a quorum has.
-    pub(crate) fn restore_values(
+    pub(crate) async fn restore_values(
         &self,
         context: RequestContext,
         key: &RowKey,
         values: Vec<Value<Blob>>,
     ) -> Result<(), ReplicaError> {
-        self.writing_items(context, |writer| {
+        self.update_items(context, |writer| {
             let mut rows = writer.tables.rows_of(key)?;
             writer.tables.load_values(key, &mut rows, |_| true)?;
             let mut unrecoverable = Vec::new();
@@ -101,21 +104,29 @@ impl ItemReplica<'_> {
                     unrecoverable.push(*dot);
                 }
             }
-            writer.offer(key, &rows, values, false)?;
+            writer.tables.preload(key);
+            cold::stop_retrying()?;
+            writer.offer(key, &rows, values.clone(), false)?;
             writer.remove_lost_values(key, &unrecoverable)
         })
+        .await
     }
 
     /// Replaces a corrupt row of the vector from the copy in memory. Anti-entropy repair restores any dots that this
     /// copy lacks.
-    pub(crate) fn restore_vector(&self, context: RequestContext, physical_key: &[u8]) -> Result<(), ReplicaError> {
-        self.writing_items(context, |writer| {
+    pub(crate) async fn restore_vector(
+        &self,
+        context: RequestContext,
+        physical_key: &[u8],
+    ) -> Result<(), ReplicaError> {
+        self.update_items(context, |writer| {
             writer.rewrite_vector()?;
             match writer.tables.rows.get(physical_key) {
                 Ok(_) => Ok(()),
                 Err(_) => writer.apply_in_chunks(&[(physical_key.to_vec().into(), Change::Remove)]),
             }
         })
+        .await
     }
 }
 
@@ -123,6 +134,15 @@ impl ItemWriter<'_> {
     fn audit_page(&mut self) -> Result<AuditStep, CellsError> {
         let (from, mut step) = (self.state.audit.next.clone(), AuditStep::default());
         let mut page = self.tables.page(&from, None, STEP_ITEMS)?.value;
+        // Counting the page cannot be repeated, so the sums that it is compared with are loaded first.
+        let next = page.next.as_deref();
+        self.stored_sums(
+            PARTITION_KEY_SUMS,
+            partition_prefix_of(&from),
+            next.map(partition_prefix_of),
+        )?;
+        self.stored_sums(BUCKET_ITEM_SUMS, bucket_prefix_of(&from), next.map(bucket_prefix_of))?;
+        cold::stop_retrying()?;
         for (key, loaded) in &page.items {
             if loaded.is_corrupt || !loaded.rows.lost().is_empty() {
                 self.rebuild(key, loaded)?;
@@ -163,15 +183,19 @@ impl ItemWriter<'_> {
         Ok(step)
     }
 
+    fn stored_sums(&self, table: u8, from: &[u8], to: Option<&[u8]>) -> Result<Vec<(Bytes, Bytes)>, CellsError> {
+        let (start, end) = self.tables.bounds(table, from, to);
+        Ok(self.tables.rows.scan(&start, &end, usize::MAX)?.value)
+    }
+
     /// Compares the stored sums of the prefixes that the audit has read completely, and returns the corrections.
     fn wrong_sums(&mut self, table: u8, from: &[u8], to: Option<&[u8]>) -> Result<Batch, CellsError> {
         let is_complete =
             |(sums_table, prefix): &(u8, RowKey), _: &mut Sums| *sums_table == table && to != Some(prefix);
         let counted = self.state.audit.sums.extract_if(.., is_complete);
         let mut counted: BTreeMap<RowKey, Sums> = counted.map(|((_, prefix), sums)| (prefix, sums)).collect();
-        let (start, end) = self.tables.bounds(table, from, to);
         let mut changes = Batch::new();
-        for (key, row) in self.tables.rows.scan(&start, &end, usize::MAX)?.value {
+        for (key, row) in self.stored_sums(table, from, to)? {
             let sums = counted.remove(&key[PREFIX_BYTES..]).unwrap_or_default();
             if decode(&row) != Ok(sums) {
                 changes.push((key, sums_row(sums)));

@@ -35,7 +35,7 @@ use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
 use trellis_spec::row::{Address, Blob, BucketId, RowKey};
 use trellis_spec::trace::items::{Redact, ReplicaEvent, Rule};
-use trellis_storage::{Position, SpaceClass, Versioned};
+use trellis_storage::{Position, SpaceClass, Versioned, cold};
 
 use super::fencing::{ReplicaError, RequestContext};
 use super::{Replica, ReplyWithBody};
@@ -45,7 +45,7 @@ use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::common::running_total::PartitionLocks;
 use crate::wire::{decode, encode, encoded_bytes};
 use change_logs::ChangeLogs;
-use message::{ItemCall, ItemMessage, ItemReply, ItemResponse};
+use message::{ItemCall, ItemMessage, ItemReply, ItemResponse, ScanRequest};
 use sums::Sums;
 use tables::Tables;
 use watches::{WatchId, Watched, Watches};
@@ -185,19 +185,26 @@ impl ItemReplica<'_> {
         call: &ItemCall,
         watch: Option<WatchId>,
     ) -> Result<Served, ReplicaError> {
-        Ok(match call {
-            ItemCall::Item(key, request @ Request::Read(_)) => self.read_item(context, key, request)?,
-            ItemCall::Item(key, request) => {
-                self.replica.cells.ready().await?;
-                self.change_item(context, key, request, watch)?
+        let limit = match call {
+            ItemCall::WatchRange(range, marker) => {
+                return Box::pin(self.watch_range(context, range, marker, watch)).await;
             }
-            ItemCall::Scan(request) => self.scan_items(context, request)?,
-            ItemCall::WatchRange(range, marker) => Box::pin(self.watch_range(context, range, marker, watch)).await?,
-            ItemCall::Index(range, limit) => self.scan_index(context, range, *limit)?,
-            ItemCall::Occupancy(bucket) => self.occupancy(context, *bucket)?,
-            ItemCall::Summary => self.summarize_items(context)?,
-            ItemCall::Pull(request) => self.export_items(context, request)?,
-        })
+            ItemCall::Item(_, Request::Read(_)) | ItemCall::Occupancy(_) | ItemCall::Summary => 0,
+            ItemCall::Item(..) => self.replica.cells.ready().await.map(|()| 0)?,
+            ItemCall::Scan(ScanRequest { limit, .. }) | ItemCall::Index(_, limit) => self.replica.pull_limit(*limit),
+            ItemCall::Pull(_) => pull::PAGE_ITEMS,
+        };
+        let execute = |limit| match call {
+            ItemCall::Item(key, request @ Request::Read(_)) => self.read_item(context, key, request),
+            ItemCall::Item(key, request) => self.change_item(context, key, request, watch),
+            ItemCall::Scan(request) => self.scan_items(context, request, limit),
+            ItemCall::Index(range, _) => self.scan_index(context, range, limit),
+            ItemCall::Occupancy(bucket) => self.occupancy(context, *bucket),
+            ItemCall::Summary => self.summarize_items(context),
+            ItemCall::Pull(request) => self.export_items(context, request, limit),
+            ItemCall::WatchRange(..) => unreachable!("it was served above"),
+        };
+        self.replica.serve_page(limit, execute).await
     }
 
     /// The sums of a bucket's items in one partition.
@@ -245,6 +252,7 @@ impl ItemReplica<'_> {
             );
             let mut rows = writer.tables.rows_of(key)?;
             (writer.tables).load_values(key, &mut rows, |dot| request.needs_bytes(me, dot))?;
+            cold::check()?;
             let mut digests = ContentDigests::new();
             if let Request::Write(value) = request {
                 if writer.state.rejected_writes.rejects(value) && !writer.state.replica.vector().contains(value.dot) {
@@ -312,6 +320,15 @@ impl ItemReplica<'_> {
     ) -> Result<T, ReplicaError> {
         let _shared = self.replica.items.partitions.lock_shared(context.partition);
         Ok(work(self.tables(PartitionEpoch::of(&self.replica.admit(context)?)))?)
+    }
+
+    /// Like [`Self::writing_items`], for background work. `work` runs again if its data has to be loaded.
+    async fn update_items<T>(
+        &self,
+        context: RequestContext,
+        mut work: impl FnMut(&mut ItemWriter<'_>) -> Result<T, CellsError>,
+    ) -> Result<T, ReplicaError> {
+        self.replica.read(|| self.writing_items(context, &mut work)).await
     }
 
     /// Admits a request, and runs `work` with exclusive access to the partition's items.

@@ -14,7 +14,7 @@ use trellis_spec::causal::{ItemRows, VersionVector};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::row::{Blob, RowKey};
 use trellis_spec::trace::items::{Redact, Rule};
-use trellis_storage::{SpaceClass, Versioned};
+use trellis_storage::{SpaceClass, Versioned, cold};
 
 use super::message::{ItemReply, PullRequest, PulledItems, SourceState};
 use super::tables::{LoadedItem, LoadedPage, Tables};
@@ -23,9 +23,10 @@ use super::{ItemReplica, Served};
 use crate::common::amount::Amount;
 use crate::common::keyspace::CellsError;
 use crate::replica::fencing::{ReplicaError, RequestContext};
+use crate::wire::SINCE_ITEMS;
 
 /// The maximum number of items in a page. Requests to the partition wait while a page is read or joined.
-const PAGE_ITEMS: usize = 500;
+pub(super) const PAGE_ITEMS: usize = 500;
 /// An upper bound for the encoded size of a dot or an entry without its dots.
 const DOT_MAX_BYTES: usize = 20;
 
@@ -55,9 +56,14 @@ impl ItemReplica<'_> {
         })
     }
 
-    pub(super) fn export_items(&self, context: RequestContext, request: &PullRequest) -> Result<Served, ReplicaError> {
+    pub(super) fn export_items(
+        &self,
+        context: RequestContext,
+        request: &PullRequest,
+        limit: usize,
+    ) -> Result<Served, ReplicaError> {
         let mut pulled = self.reading_items(context, |tables| {
-            export(tables, request, self.replica.limits.scan_max_bytes)
+            export(tables, request, limit, self.replica.limits.scan_max_bytes)
         })?;
         self.writing_items(context, |writer| {
             writer.state.pulled_at = Some(self.replica.env.clock.monotonic());
@@ -67,10 +73,15 @@ impl ItemReplica<'_> {
     }
 
     /// Whether this replica has received every write that the source has.
-    pub(crate) fn has_writes_of(&self, context: RequestContext, source: &SourceState) -> Result<bool, ReplicaError> {
-        self.writing_items(context, |writer| {
+    pub(crate) async fn has_writes_of(
+        &self,
+        context: RequestContext,
+        source: &SourceState,
+    ) -> Result<bool, ReplicaError> {
+        self.update_items(context, |writer| {
             Ok(writer.state.replica.vector().contains_all(source.summary.vector()))
         })
+        .await
     }
 
     /// The writes that this replica has received; `None` if its items must be compared regardless.
@@ -86,62 +97,83 @@ impl ItemReplica<'_> {
 
     /// Sets whether anti-entropy must compare the items even if the vectors show nothing missing. Returns the previous
     /// setting.
-    pub(crate) fn set_items_need_sync(&self, context: RequestContext, needs_sync: bool) -> Result<bool, ReplicaError> {
-        self.writing_items(context, |writer| {
+    pub(crate) async fn set_items_need_sync(
+        &self,
+        context: RequestContext,
+        needs_sync: bool,
+    ) -> Result<bool, ReplicaError> {
+        self.update_items(context, |writer| {
             Ok(std::mem::replace(&mut writer.state.needs_sync, needs_sync))
         })
+        .await
     }
 
     /// Starts a sync from a quorum of `sets`, and returns the ID of its summaries.
-    pub(crate) fn start_item_sync(&self, context: RequestContext, sets: ReplicaSets) -> Result<u64, ReplicaError> {
-        self.writing_items(context, |writer| Ok(writer.state.replica.start_sync(sets)))
+    pub(crate) async fn start_item_sync(
+        &self,
+        context: RequestContext,
+        sets: ReplicaSets,
+    ) -> Result<u64, ReplicaError> {
+        self.update_items(context, |writer| Ok(writer.state.replica.start_sync(sets.clone())))
+            .await
     }
 
     /// Handles a source's summary.
-    pub(crate) fn import_summary(
+    pub(crate) async fn import_summary(
         &self,
         context: RequestContext,
         (id, from): (u64, NodeId),
         source: SourceState,
     ) -> Result<SyncStep<RowKey>, ReplicaError> {
-        self.writing_items(context, |writer| {
+        self.update_items(context, |writer| {
             let own_state = writer.source_state()?;
+            cold::stop_retrying()?;
             // A source without rows or dots adds nothing and removes nothing.
             let is_blank = source.digest == 0 && source.summary.vector().is_empty();
             let is_me = from == self.replica.layouts.now().peer.me;
             let has_differences = !is_me && !is_blank && source.digest != own_state.digest;
-            let summary = if is_me { own_state.summary } else { source.summary };
+            let summary = if is_me {
+                own_state.summary
+            } else {
+                source.summary.clone()
+            };
             let page = summary.page_without_differences();
             match writer.state.replica.on_summary(id, from, summary) {
                 SyncStep::Send(id, _) if !has_differences => Ok(writer.join((id, from), &page, &BTreeMap::new())?.0),
                 step @ (SyncStep::Send(..) | SyncStep::Wait | SyncStep::Done) => Ok(step),
             }
         })
+        .await
     }
 
     /// Reads the page of this replica's items that starts at `from`.
-    pub(crate) fn snapshot_items(&self, context: RequestContext, from: RowKey) -> Result<Snapshot, ReplicaError> {
-        let page = self
-            .reading_items(context, |tables| tables.page(&from, None, PAGE_ITEMS))?
-            .value;
+    pub(crate) async fn snapshot_items(&self, context: RequestContext, from: RowKey) -> Result<Snapshot, ReplicaError> {
+        let read_page = || self.reading_items(context, |tables| tables.page(&from, None, PAGE_ITEMS));
+        let page = self.replica.read(read_page).await?.value;
         Ok(Snapshot { from, page })
     }
 
     /// Joins the response to a snapshot's request. Also returns the amount that was copied.
-    pub(crate) fn import_page(
+    pub(crate) async fn import_page(
         &self,
         context: RequestContext,
         source: (u64, NodeId),
         snapshot: &Snapshot,
         PulledItems { mut page, omitted }: PulledItems,
     ) -> Result<(SyncStep<RowKey>, Amount), ReplicaError> {
-        self.writing_items(context, |writer| {
+        self.update_items(context, |writer| {
             let (mut own_items, mut next) = (BTreeMap::new(), Some(snapshot.from.clone()));
             while let Some(from) = next {
                 let mut loaded = writer.tables.page(&from, page.bound.as_deref(), PAGE_ITEMS)?.value;
                 own_items.append(&mut loaded.items);
                 next = loaded.next;
             }
+            // Joining advances the sync, so it cannot be repeated.
+            (page.rows.keys().chain(own_items.keys())).for_each(|key| writer.tables.preload(key));
+            if !page.rows.is_empty() {
+                writer.tables.rows.enter_format(SINCE_ITEMS)?;
+            }
+            cold::stop_retrying()?;
             for (key, earlier) in &snapshot.page.items {
                 let Some(digest) = earlier.digest().filter(|digest| omitted.binary_search(digest).is_ok()) else {
                     continue;
@@ -158,11 +190,12 @@ impl ItemReplica<'_> {
             let own_items = own_items.into_iter().map(|(key, loaded)| (key, loaded.rows)).collect();
             writer.join(source, &page, &own_items)
         })
+        .await
     }
 
     /// Waits until everything that was imported is durable.
     pub(crate) async fn items_durable(&self, context: RequestContext) -> Result<(), ReplicaError> {
-        let written_at = self.writing_items(context, |writer| Ok(writer.state.written_at))?;
+        let written_at = self.update_items(context, |writer| Ok(writer.state.written_at)).await?;
         self.replica.durable(written_at).await
     }
 }
@@ -213,8 +246,13 @@ impl ItemWriter<'_> {
 }
 
 /// Reads a page of about `max_bytes`, without its generation.
-fn export(tables: Tables<'_>, request: &PullRequest, max_bytes: usize) -> Result<PulledItems, CellsError> {
-    let LoadedPage { items, next } = tables.page(&request.from, request.to.as_deref(), PAGE_ITEMS)?.value;
+fn export(
+    tables: Tables<'_>,
+    request: &PullRequest,
+    limit: usize,
+    max_bytes: usize,
+) -> Result<PulledItems, CellsError> {
+    let LoadedPage { items, next } = tables.page(&request.from, request.to.as_deref(), limit)?.value;
     let mut page = SourcePage {
         rows: BTreeMap::new(),
         bound: next.or_else(|| request.to.clone()),

@@ -17,6 +17,7 @@ use super::message::{ItemReply, ScanRequest};
 use super::sums::Sums;
 use super::tables::{StoredItem, Tables};
 use super::watches::{WatchId, Watched};
+use super::writer::ItemWriter;
 use super::{ItemReplica, Served};
 use crate::common::item_keys::{DirectedKey, ItemRange, bucket_in};
 use crate::common::keyspace::CellsError;
@@ -28,8 +29,13 @@ const PAGE_DELAY: Duration = Duration::from_millis(1);
 
 impl ItemReplica<'_> {
     /// Reads a page of a range. For a range poll, it reads only the changed items if the partition's log has them all.
-    pub(super) fn scan_items(&self, context: RequestContext, request: &ScanRequest) -> Result<Served, ReplicaError> {
-        let (range, limit) = (&request.range, self.replica.pull_limit(request.limit));
+    pub(super) fn scan_items(
+        &self,
+        context: RequestContext,
+        request: &ScanRequest,
+        limit: usize,
+    ) -> Result<Served, ReplicaError> {
+        let range = &request.range;
         let (mut vector, mut vector_at) = (VersionVector::default(), Position::default());
         if let Some(since) = &request.since {
             let from_log = self.writing_items(context, |writer| {
@@ -107,9 +113,8 @@ impl ItemReplica<'_> {
         &self,
         context: RequestContext,
         range: &ItemRange,
-        limit: u32,
+        limit: usize,
     ) -> Result<Served, ReplicaError> {
-        let limit = self.replica.pull_limit(limit);
         self.reading_items(context, |tables| {
             let Versioned { mut value, written_at } = tables.directed(PARTITION_KEY_SUMS, range, limit + 1)?;
             let bound = value.split_off(limit.min(value.len())).pop();
@@ -130,13 +135,17 @@ impl ItemReplica<'_> {
         marker: &Marker,
         watch: Option<WatchId>,
     ) -> Result<Served, ReplicaError> {
-        let (mut watching, is_covered) = self.writing_items(context, |writer| {
+        let register = |writer: &mut ItemWriter<'_>| -> Result<_, CellsError> {
             let nonce = watch.map(|id| self.watch(id, context, Watched::Range(Box::new(range.clone()))));
             let reply = nonce.map_or(ItemReply::Range(RangeReport::Watching), ItemReply::Watching);
             let gate = self.item_gate(writer.tables, bucket_in(&range.parent))?;
             let served = Served::new(reply, &gate, writer.state.written_at);
             Ok((served, marker.covers(writer.state.replica.vector())))
-        })?;
+        };
+        let (mut watching, is_covered) = self
+            .replica
+            .serve_read(|| self.writing_items(context, register))
+            .await?;
         if is_covered {
             return Ok(watching);
         }
@@ -147,7 +156,11 @@ impl ItemReplica<'_> {
             since: Some(marker.clone()),
         };
         loop {
-            let served = self.scan_items(context, &request)?;
+            let scan = |limit| self.scan_items(context, &request, limit);
+            let served = self
+                .replica
+                .serve_page(self.replica.pull_limit(request.limit), scan)
+                .await?;
             watching.written_at = watching.written_at.max(served.written_at);
             let ItemReply::Scanned(Scanned { mut items, bound, .. }) = served.reply else {
                 return Ok(watching);

@@ -14,8 +14,9 @@ use trellis_spec::trace::items::{ReplicaEvent, Rule};
 use trellis_storage::SpaceClass;
 
 use super::ItemReplica;
-use super::tables::LoadedPage;
+use super::tables::{LoadedPage, Tables};
 use crate::common::item_keys::bucket_in;
+use crate::common::keyspace::CellsError;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 
 /// The number of items in one step.
@@ -39,14 +40,14 @@ pub(crate) struct SweepPage {
 
 impl ItemReplica<'_> {
     /// Finds the candidates in the page that starts at `from`, and prunes its early dots.
-    pub(crate) fn sweep_items(
+    pub(crate) async fn sweep_items(
         &self,
         context: RequestContext,
         from: &[u8],
         before_ms: u64,
     ) -> Result<SweepPage, ReplicaError> {
-        let (mut page, mut with_early_dots) = (SweepPage::default(), Vec::new());
-        self.reading_items(context, |tables| {
+        let find_candidates = |tables: Tables<'_>| -> Result<_, CellsError> {
+            let (mut page, mut with_early_dots) = (SweepPage::default(), Vec::new());
             let LoadedPage { items, next } = tables.page(from, None, STEP_ITEMS)?.value;
             page.next = next;
             let mut last_gate = None;
@@ -73,10 +74,14 @@ impl ItemReplica<'_> {
                     with_early_dots.push(key);
                 }
             }
-            Ok(())
-        })?;
+            Ok((page, with_early_dots))
+        };
+        let (page, with_early_dots) = self
+            .replica
+            .read(|| self.reading_items(context, find_candidates))
+            .await?;
         for key in with_early_dots {
-            self.prune_item(context, &key)?;
+            self.replica.read(|| self.prune_item(context, &key)).await?;
         }
         Ok(page)
     }
@@ -95,7 +100,7 @@ impl ItemReplica<'_> {
     }
 
     /// Removes these items if their bucket, whose state a quorum has reported, is deleted.
-    pub(crate) fn discard_items(
+    pub(crate) async fn discard_items(
         &self,
         context: RequestContext,
         keys: &[RowKey],
@@ -104,8 +109,8 @@ impl ItemReplica<'_> {
         if !contents_are_dead::<NodeRules>(state) {
             return Ok(());
         }
-        keys.iter().try_for_each(|key| {
-            self.writing_items(context, |writer| {
+        for key in keys {
+            self.update_items(context, |writer| {
                 let delete = writer.tables.rows_of(key)?.values.into_keys().collect();
                 let (item, put) = Default::default();
                 let items = vec![(key.clone(), ItemChange { item, put, delete })];
@@ -118,6 +123,8 @@ impl ItemReplica<'_> {
                     SpaceClass::Upkeep,
                 )
             })
-        })
+            .await?;
+        }
+        Ok(())
     }
 }

@@ -19,7 +19,7 @@ use trellis_env::tags::table::{BUCKET_ITEM_SUMS, ITEM_VALUES, ITEM_VECTORS, ITEM
 use trellis_spec::causal::{self, ContentDigests, Dot, Entry, Item, ItemRows, Run, Value, ValueRow};
 use trellis_spec::row::{Blob, RowKey};
 use trellis_spec::stamp::Incarnation;
-use trellis_storage::{Rows, RowsError, Versioned, start_of_last};
+use trellis_storage::{Rows, RowsError, Versioned, cold, start_of_last};
 
 use super::sums::{Sums, digest};
 use crate::common::item_keys::ItemRange;
@@ -114,16 +114,22 @@ impl Tables<'_> {
     pub(super) fn item_rows(self, keys: &[RowKey]) -> Result<Vec<(Bytes, Bytes)>, CellsError> {
         let mut rows = Vec::new();
         for key in keys {
-            let row = self.rows.get(&self.key(ITEMS, key))?.value;
+            let row = match self.rows.get(&self.key(ITEMS, key)) {
+                // The remaining rows are visited too, so that one attempt finds all misses.
+                Err(_) if cold::has_missed() => None,
+                row => row?.value,
+            };
             rows.extend(row.map(|row| (Bytes::copy_from_slice(key), row)));
         }
         Ok(rows)
     }
 
-    /// Reads a value row. Returns `None` if it is missing or corrupt.
+    /// Reads a value row. Returns `None` if it is missing or corrupt, and also if the attempt has [missed](cold), so
+    /// that one attempt finds the misses of all values.
     pub(super) fn value(self, item: &[u8], dot: Dot) -> Result<Option<StoredValue>, CellsError> {
         match self.rows.get(&self.value_key(item, dot)) {
             Err(RowsError::Corrupt) => Ok(None),
+            Err(_) if cold::has_missed() => Ok(None),
             result => Ok(result?.value.and_then(|row| decode(&row).ok())),
         }
     }
@@ -262,6 +268,14 @@ impl Tables<'_> {
         let Versioned { value, written_at } = self.rows.get(&self.key(table, prefix))?;
         let value = value.as_deref().map(decode).transpose()?.unwrap_or_default();
         Ok(Versioned { value, written_at })
+    }
+
+    /// Reads the rows that a change of this item needs, so that they are cached. The change reports any errors.
+    pub(super) fn preload(self, item: &[u8]) {
+        let _ = self.item(item);
+        for (table, prefix, _) in Sums::default().shares(item) {
+            let _ = self.sums(table, prefix);
+        }
     }
 
     /// The sums of all buckets. Fails if those of one are corrupt.

@@ -20,7 +20,7 @@ use trellis_spec::register::corrupt::{raised_ceiling, restores};
 use trellis_spec::register::{Accepted, Cell, Fetch};
 use trellis_spec::row::{Blob, BlockName, Row, RowKey};
 use trellis_spec::stamp::Stamp;
-use trellis_storage::{Batch, Change, RowsError, SpaceClass, corrupt_key};
+use trellis_storage::{Batch, Change, RowsError, SpaceClass, cold, corrupt_key};
 
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, epoch_of, physical};
 use crate::replica::Replica;
@@ -127,6 +127,8 @@ impl Writer<'_> {
 
     /// Cleans up after a corrupt head was replaced: its body is unknown, and so is its share in digests and usage.
     pub(in crate::replica) fn clean_up_corrupt(&mut self, epoch: PartitionEpoch, key: &[u8]) -> Result<(), CellsError> {
+        // Another attempt would find the head intact, and skip this.
+        cold::stop_retrying()?;
         self.discard_totals(epoch);
         if !has_separate_body(&self.cells.load(epoch, key, Fetch::Head)?.value) {
             let body = (physical(INLINE_BODIES, epoch, key), Change::Remove);
@@ -200,6 +202,7 @@ impl RowRepair<'_> {
         if self.replica.cells.rows.get(physical_key).is_ok() {
             return Ok(Corrupt::Resolved);
         }
+        cold::check()?;
         let now_us = self.replica.now_us().max(self.replica.greatest_us());
         let change = match (table, epoch_of(physical_key)) {
             (CEILINGS, _) => {

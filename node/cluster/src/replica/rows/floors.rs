@@ -89,7 +89,7 @@ impl RowReplica<'_> {
     /// partition, so its gates and fences must already be durable.
     pub(crate) async fn raise_floor(&self, context: RequestContext, floor: Stamp) -> Result<(), ReplicaError> {
         self.replica.cells().ready().await?;
-        let position = self.raise_floor_locked(context, floor)?;
+        let position = self.replica.read(|| self.raise_floor_locked(context, floor)).await?;
         self.replica.durable(position).await
     }
 
@@ -117,7 +117,7 @@ impl RowReplica<'_> {
         }
         let (mut stamps, mut position) = (Vec::with_capacity(keys.len()), Position::default());
         for chunk in keys.chunks(ROWS_UNDER_LOCK) {
-            let Some(reported) = self.report_chunk(context, chunk)? else {
+            let Some(reported) = self.replica.serve_read(|| self.report_chunk(context, chunk)).await? else {
                 return Ok(CallReply::Failed);
             };
             stamps.extend(reported.value);
@@ -165,7 +165,7 @@ impl RowReplica<'_> {
         }
         let (mut count, mut position) = (0, Position::default());
         for chunk in tombstones.chunks(ROWS_UNDER_LOCK) {
-            let (purged, written_at) = self.purge_chunk(context, chunk)?;
+            let (purged, written_at) = self.replica.serve_read(|| self.purge_chunk(context, chunk)).await?;
             (count, position) = (count + purged, position.max(written_at));
         }
         self.replica.durable(position).await?;

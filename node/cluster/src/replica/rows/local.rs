@@ -57,16 +57,27 @@ impl RowReplica<'_> {
                 Ok(reply)
             }
             Request::Confirm { key, ballot } => {
-                let mut rows = self.replica.cells.lock(context.partition);
-                let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
-                rows.state.ledgers.entry(epoch).or_default().confirm(key, ballot);
-                Ok(CallReply::Local(Response::Confirmed))
+                let confirm = || {
+                    let mut rows = self.replica.cells.lock(context.partition);
+                    let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
+                    rows.state
+                        .ledgers
+                        .entry(epoch)
+                        .or_default()
+                        .confirm(key.clone(), ballot);
+                    Ok(CallReply::Local(Response::Confirmed))
+                };
+                self.replica.serve_read(confirm).await
             }
         }
     }
 
     /// Records the start of a comparison in the ledger. Returns `None` for a partition of blocks, which has no ledger.
-    pub(crate) fn start_comparison(&self, partition: Partition) -> Option<StartedComparison> {
+    pub(crate) async fn start_comparison(&self, partition: Partition) -> Option<StartedComparison> {
+        self.replica.read(|| self.start_comparison_locked(partition)).await
+    }
+
+    fn start_comparison_locked(&self, partition: Partition) -> Option<StartedComparison> {
         let mut rows = (!self.replica.is_block_partition(partition)).then(|| self.replica.cells.lock(partition))?;
         let (epoch, started_ms) = (self.replica.epoch(partition)?, self.ledger_ms());
         let fences = self.replica.shards().fences(epoch).ok()?.into_iter();

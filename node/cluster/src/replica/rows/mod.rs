@@ -50,7 +50,8 @@ impl RowReplica<'_> {
                 accepted: Some(accepted),
             } = reply
         {
-            self.replica.row_repair().verify_body(context.partition, key, accepted);
+            let verify = || self.replica.row_repair().verify_body(context.partition, key, accepted);
+            self.replica.read(verify).await;
         }
         Ok(call_reply)
     }

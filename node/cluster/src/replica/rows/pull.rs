@@ -48,17 +48,18 @@ impl RowReplica<'_> {
         from: RowKey,
         limit: u32,
     ) -> Result<CallReply, ReplicaError> {
-        let epoch = {
+        let admit = || {
             let _rows = self.replica.cells.lock(context.partition);
-            PartitionEpoch::of(&self.replica.admit(context)?)
+            Ok(PartitionEpoch::of(&self.replica.admit(context)?))
         };
+        let epoch = self.replica.serve_read(admit).await?;
         let limit = self.replica.pull_limit(limit);
         let (page_recorder, first) = (self.page_recorder(&context.partition.0.to_be_bytes()), from.clone());
         let range = match extent {
             Extent::Everything => {
-                self.replica
-                    .cells
-                    .scan(epoch, &from, None, limit, self.replica.limits.scan_max_bytes)?
+                let max_bytes = self.replica.limits.scan_max_bytes;
+                let scan = |limit| Ok(self.replica.cells.scan(epoch, &from, None, limit, max_bytes)?);
+                self.replica.serve_page(limit, scan).await?
             }
             Extent::Leaves(leaves) => self.scan_leaves(epoch, leaves, from, limit).await?,
         };
@@ -99,7 +100,8 @@ impl RowReplica<'_> {
         let (mut bound, mut written_at) = (Some(from), Position::default());
         'steps: for _ in 0..STEPS_MAX {
             let Some(from) = bound.take() else { break };
-            let step = self.replica.cells.scan(epoch, &from, None, STEP, usize::MAX)?;
+            let scan = |limit| Ok(self.replica.cells.scan(epoch, &from, None, limit, usize::MAX)?);
+            let step = self.replica.serve_page(STEP, scan).await?;
             (bound, written_at) = (step.value.bound, written_at.max(step.written_at));
             for (key, cell) in step.value.cells {
                 if !leaves.has(Leaf::of(&key)) {

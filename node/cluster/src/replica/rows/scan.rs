@@ -104,18 +104,22 @@ impl RowReplica<'_> {
         gate_key: Option<&[u8]>,
     ) -> Result<CallReply, ReplicaError> {
         let page_recorder = self.page_recorder(from);
-        let (_, admitted) = self.replica.admit_for_row(context, from)?;
-        let epoch = PartitionEpoch::of(&admitted);
-        let limit = self.replica.limits.scan_max_rows.min(limit as usize).max(1);
-        // Read the gate first: if it is closed, every write that it ever admitted is visible to the scan.
-        let gate = self.replica.gate(epoch, gate_key)?;
-        let range =
-            self.replica
+        let (limit, max_bytes) = (self.replica.pull_limit(limit), self.replica.limits.scan_max_bytes);
+        let read_page = |limit| {
+            let (_, admitted) = self.replica.admit_for_row(context, from)?;
+            let epoch = PartitionEpoch::of(&admitted);
+            // Read the gate first: if it is closed, every write that it ever admitted is visible to the scan.
+            let gate = self.replica.gate(epoch, gate_key)?;
+            let range = self
+                .replica
                 .cells
-                .scan_as::<V>(epoch, from, Some(to), limit, self.replica.limits.scan_max_bytes)?;
-        // Rows that were read after a newer view or fence took effect must not be sent under the older one.
-        let (fencing_input, admitted) = self.replica.admit_for_row(context, from)?;
-        self.replica.shards().check_row_fence(context, epoch, from)?;
+                .scan_as::<V>(epoch, from, Some(to), limit, max_bytes)?;
+            // Rows that were read after a newer view or fence took effect must not be sent under the older one.
+            let admission = self.replica.admit_for_row(context, from)?;
+            self.replica.shards().check_row_fence(context, epoch, from)?;
+            Ok((gate, range, admission))
+        };
+        let (gate, range, (fencing_input, admitted)) = self.replica.serve_page(limit, read_page).await?;
         let traced_step = page_recorder.as_ref().and_then(|page_recorder| {
             let page = Page {
                 from,

@@ -16,7 +16,7 @@ use trellis_s3api::object::Timestamp;
 use trellis_s3api::query::{Attributes, Filter};
 use trellis_spec::peer::CallReply;
 use trellis_spec::register::{Accepted, Cell, Content};
-use trellis_spec::row::{Address, Object, Row, RowKey, successor};
+use trellis_spec::row::{Object, Row, RowKey, successor};
 use trellis_spec::search::{Chunker, Hit, Request, Response, is_boundary};
 use trellis_storage::Position;
 
@@ -32,6 +32,8 @@ const SCAN_MAX_TIME: Duration = Duration::from_millis(500);
 /// A chunk without a boundary key ends after this many rows, or this many bytes of matches.
 const CHUNK_MAX_ROWS: usize = 2_048;
 const CHUNK_MAX_BYTES: usize = 128 << 10;
+/// On a slow disk, the last chunk is cut short once the scan has exceeded its duration by this much.
+const CHUNK_MAX_OVERTIME: Duration = Duration::from_secs(1);
 /// The rows that are read from a table before other tasks can run.
 const BATCH_ROWS: usize = 1_024;
 /// The approximate size of a chunk or a hit in a message, apart from its keys and headers.
@@ -61,6 +63,7 @@ struct Scan {
     earlier: Work,
     /// The work after which no further chunk starts.
     limit: Work,
+    chunk_max_rows: usize,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -86,20 +89,13 @@ impl RowReplica<'_> {
             return Ok(CallReply::Failed);
         };
         let range = &request.range;
-        let gate_key = Address::gate(range.bucket, range.shard).key;
-        if range.gate.gate.is_versioned() {
-            self.replica
-                .versions()
-                .adopt_gate(context, &gate_key, range.gate)
-                .await?;
-        }
-        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
-        let gate = self.replica.gate(epoch, Some(&gate_key))?;
+        let (epoch, gate) = self.replica.versions().enter_range(context, range).await?;
         let mut scan = Scan {
             filter,
             chunker: Chunker::new(range.from.clone()),
             chunk: Work::default(),
             earlier: Work::default(),
+            chunk_max_rows: CHUNK_MAX_ROWS,
             limit: Work {
                 rows: SCAN_MAX_ROWS,
                 matches: range.limit as usize,
@@ -109,36 +105,46 @@ impl RowReplica<'_> {
         let deadline = self.replica.env.clock.monotonic() + SCAN_MAX_TIME;
         let (mut from, mut written_at) = (Bytes::from(range.from.clone()), gate.written_at);
         let bound = loop {
-            let batch = self.read_batch(epoch, request, &from)?;
+            let read_batch = |limit| Ok(self.read_batch(epoch, request, &from, limit)?);
+            let batch = self.replica.serve_page(BATCH_ROWS, read_batch).await?;
             written_at = written_at.max(batch.written_at);
             match (scan.add_batch(&batch).map_err(CellsError::from)?, batch.bound) {
                 (None, Some(next)) => from = next,
                 (stopped_at, _) => break stopped_at,
             }
-            if self.replica.env.clock.monotonic() >= deadline {
+            let now = self.replica.env.clock.monotonic();
+            if now >= deadline {
                 scan.limit.rows = 0;
+            }
+            if now >= deadline + CHUNK_MAX_OVERTIME {
+                scan.chunk_max_rows = 1;
             }
             yield_now().await;
         };
-        // Rows that were read after a newer view or fence took effect must not be sent under the older one.
-        self.replica.admit(context)?;
-        self.replica.shards().check_fence(context, epoch, range.bucket)?;
+        let check = || self.replica.versions().leave_range(context, epoch, range);
+        self.replica.serve_read(check).await?;
         self.replica.durable(written_at).await?;
         let (chunks, gate) = (scan.chunker.finish(bound), gate.value.gate);
         Ok(CallReply::Searched(Response { chunks, gate }))
     }
 
     /// Reads the tables in the same order as `VersionReplica::list_current`.
-    fn read_batch(&self, epoch: PartitionEpoch, request: &Request, from: &[u8]) -> Result<Batch, CellsError> {
+    fn read_batch(
+        &self,
+        epoch: PartitionEpoch,
+        request: &Request,
+        from: &[u8],
+        limit: usize,
+    ) -> Result<Batch, CellsError> {
         let range = &request.range;
         let (mut bound, mut written_at) = (None::<Bytes>, Position::default());
         let mut read_table = |table: u8, key_prefix: &[u8]| {
             let row = |key: &[u8]| physical(table, epoch, &[key_prefix, key].concat());
             let end = request.end.clone().or_else(|| successor(&range.prefix));
             let (end, skipped) = (end.map_or_else(|| end_of(&row(&[])), |end| row(&end)), row(&[]).len());
-            let mut page = self.replica.cells.rows.scan(&row(from), &end, BATCH_ROWS + 1)?;
+            let mut page = self.replica.cells.rows.scan(&row(from), &end, limit + 1)?;
             page.value.iter_mut().for_each(|(key, _)| key.advance(skipped));
-            let next = page.value.get(BATCH_ROWS).map(|(key, _)| key.clone());
+            let next = page.value.get(limit).map(|(key, _)| key.clone());
             bound = bound.take().into_iter().chain(next).min();
             written_at = written_at.max(page.written_at);
             Ok::<_, CellsError>(page.value)
@@ -182,7 +188,7 @@ impl Scan {
             while marks.next_if(|(marked, _)| marked < key).is_some() {
                 self.chunker.invalidate();
             }
-            if is_boundary(key) || self.chunk.rows >= CHUNK_MAX_ROWS || self.chunk.bytes >= CHUNK_MAX_BYTES {
+            if is_boundary(key) || self.chunk.rows >= self.chunk_max_rows || self.chunk.bytes >= CHUNK_MAX_BYTES {
                 if self.end_chunk(key) {
                     return Ok(Some(key.to_vec()));
                 }

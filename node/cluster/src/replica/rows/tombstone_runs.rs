@@ -117,21 +117,24 @@ impl RowReplica<'_> {
         to: &RowKey,
         limit: u64,
     ) -> Result<CallReply, ReplicaError> {
-        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
+        let epoch = PartitionEpoch::of(&self.replica.serve_read(|| self.replica.admit(context)).await?);
         let first = from.clone();
         let mut skipped = CachedRun {
             end: from,
             ..CachedRun::default()
         };
         let until = loop {
-            let step = self
-                .replica
-                .cells
-                .lock(context.partition)
-                .skip_tombstones(epoch, &mut skipped, to, limit)?;
+            let skip = || {
+                let mut rows = self.replica.cells.lock(context.partition);
+                Ok(rows.skip_tombstones(epoch, &mut skipped, to, limit)?)
+            };
+            let step = self.replica.serve_read(skip).await?;
             // Rows that were read after a newer view or fence took effect must not be sent under the older one.
-            self.replica.admit(context)?;
-            self.replica.shards().check_row_fence(context, epoch, &first)?;
+            let check = || {
+                self.replica.admit(context)?;
+                self.replica.shards().check_row_fence(context, epoch, &first)
+            };
+            self.replica.serve_read(check).await?;
             match step {
                 ControlFlow::Break(until) => break until,
                 ControlFlow::Continue(()) => yield_now().await,

@@ -10,6 +10,7 @@ use trellis_link::Message;
 use trellis_spec::causal::index::Totals;
 use trellis_spec::layout::{LayoutMark, Partition, View};
 use trellis_spec::row::BucketId;
+use trellis_storage::Position;
 
 use super::RowReplica;
 use crate::common::keyspace::PartitionEpoch;
@@ -99,6 +100,22 @@ impl RowReplica<'_> {
         with_counts: bool,
         versions: &mut MapVersions,
     ) -> Result<Option<PartitionUsage>, ReplicaError> {
+        let read_usage = || self.read_usage(context, buckets, with_counts, versions);
+        let Some((usage, written_at)) = self.replica.serve_read(read_usage).await? else {
+            return Ok(None);
+        };
+        self.replica.durable(written_at).await?;
+        Ok(Some(usage))
+    }
+
+    /// The usage, and the position that must be durable before it is reported.
+    fn read_usage(
+        &self,
+        context: RequestContext,
+        buckets: &[BucketId],
+        with_counts: bool,
+        versions: &mut MapVersions,
+    ) -> Result<Option<(PartitionUsage, Position)>, ReplicaError> {
         let (epoch, counters, mut object_counts) = {
             let mut rows = self.replica.cells.lock(context.partition);
             let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
@@ -131,10 +148,10 @@ impl RowReplica<'_> {
             }
             counters.written_at = counters.written_at.max(items.written_at);
         }
-        self.replica.durable(counters.written_at).await?;
-        Ok(Some(PartitionUsage {
+        let usage = PartitionUsage {
             counters: counters.value,
             counts: object_counts,
-        }))
+        };
+        Ok(Some((usage, counters.written_at)))
     }
 }

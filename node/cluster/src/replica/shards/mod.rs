@@ -18,7 +18,7 @@ use trellis_spec::register::{Accepted, Content, Fetch};
 use trellis_spec::replica::Operation;
 use trellis_spec::row::Row;
 use trellis_spec::shard::{Fence, Header, ShardId, object_key_of, shard_of_row};
-use trellis_storage::{Position, Versioned};
+use trellis_storage::{Position, Versioned, cold};
 
 use super::Replica;
 use super::fencing::{ReplicaError, RequestContext};
@@ -87,7 +87,9 @@ impl ShardReplica<'_> {
         }
         let rows = self.replica.cells.keys(epoch, b"f", b"g", usize::MAX)?;
         let shards = rows.iter().filter_map(|row| Fence::shard_of(row));
-        Ok(shards.filter_map(|shard| self.fence(epoch, shard).ok()?).collect())
+        let fences = shards.filter_map(|shard| self.fence(epoch, shard).ok()?).collect();
+        cold::check()?;
+        Ok(fences)
     }
 
     pub(super) fn stored_fence(

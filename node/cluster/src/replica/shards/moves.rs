@@ -92,11 +92,15 @@ impl ShardReplica<'_> {
         to: &[u8],
     ) -> Result<Pulled<RowKey, Row>, ReplicaError> {
         let (limit, max_bytes) = (self.replica.limits.scan_max_rows, self.replica.limits.scan_max_bytes);
-        let range = self.replica.cells.scan(epoch, from, Some(to), limit, max_bytes)?;
-        let floor = self.replica.cells.floor(epoch)?;
-        // Under a newer view or fence, the rows may have been removed during the scan.
-        self.replica.admit(context)?;
-        self.check_row_fence(context, epoch, from)?;
+        let read_page = |limit| {
+            let range = self.replica.cells.scan(epoch, from, Some(to), limit, max_bytes)?;
+            let floor = self.replica.cells.floor(epoch)?;
+            // Under a newer view or fence, the rows may have been removed during the scan.
+            self.replica.admit(context)?;
+            self.check_row_fence(context, epoch, from)?;
+            Ok((range, floor))
+        };
+        let (range, floor) = self.replica.serve_page(limit, read_page).await?;
         self.replica.durable(range.written_at.max(floor.written_at)).await?;
         let (Range { cells: rows, bound }, floor) = (range.value, floor.value.unwrap_or_default());
         Ok(Pulled { rows, bound, floor })
@@ -130,7 +134,11 @@ impl ShardReplica<'_> {
     ) -> Result<Vec<Option<Accepted<Row>>>, ReplicaError> {
         let (mut rows, mut bytes, mut written_at) = (Vec::new(), 0, Position::default());
         for key in keys {
-            let accepted = match self.replica.cells.load(epoch, key, Fetch::Full) {
+            let accepted = match self
+                .replica
+                .read(|| self.replica.cells.load(epoch, key, Fetch::Full))
+                .await
+            {
                 Err(error) if error.is_corrupt() => None,
                 loaded => {
                     let loaded = loaded?;

@@ -42,7 +42,7 @@ impl ShardReplica<'_> {
                 let keys = self.replica.cells.keys(epoch, &from, &to, BATCH_ROWS)?;
                 let Some(last) = keys.last() else { break };
                 from.clone_from(last);
-                self.remove_rows(epoch, &keys)?;
+                self.replica.read(|| self.remove_rows(epoch, &keys)).await?;
                 throttle().await;
             }
         }

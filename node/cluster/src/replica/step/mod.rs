@@ -22,7 +22,7 @@ use trellis_spec::row::{Address, Object, Row, VersionedKey};
 use trellis_spec::shard::{Fence, Header};
 use trellis_spec::trace::{RecordingStore, Replacement};
 use trellis_spec::{local, version};
-use trellis_storage::{Position, SpaceClass, Versioned};
+use trellis_storage::{Position, SpaceClass, Versioned, cold};
 
 use super::Replica;
 use super::cells::reserve;
@@ -74,7 +74,7 @@ impl Replica {
             if !request.operation.is_read() {
                 self.cells.ready().await?;
             }
-            let adoption = match self.transact(&request)? {
+            let adoption = match self.serve_read(|| self.transact(&request)).await? {
                 ControlFlow::Break(reply) => return Ok(reply),
                 ControlFlow::Continue(adoption) => adoption,
             };
@@ -99,7 +99,7 @@ impl Replica {
         // A write-back of a missing row would be rejected forever once the purge watermark had passed its ballot. Gates
         // and fences are never purged, so they can be copied regardless.
         let copy = StepRequest::copy(context.without_fence(), &key, None, &value);
-        self.transact(&copy).map(drop)
+        self.serve_read(|| self.transact(&copy).map(drop)).await
     }
 
     /// One call of the step, under the partition's lock.
@@ -127,6 +127,7 @@ impl Replica {
             .filter(|recorder| recorder.records_step(&keys.row(RowRef::Target)));
         let mut store = RecordingStore::new(&mut stored, recorder.is_some());
         let outcome = replica::serve::<_, NodeRules>(&mut store, &step_request);
+        cold::check().map_err(CellsError::from)?;
         let mut written_at = store.inner().written_at;
         let mut record = recorder.and_then(|recorder| {
             let row_keys = (&keys.row(RowRef::Target)[..], request.gate_key);

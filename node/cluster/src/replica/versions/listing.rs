@@ -11,10 +11,9 @@ use std::collections::BTreeMap;
 
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::DISAGREEMENTS;
-use trellis_spec::gate::GateState;
 use trellis_spec::listing::Scanned;
 use trellis_spec::peer::{CallReply, KeyRange, scanned_rows};
-use trellis_spec::row::{Address, BucketId, Object, Row, RowKey, VersionedKey, successor};
+use trellis_spec::row::{BucketId, Object, Row, RowKey, VersionedKey, successor};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::page::{CurrentPage, VersionsPage};
 use trellis_spec::version::{KeyRows, RowId, Window};
@@ -47,12 +46,16 @@ impl VersionReplica<'_> {
         range: &KeyRange,
     ) -> Result<CurrentPage<V>, ReplicaError> {
         let (epoch, gate) = self.enter_range(context, range).await?;
-        // The marks come first: a change that removes one has updated the current row, which is read afterwards.
-        let marks = self.scan_marks(epoch, range)?;
-        let nulls = self.scan_table::<V>(epoch, range, BucketId::objects_from, None)?;
-        let currents = self.scan_table::<V>(epoch, range, BucketId::currents_from, None)?;
-        self.replica.admit(context)?;
-        self.replica.shards().check_fence(context, epoch, range.bucket)?;
+        let read_page = |limit| {
+            // The marks come first: a change that removes one has updated the current row, which is read afterwards.
+            let marks = self.scan_marks(epoch, range)?;
+            let nulls = self.scan_table::<V>(epoch, range, BucketId::objects_from, None, limit)?;
+            let currents = self.scan_table::<V>(epoch, range, BucketId::currents_from, None, limit)?;
+            self.leave_range(context, epoch, range)?;
+            Ok((marks, nulls, currents))
+        };
+        let limit = self.replica.pull_limit(range.limit);
+        let (marks, nulls, currents) = self.replica.serve_page(limit, read_page).await?;
         let written_at = [gate.written_at, marks.written_at, nulls.written_at, currents.written_at];
         self.replica
             .durable(written_at.into_iter().max().unwrap_or_default())
@@ -81,9 +84,13 @@ impl VersionReplica<'_> {
         below: Option<Stamp>,
     ) -> Result<CallReply, ReplicaError> {
         let (epoch, gate) = self.enter_range(context, range).await?;
-        let Versioned { value, written_at } = self.scan_versions(epoch, range, below)?;
-        self.replica.admit(context)?;
-        self.replica.shards().check_fence(context, epoch, range.bucket)?;
+        let read_page = |limit| {
+            let page = self.read_versions(epoch, range, below, limit)?;
+            self.leave_range(context, epoch, range)?;
+            Ok(page)
+        };
+        let limit = self.replica.pull_limit(range.limit);
+        let Versioned { value, written_at } = self.replica.serve_page(limit, read_page).await?;
         self.replica.durable(written_at.max(gate.written_at)).await?;
         let keys = value.keys.into_iter();
         let keys = keys.map(|(key, snapshot)| (key, map_snapshot(snapshot, |object| summarize(&object))));
@@ -92,24 +99,26 @@ impl VersionReplica<'_> {
         Ok(CallReply::Versions { page, gate })
     }
 
-    async fn enter_range(
-        &self,
-        context: RequestContext,
-        range: &KeyRange,
-    ) -> Result<(PartitionEpoch, Versioned<GateState>), ReplicaError> {
-        let gate_key = Address::gate(range.bucket, range.shard).key;
-        self.adopt_gate(context, &gate_key, range.gate).await?;
-        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
-        Ok((epoch, self.replica.gate(epoch, Some(&gate_key))?))
-    }
-
     /// The local rows of the keys in a range, durable or not. For the first key, only versions below `below` are
     /// included.
-    pub fn scan_versions(
+    pub async fn scan_versions(
         &self,
         epoch: PartitionEpoch,
         range: &KeyRange,
         below: Option<Stamp>,
+    ) -> Result<Versioned<VersionsPage<Object>>, CellsError> {
+        let limit = self.replica.pull_limit(range.limit);
+        self.replica
+            .read(|| self.read_versions(epoch, range, below, limit))
+            .await
+    }
+
+    fn read_versions(
+        &self,
+        epoch: PartitionEpoch,
+        range: &KeyRange,
+        below: Option<Stamp>,
+        limit: usize,
     ) -> Result<Versioned<VersionsPage<Object>>, CellsError> {
         let key_named = |key: RowKey| VersionedKey {
             bucket: range.bucket,
@@ -121,9 +130,9 @@ impl VersionReplica<'_> {
         let _shared = self.replica.cells.lock_shared(epoch.partition);
         let start = below.map(|below| after_version(&key_named(range.from.clone()), below));
         let tables = [
-            self.scan_table::<Row>(epoch, range, BucketId::versions_from, start)?,
-            self.scan_table::<Row>(epoch, range, BucketId::currents_from, None)?,
-            self.scan_table::<Row>(epoch, range, BucketId::objects_from, None)?,
+            self.scan_table::<Row>(epoch, range, BucketId::versions_from, start, limit)?,
+            self.scan_table::<Row>(epoch, range, BucketId::currents_from, None, limit)?,
+            self.scan_table::<Row>(epoch, range, BucketId::objects_from, None, limit)?,
         ];
 
         let (mut keys, mut bounds) = (BTreeMap::<RowKey, KeyRows<Object>>::new(), Vec::new());
@@ -181,12 +190,12 @@ impl VersionReplica<'_> {
         range: &KeyRange,
         table: Table,
         start: Option<RowKey>,
+        limit: usize,
     ) -> Result<Versioned<Range<V>>, CellsError> {
         let from = start.unwrap_or_else(|| table(range.bucket, &range.from));
         let to = successor(&table(range.bucket, &range.prefix));
         // Each table gets half of the size limit, because a current row and a null version can accompany every version.
         let max_bytes = self.replica.limits.scan_max_bytes.div_ceil(2);
-        let limit = self.replica.pull_limit(range.limit);
         self.replica
             .cells
             .scan_as(epoch, &from, to.as_deref(), limit, max_bytes)

@@ -12,12 +12,13 @@ mod listing;
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::gate::GateState;
-use trellis_spec::peer::CallReply;
+use trellis_spec::peer::{CallReply, KeyRange};
 use trellis_spec::register::{Accepted, Content, OpId};
 use trellis_spec::replica::Operation;
 use trellis_spec::row::{Address, Object, Row, VersionedKey};
 use trellis_spec::shard::Header;
 use trellis_spec::version::Request;
+use trellis_storage::Versioned;
 
 use super::Replica;
 use super::fencing::{ReplicaError, RequestContext};
@@ -64,20 +65,41 @@ impl VersionReplica<'_> {
         self.replica.serve_step(request).await
     }
 
-    /// Stores the gate that a request about a range carries if it is newer than this replica's. The caller reads the
-    /// gate again, and waits until it is durable.
-    pub(super) async fn adopt_gate(
+    /// Stores the gate that a request about a range carries if it is newer than this replica's. Returns the epoch and
+    /// the resulting gate, which may not be durable yet.
+    pub(super) async fn enter_range(
         &self,
         context: RequestContext,
-        gate_key: &[u8],
-        carried: GateState,
+        range: &KeyRange,
+    ) -> Result<(PartitionEpoch, Versioned<GateState>), ReplicaError> {
+        let gate_key = Address::gate(range.bucket, range.shard).key;
+        let read_gate = || {
+            let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
+            Ok((epoch, self.replica.gate(epoch, Some(&gate_key))?))
+        };
+        let (epoch, stored) = self.replica.serve_read(read_gate).await?;
+        let adopted = stored.value.adopted::<NodeRules>(range.gate);
+        let Some(adopted) = adopted.filter(|_| range.gate.gate.is_versioned()) else {
+            return Ok((epoch, stored));
+        };
+        Box::pin(
+            self.replica
+                .rows()
+                .copy(context.without_fence(), &gate_key, &gate_row(adopted)),
+        )
+        .await?;
+        self.replica.serve_read(read_gate).await
+    }
+
+    /// Fails if a newer view or fence has taken effect, because the rows that were read since then must not be sent
+    /// under the older one.
+    pub(super) fn leave_range(
+        &self,
+        context: RequestContext,
+        epoch: PartitionEpoch,
+        range: &KeyRange,
     ) -> Result<(), ReplicaError> {
-        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
-        let stored = self.replica.gate(epoch, Some(gate_key))?.value;
-        if let Some(adopted) = stored.adopted::<NodeRules>(carried) {
-            let context = context.without_fence();
-            Box::pin(self.replica.rows().copy(context, gate_key, &gate_row(adopted))).await?;
-        }
-        Ok(())
+        self.replica.admit(context)?;
+        self.replica.shards().check_fence(context, epoch, range.bucket)
     }
 }

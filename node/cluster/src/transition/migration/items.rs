@@ -26,7 +26,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         if sets.verdict(|_| Vote::Open) == Verdict::Reached {
             return Ok(());
         }
-        let id = replica.items().start_item_sync(context, sets.clone())?;
+        let id = replica.items().start_item_sync(context, sets.clone()).await?;
         let mut sources = self.source_states(sets.members());
         while let Some((node, state)) = sources.next().await {
             self.check_view()?;
@@ -45,26 +45,46 @@ impl<S: Scope> PartitionSync<'_, S> {
     pub(super) async fn repair_items(&self) -> Result<(), Interrupted> {
         let (coordinator, context) = (self.coordinator, self.place.sync_context());
         let (replica, mut sources) = (&coordinator.replica, self.other_replicas().await?);
-        let needs_sync = replica.items().set_items_need_sync(context, false)?;
-        let is_needed =
-            |state: &SourceState| needs_sync || !matches!(replica.items().has_writes_of(context, state), Ok(true));
-        sources.retain(|_, state| is_needed(state));
+        let needs_sync = replica.items().set_items_need_sync(context, false).await?;
+        if !needs_sync {
+            sources = self.with_missing_writes(sources).await;
+        }
         if sources.is_empty() {
             return Ok(());
         }
         // Most differences are writes in flight.
         coordinator.straggler_timer(&self.place).await;
-        for (node, state) in sources.into_iter().filter(|(_, state)| is_needed(state)) {
+        for (node, state) in sources {
+            if !needs_sync && self.has_writes_of(&state).await {
+                continue;
+            }
             let id = replica
                 .items()
-                .start_item_sync(context, ReplicaSets::new(vec![vec![node]]))?;
+                .start_item_sync(context, ReplicaSets::new(vec![vec![node]]))
+                .await?;
             let imported = self.import_items(id, node, state).await;
             if !matches!(imported, Ok(true)) {
-                replica.items().set_items_need_sync(context, needs_sync)?;
+                replica.items().set_items_need_sync(context, needs_sync).await?;
                 return imported.and(Err(Interrupted::Unreached));
             }
         }
         Ok(replica.items().items_durable(context).await?)
+    }
+
+    /// The sources that have a write which this replica is missing.
+    async fn with_missing_writes(&self, sources: BTreeMap<NodeId, SourceState>) -> BTreeMap<NodeId, SourceState> {
+        let mut needed_sources = BTreeMap::new();
+        for (node, state) in sources {
+            if !self.has_writes_of(&state).await {
+                needed_sources.insert(node, state);
+            }
+        }
+        needed_sources
+    }
+
+    async fn has_writes_of(&self, source: &SourceState) -> bool {
+        let items = self.coordinator.replica.items();
+        matches!(items.has_writes_of(self.place.sync_context(), source).await, Ok(true))
     }
 
     /// The states of the other replicas: those of a quorum, and any that follow soon after.
@@ -124,24 +144,30 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// Imports one source, and returns whether that completed the sync.
     async fn import_items(&self, id: u64, node: NodeId, state: SourceState) -> Result<bool, Interrupted> {
         let (replica, context) = (&self.coordinator.replica, self.place.sync_context());
-        let mut step = replica.items().import_summary(context, (id, node), state)?;
+        let mut step = replica.items().import_summary(context, (id, node), state).await?;
         loop {
             step = match step {
                 SyncStep::Done => return Ok(true),
                 SyncStep::Wait => return Ok(false),
                 SyncStep::Send(id, Pull::Summary) => {
                     let state = self.source_state(node).await.ok_or(Interrupted::Unreached)?;
-                    replica.items().import_summary(context, (id, node), state)?
+                    replica.items().import_summary(context, (id, node), state).await?
                 }
                 SyncStep::Send(id, Pull::Page(from)) => {
-                    let snapshot = replica.items().snapshot_items(context, from.unwrap_or_default())?;
+                    let snapshot = replica
+                        .items()
+                        .snapshot_items(context, from.unwrap_or_default())
+                        .await?;
                     let reply = self.request_items(node, ItemCall::Pull(snapshot.request())).await;
                     let Some(ItemReply::Pulled(pulled)) = reply else {
                         return Err(Interrupted::Unreached);
                     };
                     let bytes = encode(&pulled).len() as u64;
                     replica.cells().ready().await?;
-                    let (step, amount) = replica.items().import_page(context, (id, node), &snapshot, pulled)?;
+                    let (step, amount) = replica
+                        .items()
+                        .import_page(context, (id, node), &snapshot, pulled)
+                        .await?;
                     self.record_copy_and_wait(amount).await;
                     self.coordinator.pace_background(node, bytes).await;
                     step

@@ -52,7 +52,8 @@ impl Migrator {
                     "removing the rows of a partition that is no longer assigned to this node"
                 );
                 self.record_cleared(snapshot, epoch.partition, Some(epoch.entered));
-                while cells.lock(epoch.partition).clear(epoch, BATCH_ROWS)? > 0 {
+                let clear = || cells.lock(epoch.partition).clear(epoch, BATCH_ROWS);
+                while self.coordinator.replica.read(clear).await? > 0 {
                     cells.ready().await?;
                 }
             }

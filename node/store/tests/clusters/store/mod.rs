@@ -6,6 +6,7 @@
 mod annotations;
 mod bodies_on_disk;
 mod busy_keys;
+mod cold_disks;
 mod collection;
 mod collection_on_disk;
 mod conditions;

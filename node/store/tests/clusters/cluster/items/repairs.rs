@@ -299,7 +299,12 @@ fn an_audit_during_writes_reports_no_corruption() {
         let key = partition_prefix(BucketId(cluster.bucket.id.0), INBOX);
         let context = coordinator.place(&placement_of(&key)).sync_context();
         for step in 0.. {
-            let audit = coordinator.replica.items().audit_items(context, step == 0).unwrap();
+            let audit = coordinator
+                .replica
+                .items()
+                .audit_items(context, step == 0)
+                .await
+                .unwrap();
             assert!(!audit.found_damage && audit.incomplete.is_empty());
             if audit.is_finished {
                 assert!(step >= 5);

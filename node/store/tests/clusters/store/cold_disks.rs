@@ -1,0 +1,187 @@
+//! Requests whose rows are not cached: they block no thread, do not delay other requests, and are bounded in number
+//! and duration.
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use trellis_cluster::Limits;
+use trellis_env::simulation::Simulation;
+use trellis_link::simulated::{Faults, SimulatedNetwork};
+use trellis_s3api::body::Body;
+use trellis_s3api::bucket::BucketName;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::query::Filter;
+use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::conformance::{run_all, run_versioning};
+use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite, KeyRange};
+use trellis_s3api::store::scan::Scan;
+use trellis_s3api::store::search::Search;
+use trellis_spec::layout::{Member, initial};
+use trellis_storage::{ColdCache, MemoryBlockDisk, MemoryDisk};
+use trellis_store::ClusterStore;
+
+use super::collection::Cluster;
+use super::search::tagged;
+use super::start;
+use crate::fixtures::{key, member, origin};
+
+/// Makes every read of these disks miss the cache.
+fn cool(disks: &[MemoryDisk], seek: Duration, is_strict: bool) {
+    for disk in disks {
+        disk.set_cold_cache(Some(ColdCache {
+            miss_percent: 100,
+            seek,
+            seed: 1,
+            is_strict,
+        }));
+    }
+}
+
+/// Three nodes without background workers, whose disks panic on a read that could block its thread.
+fn strict_nodes(simulation: &Simulation) -> (Vec<ClusterStore>, [MemoryDisk; 3]) {
+    let network = SimulatedNetwork::new(simulation, Faults::none());
+    let members: Vec<Member> = (1..=3).map(member).collect();
+    let layout = initial(members.clone(), 3, 16).unwrap();
+    let limits = Limits {
+        block_bytes: 1 << 18,
+        ..Limits::default()
+    };
+    let disks = [(); 3].map(|()| MemoryDisk::new());
+    let start_node = |(index, name): (usize, &'static str)| {
+        let disks = (&disks[index], &MemoryBlockDisk::new());
+        start(
+            &network,
+            &simulation.node(name),
+            &limits,
+            &layout,
+            &members[index],
+            disks,
+        )
+    };
+    let stores = ["one", "two", "three"]
+        .into_iter()
+        .enumerate()
+        .map(start_node)
+        .collect();
+    cool(&disks, Duration::from_micros(100), true);
+    (stores, disks)
+}
+
+#[test]
+fn no_request_for_objects_blocks_its_thread() {
+    Simulation::run(1, |simulation| async move {
+        let (stores, disks) = strict_nodes(&simulation);
+        assert_eq!(run_all(&stores[0], &origin().caller).await, vec![]);
+        assert!(disks.iter().all(|disk| disk.loads() > 0));
+    });
+}
+
+#[test]
+fn no_request_for_versions_blocks_its_thread() {
+    Simulation::run(1, |simulation| async move {
+        let (stores, _) = strict_nodes(&simulation);
+        assert_eq!(run_versioning(&stores[0], &origin().caller).await, vec![]);
+    });
+}
+
+#[test]
+fn no_search_or_request_for_items_blocks_its_thread() {
+    Simulation::run(1, |simulation| async move {
+        let (stores, _) = strict_nodes(&simulation);
+        let (store, origin, name) = (&stores[0], origin(), BucketName::parse("bucket").unwrap());
+        let bucket = store.create_bucket(&origin, &name).await.unwrap();
+        let item_key = |number: usize| ItemKey {
+            partition: "inbox".to_owned(),
+            sort: format!("{number:02}"),
+        };
+        for number in 0..40 {
+            let write = ItemWrite {
+                key: item_key(number),
+                token: None,
+                value: Some(Bytes::from(vec![7; 1000])),
+            };
+            store.write_items(&bucket, vec![write]).await.unwrap();
+            let (key, body) = (key(&format!("{number:02}")), Body::from_bytes(vec![1]));
+            store
+                .put_object(&origin, &bucket, &key, tagged("moon"), body)
+                .await
+                .unwrap();
+        }
+        assert!(store.read_item(&bucket, &item_key(0)).await.unwrap().is_some());
+        let range = KeyRange::default();
+        let items = store.read_items(&bucket, "inbox", &range, 100).await.unwrap();
+        let index = store.read_index(&bucket, &range, 100).await.unwrap();
+        let search = Search {
+            prefix: String::new(),
+            from: String::new(),
+            limit: 100,
+            filter: Some(Filter::parse("tags.project = 'moon'").unwrap()),
+        };
+        let objects = store.search(&bucket, search).await.unwrap().objects;
+        assert_eq!((items.entries.len(), index.entries.len(), objects.len()), (40, 1, 40));
+    });
+}
+
+#[test]
+fn an_overloaded_disk_rejects_cold_reads_and_does_not_delay_cached_ones() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::start_with(simulation, Limits::default()).await;
+        cluster.put("small", &[7; 1000]).await.unwrap();
+        cluster.sleep(Duration::from_secs(1)).await;
+        let head = || async {
+            let started = cluster.simulation.now();
+            cluster.stores[1]
+                .head_object(&cluster.bucket, &key("small"))
+                .await
+                .unwrap();
+            cluster.simulation.now() - started
+        };
+        let idle_latency = head().await;
+        // The head is in the index, and the body only in the log.
+        cool(&cluster.rows, Duration::from_millis(100), false);
+        let cached = async {
+            for _ in 0..20 {
+                cluster.sleep(Duration::from_millis(200)).await;
+                assert!(head().await <= idle_latency + Duration::from_millis(5));
+            }
+        };
+        let (results, ()) = tokio::join!(join_all((0..300).map(|_| cluster.get("small"))), cached);
+        let errors: Vec<&StoreError> = results.iter().filter_map(|result| result.as_ref().err()).collect();
+        assert!(errors.iter().all(|error| **error == StoreError::SlowDown), "{errors:?}");
+        assert!((1..280).contains(&errors.len()), "{} errors", errors.len());
+        cluster.sleep(Duration::from_secs(5)).await;
+        assert_eq!(cluster.get("small").await, Ok(vec![7; 1000]));
+    });
+}
+
+#[test]
+fn a_slow_disk_shortens_the_pages_of_a_listing() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::start_with(simulation, Limits::default()).await;
+        let names: Vec<String> = (0..150).map(|number| format!("{number:03}")).collect();
+        for name in &names {
+            // The small index of a simulated disk leaves such rows in the log.
+            let (key, mut put, body) = (key(name), tagged("moon"), Body::from_bytes(vec![1]));
+            put.metadata.beside.extend([("padding".to_owned(), "x".repeat(600))]);
+            let request = cluster.stores[0].put_object(&cluster.origin, &cluster.bucket, &key, put, body);
+            request.await.unwrap();
+        }
+        cluster.sleep(Duration::from_secs(1)).await;
+        cool(&cluster.rows, Duration::from_millis(50), false);
+        let (mut listed, mut from) = (Vec::new(), Some(Bound::Unbounded));
+        while let Some(start) = from {
+            let scan = Scan {
+                prefix: String::new(),
+                from: start,
+                limit: 1000,
+            };
+            let page = cluster.stores[0].scan(&cluster.bucket, scan).await.unwrap();
+            assert!(page.entries.len() < names.len());
+            listed.extend(page.entries.iter().map(|object| object.key.to_string()));
+            from = page.resume.map(Bound::Excluded);
+        }
+        assert_eq!(listed, names);
+    });
+}
