@@ -112,6 +112,16 @@ pub async fn list_version_page<S: ObjectStore>(
     bucket: &BucketInfo,
     query: Query,
 ) -> Result<(Listing<ListedVersion>, Option<VersionBound>), StoreError> {
+    list_version_page_until(store, bucket, query, || false).await
+}
+
+/// Like [`list_version_page`], but truncates the page early once `is_late` returns true.
+pub(crate) async fn list_version_page_until<S: ObjectStore>(
+    store: &S,
+    bucket: &BucketInfo,
+    query: Query,
+    is_late: impl Fn() -> bool,
+) -> Result<(Listing<ListedVersion>, Option<VersionBound>), StoreError> {
     let mut builder = ListingBuilder::new(query);
     while let Some((prefix, from, limit)) = builder.next_scan() {
         let from = match from {
@@ -125,6 +135,7 @@ pub async fn list_version_page<S: ObjectStore>(
             entries: page.entries,
             resume: page.resume.map(UploadBound::from),
         });
+        builder.shorten_if(is_late());
     }
     let next = builder
         .boundary()

@@ -14,9 +14,9 @@ use crate::http::xml::Writer;
 use crate::s3::address::parse_version;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
-use crate::store::listing::{Entry, PAGE_MAX_ENTRIES, Query, list_objects};
+use crate::store::listing::{Entry, PAGE_MAX_ENTRIES, Query, list_objects_until, page_timer};
 use crate::store::scan::UploadBound;
-use crate::store::versions::{VersionBound, list_version_page};
+use crate::store::versions::{VersionBound, list_version_page_until};
 use entries::ListingPage;
 
 pub(crate) async fn list_objects_v1(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
@@ -26,7 +26,7 @@ pub(crate) async fn list_objects_v1(server: &ServerState, request: &S3Request) -
         encoding(&request.query)?,
     );
     let limit = query.limit;
-    let listing = list_objects(&server.store, &bucket, query).await?;
+    let listing = list_objects_until(&server.store, &bucket, query, page_timer()).await?;
     let next = listing
         .entries
         .last()
@@ -70,7 +70,7 @@ pub(crate) async fn list_objects_v2(server: &ServerState, request: &S3Request) -
     let (listing, next) = if let Some(filter) = filter {
         Box::pin(search::page(server, request, &bucket, filter, limit)).await?
     } else {
-        let listing = list_objects(&server.store, &bucket, query).await?;
+        let listing = list_objects_until(&server.store, &bucket, query, page_timer()).await?;
         let last = listing.entries.last().filter(|_| listing.truncated);
         let next = last.map(|entry| encode_token(entry.name()));
         (listing, next)
@@ -123,7 +123,7 @@ pub(crate) async fn versions(server: &ServerState, request: &S3Request) -> Resul
         query.from = VersionBound::After(key.to_owned(), parse_version("version-id-marker", version)?).into();
     }
     let limit = query.limit;
-    let (listing, position) = list_version_page(&server.store, &bucket, query).await?;
+    let (listing, position) = list_version_page_until(&server.store, &bucket, query, page_timer()).await?;
     let next = listing.entries.last().filter(|_| listing.truncated);
     let next_version = match &position {
         Some(VersionBound::After(_, version)) => version.as_str(),
