@@ -6,6 +6,11 @@ pub mod fuzzing;
 #[doc(hidden)]
 pub mod ports;
 
+/// The page cache of a simulated disk.
+pub mod disk {
+    pub use trellis_storage::ColdCache;
+}
+
 /// A network in simulated time.
 pub mod network {
     pub use trellis_link::simulated::{Faults, SimulatedNetwork};

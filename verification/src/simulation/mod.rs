@@ -248,6 +248,10 @@ fn conclude(setup: Setup, simulation: &Simulation, world: &World, workloads: &Wo
     if counters.get(OLDER_PEER_REQUEST) > 0 {
         journal.record_fault(Feature::OlderPeers);
     }
+    if world.cluster.disk_loads() > 0 {
+        counters.count("a read was repeated after a cache miss");
+        journal.record_fault(Feature::ColdDisks);
+    }
     if counters.get(OLDER_PEER_SERVED) > 0 {
         journal.fail(OLDER_PEER_SERVED.to_owned());
     }

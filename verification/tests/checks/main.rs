@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
 
+mod blocking;
 mod dependencies;
 mod fuzz;
 mod histories;

@@ -151,12 +151,12 @@ fn anchors(page: &str) -> Vec<String> {
     anchors
 }
 
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 
 /// Collects every text file below a directory, with its path relative to the root.
-fn collect_text_files(directory: &Path, root: &Path, text_files: &mut Vec<(String, String)>) {
+pub(crate) fn collect_text_files(directory: &Path, root: &Path, text_files: &mut Vec<(String, String)>) {
     for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();

@@ -48,6 +48,15 @@ fn forced_layouts_and_older_peers_lose_nothing() {
     assert_events_occur(&features, 3, &events);
 }
 
+#[test]
+fn reads_that_miss_the_cache_lose_nothing() {
+    let events = [
+        "a read was repeated after a cache miss",
+        "progress: a transition finished",
+    ];
+    assert_events_occur(&[Feature::ColdDisks, Feature::Versions, Feature::K2v], 4, &events);
+}
+
 /// The seeded bugs, each with the feature that it needs, its violation, and a seed that has detected it. The search
 /// starts at that seed, because any change of the nodes changes the schedule of a seed.
 const BUGS: [(&str, Feature, &str, u64); 6] = [

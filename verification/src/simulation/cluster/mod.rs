@@ -4,6 +4,7 @@
 //! (chunks of objects). docs/concepts/glossary.md defines *layout*, *sync*, *coordinator* and *scenario*.
 
 mod clocks;
+mod cold_disks;
 mod disks;
 mod impairments;
 mod machines;
@@ -64,6 +65,7 @@ pub(crate) struct SimulatedCluster {
     damage: Option<Damage>,
     /// Whether new disks start in the first data format, because some nodes can be older.
     is_mixed: bool,
+    has_cold_disks: bool,
     /// Whether the nodes run the worker for automatic re-replication.
     heals: bool,
     outages: Outages,
@@ -155,6 +157,7 @@ impl SimulatedCluster {
             lifecycle_day_ms: params.lifecycle_day_ms,
             damage: params.damage,
             is_mixed: params.older_peers.is_some(),
+            has_cold_disks: params.has(Feature::ColdDisks),
             heals: params.heals,
             outages: Outages::default(),
             sabotage: Sabotage::None,
@@ -382,6 +385,8 @@ impl SimulatedCluster {
     /// files are damaged permanently, replaces the machine instead.
     fn open_rows(&self, index: usize, env: &Env) -> (MemoryRows, OpenReport) {
         let disk = &self.row_disk(index);
+        // Opening a simulated disk copies all of its rows in one scan, which would start over after every miss.
+        disk.set_cold_cache(None);
         let flush = Flush::After {
             least: FLUSH_MIN,
             most: FLUSH_MIN + self.simulation.draw_duration(self.flush_max),
@@ -408,6 +413,7 @@ impl SimulatedCluster {
         if backup.is_some_and(|backup| backup.restore_layouts(&rows)) {
             self.counters.count("a corrupt layout record was restored");
         }
+        self.cool_disk(index, env);
         (rows, open_report)
     }
 

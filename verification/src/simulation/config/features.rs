@@ -39,6 +39,8 @@ pub enum Feature {
     ForcedLayouts,
     /// Some nodes are limited to an older link version.
     OlderPeers,
+    /// Some reads of rows are not cached, and wait for the disk.
+    ColdDisks,
 }
 
 /// The features of a run.
@@ -58,7 +60,7 @@ impl Feature {
     /// The percentage of the seeds that select the feature.
     fn percent(self) -> u32 {
         match self {
-            Feature::WrongClocks | Feature::Snapshots => 25,
+            Feature::WrongClocks | Feature::Snapshots | Feature::ColdDisks => 25,
             Feature::Versions | Feature::Locks | Feature::ReadModes | Feature::Search => 30,
             Feature::Corruption | Feature::ForcedLayouts | Feature::OlderPeers => 30,
             Feature::Lifecycle | Feature::K2v | Feature::Shards | Feature::Encryption => 40,
@@ -87,6 +89,7 @@ impl Feature {
             Feature::Locks => !scale.excluded.contains(&Feature::Versions),
             Feature::Shards => setup.nodes > 1,
             Feature::Corruption | Feature::Snapshots => setup.nodes >= 3 && injects(FaultClass::Disks),
+            Feature::ColdDisks => injects(FaultClass::Disks),
             Feature::WrongClocks => injects(FaultClass::Clocks),
             Feature::Layouts => setup.nodes > 1 && injects(FaultClass::Layouts),
             Feature::ForcedLayouts => setup.nodes >= 3 && injects(FaultClass::Layouts),
