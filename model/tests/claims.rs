@@ -257,6 +257,7 @@ claim_tests! {
     holds,
     version_skips,
     key_deletion,
+    revocation,
     lifecycle_pause,
     older_peers,
     sole_replica,
@@ -412,7 +413,7 @@ fn layout_checks_page_lists_every_mutant_once() {
 fn every_claim_is_tested_above() {
     let names: Vec<&str> = claim::all().iter().map(|claim| claim.name).collect();
     let tested = "C1 C2 C3 C4 C5 C6 C7 C8 C9 C10 C11 C12 C13 C14 C15 V1 V2 V3 V4 V5 V6 V7 K1 K2 K3 K4 K5 K6 S1 S2 S3 \
-                  S4 Q1 L1 L2 L3 L4 A2 usage holds version-skips key-deletion lifecycle-pause older-peers \
+                  S4 Q1 L1 L2 L3 L4 A2 usage holds version-skips key-deletion revocation lifecycle-pause older-peers \
                   sole-replica stale-copy date derived-rows replica-step annotation-locks lifecycle emptiness \
                   uploads grace read-modes version-pages cleanup healing elect durable whole progress quorums abd caspaxos \
                   primary-backup chain craq craq-eventual craq-bounded fawn-kv hibari hyperdex chainreaction \

@@ -757,6 +757,30 @@ flaws! {
     InterruptedDeletionKept,
     /// A sync whose only source is its own node skips no leaves.
     OnlySourceSkipsLeaves,
+    /// A proposal for the cluster secret is not sent to a revoked node.
+    SecretSentToRevokedNode,
+    /// A node discloses a proposal for the cluster secret only to the proposal's members.
+    ProposalDisclosedToAnyNode,
+    /// An earlier cluster secret admits only the confirmed members.
+    EarlierSecretAdmitsAnyKey,
+    /// A member receives the current cluster secret only if it proves an earlier one.
+    NodeKeyAdmitsAlone,
+    /// A member with an earlier cluster secret is served only after it has switched.
+    LaggingMemberServed,
+    /// A node that has only the current cluster secret is served only after it has received the earlier ones.
+    NewNodeServedWithoutHistory,
+    /// A node switches only to a history that contains all of its secrets.
+    UnrelatedHistoryAdopted,
+    /// A proposal for the cluster secret is decided only once a majority has stored it.
+    DecidedBeforeStored,
+    /// A node switches to a new cluster secret only once it is decided.
+    SwitchedWithoutDecision,
+    /// The decision on a cluster secret is replaced only if every member has replied.
+    UnreachableProposalReplaced,
+    /// The decision on a cluster secret is not replaced if a member withholds its proposal.
+    WithheldProposalReplaced,
+    /// A rotation that finishes an earlier one continues with its own secret.
+    EarlierRunTakenAsResult,
 }
 
 /// Selects the guards that are removed from the protocols.

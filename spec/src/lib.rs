@@ -41,6 +41,7 @@
 //! | [`incarnation`] | Rejection of a data directory that is an older copy | `stale-copy` |
 //! | [`date`] | The date by which deletions are due | `date` |
 //! | [`key_deletion`] | Deletion of encryption keys | `key-deletion` |
+//! | [`secret`] | Rotation of the cluster secret, and revocation of nodes | `revocation` |
 //! | [`derived`] | Replacement of corrupt rows | `derived-rows` |
 //! | [`digest`] | Anti-entropy | |
 //!
@@ -97,6 +98,7 @@ pub mod register;
 pub mod replica;
 pub mod row;
 pub mod search;
+pub mod secret;
 pub mod shard;
 pub mod stamp;
 pub mod tombstone;

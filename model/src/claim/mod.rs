@@ -30,6 +30,7 @@ mod progress;
 mod q1_search;
 mod register;
 mod replica_step;
+mod revocation;
 mod shards;
 mod sole_replica;
 mod stale_copy;
@@ -91,6 +92,7 @@ pub fn all() -> Vec<Claim> {
         holds::claim(),
         version_skips::claim(),
         key_deletion::claim(),
+        revocation::claim(),
         lifecycle_pause::claim(),
         older_peers::claim(),
         sole_replica::claim(),

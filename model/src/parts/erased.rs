@@ -47,6 +47,7 @@ impl Subject {
             Subject::Events(world) => Box::new(Searchable(world, trail::search)),
             Subject::Usage(world) => Box::new(Searchable(world, trail::search)),
             Subject::Keys(world) => Box::new(Searchable(world, trail::search)),
+            Subject::Revocation(world) => Box::new(Searchable(world, trail::search)),
             Subject::Date(world) => Box::new(Searchable(world, trail::search)),
             Subject::Attempts(world) => Box::new(Searchable(world, trail::search)),
             Subject::ItemIndex(world) => Box::new(Searchable(world, trail::search)),

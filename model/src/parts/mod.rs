@@ -31,6 +31,7 @@ use crate::worlds::lifecycle_pause::LifecycleWorld;
 use crate::worlds::older_peers::OlderPeerWorld;
 use crate::worlds::recovery::{self, RecoveryWorld};
 use crate::worlds::replica_step::ReplicaStepWorld;
+use crate::worlds::revocation::RevocationWorld;
 use crate::worlds::rows::World;
 use crate::worlds::rows::search::{self as rows, Trace};
 use crate::worlds::shards::{self, ShardWorld};
@@ -126,6 +127,8 @@ pub enum WorldConfig {
     VersionSkips,
     /// Decisions that are built on linearizable rows.
     Decision(Topic),
+    /// Rotations of the cluster secret, and a stolen node.
+    Revocation,
 }
 
 #[doc(hidden)]
@@ -179,6 +182,8 @@ pub enum Subject {
     VersionSkips(SkipWorld),
     /// Decisions that are built on linearizable rows.
     Decision(DecisionWorld),
+    /// Rotations of the cluster secret, and a stolen node.
+    Revocation(RevocationWorld),
 }
 
 /// The cost of searching a size.
@@ -241,6 +246,7 @@ impl Subject {
             | Subject::Usage(_)
             | Subject::Date(_)
             | Subject::Keys(_)
+            | Subject::Revocation(_)
             | Subject::OlderPeer(_)
             | Subject::SoleReplica(_)
             | Subject::StaleCopy(_)
@@ -283,6 +289,7 @@ impl Size {
             WorldConfig::Events => Subject::Events(EventWorld::new(self.script, flaw)),
             WorldConfig::Date => Subject::Date(DateWorld::new(self.script, flaw)),
             WorldConfig::Keys => Subject::Keys(KeyWorld::new(self.script, flaw)),
+            WorldConfig::Revocation => Subject::Revocation(RevocationWorld::new(self.script, flaw)),
             WorldConfig::OlderPeer => Subject::OlderPeer(OlderPeerWorld::new(self.script, flaw)),
             WorldConfig::SoleReplica => Subject::SoleReplica(SoleReplicaWorld::new(self.script, flaw)),
             WorldConfig::StaleCopy => Subject::StaleCopy(StaleCopyWorld::new(self.script, flaw, self.exception())),
@@ -323,6 +330,7 @@ impl Size {
             | WorldConfig::Usage(_)
             | WorldConfig::Date
             | WorldConfig::Keys
+            | WorldConfig::Revocation
             | WorldConfig::OlderPeer
             | WorldConfig::SoleReplica
             | WorldConfig::StaleCopy

@@ -61,6 +61,7 @@ fn trial(size: &Size) -> Option<Trial> {
         | WorldConfig::Usage(_)
         | WorldConfig::Date
         | WorldConfig::Keys
+        | WorldConfig::Revocation
         | WorldConfig::Lifecycle
         | WorldConfig::Holds
         | WorldConfig::VersionSkips

@@ -19,6 +19,7 @@ pub mod lifecycle_pause;
 pub mod older_peers;
 pub mod recovery;
 pub mod replica_step;
+pub mod revocation;
 mod row_store;
 pub mod rows;
 pub mod rules;
