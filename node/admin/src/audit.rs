@@ -23,9 +23,9 @@ pub(crate) const SUDO_USER_HEADER: &str = "x-trellis-sudo-user";
 /// can contain secrets.
 #[rustfmt::skip]
 const PUBLIC_FIELDS: &[&str] = &[
-    "address", "alias", "at", "away", "bucket", "change", "date", "from", "hash", "id", "key", "kind", "lost", "mode",
-    "name", "new", "node", "old", "owner", "prefix", "scope", "tags", "to", "utc_offset", "version_id", "versioning",
-    "zone", "zone_redundancy",
+    "address", "alias", "at", "away", "bucket", "change", "date", "from", "hash", "id", "key", "kind", "lost", "members",
+    "mode", "name", "new", "node", "old", "owner", "prefix", "revoke", "scope", "tags", "to", "utc_offset",
+    "version_id", "versioning", "zone", "zone_redundancy",
 ];
 /// The fields of a response that identify what the request has created or changed.
 const RESULT_FIELDS: [&str; 2] = ["id", "version"];
@@ -169,6 +169,7 @@ fn is_read(method: &Method, path: &str) -> bool {
         segments[..],
         ["v1", "buckets", _, "search"]
             | ["v1", "keys", "import", "check"]
+            | ["v1", "cluster-secret", "preview"]
             | ["v1", "layout", "check"]
             | ["v1", "layout", "force", "preview"]
     );

@@ -36,6 +36,9 @@ use trellis_env::sync;
 pub use api::bandwidth::{BandwidthChange, BandwidthReport, NodeBandwidth};
 pub use api::buckets::{BucketDetails, BucketReport, ListedBucket, NamedKey};
 pub use api::clock::ConfirmedDate;
+pub use api::cluster_secret::{
+    ClusterSecretReport, ExportedSecret, OutdatedCredential, PreviewRotation, RotateSecret, RotationPreview,
+};
 pub use api::configuration::{BucketConfiguration, BucketGrant};
 pub use api::discard::DiscardVersion;
 pub use api::documents::{BucketDocuments, ConfirmLifecycle, Documents};

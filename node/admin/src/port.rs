@@ -39,7 +39,18 @@ impl PortalHandler for AdminPages {
         stored: impl Future<Output = Result<Option<Credential>, StoreError>> + Send,
     ) -> Result<Option<Credential>, StoreError> {
         if !is_diagnostic(&request.method, request.uri.path()) {
-            return stored.await;
+            let credential = stored.await?;
+            // This is checked for the very secret that verifies the signature, because the key may be rotated before
+            // the body has arrived.
+            if let Some(credential) = credential.as_ref().filter(|_| request.method != Method::GET)
+                && self.0.store().is_exposed_operator_key(key, &credential.secret).await?
+            {
+                return Err(StoreError::InvalidRequest(format!(
+                    "a revoked node may know the secret of this operator key, so it cannot change the cluster; run \
+                     `trellis key rotate {key}` on a node"
+                )));
+            }
+            return Ok(credential);
         }
         let local_lookup = || self.1.find(&self.0, key).map(|(_, credential)| credential);
         self.or_local(stored, local_lookup).await
@@ -190,7 +201,10 @@ fn invalid_token_error() -> AdminError {
 }
 
 fn scope_error(token: &TokenSummary) -> AdminError {
-    let message = format!("the scope of the token {} does not cover this request", token.name);
+    let message = format!(
+        "the scope of the token {} does not cover this request; a token that predates the revocation of a node can only read",
+        token.name
+    );
     admin_error(StatusCode::FORBIDDEN, message)
 }
 

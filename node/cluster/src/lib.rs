@@ -29,6 +29,7 @@ pub mod layouts;
 pub mod peers;
 pub mod replica;
 pub mod salvage;
+pub mod secrets;
 pub mod shards;
 pub mod trace;
 pub mod transition;
@@ -111,6 +112,6 @@ pub use transition::surviving_rows::SurvivingRows;
 pub use wire::{
     CONTENT_ADDRESSING_FIELD, DecodeError, ITEMS_FIELD, LIFECYCLE_FIELD, SHARDS_FIELD, SINCE_ANNOTATIONS,
     SINCE_AUTHENTICATED_ENCRYPTION, SINCE_CONTENT_ADDRESSING, SINCE_ENTRIES, SINCE_EXTENDED_ROWS, SINCE_ITEMS,
-    SINCE_SHARDS, SINCE_VERSIONING, assert_encoding_round_trip, decode, decode_settings, encode, encode_settings,
-    extended_row, has_items, object_row, shard_map_in,
+    SINCE_SECRET_ROTATION, SINCE_SHARDS, SINCE_VERSIONING, assert_encoding_round_trip, decode, decode_settings, encode,
+    encode_settings, extended_row, has_items, object_row, shard_map_in,
 };

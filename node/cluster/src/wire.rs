@@ -40,6 +40,8 @@ pub const SINCE_ITEMS: u32 = 9;
 pub const SINCE_SHARDS: u32 = 10;
 /// The format in which buckets may be content-addressed.
 pub const SINCE_CONTENT_ADDRESSING: u32 = 11;
+/// The format in which the cluster secret may have been rotated.
+pub const SINCE_SECRET_ROTATION: u32 = 12;
 
 /// The newest format that every node with this link version can read.
 pub(crate) const fn readable_format(link_version: u16) -> u32 {
@@ -50,7 +52,8 @@ pub(crate) const fn readable_format(link_version: u16) -> u32 {
         11 | 12 => SINCE_ANNOTATIONS,
         13 => SINCE_ITEMS,
         14 => SINCE_SHARDS,
-        15.. => SINCE_CONTENT_ADDRESSING,
+        15 => SINCE_CONTENT_ADDRESSING,
+        16.. => SINCE_SECRET_ROTATION,
     }
 }
 

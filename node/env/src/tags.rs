@@ -42,6 +42,8 @@ pub mod message {
         RELEASE = b'O';
         /// A query for the commit position that a peer has stored for the sender. The reply starts with the same tag.
         RECALL = b'r';
+        /// A step of a [rotation of the cluster secret](trellis_spec::secret). The reply starts with the same tag.
+        SECRET = b'k';
         /// A request to store a block that the receiver fetches from another replica.
         STORE_FROM = b's';
         /// An exchange of the settings that must agree between nodes. The reply starts with the same tag.

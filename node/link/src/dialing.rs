@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use crate::calling::Calling;
 use crate::connection::{IDLE_INTERVAL, Receive, Side};
 use crate::frame::{Frame, Violation};
-use crate::handshake::{self, Direction, HandshakeError, Stream};
+use crate::handshake::{self, Direction, HandshakeError, Session};
 use crate::mesh::Shared;
 use crate::roster::{FailureLog, Peer};
 use crate::tcp::{self, Connected};
@@ -26,7 +26,7 @@ pub(crate) struct Dialed {
     /// The candidate address that led to the peer.
     pub address: String,
     pub to: SocketAddr,
-    pub stream: Stream,
+    pub session: Session,
 }
 
 /// Maintains the connection of one lane until the peer is removed or the node shuts down.
@@ -37,19 +37,19 @@ pub(crate) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
     let (mut attempt, mut backoff) = (0, None);
     loop {
         let is_handshaking = AtomicBool::new(false);
-        let (stream, address) = tokio::select! {
+        let (session, address) = tokio::select! {
             biased;
             () = cancelled(&shared, &peer) => return,
             dialed = redial(&shared, &peer, lane, backoff, &mut attempt, &is_handshaking) => {
-                (dialed.stream, Some(dialed.address))
+                (dialed.session, Some(dialed.address))
             }
-            mut stream = reversal::request(&shared, &peer, lane, &is_handshaking) => {
-                reversal::accept(&mut stream).await;
-                (stream, None)
+            mut session = reversal::request(&shared, &peer, lane, &is_handshaking) => {
+                reversal::accept(&mut session.stream).await;
+                (session, None)
             }
         };
         let started_at = shared.env.clock.monotonic();
-        use_connection(&shared, &peer, address, lane, stream).await;
+        use_connection(&shared, &peer, address, lane, session).await;
         shared.roster.changed();
         // A short-lived connection does not reset the backoff.
         let lifetime = shared.env.clock.monotonic() - started_at;
@@ -171,7 +171,7 @@ pub(crate) async fn dial(
         is_handshaking.store(false, Ordering::Relaxed);
         let address = addresses[index].clone();
         let failure = match result.unwrap_or(Err(HandshakeError::TimedOut)) {
-            Ok(stream) => return Some(Dialed { address, to, stream }),
+            Ok(session) => return Some(Dialed { address, to, session }),
             Err(failure) => failure,
         };
         let (is_final, is_wrong_node) = (
@@ -218,7 +218,8 @@ impl Receive for Outgoing<'_> {
 }
 
 /// Sends calls over a connection until it closes. `address` is `None` if the connection is reversed.
-async fn use_connection(shared: &Shared, peer: &Peer, address: Option<String>, lane: Lane, stream: Stream) {
+async fn use_connection(shared: &Shared, peer: &Peer, address: Option<String>, lane: Lane, session: Session) {
+    let Session { stream, generation } = session;
     let version = handshake::version(&stream);
     let connection = shared.connection(peer.id, lane, version, Side::Dialer);
     let calling = Arc::new(Calling::new(connection, version));
@@ -233,10 +234,8 @@ async fn use_connection(shared: &Shared, peer: &Peer, address: Option<String>, l
         calling: &calling,
     };
     // During shutdown, outgoing calls are abandoned last, because the requests still being served may depend on them.
-    let close_reason = calling
-        .connection
-        .run(stream, &receiver, &stop, std::future::pending())
-        .await;
+    let running = calling.connection.run(stream, &receiver, &stop, std::future::pending());
+    let close_reason = shared.run_during(generation, &stop, running).await;
     peer.set_lost(lane);
     if lane == Lane::Control {
         // A new address or a restarted router breaks both connections, but an idle one would fail only when it is used.

@@ -12,7 +12,7 @@ use trellis_env::Env;
 
 use crate::handshake::{HandshakeError, Handshaker, NO_CLUSTER, Stream};
 use crate::tls::Credentials;
-use crate::{ClusterSecret, Identity, PeerId, joining, tcp};
+use crate::{ClusterSecret, Identity, Keychain, PeerId, joining, tcp};
 
 /// One node's end of discovery connections.
 pub struct Endpoint(Handshaker);
@@ -22,7 +22,7 @@ impl Endpoint {
     pub fn new(identity: &Identity, secret: ClusterSecret) -> Self {
         Endpoint(Handshaker {
             credentials: Credentials::new(identity),
-            secret,
+            keychain: Keychain::in_memory(&secret),
             cluster: NO_CLUSTER,
         })
     }

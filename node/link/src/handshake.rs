@@ -6,7 +6,10 @@
 //! first. If the listener rejects the TLS handshake, it therefore has no unread data, and the dialer receives the alert
 //! before the connection closes.
 //!
-//! Each side verifies the other's hello, so both can log the reason for a failure.
+//! Each side verifies the other's hello, so both can log the reason for a failure. After a rotation of the secret, a
+//! further exchange follows (`generations`).
+
+mod generations;
 
 use std::io;
 use std::sync::Arc;
@@ -16,10 +19,12 @@ use rustls::{AlertDescription, CertificateError, OtherError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use trellis_spec::secret::{History, Secret};
 
-use crate::identity::ClusterSecret;
 use crate::tls::{self, Credentials, UnexpectedKey};
-use crate::{Lane, PeerId};
+use crate::{Keychain, Lane, PeerId};
+use generations::Evidence;
+pub use generations::catch_up;
 
 /// The version of the hello, which must be equal on both sides. The version of later messages is negotiated by ALPN.
 pub(crate) const PROTOCOL_VERSION: u16 = 7;
@@ -34,16 +39,25 @@ const MAGIC: [u8; 8] = *b"trellis\0";
 const EXPORTER_LABEL: &[u8] = b"EXPORTER trellis link";
 /// The bit in the lane field of a hello that marks a *reversed* connection, on which the listener sends the requests.
 const REVERSED: u8 = 0x80;
+/// The bit in the lane field of a hello that marks a sender whose secret has been rotated.
+const ROTATED: u8 = 0x40;
 const PROOF_BYTES: usize = 32;
 const HELLO_BYTES: usize = MAGIC.len() + 2 + 1 + 32 + PROOF_BYTES;
 
 /// A TLS connection between two nodes.
 pub(crate) type Stream = TlsStream<BufReader<TcpStream>>;
 
+/// An authenticated connection to a peer.
+pub(crate) struct Session {
+    pub stream: Stream,
+    /// The generation of the cluster secret that both sides had. The connection must not outlive it.
+    pub generation: u32,
+}
+
 /// The reason why a connection to or from a peer was not established. At most hellos were exchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HandshakeError {
-    /// The TCP connection failed or closed early.
+    /// The TCP connection failed or closed early, or a rotation of the cluster secret has excluded the peer.
     #[error("connection failed: {0}")]
     Io(String),
     /// The handshake did not finish in time.
@@ -105,16 +119,16 @@ impl HandshakeError {
 /// The credentials and settings for all of a node's handshakes.
 pub(crate) struct Handshaker {
     pub credentials: Credentials,
-    pub secret: ClusterSecret,
+    pub keychain: Arc<Keychain>,
     pub cluster: [u8; 32],
 }
 
 /// The origin of an incoming connection.
 pub(crate) enum Caller {
     /// A node of the cluster.
-    Peer(PeerId, Lane, Stream),
+    Peer(PeerId, Lane, Session),
     /// A node of the cluster that will serve requests on this connection.
-    Reversed(PeerId, Lane, Stream),
+    Reversed(PeerId, Lane, Session),
     /// A machine that wants to join. It has proved only its key; its invitation has not been checked yet.
     Joiner(PeerId, Stream),
     /// A node that has proved the cluster secret and is looking for its cluster.
@@ -146,7 +160,7 @@ impl Handshaker {
         socket: TcpStream,
         peer: PeerId,
         lane: Lane,
-    ) -> Result<Stream, HandshakeError> {
+    ) -> Result<Session, HandshakeError> {
         let connector = TlsConnector::from(Arc::new(self.credentials.dial(peer)));
         let connecting = connector.connect_with(tls::server_name(), prepare(socket)?, |session| {
             tls::enlarge_buffer(session)
@@ -158,8 +172,12 @@ impl Handshaker {
             Direction::Forward => encode_lane(lane),
             Direction::Reversed => encode_lane(lane) | REVERSED,
         };
-        self.send_hello(&mut stream, Role::Dials, lane, &binding).await?;
-        self.verify_hello(&theirs, Role::Listens, &binding).map(|_| stream)
+        let state = self.keychain.state();
+        let (history, lane) = (state.history(), lane | rotation_flag(state.history()));
+        self.send_hello(&mut stream, history.current(), Role::Dials, lane, &binding)
+            .await?;
+        self.authenticate(stream, history, (peer, Role::Listens, &theirs), &binding)
+            .await
     }
 
     /// Performs the listener's side of the handshake.
@@ -177,15 +195,51 @@ impl Handshaker {
         }
         let binding = binding(&stream)?;
         // The dialer chooses the lane, so the lane in this hello is ignored.
-        self.send_hello(&mut stream, Role::Listens, encode_lane(Lane::Control), &binding)
+        let state = self.keychain.state();
+        let (history, lane) = (
+            state.history(),
+            encode_lane(Lane::Control) | rotation_flag(state.history()),
+        );
+        self.send_hello(&mut stream, history.current(), Role::Listens, lane, &binding)
             .await?;
         let theirs = read_hello(&mut stream).await?;
-        let lane = self.verify_hello(&theirs, Role::Dials, &binding)?;
-        let is_reversed = decode_claims(&theirs).is_some_and(|claims| claims.lane & REVERSED != 0);
-        Ok(match is_reversed {
-            true => Caller::Reversed(peer, lane, stream),
-            false => Caller::Peer(peer, lane, stream),
+        let session = self.authenticate(stream, history, (peer, Role::Dials, &theirs), &binding);
+        let session = session.await?;
+        let claims = decode_claims(&theirs).ok_or(HandshakeError::Malformed)?;
+        let lane = lane_of(claims.lane)?;
+        Ok(match claims.lane & REVERSED != 0 {
+            true => Caller::Reversed(peer, lane, session),
+            false => Caller::Peer(peer, lane, session),
         })
+    }
+
+    /// Admits or rejects a peer by its key and its hello. `history` is the one of this node's hello.
+    async fn authenticate(
+        &self,
+        mut stream: Stream,
+        history: &History,
+        (peer, role, hello): (PeerId, Role, &[u8; HELLO_BYTES]),
+        binding: &[u8; 32],
+    ) -> Result<Session, HandshakeError> {
+        let claims = decode_claims(hello).ok_or(HandshakeError::Malformed)?;
+        let mut proven = None;
+        for secret in history.secrets() {
+            match self.verify_hello(secret, hello, role, binding) {
+                Err(HandshakeError::SecretDiffers) => {}
+                verified => proven = Some(verified.map(|_| secret)?),
+            }
+        }
+        let evidence = Evidence {
+            peer,
+            proven,
+            is_rotated: claims.lane & ROTATED != 0,
+            is_same_cluster: claims.cluster == self.cluster,
+        };
+        let generation = match history.is_rotated() || evidence.is_rotated {
+            true => self.agree_on_history(&mut stream, history, evidence).await?,
+            false => proven.map(|_| 0).ok_or(HandshakeError::SecretDiffers)?,
+        };
+        Ok(Session { stream, generation })
     }
 
     /// Performs the dialer's side of a discovery handshake.
@@ -214,7 +268,7 @@ impl Handshaker {
         Ok((peer, stream))
     }
 
-    /// Exchanges hellos in which only the secret has to match, and returns the other side's cluster.
+    /// Exchanges hellos in which only the current secret has to match, and returns the other side's cluster.
     async fn exchange_proofs(
         &self,
         mut stream: Stream,
@@ -222,20 +276,28 @@ impl Handshaker {
         theirs: Role,
     ) -> Result<(Stream, [u8; 32]), HandshakeError> {
         let binding = binding(&stream)?;
-        self.send_hello(&mut stream, ours, encode_lane(Lane::Control), &binding)
+        let secret = self.keychain.state().history().current();
+        self.send_hello(&mut stream, secret, ours, encode_lane(Lane::Control), &binding)
             .await?;
         let hello = read_hello(&mut stream).await?;
         let claims = decode_claims(&hello).ok_or(HandshakeError::Malformed)?;
-        match self.verify_hello(&hello, theirs, &binding) {
+        match self.verify_hello(secret, &hello, theirs, &binding) {
             // The clusters are compared only after the proof has been verified.
             Ok(_) | Err(HandshakeError::ClusterDiffers { .. }) => Ok((stream, claims.cluster)),
             Err(error) => Err(error),
         }
     }
 
-    async fn send_hello(&self, stream: &mut Stream, role: Role, lane: u8, binding: &[u8; 32]) -> io::Result<()> {
+    async fn send_hello(
+        &self,
+        stream: &mut Stream,
+        secret: Secret,
+        role: Role,
+        lane: u8,
+        binding: &[u8; 32],
+    ) -> io::Result<()> {
         let claims = claims_with(lane, &self.cluster);
-        let proof = hmac::sign(&self.key(), &proof_input(role, binding, &claims));
+        let proof = hmac::sign(&key(secret), &proof_input(role, binding, &claims));
         let hello = [claims.as_slice(), proof.as_ref()].concat();
         stream.write_all(&hello).await?;
         stream.flush().await
@@ -244,7 +306,13 @@ impl Handshaker {
     /// Verifies a hello and returns its lane. The version is checked first, because another version may compute the
     /// proof differently. The cluster is compared last, so that a mismatch is reported only for a peer that knows the
     /// secret.
-    fn verify_hello(&self, hello: &[u8; HELLO_BYTES], role: Role, binding: &[u8; 32]) -> Result<Lane, HandshakeError> {
+    fn verify_hello(
+        &self,
+        secret: Secret,
+        hello: &[u8; HELLO_BYTES],
+        role: Role,
+        binding: &[u8; 32],
+    ) -> Result<Lane, HandshakeError> {
         let (claims, proof) = hello.split_at(HELLO_BYTES - PROOF_BYTES);
         let Claims {
             magic,
@@ -262,7 +330,7 @@ impl Handshaker {
             });
         }
         // Compares in constant time.
-        hmac::verify(&self.key(), &proof_input(role, binding, claims), proof)
+        hmac::verify(&key(secret), &proof_input(role, binding, claims), proof)
             .map_err(|_| HandshakeError::SecretDiffers)?;
         if cluster != self.cluster {
             let (ours, theirs) = (PeerId(self.cluster), PeerId(cluster));
@@ -271,12 +339,21 @@ impl Handshaker {
                 theirs: format!("{theirs:.8}"),
             });
         }
-        decode_lane(lane & !REVERSED).ok_or(HandshakeError::Malformed)
+        lane_of(lane)
     }
+}
 
-    fn key(&self) -> hmac::Key {
-        hmac::Key::new(hmac::HMAC_SHA256, self.secret.bytes())
-    }
+fn key(secret: Secret) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, &secret.0)
+}
+
+fn rotation_flag(history: &History) -> u8 {
+    if history.is_rotated() { ROTATED } else { 0 }
+}
+
+/// The lane in the lane field of a hello.
+fn lane_of(field: u8) -> Result<Lane, HandshakeError> {
+    decode_lane(field & !(REVERSED | ROTATED)).ok_or(HandshakeError::Malformed)
 }
 
 /// The part of a hello before its proof.

@@ -56,8 +56,12 @@ pub async fn send_request(
 }
 
 pub(crate) async fn read(stream: &mut Stream) -> io::Result<Bytes> {
+    read_up_to(stream, MESSAGE_MAX_BYTES).await
+}
+
+pub(crate) async fn read_up_to(stream: &mut Stream, max_bytes: usize) -> io::Result<Bytes> {
     let length = usize::try_from(stream.read_u32_le().await?).unwrap_or(usize::MAX);
-    if length > MESSAGE_MAX_BYTES {
+    if length > max_bytes {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the message is too long"));
     }
     let mut message = vec![0; length];

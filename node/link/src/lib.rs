@@ -8,6 +8,7 @@
 //! connections if it can; otherwise the peer opens them on request (`reversal`).
 //!
 //! `listening` and `dialing` open connections with `tcp`, and `handshake` authenticates them with `tls` and `identity`.
+//! The [`Keychain`] holds the generations of the cluster secret.
 //! `connection` transfers frames within `limits`; `calling` and `serving` are its two sides.
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
@@ -22,6 +23,7 @@ pub mod frame;
 pub mod handshake;
 mod identity;
 pub mod joining;
+mod keychain;
 mod limits;
 mod listening;
 pub mod mesh;
@@ -49,6 +51,7 @@ use trellis_env::sync;
 pub use handshake::HandshakeError;
 pub use identity::{ClusterSecret, Identity, NotAPeerId};
 pub use joining::Host;
+pub use keychain::{Keychain, KeychainState, KeychainStore, SaveError};
 pub use limits::Timing;
 pub use mesh::{Mesh, MeshConfig};
 pub use roster::{AddressConflict, LaneState, LaneStatus, PeerStatus};
@@ -102,6 +105,8 @@ pub const SINCE_CANCELLED_WRITES: u16 = 16;
 pub const SINCE_HOLDS: u16 = 16;
 /// The first link version in which a usage reply can count current objects separately from versions.
 pub const SINCE_OBJECT_COUNTS: u16 = 16;
+/// The first link version in which the cluster secret can be rotated.
+pub const SINCE_SECRET_ROTATION: u16 = 16;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]

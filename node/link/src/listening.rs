@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::{CloseReason, Connection, Side};
-use crate::handshake::{self, Caller, HandshakeError, Stream};
+use crate::handshake::{self, Caller, HandshakeError, Session};
 use crate::mesh::Shared;
 use crate::serving::Serving;
 use crate::{Lane, PeerId, discovery, joining};
@@ -114,13 +114,13 @@ async fn respond(shared: Arc<Shared>, socket: TcpStream, from: SocketAddr, permi
                 let _ = shared.env.timeout(limit, discovery::reply(stream, &announcement)).await;
             }
         }
-        Ok(Caller::Peer(id, lane, stream)) => {
+        Ok(Caller::Peer(id, lane, session)) => {
             drop(permit);
-            serve(shared, id, lane, from, stream).await;
+            serve(shared, id, lane, from, session).await;
         }
-        Ok(Caller::Reversed(id, lane, stream)) => {
+        Ok(Caller::Reversed(id, lane, session)) => {
             if let Some(peer) = shared.roster.get(id) {
-                peer.offer_reversed(lane, stream);
+                peer.offer_reversed(lane, session);
             }
         }
         Ok(Caller::Misdirected) => shared.record_misdirected(from, true),
@@ -134,7 +134,8 @@ async fn respond(shared: Arc<Shared>, socket: TcpStream, from: SocketAddr, permi
 }
 
 /// Serves the requests on an authenticated connection until it closes. `from` is the address of its other end.
-pub(crate) async fn serve(shared: Arc<Shared>, peer: PeerId, lane: Lane, from: SocketAddr, stream: Stream) {
+pub(crate) async fn serve(shared: Arc<Shared>, peer: PeerId, lane: Lane, from: SocketAddr, session: Session) {
+    let Session { stream, generation } = session;
     let version = handshake::version(&stream);
     let connection = Arc::new(shared.connection(peer, lane, version, Side::Listener));
     let entry = Arc::new(IncomingConnection {
@@ -150,9 +151,8 @@ pub(crate) async fn serve(shared: Arc<Shared>, peer: PeerId, lane: Lane, from: S
     }
     let (service, backlog) = (Arc::clone(&shared.service), Arc::clone(&shared.backlog));
     let serving = Serving::new(Arc::clone(&connection), peer, version, service, backlog);
-    let close_reason = connection
-        .run(stream, &serving, &entry.stop, shared.finish.cancelled())
-        .await;
+    let running = connection.run(stream, &serving, &entry.stop, shared.finish.cancelled());
+    let close_reason = shared.run_during(generation, &entry.stop, running).await;
     serving.close();
     shared.incoming.unregister(peer, lane, &entry);
     shared.roster.changed();

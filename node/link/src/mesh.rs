@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use trellis_env::{Boxed, Env};
 
 use crate::backlog::NodeBacklog;
-use crate::connection::{Connection, Idling, Remote, Side};
+use crate::connection::{CloseReason, Connection, Idling, Remote, Side};
 use crate::handshake::Handshaker;
 use crate::joining::Host;
 use crate::limits::Timing;
@@ -21,7 +21,8 @@ use crate::roster::{PeerStatus, Roster};
 use crate::tls::Credentials;
 use crate::traffic::{Meters, Progress, Traffic};
 use crate::{
-    ClusterSecret, Identity, Lane, LinkError, Message, Network, PeerId, Service, VERSION, dialing, fanout, reversal,
+    ClusterSecret, Identity, Keychain, Lane, LinkError, Message, Network, PeerId, Service, VERSION, dialing, fanout,
+    reversal,
 };
 
 /// The configuration and dependencies of a [`Mesh`].
@@ -122,6 +123,25 @@ impl Shared {
         Connection::new(self.env.clone(), lane, self.timing, idling, remote)
     }
 
+    /// Runs a connection, and closes it through `stop` when the cluster secret is no longer of this generation.
+    pub(crate) async fn run_during(
+        &self,
+        generation: u32,
+        stop: &CancellationToken,
+        connection: impl Future<Output = CloseReason>,
+    ) -> CloseReason {
+        let expiry = async {
+            self.handshaker.keychain.superseded(generation).await;
+            stop.cancel();
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            never = expiry => never,
+            close_reason = connection => close_reason,
+        }
+    }
+
     fn measure<T: Default>(&self, peer: PeerId, read: impl FnOnce(&Meters) -> T) -> T {
         let meters = self.meters.read().unwrap_or_else(PoisonError::into_inner);
         meters.get(&peer).map(|meters| read(meters)).unwrap_or_default()
@@ -131,10 +151,17 @@ impl Shared {
 impl Mesh {
     /// Starts listening and dialing.
     pub fn start(config: MeshConfig) -> Arc<Self> {
+        let keychain = Keychain::in_memory(&config.secret);
+        Self::start_with_keychain(config, keychain)
+    }
+
+    /// Like [`Self::start`], but uses the secrets of `keychain` instead of the configured one.
+    #[doc(hidden)]
+    pub fn start_with_keychain(config: MeshConfig, keychain: Arc<Keychain>) -> Arc<Self> {
         let MeshConfig {
             env,
             identity,
-            secret,
+            secret: _,
             cluster,
             listener,
             peers,
@@ -147,7 +174,7 @@ impl Mesh {
             env,
             handshaker: Handshaker {
                 credentials: Credentials::new(&identity),
-                secret,
+                keychain,
                 cluster,
             },
             timing,

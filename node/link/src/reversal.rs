@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::dialing::{self, Dialed};
 use crate::frame::Frame;
-use crate::handshake::{Direction, Stream};
+use crate::handshake::{Direction, Session, Stream};
 use crate::mesh::Shared;
 use crate::roster::Peer;
 use crate::{Lane, SINCE_REVERSED_CONNECTIONS, listening};
@@ -29,7 +29,7 @@ const ACCEPTED: u8 = 1;
 
 /// Requests a reversed connection whenever the peer is connected to this node, until one arrives. No request is sent
 /// while `is_handshaking` is set, because the peer is then slow rather than unreachable.
-pub(crate) async fn request(shared: &Shared, peer: &Peer, lane: Lane, is_handshaking: &AtomicBool) -> Stream {
+pub(crate) async fn request(shared: &Shared, peer: &Peer, lane: Lane, is_handshaking: &AtomicBool) -> Session {
     let (mut reachability_hints, mut reversed) = (peer.reachability_hints.subscribe(), peer.expect_reversed(lane));
     let control = || {
         let control = shared.incoming.control(peer.id);
@@ -39,8 +39,8 @@ pub(crate) async fn request(shared: &Shared, peer: &Peer, lane: Lane, is_handsha
         let is_possible = control().is_some();
         tokio::select! {
             biased;
-            stream = &mut reversed => match stream {
-                Ok(stream) => return stream,
+            session = &mut reversed => match session {
+                Ok(session) => return session,
                 Err(_) => reversed = peer.expect_reversed(lane),
             },
             _ = reachability_hints.changed(), if !is_possible => {}
@@ -66,8 +66,8 @@ pub(crate) async fn open_on_request(shared: Arc<Shared>, peer: Arc<Peer>, lane: 
         loop {
             peer.reversal_requests(lane).notified().await;
             // The peer repeats its request after a failure.
-            if let Some(Dialed { to, stream, .. }) = open(&shared, &peer, lane).await {
-                let serving = listening::serve(Arc::clone(&shared), peer.id, lane, to, stream);
+            if let Some(Dialed { to, session, .. }) = open(&shared, &peer, lane).await {
+                let serving = listening::serve(Arc::clone(&shared), peer.id, lane, to, session);
                 shared.env.spawner.spawn("answer", Box::pin(serving));
             }
         }
@@ -84,6 +84,6 @@ async fn open(shared: &Shared, peer: &Peer, lane: Lane) -> Option<Dialed> {
     let dialing = dialing::dial(shared, peer, (lane, Direction::Reversed), &is_handshaking, |_, _| {});
     let mut dialed = dialing.await?;
     let limit = Duration::from_millis(shared.timing.handshake_timeout_ms);
-    let reply = shared.env.timeout(limit, dialed.stream.read_u8()).await;
+    let reply = shared.env.timeout(limit, dialed.session.stream.read_u8()).await;
     matches!(reply, Ok(Ok(ACCEPTED))).then_some(dialed)
 }

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::calling::Calling;
-use crate::handshake::{HandshakeError, Stream};
+use crate::handshake::{HandshakeError, Session};
 use crate::{Lane, PeerId};
 
 /// All peers, and a signal for changes in their state.
@@ -58,7 +58,7 @@ struct LaneSlot {
     /// Closes the current connection.
     stop: CancellationToken,
     /// Receives a reversed connection while the lane is waiting for one.
-    reversed: Option<oneshot::Sender<Stream>>,
+    reversed: Option<oneshot::Sender<Session>>,
     /// The distinct failures that have been logged since the last connection.
     reasons: Vec<HandshakeError>,
 }
@@ -285,17 +285,17 @@ impl Peer {
     }
 
     /// Receives the next reversed connection of a lane.
-    pub(crate) fn expect_reversed(&self, lane: Lane) -> oneshot::Receiver<Stream> {
+    pub(crate) fn expect_reversed(&self, lane: Lane) -> oneshot::Receiver<Session> {
         let (sender, receiver) = oneshot::channel();
         self.slot(lane).reversed = Some(sender);
         receiver
     }
 
     /// Hands a reversed connection to its lane, or closes it if the lane is not waiting for one.
-    pub(crate) fn offer_reversed(&self, lane: Lane, stream: Stream) {
+    pub(crate) fn offer_reversed(&self, lane: Lane, session: Session) {
         let waiting = self.slot(lane).reversed.take();
         if let Some(waiting) = waiting {
-            let _ = waiting.send(stream);
+            let _ = waiting.send(session);
         }
     }
 

@@ -7,6 +7,7 @@ mod apply;
 mod audit;
 mod bandwidth;
 mod bucket;
+mod cluster_secret;
 mod completions;
 mod config;
 mod credentials;
@@ -64,6 +65,8 @@ enum Command {
     #[command(subcommand)]
     Node(node::Node),
     #[command(subcommand)]
+    ClusterSecret(cluster_secret::ClusterSecret),
+    #[command(subcommand)]
     Layout(layout::Layout),
     #[command(subcommand)]
     Key(key::Key),
@@ -112,6 +115,7 @@ pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
         Command::Server(server) => server.run(),
         Command::Config(config) => config.run(),
         Command::Node(node) => node.run(),
+        Command::ClusterSecret(secret) => secret.run(),
         Command::Layout(layout) => layout.run(),
         Command::Key(key) => key.run(),
         Command::Secret(secret) => secret.run(),

@@ -11,6 +11,7 @@ use trellis_cluster::folder::{NodeFolder, NodeName, read_name};
 use trellis_config::membership::is_address;
 use trellis_env::Env;
 
+use super::cluster_secret::Revoke;
 use super::layout::stage;
 use super::names::id_of;
 use super::running::runtime;
@@ -19,7 +20,7 @@ use super::terminal::admin::{AdminArgs, DATA_VARIABLE};
 use super::terminal::output::{bytes, note, print, quoted, short_id, table};
 use super::{CliResult, audit};
 
-/// Create, list, connect, replace and forget nodes, and confirm the date of a single node.
+/// Create, list, connect, replace, forget and revoke nodes, and confirm the date of a single node.
 #[derive(Debug, Subcommand)]
 pub(super) enum Node {
     Init(Init),
@@ -28,6 +29,7 @@ pub(super) enum Node {
     Connect(Connect),
     Replace(Replace),
     Forget(Forget),
+    Revoke(Revoke),
     ConfirmDate(ConfirmDate),
 }
 
@@ -94,7 +96,8 @@ pub(super) struct Replace {
 /// Remove a decommissioned node from the node lists of the cluster.
 ///
 /// The other nodes stop listing it and connecting to it; offline nodes do so once they are back. The node must be
-/// stopped and must have no role. If it is started again, it rejoins without a role.
+/// stopped and must have no role. If it is started again, it rejoins without a role. To exclude it
+/// permanently, use `trellis node revoke`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example: a node was replaced, and is no longer running
@@ -172,6 +175,7 @@ impl Node {
                 let forgotten: ForgottenNode = node.post("/v1/nodes/forget", &ForgetNode { node: old }).await?;
                 admin.print(&forgotten, format_forgotten)
             }),
+            Node::Revoke(revoke) => revoke.run(),
             Node::ConfirmDate(ConfirmDate { date, admin }) => admin.with_node(async |mut node| {
                 let confirmed: ConfirmedDate = node.post("/v1/clock/confirm", &ConfirmedDate { date }).await?;
                 admin.print(&confirmed, |confirmed| {

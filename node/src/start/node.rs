@@ -31,6 +31,7 @@ use trellis_storage::{BlockFiles, BlockSetup, DiskRows, DiskWatch, OpenError, Ro
 use trellis_store::assembly::{AssembledNode, NodeBuilder, NodeParts};
 use trellis_store::{ClusterStore, SecretEvidence, SecretWrapping};
 
+use super::keychain_file::KeychainFile;
 use super::provisional::Provisional;
 use super::secret_check::check_fingerprint;
 use crate::front::{self, Ports, ServerTask};
@@ -214,7 +215,13 @@ impl Node {
         let builder = NodeBuilder::open(env, parts)?;
         builder.replica().bandwidth.configure(bandwidth.background_bytes_per_s);
         (builder.replica().repairs().disk_share).configure(bandwidth.background_disk_percent);
-        let wrapping = SecretWrapping::new(cluster_secret.bytes());
+        let keychain_file = KeychainFile {
+            env: env.clone(),
+            data_dir: storage_dir.path().to_owned(),
+            configured: cluster_secret.clone(),
+        };
+        let keychain = keychain_file.open(&rows).map_err(FolderError::from)?;
+        let wrapping = SecretWrapping::with_keychain(keychain.clone());
         let verified =
             unrecorded_secret.map(|secret| secret.verify(SecretEvidence::local(builder.replica(), &wrapping)));
         let unverified_secret = verified.transpose().inspect_err(|_| drop(rows.close()))?.flatten();
@@ -251,8 +258,9 @@ impl Node {
             region,
             builder.replica().layouts().clone(),
         );
+        invitations.use_keychain(keychain.clone());
         let attach = |service: ReplicaService| {
-            let mesh = Mesh::start(MeshConfig {
+            let config = MeshConfig {
                 env: env.clone(),
                 identity: data_dir.identity.clone(),
                 secret: cluster_secret,
@@ -262,7 +270,8 @@ impl Node {
                 service: membership.wrap_service(Arc::new(service)),
                 host: Some(Announcer::new(invitations.clone(), membership.clone())),
                 timing: settings.timing,
-            });
+            };
+            let mesh = Mesh::start_with_keychain(config, keychain);
             (mesh.clone() as Arc<dyn Network>, mesh)
         };
         let (node, mesh) = builder.connect(wrapping, attach)?;

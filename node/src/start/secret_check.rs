@@ -5,6 +5,8 @@
 //! first start after an upgrade. Until then, each start tests the secret against the keys in the node's own replica. A
 //! node without such a replica cannot serve with a wrong secret, because the nodes that have one reject its
 //! connections.
+//!
+//! After a rotation, a secret is correct if it decrypts the [stored keychain](super::keychain_file).
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,7 +18,8 @@ use trellis_link::ClusterSecret;
 use trellis_s3api::object::{hex, unhex};
 use trellis_store::{ClusterStore, SecretEvidence};
 
-const FILE: &str = "secret-fingerprint";
+use super::keychain_file::{self, FINGERPRINT_FILE as FILE};
+
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
@@ -34,12 +37,11 @@ pub(super) fn check_fingerprint(
     data_dir: &Path,
     secret: &ClusterSecret,
 ) -> Result<Option<UnrecordedSecret>, FolderError> {
-    let (path, fingerprint) = (data_dir.join(FILE), secret.fingerprint());
-    let recorded: Option<[u8; 8]> = match std::fs::read(&path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-        // A corrupt file counts as missing, so the secret is verified again.
-        read => unhex(String::from_utf8_lossy(&read.map_err(secret_file::io_error(&path))?).trim()),
-    };
+    if keychain_file::load(data_dir, secret)?.is_some() {
+        return Ok(None);
+    }
+    let (path, keychain) = (data_dir.join(FILE), data_dir.join(keychain_file::FILE));
+    let (recorded, fingerprint) = (recorded_fingerprint(data_dir)?, secret.fingerprint());
     let variables = Variables::from_environment();
     let unrecorded = UnrecordedSecret {
         data_dir: data_dir.to_owned(),
@@ -48,11 +50,24 @@ pub(super) fn check_fingerprint(
     };
     match recorded {
         Some(recorded) if recorded == fingerprint => Ok(None),
+        _ if keychain.exists() && !unrecorded.is_accepted => {
+            Err(unrecorded.wrong_secret_error(format!("it does not decrypt {}", keychain.display())))
+        }
         Some(recorded) if !unrecorded.is_accepted => {
             Err(unrecorded.wrong_secret_error(format!("{} contains {}", path.display(), hex(&recorded))))
         }
         Some(_) | None => Ok(Some(unrecorded)),
     }
+}
+
+/// The fingerprint that the data directory records, if any.
+pub(super) fn recorded_fingerprint(data_dir: &Path) -> Result<Option<[u8; 8]>, FolderError> {
+    let path = data_dir.join(FILE);
+    Ok(match std::fs::read(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
+        // A corrupt file counts as missing, so the secret is verified again.
+        read => unhex(String::from_utf8_lossy(&read.map_err(secret_file::io_error(&path))?).trim()),
+    })
 }
 
 impl UnrecordedSecret {
@@ -89,6 +104,10 @@ impl UnrecordedSecret {
             env.clock.sleep(delay).await;
             delay = RETRY_DELAY_MAX.min(delay * 2);
             let evidence = store.secret_evidence().await.unwrap_or_default();
+            if store.keychain().generation() > 0 {
+                // A peer has accepted the secret, and the keychain has been recorded in place of its fingerprint.
+                return;
+            }
             // Recording the fingerprint waits for the disk, which must not block a network thread.
             let Ok(verified) = tokio::task::spawn_blocking(move || self.verify(evidence)).await else {
                 return;

@@ -5,7 +5,7 @@ use std::path::Path;
 use tokio::net::TcpListener;
 use trellis_admin::metrics::MetricsPort;
 use trellis_cluster::first_layout::FirstLayoutState;
-use trellis_cluster::folder::{NodeFolder, read_name};
+use trellis_cluster::folder::{FolderError, NodeFolder, read_name};
 use trellis_config::shared::{ListenAddresses, SharedSettings};
 use trellis_config::{
     ADMIN_PORT, AdminListen, BandwidthConfig, Config, ConfigError, ConfigFile, K2vConfig, stored_layout,
@@ -15,7 +15,7 @@ use trellis_s3api::port::Port;
 use trellis_s3api::tls::UnusableCertificate;
 
 use super::first_start::FirstStart;
-use super::{peer_listener, preflight};
+use super::{peer_listener, preflight, secret_catch_up};
 use crate::front::{AdminPort, Ports};
 use crate::node::{Node, Setup, StartError, listen};
 
@@ -120,6 +120,22 @@ pub async fn start_file(env: &Env, file: &ConfigFile, path: &Path) -> Result<Nod
 }
 
 async fn start_with(
+    env: &Env,
+    config: &Config,
+    k2v: &K2vConfig,
+    bandwidth: &BandwidthConfig,
+    path: &Path,
+) -> Result<Node, ServerError> {
+    let error = match try_start(env, config, k2v, bandwidth, path).await {
+        Err(error @ ServerError::Start(StartError::Folder(FolderError::OtherSecret { .. }))) => error,
+        result => return result,
+    };
+    secret_catch_up::run(env, config, path).await.ok_or(error)?;
+    tracing::info!("the cluster secret was rotated while this node was offline; a peer has sent the earlier secrets");
+    try_start(env, config, k2v, bandwidth, path).await
+}
+
+async fn try_start(
     env: &Env,
     config: &Config,
     k2v: &K2vConfig,

@@ -11,6 +11,12 @@ pub mod disk {
     pub use trellis_storage::ColdCache;
 }
 
+/// The generations of a simulated node's cluster secret.
+#[doc(hidden)]
+pub mod keychain {
+    pub use trellis_link::{Keychain, KeychainState, KeychainStore, SaveError};
+}
+
 /// A network in simulated time.
 pub mod network {
     pub use trellis_link::simulated::{Faults, SimulatedNetwork};

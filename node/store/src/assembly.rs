@@ -175,7 +175,8 @@ impl NodeBuilder {
     ) -> Result<(AssembledNode, T), EventsError> {
         let events = events::open(&self.env, self.rows.clone(), &self.webhooks)?;
         let replica = Arc::new(self.replica.with_events(events.clone()));
-        let (network, attachment) = attach(ReplicaService::new(replica.clone()));
+        let (network, attachment) =
+            attach(ReplicaService::new(replica.clone()).with_keychain(wrapping.keychain().clone()));
         // The task that sends status messages must not keep the row store open.
         let rows = Arc::downgrade(&self.rows);
         let commit_counter = move || rows.upgrade().map_or(0, |rows| rows.durable_so_far().0);

@@ -61,6 +61,17 @@ pub(crate) async fn change(
     text: Option<Blob>,
 ) -> Result<bool, StoreError> {
     require_format(coordinator, SINCE_ENTRIES).await?;
+    swap(coordinator, kind, name, expected_op, text).await
+}
+
+/// Like [`change`], but does not check whether all nodes can read entries.
+pub(crate) async fn swap(
+    coordinator: &Coordinator,
+    kind: &str,
+    name: &str,
+    expected_op: Option<OpId>,
+    text: Option<Blob>,
+) -> Result<bool, StoreError> {
     let target = Target::of(Address::entry(kind, name));
     let swap = Swap {
         guard: expected_op.map_or(Guard::Absent, Guard::MadeBy),

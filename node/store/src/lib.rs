@@ -48,6 +48,7 @@ pub mod restore;
 mod s3;
 #[cfg(feature = "schema")]
 pub mod schema;
+mod secret_rotation;
 pub mod shards;
 pub mod uploads;
 pub mod versions;
@@ -57,7 +58,6 @@ use std::sync::{Arc, Mutex};
 use trellis_cluster::events::Queue;
 use trellis_cluster::{ClusterError, Coordinator, Gatekeeper, KeyLocks};
 use trellis_env::Boxed;
-use trellis_s3api::encryption::EtagKey;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_spec::layout::GatedRow;
@@ -67,6 +67,7 @@ use buckets::Buckets;
 use buckets::quota::Quotas;
 use commit::Committer;
 use common::credentials::CredentialCache;
+use encryption::etags::EtagKeys;
 use encryption::keyring::EncryptionKeys;
 use events::Notifier;
 use healing::Healer;
@@ -91,6 +92,7 @@ pub use keys::Provenance;
 pub use keys::{ImportOutcome, KeyError, KeyReport, KeyRights, KeySummary, NewKey, SecretWrapping};
 pub use object::OpenObject;
 pub use restore::{RestoreExpiry, RestoreFailure, RestoreGroup, RestorePage, RestoreRequest, RestoreTotals};
+pub use secret_rotation::{OutdatedKey, RotationError};
 pub use shards::ShardError;
 pub use shards::report::{BucketMove, MoveStage, ShardMove};
 pub use shards::report::{ShardReport, ShardSummary};
@@ -122,8 +124,8 @@ impl ClusterStore {
 
     /// A store that also adds event notifications to `queue`.
     pub fn with_events(coordinator: Arc<Coordinator>, wrapping: SecretWrapping, queue: Option<Arc<Queue>>) -> Self {
-        let etags = Arc::new(EtagKey::derive(wrapping.default_key()));
         let wrapping = Arc::new(wrapping);
+        let etags = Arc::new(EtagKeys(wrapping.clone()));
         let credentials = Arc::new(CredentialCache::new(&coordinator));
         let buckets = Arc::new(Buckets::new(coordinator.clone(), credentials.clone()));
         let encryption_keys = Arc::new(EncryptionKeys::new(coordinator.clone(), wrapping.clone()));

@@ -55,7 +55,7 @@ pub(super) async fn forget(
 
 /// Resolves a prefix of a node ID. Nodes that `trellis node list` shows take precedence over former nodes, because the
 /// operator chose the prefix from that list.
-fn find_node(context: &AdminContext, knowledge: &Knowledge, prefix: &str) -> Result<NodeName, AdminError> {
+pub(super) fn find_node(context: &AdminContext, knowledge: &Knowledge, prefix: &str) -> Result<NodeName, AdminError> {
     let membership = context.membership();
     let members = |layout: &Layout| layout.members.iter().map(NodeName::of).collect::<Vec<_>>();
     let mut listed_nodes: BTreeSet<NodeName> = in_use(knowledge).flat_map(members).collect();

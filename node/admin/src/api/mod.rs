@@ -8,6 +8,7 @@ pub(crate) mod bandwidth;
 mod bucket_keys;
 pub(crate) mod buckets;
 pub(crate) mod clock;
+pub(crate) mod cluster_secret;
 pub(crate) mod configuration;
 mod consistency;
 pub(crate) mod discard;
@@ -106,6 +107,14 @@ pub(crate) async fn route(
         (Method::GET, ["v1", "nodes"]) => Ok(to_json(&context.nodes())),
         (Method::POST, ["v1", "nodes"]) => connect(context, parse_body(body)?),
         (Method::POST, ["v1", "nodes", "forget"]) => Ok(to_json(&forget(context, parse_body(body)?).await?)),
+        (Method::GET, ["v1", "cluster-secret"]) => Ok(to_json(&cluster_secret::report(context).await?)),
+        (Method::POST, ["v1", "cluster-secret", "preview"]) => {
+            Ok(to_json(&cluster_secret::preview(context, &parse_body(body)?)?))
+        }
+        (Method::POST, ["v1", "cluster-secret", "rotate"]) => {
+            Ok(to_json(&cluster_secret::rotate(context, parse_body(body)?).await?))
+        }
+        (Method::POST, ["v1", "cluster-secret", "export"]) => Ok(to_json(&cluster_secret::export(context, actor)?)),
         (Method::POST, ["v1", "clock", "confirm"]) => Ok(to_json(&clock::confirm(context, parse_body(body)?).await?)),
         (Method::POST, ["v1", "invitations"]) => invite(context, &parse_body(body)?),
         (Method::GET, ["v1", "layout"]) => Ok(to_json(&layout::show(context).await?)),

@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
 use trellis_spec::row::Blob;
+use trellis_spec::secret::History;
 
+use super::cluster_secret::OutdatedCredential;
 use super::to_json;
 use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
@@ -82,6 +84,9 @@ struct StoredToken {
     scope: Scope,
     created_ms: u64,
     ends_ms: u64,
+    /// The ID of the cluster secret when the token was created. A revoked node cannot forge that of a later secret.
+    #[serde(default)]
+    secret_id: String,
 }
 
 impl Scope {
@@ -98,6 +103,12 @@ impl Scope {
 impl StoredToken {
     fn parse(text: &[u8]) -> Option<StoredToken> {
         serde_json::from_slice(text).ok()
+    }
+
+    /// The generation of the cluster secret under which the token was created.
+    fn generation(&self, history: &History) -> u32 {
+        let secret = history.secrets().find(|secret| hex(&secret.id().0) == self.secret_id);
+        secret.and_then(|secret| history.generation_of(secret)).unwrap_or(0)
     }
 
     fn summary(self, name: String) -> TokenSummary {
@@ -117,6 +128,23 @@ pub(crate) async fn list(context: &AdminContext) -> Result<Bytes, AdminError> {
         .into_iter()
         .filter_map(|(name, text)| Some(StoredToken::parse(&text)?.summary(name)));
     Ok(to_json(&tokens.collect::<Vec<_>>()))
+}
+
+/// The unexpired tokens that were created under an earlier cluster secret.
+pub(super) async fn outdated(context: &AdminContext) -> Result<Vec<OutdatedCredential>, StoreError> {
+    let entries = context.store().entries(ENTRY_KIND).await?;
+    let state = context.store().keychain().state();
+    let outdated = entries.into_iter().filter_map(|(name, text)| {
+        let stored = StoredToken::parse(&text).filter(|stored| context.now_ms() < stored.ends_ms)?;
+        let generation = stored.generation(state.history());
+        (generation < state.history().generation()).then(|| OutdatedCredential {
+            id: name.clone(),
+            name,
+            operator: stored.scope == Scope::All,
+            is_exposed: generation < state.history().last_revocation(),
+        })
+    });
+    Ok(outdated.collect())
 }
 
 /// Creates a token. The name of an expired token can be reused.
@@ -152,6 +180,7 @@ pub(crate) async fn create(context: &AdminContext, request: NewToken) -> Result<
         scope,
         created_ms: now_ms,
         ends_ms,
+        secret_id: hex(&store.keychain().state().history().current().id().0),
     };
     let text = Blob::from(&to_json(&stored)[..]);
     let last_write = old_entry.map(|entry| entry.made_by);
@@ -187,6 +216,8 @@ pub(crate) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, 
 }
 
 /// Verifies a bearer token. Returns `None` if it is unknown, has the wrong secret or has expired.
+///
+/// A token that a revoked node may know is limited to reading, so that it cannot be used to invite that node again.
 pub(crate) async fn find(context: &AdminContext, token: &str) -> Result<Option<TokenSummary>, StoreError> {
     let parts: Vec<&str> = token.split('.').collect();
     let [PREFIX, name, secret] = parts[..] else {
@@ -198,7 +229,13 @@ pub(crate) async fn find(context: &AdminContext, token: &str) -> Result<Option<T
     let entry = context.store().entry(ENTRY_KIND, name).await?;
     let stored = entry.and_then(|entry| StoredToken::parse(&entry.text));
     let valid = stored.filter(|stored| stored.hash == hash(secret) && context.now_ms() < stored.ends_ms);
-    Ok(valid.map(|stored| stored.summary(name.to_owned())))
+    let state = context.store().keychain().state();
+    Ok(valid.map(|mut stored| {
+        if stored.generation(state.history()) < state.history().last_revocation() {
+            stored.scope = Scope::Read;
+        }
+        stored.summary(name.to_owned())
+    }))
 }
 
 /// The text without its secret if it is a token, which an operator can pass by mistake instead of the token's name.

@@ -51,3 +51,15 @@ pub(super) fn warning(trust: Trust, wall_us: u64) -> Option<String> {
 fn hours(span_us: u64) -> u64 {
     span_us.div_ceil(3_600_000_000)
 }
+
+/// Describes a clock that is too far from those of most other nodes.
+pub(super) fn clock_skew_message(ahead_us: i64) -> String {
+    let (ms, direction) = (
+        ahead_us.unsigned_abs() / 1000,
+        if ahead_us > 0 { "behind" } else { "ahead of" },
+    );
+    format!(
+        "the clock of this node is {direction} most other nodes' by {ms} ms or more: it coordinates no writes until the \
+         clock is corrected (`timedatectl` shows whether it is synchronised)"
+    )
+}

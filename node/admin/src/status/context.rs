@@ -5,6 +5,7 @@
 
 mod replacement;
 mod report;
+mod revocation;
 pub(crate) mod serving;
 
 use std::collections::BTreeSet;
@@ -28,6 +29,7 @@ use trellis_spec::quorum::NodeId;
 use trellis_storage::{BlockFiles, DiskRows, OpenReport, Rows};
 use trellis_store::ClusterStore;
 
+use super::clock::clock_skew_message;
 use super::descriptors;
 use super::health::{self, HealthReport, Quorums, UnavailablePartitions};
 use super::nodes::nodes;
@@ -116,6 +118,7 @@ struct Inner {
     surveys: Arc<Surveys>,
     storage: StorageMonitor,
     mounted: HostMount,
+    revocation: revocation::RevocationState,
 }
 
 impl AdminContext {
@@ -140,6 +143,7 @@ impl AdminContext {
             surveys: Arc::default(),
             storage: StorageMonitor::default(),
             mounted: HostMount::detect(&components.data_folder),
+            revocation: Default::default(),
             components,
         };
         AdminContext { inner: Arc::new(inner) }
@@ -299,6 +303,7 @@ impl AdminContext {
             .collect();
         warnings.extend(super::connections::warnings(self));
         warnings.extend(super::settings::warnings(self));
+        warnings.extend(self.removed_node_warnings());
         let trust = components.coordinator.replica.dates().trust;
         warnings.extend(super::clock::warning(trust, components.env.clock.wall_us()));
         warnings.extend(corrupt_rows(&components.coordinator.replica.repairs().corrupt.get()));
@@ -464,17 +469,6 @@ impl AdminContext {
         let components = &self.inner.components;
         key == components.name.key || components.mesh.is_connected(key)
     }
-}
-
-fn clock_skew_message(ahead_us: i64) -> String {
-    let (ms, direction) = (
-        ahead_us.unsigned_abs() / 1000,
-        if ahead_us > 0 { "behind" } else { "ahead of" },
-    );
-    format!(
-        "the clock of this node is {direction} most other nodes' by {ms} ms or more: it coordinates no writes until the \
-         clock is corrected (`timedatectl` shows whether it is synchronised)"
-    )
 }
 
 /// Looks up a node in the newest layout that includes it.

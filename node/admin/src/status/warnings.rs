@@ -40,6 +40,10 @@ impl HostMount {
 
 /// Logs each new warning until the node stops.
 pub async fn log_warnings(context: AdminContext) {
+    futures_util::future::join(context.track_removed_nodes(), log_new_warnings(&context)).await;
+}
+
+async fn log_new_warnings(context: &AdminContext) {
     let mut logged = Vec::new();
     loop {
         let current = context.warnings().await;

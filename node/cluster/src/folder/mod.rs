@@ -144,7 +144,8 @@ pub enum FolderError {
         "the cluster secret is not the one that the data in {folder} was written with: its fingerprint is \
          {fingerprint}, but {cause}. The node does not start, because it could not decrypt access keys and encrypted \
          objects. Restore the original secret from a backup or another node, in cluster_secret_file or \
-         TRELLIS_CLUSTER_SECRET. If every copy is lost, see \"Lost cluster secret\" in docs/operate/recovery.md"
+         TRELLIS_CLUSTER_SECRET. If the secret was rotated while this node was offline, start the node while another \
+         one is reachable. If every copy is lost, see \"Lost cluster secret\" in docs/operate/recovery.md"
     )]
     OtherSecret {
         /// The data directory.

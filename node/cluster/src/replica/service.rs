@@ -6,9 +6,9 @@ use bytes::Bytes;
 use serde::Serialize;
 use trellis_env::Boxed;
 use trellis_env::tags::message::{
-    BANDWIDTH, CHANGES, CONDITION, EVENTS, GOSSIP, GREETING, HOLD, RECALL, RELEASE, STORE_FROM, USAGE, WATCHES,
+    BANDWIDTH, CHANGES, CONDITION, EVENTS, GOSSIP, GREETING, HOLD, RECALL, RELEASE, SECRET, STORE_FROM, USAGE, WATCHES,
 };
-use trellis_link::{Message, PeerId, Service, VERSION};
+use trellis_link::{Keychain, Message, PeerId, Service, VERSION};
 use trellis_s3api::front::record_small_request;
 use trellis_spec::compatibility::Check;
 use trellis_spec::hold::HoldId;
@@ -120,12 +120,19 @@ fn message_of(reply: &impl Serialize) -> Message {
 }
 
 /// Serves a replica over peer connections.
-pub struct ReplicaService(Arc<Replica>);
+pub struct ReplicaService(Arc<Replica>, Option<Arc<Keychain>>);
 
 impl ReplicaService {
     /// Creates the service for a replica.
     pub fn new(replica: Arc<Replica>) -> Self {
-        ReplicaService(replica)
+        ReplicaService(replica, None)
+    }
+
+    /// Also serves the requests that rotate the cluster secret.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_keychain(self, keychain: Arc<Keychain>) -> Self {
+        ReplicaService(self.0, Some(keychain))
     }
 }
 
@@ -135,6 +142,9 @@ impl Service for ReplicaService {
     }
 
     fn serve_versioned(&self, from: PeerId, version: u16, message: Message) -> Boxed<'static, Message> {
+        if let (Some(&SECRET), Some(keychain)) = (message.head.first(), &self.1) {
+            return Box::pin(crate::secrets::serve(keychain.clone(), from, message));
+        }
         let replica = self.0.clone();
         Box::pin(async move { serve_peer(&replica, from, readable_format(version), message).await })
     }

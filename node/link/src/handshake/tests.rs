@@ -3,7 +3,7 @@
 use proptest::prelude::{Just, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
 
 use super::*;
-use crate::identity::Identity;
+use crate::identity::{ClusterSecret, Identity};
 use crate::tls::{decode_key, encode_key};
 
 const BINDING: [u8; 32] = [7; 32];
@@ -12,14 +12,18 @@ fn handshaker(secret: u8, cluster: u8) -> Handshaker {
     let credentials = Credentials::new(&Identity::generate());
     Handshaker {
         credentials,
-        secret: ClusterSecret::new([secret; 32]),
+        keychain: Keychain::in_memory(&ClusterSecret::new([secret; 32])),
         cluster: [cluster; 32],
     }
 }
 
+fn secret_of(handshaker: &Handshaker) -> Secret {
+    handshaker.keychain.state().history().current()
+}
+
 fn hello(from: &Handshaker, role: Role, binding: &[u8; 32]) -> [u8; HELLO_BYTES] {
     let claims = encode_claims(Lane::Bulk, &from.cluster);
-    let proof = hmac::sign(&from.key(), &proof_input(role, binding, &claims));
+    let proof = hmac::sign(&key(secret_of(from)), &proof_input(role, binding, &claims));
     [claims.as_slice(), proof.as_ref()].concat().try_into().unwrap()
 }
 
@@ -49,7 +53,12 @@ proptest! {
 fn proof_is_bound_to_secret_session_and_role() {
     let ours = handshaker(1, 1);
     assert_eq!(
-        ours.verify_hello(&hello(&handshaker(1, 1), Role::Dials, &BINDING), Role::Dials, &BINDING),
+        ours.verify_hello(
+            secret_of(&ours),
+            &hello(&handshaker(1, 1), Role::Dials, &BINDING),
+            Role::Dials,
+            &BINDING
+        ),
         Ok(Lane::Bulk)
     );
     let rejected = [
@@ -62,7 +71,7 @@ fn proof_is_bound_to_secret_session_and_role() {
     ];
     for (hello, case) in rejected {
         assert_eq!(
-            ours.verify_hello(&hello, Role::Dials, &BINDING),
+            ours.verify_hello(secret_of(&ours), &hello, Role::Dials, &BINDING),
             Err(HandshakeError::SecretDiffers),
             "{case}"
         );
@@ -76,7 +85,8 @@ fn hello_with_any_modified_byte_is_rejected() {
         let mut hello = hello(&handshaker(1, 1), Role::Dials, &BINDING);
         hello[position] ^= 1;
         assert!(
-            ours.verify_hello(&hello, Role::Dials, &BINDING).is_err(),
+            ours.verify_hello(secret_of(&ours), &hello, Role::Dials, &BINDING)
+                .is_err(),
             "byte {position}"
         );
     }
@@ -105,12 +115,18 @@ fn cluster_and_version_mismatches_report_both_values() {
         ours: "01010101".into(),
         theirs: "02020202".into(),
     };
-    assert_eq!(ours.verify_hello(&other_cluster, Role::Dials, &BINDING), Err(mismatch));
+    assert_eq!(
+        ours.verify_hello(secret_of(&ours), &other_cluster, Role::Dials, &BINDING),
+        Err(mismatch)
+    );
     let mut other_version = hello(&handshaker(1, 1), Role::Dials, &BINDING);
     other_version[MAGIC.len()] = 9;
     let mismatch = HandshakeError::VersionDiffers {
         ours: PROTOCOL_VERSION,
         theirs: 9,
     };
-    assert_eq!(ours.verify_hello(&other_version, Role::Dials, &BINDING), Err(mismatch));
+    assert_eq!(
+        ours.verify_hello(secret_of(&ours), &other_version, Role::Dials, &BINDING),
+        Err(mismatch)
+    );
 }

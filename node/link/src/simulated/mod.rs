@@ -7,6 +7,7 @@
 //! after it has restarted.
 
 mod bandwidth;
+mod keychains;
 #[cfg(test)]
 mod tests;
 
@@ -19,8 +20,9 @@ use trellis_env::Boxed;
 use trellis_env::simulation::{SimulatedNode, Simulation};
 
 use crate::mesh::check_size;
-use crate::{Lane, LinkError, Message, Network, PeerId, Progress, Service, Traffic};
+use crate::{Keychain, Lane, LinkError, Message, Network, PeerId, Progress, Service, Traffic};
 use bandwidth::{Bandwidth, Leg};
+use keychains::Handshake;
 
 /// The faults that the network injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,6 +94,7 @@ struct State {
     cuts: BTreeMap<Path, Duration>,
     /// The link versions of nodes that stand for older releases.
     versions: BTreeMap<PeerId, u16>,
+    keychains: BTreeMap<PeerId, Arc<Keychain>>,
     bandwidth: Bandwidth,
 }
 
@@ -114,6 +117,7 @@ impl SimulatedNetwork {
             lags: BTreeMap::new(),
             cuts: BTreeMap::new(),
             versions: BTreeMap::new(),
+            keychains: BTreeMap::new(),
             bandwidth: Bandwidth::default(),
         }));
         Self {
@@ -216,7 +220,7 @@ impl SimulatedNetwork {
                 .iter()
                 .any(|path| state.cuts.get(path).is_some_and(noticed))
         });
-        !cut && self.attached(to).is_some()
+        !cut && self.attached(to).is_some() && !matches!(self.handshake((from, to)), Handshake::Rejected)
     }
 
     fn distance(&self, path: Path) -> Duration {
@@ -241,10 +245,10 @@ impl SimulatedNetwork {
         Ok(())
     }
 
-    /// Delivers a request to its peer, and the reply to the caller.
+    /// Delivers a request to its peer, and the reply to the caller, while both have this generation of the secret.
     async fn carry(
         self,
-        (from, to): Path,
+        ((from, to), generation): (Path, u32),
         lane: Lane,
         message: Message,
         is_abandoned: &(dyn Fn() -> bool + Sync),
@@ -252,7 +256,7 @@ impl SimulatedNetwork {
         let leg = |path, is_reply| Leg { path, lane, is_reply };
         self.transmit(leg((from, to), false), message.size_bytes(), is_abandoned)
             .await?;
-        let reply = match self.attached(to) {
+        let reply = match self.attached(to).filter(|_| self.is_open((from, to), generation)) {
             Some(AttachedNode { node, service }) => {
                 self.simulation
                     .record(("deliver", from, to, lane, message.head.as_ref(), message.body.len()));
@@ -266,6 +270,9 @@ impl SimulatedNetwork {
         let bytes = reply.as_ref().map_or(0, Message::size_bytes);
         self.transmit(leg((to, from), true), bytes, is_abandoned).await?;
         let reply = reply?;
+        if !self.is_open((from, to), generation) {
+            return Err(LinkError::Lost);
+        }
         self.simulation
             .record(("answer", from, to, lane, reply.head.as_ref(), reply.body.len()));
         check_size(lane, &reply).map(|()| reply)
@@ -317,15 +324,23 @@ impl SimulatedNetwork {
             return Err(LinkError::NotConnected);
         }
         let spawner = self.carrier.env().spawner;
+        let connection = match self.handshake(path) {
+            Handshake::Connected(generation) => (path, generation),
+            Handshake::Update(path, history) => {
+                spawner.spawn("handshake", Box::pin(self.clone().send_history(path, history)));
+                return Err(LinkError::NotConnected);
+            }
+            Handshake::Rejected => return Err(LinkError::NotConnected),
+        };
         if self.simulation.chance(self.faults().duplicates_per_million) {
             let (network, message) = (self.clone(), message.clone());
-            let duplicate = async move { drop(network.carry(path, lane, message, &|| false).await) };
+            let duplicate = async move { drop(network.carry(connection, lane, message, &|| false).await) };
             spawner.spawn("twin", Box::pin(duplicate));
         }
         let (sender, receiver) = oneshot::channel();
         let task = async move {
             // The receiver is gone if the caller abandoned the call or crashed.
-            let reply = self.carry(path, lane, message, &|| sender.is_closed()).await;
+            let reply = self.carry(connection, lane, message, &|| sender.is_closed()).await;
             let _ = sender.send(reply);
         };
         spawner.spawn("message", Box::pin(task));

@@ -3,6 +3,7 @@
 mod batches;
 mod calls;
 mod faults;
+mod generations;
 mod proxy;
 mod rejections;
 mod routers;

@@ -173,7 +173,7 @@ async fn start_counting_node(timing: Timing) -> (Node, Node, Arc<Mesh>, Arc<Atom
 fn handshaker(node: &Node) -> Handshaker {
     Handshaker {
         credentials: Credentials::new(&node.identity),
-        secret: node.secret.clone(),
+        keychain: crate::Keychain::in_memory(&node.secret),
         cluster: node.cluster,
     }
 }
@@ -182,11 +182,11 @@ fn handshaker(node: &Node) -> Handshaker {
 async fn connect_as_member(node1: &Node, node2: &Node) -> Stream {
     loop {
         let socket = TcpStream::connect(&node1.address).await.unwrap();
-        if let Ok(stream) = handshaker(node2)
+        if let Ok(session) = handshaker(node2)
             .dial(Direction::Forward, socket, node1.id(), Lane::Control)
             .await
         {
-            return stream;
+            return session.stream;
         }
     }
 }

@@ -18,7 +18,6 @@ use trellis_cluster::events::ChangeGuard;
 use trellis_cluster::{ClusterError, Coordinator, Hold, Replicas, Swapped, Target};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
-use trellis_s3api::encryption::EtagKey;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::{Etag, ObjectKey};
@@ -36,6 +35,7 @@ use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
 use crate::common::session::client_token;
 use crate::common::support::require_writable;
+use crate::encryption::etags::EtagKeys;
 use crate::encryption::intents::Permit;
 use crate::encryption::keyring::EncryptionKeys;
 use crate::events::Notifier;
@@ -49,7 +49,7 @@ pub(crate) struct Committer {
     pub coordinator: Arc<Coordinator>,
     pub buckets: Arc<Buckets>,
     pub encryption_keys: Arc<EncryptionKeys>,
-    pub(crate) etags: Arc<EtagKey>,
+    pub(crate) etags: Arc<EtagKeys>,
     pub(crate) notifier: Arc<Notifier>,
     pub versions: Arc<Versions>,
 }
@@ -139,6 +139,8 @@ impl Committer {
             cause,
             mode,
         } = commit;
+        let generation = self.etags.generation();
+        let has_client_condition = matches!(mode, CommitMode::Request { .. } | CommitMode::Version(_));
         require_writable(&self.coordinator, bucket).await?;
         let recovery = self.buckets.admit_write(bucket).await?;
         let lock = match matches!(mode, CommitMode::Version(_)) {
@@ -198,7 +200,15 @@ impl Committer {
                 None => pending_event.report_committed(stamp),
             }
         }
-        let mut result = decision.map(|(commit_result, _)| commit_result);
+        let mut result = match decision {
+            // The condition lacks the form in which the new cluster secret encrypts its ETags, so it may in fact hold.
+            Ok((CommitResult::Rejected(Some(_)), _))
+                if has_client_condition && self.etags.generation() != generation =>
+            {
+                Err(StoreError::ConditionalConflict)
+            }
+            decision => decision.map(|(commit_result, _)| commit_result),
+        };
         if matches!(result, Ok(CommitResult::Done { .. })) {
             result = self.buckets.confirm_write(bucket, recovery).await.and(result);
         }
@@ -350,11 +360,11 @@ impl Committer {
     }
 }
 
-fn etag_of(key: &EtagKey, accepted: &Accepted<Row>) -> Option<Etag> {
+fn etag_of(key: &EtagKeys, accepted: &Accepted<Row>) -> Option<Etag> {
     Some(key.decrypt(&accepted.content.live()?.object()?.etag))
 }
 
-fn stored_condition(key: &EtagKey, condition: &WriteCondition) -> Condition {
+fn stored_condition(key: &EtagKeys, condition: &WriteCondition) -> Condition {
     let to_match = |set: &Option<EtagSet>| {
         set.as_ref().map(|set| match set {
             EtagSet::Any => Match::Any,

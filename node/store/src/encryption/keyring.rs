@@ -2,7 +2,7 @@
 //! that holds all of its versions, wrapped under the cluster secret.
 //!
 //! A rotation adds a version for new objects; existing objects stay readable. The default key has no entry until it is
-//! rotated, because its first version is derived from the cluster secret.
+//! rotated, because its first version is derived from the first cluster secret.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,28 +13,25 @@ use trellis_cluster::{Coordinator, SINCE_AUTHENTICATED_ENCRYPTION, SINCE_ENTRIES
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::encryption::{ClusterKey, DEFAULT_KEY, KeyRing, Scheme, Seal, SecretKey, is_encrypted};
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::{Metadata, hex, unhex};
+use trellis_s3api::object::{Metadata, hex};
 use trellis_spec::key_deletion::{Deletion, DeletionStep, KeyState};
 use trellis_spec::register::OpId;
-use trellis_spec::row::{Address, Blob, Row};
+use trellis_spec::row::Blob;
 
+use super::document::{Document, KIND, Version, associated_data, decode_document, to_json, unwrap_version};
 use super::intents::FreeSlots;
 use crate::common::cache::{Cache, Lookup};
 use crate::common::support::{CoordinatorExt, require_format};
 use crate::entries;
 use crate::entries::StoredEntry;
-use crate::keys::SecretWrapping;
+use crate::keys::wrapping::{Generations, SecretWrapping};
 use crate::object::attributes::Headers;
 use crate::versions::Versions;
 use crate::versions::locked::LockedVersion;
 
-/// The kind of the entries.
-pub(crate) const KIND: &str = "encryption-key";
 const NAME_MAX_BYTES: usize = 64;
 /// The version number of a new key.
 const FIRST_VERSION: u32 = 1;
-/// The size of a wrapped version: a nonce, 64 hexadecimal digits and an authentication tag.
-const WRAPPED_BYTES: usize = 12 + 64 + 16;
 
 /// The cached form of a key.
 type CachedKey = Arc<UnwrappedKey>;
@@ -110,22 +107,6 @@ pub enum SecretError {
     Locked(String, Box<LockedVersion>),
 }
 
-/// The JSON content of a key's entry.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Document {
-    created_ms: Option<u64>,
-    versions: BTreeMap<u32, Version>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_being_deleted: bool,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Version {
-    since_ms: u64,
-    /// The wrapped key material, in hexadecimal.
-    wrapped: String,
-}
-
 /// The cluster's encryption keys, and the write intents that make their deletion safe ([`super::intents`]).
 #[derive(Clone)]
 pub struct EncryptionKeys {
@@ -141,10 +122,7 @@ impl KeyRing for EncryptionKeys {
     async fn cluster_key(&self, name: &str, version: Option<u32>) -> Result<Option<ClusterKey>, StoreError> {
         // This version is derived from the cluster secret, so it needs no lookup.
         if (name, version) == (DEFAULT_KEY, Some(FIRST_VERSION)) {
-            return Ok(self
-                .derived_versions()
-                .get(&FIRST_VERSION)
-                .map(|secret| to_cluster_key(FIRST_VERSION, secret)));
+            return Ok(Some(to_cluster_key(FIRST_VERSION, &self.wrapping.default_key())));
         }
         let cached = match self.cache.get(&name.to_owned()) {
             Lookup::Fresh(cached) => cached.get(version),
@@ -191,9 +169,9 @@ impl EncryptionKeys {
         }
     }
 
-    /// The first version of the default key, which is derived from the cluster secret.
-    pub(crate) fn default_key(&self) -> &SecretKey {
-        self.wrapping.default_key()
+    /// The keys that are derived from each generation of the cluster secret.
+    pub(crate) fn generations(&self) -> Generations {
+        self.wrapping.generations()
     }
 
     /// The scheme for new objects: AES-GCM once every member is known to read it, and counter mode until then.
@@ -234,7 +212,7 @@ impl EncryptionKeys {
     }
 
     fn derived_versions(&self) -> BTreeMap<u32, SecretKey> {
-        BTreeMap::from([(FIRST_VERSION, self.wrapping.default_key().clone())])
+        BTreeMap::from([(FIRST_VERSION, self.wrapping.default_key())])
     }
 
     async fn look_up_key(&self, name: &str) -> Result<Option<CachedKey>, StoreError> {
@@ -433,48 +411,6 @@ impl EncryptionKeys {
             false => Err(SecretError::ChangedMeanwhile(name.to_owned())),
         }
     }
-}
-
-fn unwrap_version(
-    wrapping: &SecretWrapping,
-    name: &str,
-    number: u32,
-    version: &Version,
-) -> Result<SecretKey, StoreError> {
-    let wrapped = unhex::<WRAPPED_BYTES>(&version.wrapped);
-    let secret = wrapped.and_then(|wrapped| wrapping.unwrap(&associated_data(name, number), &wrapped));
-    let secret = secret.and_then(|secret| unhex(&secret));
-    secret.map(SecretKey::new).ok_or_else(|| {
-        StoreError::Internal(format!(
-            "version {number} of the encryption key {name} cannot be decrypted"
-        ))
-    })
-}
-
-/// For each version in the row of an encryption key, whether `wrapping` decrypts it.
-pub(crate) fn try_versions(wrapping: &SecretWrapping, key: &[u8], row: &Row) -> Vec<bool> {
-    let name = key.strip_prefix(&Address::entries(KIND)[..]).map(str::from_utf8);
-    let (Some(Ok(name)), Row::Entry(entry)) = (name, row) else {
-        return Vec::new();
-    };
-    let versions = decode_document(name, &entry.text).unwrap_or_default().versions;
-    let is_readable = |(number, version)| unwrap_version(wrapping, name, number, &version).is_ok();
-    versions.into_iter().map(is_readable).collect()
-}
-
-/// The associated data that binds wrapped key material to its name and version.
-fn associated_data(name: &str, number: u32) -> String {
-    format!("encryption key {name} {number}")
-}
-
-fn decode_document(name: &str, text: &[u8]) -> Result<Document, StoreError> {
-    let unreadable = |error| StoreError::Internal(format!("the encryption key {name} cannot be read: {error}"));
-    serde_json::from_slice(text).map_err(unreadable)
-}
-
-fn to_json(document: &Document) -> Blob {
-    let json = serde_json::to_vec(document);
-    Blob::from(&json.expect("integer map keys can be serialised as JSON")[..])
 }
 
 fn summary(name: &str, document: &Document) -> SecretSummary {

@@ -6,7 +6,7 @@ use trellis_cluster::{Replica, stale_system_table};
 use trellis_s3api::error::StoreError;
 use trellis_spec::row::{Address, Row, RowKey};
 
-use super::keyring;
+use super::document;
 use crate::common::support::system_table;
 use crate::{ClusterStore, SecretWrapping};
 
@@ -31,7 +31,7 @@ impl SecretEvidence {
         for (key, row) in rows {
             let results = match row.access_key() {
                 Some(key) => vec![wrapping.unwrap(&key.id, &key.wrapped_secret).is_some()],
-                None => keyring::try_versions(wrapping, &key, &row),
+                None => document::try_versions(wrapping, &key, &row),
             };
             let readable = results.iter().filter(|is_readable| **is_readable).count();
             evidence.readable += readable;
@@ -53,5 +53,5 @@ impl ClusterStore {
 }
 
 fn key_tables() -> [RowKey; 2] {
-    [Address::access_key("").key, Address::entries(keyring::KIND)]
+    [Address::access_key("").key, Address::entries(document::KIND)]
 }

@@ -12,7 +12,6 @@ use trellis_cluster::events::{Change, ChangeGuard, ChangeIntent, Queue};
 use trellis_cluster::{ClusterError, Coordinator, Found, Target};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
-use trellis_s3api::encryption::EtagKey;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::settings::Setting;
@@ -26,6 +25,7 @@ use crate::buckets::Buckets;
 use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
 use crate::common::support::CoordinatorExt;
+use crate::encryption::etags::EtagKeys;
 use crate::object::attributes;
 use crate::versions::convert::client_id;
 
@@ -36,7 +36,7 @@ const RESOLVE_AFTER: Duration = Duration::from_secs(10);
 pub(crate) struct Notifier {
     pub coordinator: Arc<Coordinator>,
     pub buckets: Arc<Buckets>,
-    pub(crate) etags: Arc<EtagKey>,
+    pub(crate) etags: Arc<EtagKeys>,
     /// `None` if the store sends no notifications.
     pub queue: Option<Arc<Queue>>,
 }

@@ -1,40 +1,112 @@
 //! Encryption of access key secrets at rest, under a key derived from the cluster secret.
+//!
+//! New data uses the current [generation](trellis_spec::secret) of the secret. Existing data is never encrypted again,
+//! so the generation that decrypts a key also shows whether a revoked node may know it.
+
+use std::sync::{Arc, PoisonError, RwLock};
 
 use blake2::Blake2bMac;
 use blake2::digest::consts::U32;
 use blake2::digest::{KeyInit, Mac};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use trellis_env::Random;
-use trellis_s3api::encryption::SecretKey;
+use trellis_link::{ClusterSecret, Keychain};
+use trellis_s3api::encryption::{EtagKey, SecretKey};
 use trellis_spec::row::Blob;
+use trellis_spec::secret::Secret;
 
-/// The keys that are derived from the cluster secret: one wraps stored secrets, and the other is the default key for
-/// objects.
+/// The keys that are derived from the cluster secret: one wraps stored secrets, and the others protect objects.
 pub struct SecretWrapping {
-    secrets: LessSafeKey,
-    objects: SecretKey,
+    keychain: Arc<Keychain>,
+    /// A cache, which is derived again when the keychain has switched.
+    generations: RwLock<Generations>,
 }
 
-impl SecretWrapping {
-    /// Derives the keys from a cluster secret.
-    pub fn new(cluster_secret: &[u8; 32]) -> Self {
+/// The keys of each generation, oldest first. Never empty.
+pub(crate) type Generations = Arc<[DerivedKeys]>;
+
+/// The keys of one generation of the cluster secret.
+pub(crate) struct DerivedKeys {
+    secrets: LessSafeKey,
+    /// Keys the envelopes and digests of uploads. In generation 0, it is also version 1 of the default encryption key.
+    pub objects: SecretKey,
+    pub etags: EtagKey,
+}
+
+impl DerivedKeys {
+    fn new(secret: Secret) -> Self {
         let derive = |purpose: &[u8]| -> [u8; 32] {
-            let key = <Blake2bMac<U32> as KeyInit>::new_from_slice(cluster_secret);
+            let key = <Blake2bMac<U32> as KeyInit>::new_from_slice(&secret.0);
             let mut mac = key.expect("32 bytes are a valid key");
             mac.update(purpose);
             mac.finalize().into_bytes().into()
         };
         let secrets = derive(b"trellis access key secrets 1");
         let secrets = UnboundKey::new(&CHACHA20_POLY1305, &secrets).expect("32 bytes are a valid key");
-        SecretWrapping {
+        let objects = SecretKey::new(derive(b"trellis objects 1"));
+        DerivedKeys {
             secrets: LessSafeKey::new(secrets),
-            objects: SecretKey::new(derive(b"trellis objects 1")),
+            etags: EtagKey::derive(&objects),
+            objects,
         }
     }
 
+    fn unwrap(&self, id: &str, wrapped: &[u8]) -> Option<String> {
+        let (nonce, sealed) = wrapped.split_at_checked(NONCE_LEN)?;
+        let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
+        let mut sealed = sealed.to_vec();
+        let secret = self
+            .secrets
+            .open_in_place(nonce, Aad::from(id.as_bytes()), &mut sealed)
+            .ok()?;
+        String::from_utf8(secret.to_vec()).ok()
+    }
+}
+
+fn derive_all(keychain: &Keychain) -> Generations {
+    keychain.state().history().secrets().map(DerivedKeys::new).collect()
+}
+
+/// The keys of the newest generation.
+pub(crate) fn newest(generations: &[DerivedKeys]) -> &DerivedKeys {
+    generations.last().expect("a history has at least one secret")
+}
+
+impl SecretWrapping {
+    /// Derives the keys from a cluster secret.
+    pub fn new(cluster_secret: &[u8; 32]) -> Self {
+        Self::with_keychain(Keychain::in_memory(&ClusterSecret::new(*cluster_secret)))
+    }
+
+    /// Derives the keys from all secrets of a keychain, including those that it switches to later.
+    #[doc(hidden)]
+    pub fn with_keychain(keychain: Arc<Keychain>) -> Self {
+        SecretWrapping {
+            generations: RwLock::new(derive_all(&keychain)),
+            keychain,
+        }
+    }
+
+    pub(crate) fn keychain(&self) -> &Arc<Keychain> {
+        &self.keychain
+    }
+
+    /// The keys of all generations. Callers must not keep them, because a new node learns the first generation only from
+    /// its first connection.
+    pub(crate) fn generations(&self) -> Generations {
+        let count = self.keychain.generation() as usize + 1;
+        let cached = self.generations.read().unwrap_or_else(PoisonError::into_inner).clone();
+        if cached.len() == count {
+            return cached;
+        }
+        let derived = derive_all(&self.keychain);
+        *self.generations.write().unwrap_or_else(PoisonError::into_inner) = derived.clone();
+        derived
+    }
+
     /// The first version of the default encryption key, which is used for objects that do not name a key.
-    pub(crate) fn default_key(&self) -> &SecretKey {
-        &self.objects
+    pub(crate) fn default_key(&self) -> SecretKey {
+        self.generations()[0].objects.clone()
     }
 
     /// Encrypts a secret, bound to `id`. The result is the nonce followed by the ciphertext.
@@ -42,7 +114,7 @@ impl SecretWrapping {
         let mut nonce = [0; NONCE_LEN];
         random.fill(&mut nonce);
         let mut sealed = secret.as_bytes().to_vec();
-        let result = self.secrets.seal_in_place_append_tag(
+        let result = newest(&self.generations()).secrets.seal_in_place_append_tag(
             Nonce::assume_unique_for_key(nonce),
             Aad::from(id.as_bytes()),
             &mut sealed,
@@ -53,13 +125,13 @@ impl SecretWrapping {
 
     /// Decrypts the result of [`Self::wrap`]; `None` if it was wrapped with another key or `id`.
     pub fn unwrap(&self, id: &str, wrapped: &[u8]) -> Option<String> {
-        let (nonce, sealed) = wrapped.split_at_checked(NONCE_LEN)?;
-        let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
-        let mut sealed = sealed.to_vec();
-        let secret = self
-            .secrets
-            .open_in_place(nonce, Aad::from(id.as_bytes()), &mut sealed)
-            .ok()?;
-        String::from_utf8(secret.to_vec()).ok()
+        self.unwrap_with_generation(id, wrapped).map(|(secret, _)| secret)
+    }
+
+    /// Like [`Self::unwrap`], and also returns the generation that wrapped the secret.
+    pub(crate) fn unwrap_with_generation(&self, id: &str, wrapped: &[u8]) -> Option<(String, u32)> {
+        let generations = self.generations();
+        let mut newest_first = generations.iter().enumerate().rev();
+        newest_first.find_map(|(generation, keys)| keys.unwrap(id, wrapped).zip(u32::try_from(generation).ok()))
     }
 }

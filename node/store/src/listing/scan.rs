@@ -11,7 +11,6 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::access::owner_of;
 use trellis_s3api::bucket::{AccessKey, BucketInfo};
-use trellis_s3api::encryption::EtagKey;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{ObjectKey, Timestamp};
@@ -24,6 +23,7 @@ use trellis_spec::row::{Gate, Row, RowKey, Summary, Upload};
 use crate::buckets::Buckets;
 use crate::common::ids::{format_upload_id, parse_upload_id};
 use crate::common::index::BucketIndex;
+use crate::encryption::etags::EtagKeys;
 use crate::object::{Objects, attributes};
 use crate::read_failed;
 use crate::uploads::Uploads;
@@ -257,7 +257,7 @@ pub(crate) fn just_after(mut key: RowKey) -> RowKey {
     key
 }
 
-pub(crate) fn listed_object(key: String, summary: Summary, etags: &EtagKey) -> Option<ListedObject> {
+pub(crate) fn listed_object(key: String, summary: Summary, etags: &EtagKeys) -> Option<ListedObject> {
     Some(ListedObject {
         key: ObjectKey::parse(key).ok()?,
         size: summary.size,

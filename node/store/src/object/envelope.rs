@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use trellis_s3api::checksum::{Algorithm, ObjectChecksum};
 use trellis_s3api::encryption::{
-    AttributeKey, BodyKey, CustomerKey, EtagKey, Seal, StreamId, StreamRange, UnsealError, is_authenticated,
+    AttributeKey, BodyKey, CustomerKey, Seal, StreamId, StreamRange, UnsealError, is_authenticated,
 };
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{Etag, ObjectInfo, ObjectPart};
@@ -23,7 +23,9 @@ use trellis_spec::row::{Address, Object, Part, PartRef, RowKey, UploadId};
 
 use super::attributes::{self, Headers};
 use crate::body::download::overlapping;
+use crate::encryption::etags::EtagKeys;
 use crate::encryption::keyring::EncryptionKeys;
+use crate::keys::wrapping::{Generations, newest};
 
 const ENVELOPE: &str = "x-trellis-envelope";
 
@@ -48,10 +50,23 @@ pub(super) struct Envelope {
     /// The parts of a multipart object. Reads use this list and do not load the manifest again, so that they follow the
     /// list that was verified.
     parts: Vec<PartRef>,
-    /// The key for a multipart object that was completed without its customer key.
-    upload_key: Option<AttributeKey>,
+    /// The candidate keys for a multipart object that was completed without its customer key.
+    upload_keys: Option<UploadKeys>,
     /// The row whose replicas hold the inline body.
     pub(super) stored_at: Option<Address>,
+}
+
+/// The keys of one upload under each generation of the cluster secret.
+struct UploadKeys {
+    generations: Generations,
+    upload: [u8; 16],
+}
+
+impl UploadKeys {
+    fn open(&self, context: &[u8], sealed: &str) -> Option<Vec<u8>> {
+        let mut newest_first = self.generations.iter().rev();
+        newest_first.find_map(|keys| AttributeKey::derive(&keys.objects, &self.upload).open(context, sealed))
+    }
 }
 
 impl Envelope {
@@ -61,10 +76,10 @@ impl Envelope {
         let sealed_envelope = object.headers.get(ENVELOPE).ok_or_else(altered)?;
         let has_customer_key =
             || Seal::from_internal_metadata(&object.headers).is_ok_and(|seal| seal.is_some_and(uses_customer_key));
-        let upload_key = self.upload_key.as_ref().filter(|_| has_customer_key());
+        let upload_keys = self.upload_keys.as_ref().filter(|_| has_customer_key());
         let stream = key
             .open(&self.context, sealed_envelope)
-            .or_else(|| upload_key?.open(&self.context, sealed_envelope));
+            .or_else(|| upload_keys?.open(&self.context, sealed_envelope));
         let stream: StreamId = stream.and_then(|id| id.try_into().ok()).ok_or_else(altered)?;
         info.checksum = attributes::checksum(&open_checksums(&key, &stream, &object.headers)?);
         for (part, part_info) in self.parts.iter().zip(&mut info.parts) {
@@ -101,7 +116,7 @@ pub(crate) fn part_stream(op: OpId, number: u16) -> StreamId {
 /// Seals and verifies the rows of encrypted objects and parts, and converts rows to what clients see.
 pub(crate) struct Envelopes {
     pub encryption_keys: Arc<EncryptionKeys>,
-    pub(crate) etags: Arc<EtagKey>,
+    pub(crate) etags: Arc<EtagKeys>,
 }
 
 impl Envelopes {
@@ -144,14 +159,19 @@ impl Envelopes {
     ) -> Result<(), StoreError> {
         let sealed_envelope = checksums.get(ENVELOPE).ok_or_else(altered)?;
         let plaintext = self
-            .upload_key(upload.0)
+            .upload_keys(upload.0)
             .open(&part_context(stream, size, etag), sealed_envelope);
         plaintext.map(drop).ok_or_else(altered)
     }
 
     /// The key, derived from the cluster secret, that seals an upload's envelopes when its own key is not used.
     pub(crate) fn upload_key(&self, upload: [u8; 16]) -> AttributeKey {
-        AttributeKey::derive(self.encryption_keys.default_key(), &upload)
+        AttributeKey::derive(&newest(&self.encryption_keys.generations()).objects, &upload)
+    }
+
+    fn upload_keys(&self, upload: [u8; 16]) -> UploadKeys {
+        let generations = self.encryption_keys.generations();
+        UploadKeys { generations, upload }
     }
 
     /// Prepares the verification of an object's envelope. Returns `None` if the object's scheme has no envelope.
@@ -159,7 +179,7 @@ impl Envelopes {
         is_authenticated(&object.headers).then(|| {
             Box::new(Envelope {
                 context: object_context(row, object, &parts),
-                upload_key: (!parts.is_empty()).then(|| self.upload_key(object.body_owner().0)),
+                upload_keys: (!parts.is_empty()).then(|| self.upload_keys(object.body_owner().0)),
                 parts,
                 stored_at: None,
             })

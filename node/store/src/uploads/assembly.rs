@@ -12,11 +12,12 @@ use trellis_s3api::object::ObjectKey;
 use trellis_s3api::store::multipart::{
     Completion as CompletionBody, PartInfo, assemble, check_completion, open_upload,
 };
-use trellis_spec::row::{BlockName, Body, Manifest, Object, PageRef, PartRef, RowKey, VersionId};
+use trellis_spec::row::{BlockName, Body, Manifest, Object, PageRef, PartRef, RowKey, UploadState, VersionId};
 
 use super::{StoredUpload, Uploads, upload_info};
 use crate::body::parts::{StoredPart, newest_part};
 use crate::common::support::CoordinatorExt;
+use crate::keys::wrapping::{DerivedKeys, newest};
 use crate::object::attributes;
 use crate::object::envelope::EnvelopeParams;
 use crate::write_failed;
@@ -121,7 +122,15 @@ impl Uploads {
                 ..without_part_checksums(completion)
             }),
         };
-        self.encryption_keys.default_key().mac("completion", &digest)
+        let generations = self.encryption_keys.generations();
+        let keyed = |keys: &DerivedKeys| keys.objects.mac("completion", &digest);
+        // The first attempt may have preceded a rotation of the cluster secret.
+        let recorded = match &upload.row.state {
+            UploadState::Completing(earlier) | UploadState::Completed(earlier) => Some(earlier.asked),
+            UploadState::Open | UploadState::Aborted => None,
+        };
+        let retried = recorded.filter(|recorded| generations.iter().any(|keys| keyed(keys) == *recorded));
+        retried.unwrap_or_else(|| keyed(newest(&generations)))
     }
 }
 

@@ -8,7 +8,6 @@ use std::ops::Bound;
 use trellis_cluster::KeyPage;
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
-use trellis_s3api::encryption::EtagKey;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectKey, Timestamp};
 use trellis_s3api::store::scan::{ObjectPage, Page, Scan};
@@ -22,6 +21,7 @@ use trellis_spec::version::{Listed, Version, VersionId};
 use super::Versions;
 use super::convert::{client_id, modified, stored_id};
 use crate::common::index::BucketIndex;
+use crate::encryption::etags::EtagKeys;
 use crate::listing::scan::{SCAN_MIN_ROWS, just_after, listed_object};
 use crate::read_failed;
 
@@ -32,7 +32,7 @@ impl Versions {
         &self,
         bucket: &BucketInfo,
         scan: &Scan,
-        etags: &EtagKey,
+        etags: &EtagKeys,
     ) -> Result<ObjectPage, StoreError> {
         let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
         let mut range =
@@ -70,11 +70,11 @@ impl Versions {
 
     /// A page of versions and delete markers. Skips deleted versions until it finds a version or the range ends.
     #[boxed]
-    pub async fn scan_versions(
+    pub(crate) async fn scan_versions(
         &self,
         bucket: &BucketInfo,
         scan: &VersionScan,
-        etags: &EtagKey,
+        etags: &EtagKeys,
     ) -> Result<VersionPage, StoreError> {
         let (from, mut below) = self.start_of(bucket, scan).await?;
         let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
@@ -170,7 +170,7 @@ fn listed_version(
     version: Version<Summary>,
     is_latest: bool,
     newer: Option<Timestamp>,
-    etags: &EtagKey,
+    etags: &EtagKeys,
 ) -> ListedVersion {
     let object = version.body.object().cloned();
     let mut modified = modified(&version, |summary| summary.modified_ms);

@@ -10,6 +10,7 @@ use trellis_store::{KeyReport, KeySummary, RestorePage, RestoreRequest, SecretSu
 use super::PATH;
 use crate::api::ME_PATH;
 use crate::api::clock::ConfirmedDate;
+use crate::api::cluster_secret::{ClusterSecretReport, ExportedSecret, PreviewRotation, RotateSecret, RotationPreview};
 use crate::api::permissions::KeyPermission;
 use crate::api::search::{SearchRequest, SearchResults};
 use crate::api::traffic::Traffic;
@@ -217,6 +218,24 @@ fn cluster() -> Vec<Route> {
         get::<Vec<NodeStatus>>("/v1/nodes", "List known nodes, with or without a role"),
         post::<NewNode>("/v1/nodes", "Connect to a node at an address").body::<NewNode>(),
         post::<ForgottenNode>("/v1/nodes/forget", "Forget a node that is in no active layout").body::<ForgetNode>(),
+        get::<ClusterSecretReport>(
+            "/v1/cluster-secret",
+            "Get the work that remains after a rotation of the cluster secret",
+        ),
+        post::<RotationPreview>(
+            "/v1/cluster-secret/preview",
+            "List the nodes that a rotation would include",
+        )
+        .body::<PreviewRotation>(),
+        post::<ClusterSecretReport>(
+            "/v1/cluster-secret/rotate",
+            "Rotate the cluster secret, and optionally revoke nodes",
+        )
+        .body::<RotateSecret>(),
+        post::<ExportedSecret>(
+            "/v1/cluster-secret/export",
+            "Get the cluster secret (only on the admin socket)",
+        ),
         post::<ConfirmedDate>(
             "/v1/clock/confirm",
             "Confirm the date of a single node after its clock has jumped",

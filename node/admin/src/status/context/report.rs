@@ -80,6 +80,7 @@ impl AdminContext {
             .chain(self.warnings().await)
             .collect();
         warnings.extend(self.certificate_warnings());
+        warnings.extend(self.rotation_warnings().await);
         let mut status = Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             id: components.name.to_string(),

@@ -219,6 +219,16 @@ impl Calls {
         untagged(tag, &self.env.timeout(timeout, call).await.ok()?.ok()?)
     }
 
+    /// Sends a message once to a peer that need not be in any layout, if it supports this link version.
+    pub(crate) fn call_peer(
+        &self,
+        since: u16,
+        peer: PeerId,
+        message: Message,
+    ) -> Boxed<'static, Result<Message, LinkError>> {
+        self.network.call_since(since, peer, Lane::Control, message)
+    }
+
     /// Adopts the newer view for which a node has rejected a request.
     async fn catch_up(&self, node: NodeId, partition: Partition, view: View) {
         if self.layouts().now().newest() < view.hi {

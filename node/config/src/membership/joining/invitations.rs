@@ -4,7 +4,7 @@
 //! The [parent module](super) describes invitations.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ use trellis_cluster::folder::NodeName;
 use trellis_env::audit::{Entry, Via};
 use trellis_env::secret_file::{self, SecretFileError};
 use trellis_env::{Boxed, Env, blocking};
-use trellis_link::{ClusterSecret, Host, PeerId};
+use trellis_link::{ClusterSecret, Host, Keychain, PeerId};
 use trellis_s3api::object::hex;
 use trellis_spec::row::BlockName;
 
@@ -31,6 +31,8 @@ pub struct Invitations {
     data: PathBuf,
     name: NodeName,
     secret: ClusterSecret,
+    /// If this is set, its current secret replaces `secret`.
+    keychain: OnceLock<Arc<Keychain>>,
     region: String,
     layouts: Arc<Layouts>,
     issued: Mutex<Vec<IssuedInvitation>>,
@@ -47,6 +49,9 @@ struct IssuedInvitation {
     left: u32,
     /// The machines that have joined with this invitation.
     newcomers: Vec<Newcomer>,
+    /// The generation of the cluster secret when the invitation was issued. A rotation cancels the invitation.
+    #[serde(default)]
+    generation: u32,
 }
 
 impl Invitations {
@@ -69,10 +74,25 @@ impl Invitations {
             data,
             name,
             secret,
+            keychain: OnceLock::new(),
             region,
             layouts,
             issued: Mutex::new(issued),
         })
+    }
+
+    /// Makes invitations deliver the current secret of `keychain`, and expire when it is rotated.
+    #[doc(hidden)]
+    pub fn use_keychain(&self, keychain: Arc<Keychain>) {
+        self.keychain.get_or_init(|| keychain);
+    }
+
+    /// The current cluster secret, and its generation.
+    fn cluster_secret(&self) -> ([u8; 32], u32) {
+        match self.keychain.get().map(|keychain| keychain.state()) {
+            Some(state) => (state.history().current().0, state.history().generation()),
+            None => (*self.secret.bytes(), 0),
+        }
     }
 
     /// Issues an invitation to dial `address`, which admits `machines` machines within `valid_s` seconds.
@@ -93,6 +113,7 @@ impl Invitations {
             until_ms: now_ms.saturating_add(valid_s.saturating_mul(1000)),
             left: machines,
             newcomers: Vec::new(),
+            generation: self.cluster_secret().1,
         });
         self.write(&issued)?;
         Ok(Invitation {
@@ -127,7 +148,8 @@ impl Invitations {
         let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
         // The comparison is of digests, so its timing reveals nothing about the secret.
         let invitation = issued.iter_mut().find(|issued| issued.digest == digest);
-        let invitation = invitation.filter(|issued| issued.until_ms > now_ms);
+        let (cluster_secret, generation) = self.cluster_secret();
+        let invitation = invitation.filter(|issued| issued.until_ms > now_ms && issued.generation == generation);
         let invitation = invitation.ok_or_else(|| {
             "the invitation is invalid or has expired: `trellis invite` on a node of the cluster prints a new one"
                 .to_owned()
@@ -156,7 +178,7 @@ impl Invitations {
         entry.details = serde_json::json!({ "zone": newcomer.zone, "machines_left": left });
         entry.log();
         Ok(Welcome {
-            cluster_secret: hex(self.secret.bytes()),
+            cluster_secret: hex(&cluster_secret),
             initial_layout,
             region: self.region.clone(),
             host: self.name,

@@ -1,0 +1,177 @@
+//! The warnings about removed nodes that are connected, and about the work that remains after a rotation of the cluster
+//! secret.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join;
+use trellis_cluster::in_use;
+use trellis_link::{PeerId, PeerStatus};
+use trellis_spec::secret::NodeKey;
+
+use super::AdminContext;
+use super::serving::missing_system_replicas;
+use crate::api::cluster_secret::{self, ClusterSecretReport, OutdatedCredential};
+
+/// How long a status waits for the members and the keys. A slower reply only delays its warnings.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The minimum interval between two updates of the members, because a migration changes the layouts' state often.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The state from which the warnings are derived.
+#[derive(Default)]
+pub(super) struct RevocationState {
+    peers: Mutex<ExpectedPeers>,
+    /// The generation whose remaining work is known to be done, so that a status needs no further queries.
+    completed_generation: AtomicU32,
+}
+
+#[derive(Default)]
+struct ExpectedPeers {
+    /// The members of the active layouts.
+    members: BTreeSet<PeerId>,
+    /// The removed nodes that have been connected ever since they were members. The operator has yet to stop them.
+    departing: BTreeSet<PeerId>,
+}
+
+impl AdminContext {
+    /// The number of partitions that would have no quorum without these nodes. `None` if the partition of the buckets
+    /// and access keys is among them.
+    pub(crate) fn unavailable_without(&self, excluded: &BTreeSet<NodeKey>) -> Option<u64> {
+        let (snapshot, mut connected) = (
+            self.layouts(),
+            self.connected_nodes(&self.inner.components.mesh.status()),
+        );
+        connected.retain(|peer| !excluded.contains(&peer.0));
+        let unavailable = self.unavailable_partitions(&snapshot, &connected);
+        let partitions = unavailable.map_or(0, |unavailable| unavailable.partitions as u64);
+        missing_system_replicas(&snapshot, &connected)
+            .is_empty()
+            .then_some(partitions)
+    }
+
+    /// Tracks which removed nodes have stayed connected, until the node stops.
+    pub(crate) async fn track_removed_nodes(&self) {
+        let mesh = &self.inner.components.mesh;
+        let drop_disconnected = |peers: &[PeerStatus]| {
+            let is_connected = |key: &PeerId| peers.iter().any(|peer| peer.peer == *key && peer.is_connected());
+            self.expected_peers().departing.retain(is_connected);
+            false
+        };
+        let follow_layouts = async {
+            let mut changes = self.coordinator().layouts().changes();
+            loop {
+                self.update_members();
+                self.sleep(UPDATE_INTERVAL).await;
+                changes.changed().await;
+            }
+        };
+        join(mesh.until(drop_disconnected), follow_layouts).await;
+    }
+
+    fn update_members(&self) {
+        let snapshot = self.layouts();
+        let members = in_use(&snapshot.peer.knowledge).flat_map(|layout| &layout.members);
+        let members: BTreeSet<PeerId> = members.map(|member| PeerId(member.key)).collect();
+        let mut expected = self.expected_peers();
+        let removed = &expected.members - &members;
+        (expected.departing).extend(removed.into_iter().filter(|key| self.is_connected(*key)));
+        expected.members = members;
+    }
+
+    fn expected_peers(&self) -> MutexGuard<'_, ExpectedPeers> {
+        let peers = &self.inner.revocation.peers;
+        peers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A warning for each former member that has connected again.
+    pub(super) fn removed_node_warnings(&self) -> Vec<String> {
+        self.update_members();
+        let snapshot = self.layouts();
+        let ever_members = snapshot
+            .peer
+            .knowledge
+            .newest_first()
+            .flat_map(|layout| &layout.members);
+        let mut removed: BTreeSet<PeerId> = ever_members.map(|member| PeerId(member.key)).collect();
+        let expected = self.expected_peers();
+        removed.retain(|key| !expected.members.contains(key) && !expected.departing.contains(key));
+        drop(expected);
+        let mesh = &self.inner.components.mesh;
+        removed.retain(|key| mesh.is_connected(*key) || mesh.source_address(*key).is_some());
+        let warning = |key: PeerId| {
+            format!(
+                "node {key:.16} was removed from the layout, but has connected again, and has full access to the \
+                 cluster. Stop it or give it a role. If the machine is not under your control, run `trellis node \
+                 revoke {key:.16}` (docs/operate/stolen-machine.md)"
+            )
+        };
+        removed.into_iter().map(warning).collect()
+    }
+
+    /// The work that remains after a rotation of the cluster secret.
+    pub(super) async fn rotation_warnings(&self) -> Vec<String> {
+        let (local, completed) = (
+            cluster_secret::local_report(self),
+            &self.inner.revocation.completed_generation,
+        );
+        if local.generation == completed.load(Ordering::Relaxed) {
+            return describe(&local);
+        }
+        let full = Box::pin(cluster_secret::report(self));
+        let Ok(Ok(report)) = self.inner.components.env.timeout(REPORT_TIMEOUT, full).await else {
+            return describe(&local);
+        };
+        let is_complete = report.not_switched.is_empty()
+            && report.encryption_keys.is_empty()
+            && exposed(&report.access_keys) + exposed(&report.tokens) == 0;
+        if is_complete {
+            completed.store(report.generation, Ordering::Relaxed);
+        }
+        describe(&report)
+    }
+}
+
+fn exposed(credentials: &[OutdatedCredential]) -> usize {
+    credentials.iter().filter(|credential| credential.is_exposed).count()
+}
+
+fn describe(report: &ClusterSecretReport) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if report.is_pending || !report.encryption_keys.is_empty() {
+        warnings.push(
+            "a rotation of the cluster secret has not finished. If it is no longer running, run `trellis node revoke` \
+             or `trellis cluster-secret rotate` again"
+                .to_owned(),
+        );
+    }
+    if !report.is_configured {
+        warnings.push(
+            "this node is configured with an earlier cluster secret. Back up the output of `trellis cluster-secret \
+             export`, put it into cluster_secret_file or TRELLIS_CLUSTER_SECRET, and restart the node"
+                .to_owned(),
+        );
+    }
+    warnings.extend(report.not_switched.iter().map(|id| {
+        format!(
+            "node {id:.16} is not known to have switched to the current cluster secret. Until it reconnects, it admits \
+             anyone who has the earlier one, so keep its peer port firewalled"
+        )
+    }));
+    warnings.extend(report.revoked_with_role.iter().map(|id| {
+        format!(
+            "node {id:.16} is revoked, but still has a role. Run `trellis node replace {id:.16} NEW` or `trellis layout \
+             remove {id:.16}`, and then `trellis layout apply`"
+        )
+    }));
+    let (keys, tokens) = (exposed(&report.access_keys), exposed(&report.tokens));
+    if keys + tokens > 0 {
+        warnings.push(format!(
+            "a revoked node may know credentials that are still valid (access keys: {keys}, tokens: {tokens}). \
+             `trellis cluster-secret status` lists them"
+        ));
+    }
+    warnings
+}

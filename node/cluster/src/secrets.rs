@@ -1,0 +1,145 @@
+//! The messages of a [rotation of the cluster secret](trellis_spec::secret). Secrets travel only in these messages and
+//! in handshakes, never in rows, which a node that is being revoked can still read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use trellis_env::seeded::NodeRules;
+use trellis_env::tags::message::SECRET;
+use trellis_link::{Keychain, Message, PeerId, SINCE_SECRET_ROTATION};
+use trellis_spec::secret::{Disclosure, History, NodeKey, SecretId};
+
+use crate::coordinator::Coordinator;
+use crate::wire::{tagged, untagged};
+
+/// How long a rotation resends a request to a member that is not connected. All nodes reconnect after a switch.
+pub const RECONNECT_TIME: Duration = Duration::from_secs(3);
+
+#[derive(Serialize, Deserialize)]
+enum SecretRequest {
+    Store(History),
+    Fetch(SecretId),
+    ListSwitched,
+}
+
+#[derive(Serialize, Deserialize)]
+enum SecretReply {
+    Stored,
+    Disclosure(Disclosure),
+    /// The replier's generation, and the members that are known to have switched to it.
+    Switched(u32, BTreeSet<NodeKey>),
+    Failed,
+}
+
+/// Serves a request with the tag [`SECRET`].
+pub(crate) async fn serve(keychain: Arc<Keychain>, from: PeerId, message: Message) -> Message {
+    let state = keychain.state();
+    let reply = match untagged(SECRET, &message) {
+        Some(SecretRequest::Store(proposal)) => match keychain.store_proposal(proposal).await {
+            Ok(true) => SecretReply::Stored,
+            Ok(false) => SecretReply::Failed,
+            Err(error) => {
+                tracing::error!(%error, "cannot take part in a rotation of the cluster secret");
+                SecretReply::Failed
+            }
+        },
+        Some(SecretRequest::Fetch(id)) => SecretReply::Disclosure(state.secrets.disclose::<NodeRules>(id, &from.0)),
+        Some(SecretRequest::ListSwitched) => {
+            SecretReply::Switched(state.history().generation(), state.switched.clone())
+        }
+        None => SecretReply::Failed,
+    };
+    tagged(SECRET, &reply)
+}
+
+/// Sends a proposal to its members, and returns those on which it is durable.
+pub async fn distribute(coordinator: &Coordinator, proposal: &History) -> BTreeSet<NodeKey> {
+    let request = SecretRequest::Store(proposal.clone());
+    let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
+    let replies = send_to_all(coordinator, proposal.members(), &request, (RECONNECT_TIME, timeout)).await;
+    let stored = replies
+        .into_iter()
+        .filter(|(_, reply)| matches!(reply, SecretReply::Stored));
+    stored.map(|(member, _)| member).collect()
+}
+
+/// Requests a proposal from these members, and returns the replies.
+pub async fn fetch(
+    coordinator: &Coordinator,
+    members: &BTreeSet<NodeKey>,
+    id: SecretId,
+) -> BTreeMap<NodeKey, Disclosure> {
+    let (request, timeout) = (
+        SecretRequest::Fetch(id),
+        Duration::from_millis(coordinator.limits.request_deadline_ms),
+    );
+    let replies = send_to_all(coordinator, members, &request, (RECONNECT_TIME, timeout)).await;
+    let disclosure = |(member, reply)| match reply {
+        SecretReply::Disclosure(disclosure) => Some((member, disclosure)),
+        SecretReply::Stored | SecretReply::Switched(..) | SecretReply::Failed => None,
+    };
+    replies.into_iter().filter_map(disclosure).collect()
+}
+
+/// Queries all members, and returns those that any of them knows to have switched to the current secret of `history`.
+/// A request to a member that is not connected is resent for `resend_time`.
+pub async fn survey_switched(coordinator: &Coordinator, history: &History, resend_time: Duration) -> BTreeSet<NodeKey> {
+    const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+    let (request, mut switched) = (SecretRequest::ListSwitched, BTreeSet::new());
+    let replies = send_to_all(coordinator, history.members(), &request, (resend_time, REPLY_TIMEOUT)).await;
+    for (member, reply) in replies {
+        if let SecretReply::Switched(generation, others) = reply
+            && generation == history.generation()
+        {
+            switched.extend(others.into_iter().chain([member]));
+        }
+    }
+    switched
+}
+
+/// Those of `members` that are connected, and run a version that cannot rotate the secret.
+pub fn too_old(coordinator: &Coordinator, members: &BTreeSet<NodeKey>) -> Vec<PeerId> {
+    let peers = members.iter().map(|key| PeerId(*key));
+    peers
+        .filter(|peer| coordinator.calls.version_of(*peer) < SINCE_SECRET_ROTATION)
+        .collect()
+}
+
+async fn send_to_all(
+    coordinator: &Coordinator,
+    members: &BTreeSet<NodeKey>,
+    request: &SecretRequest,
+    timeouts: (Duration, Duration),
+) -> Vec<(NodeKey, SecretReply)> {
+    let message = tagged(SECRET, request);
+    let mut calls = Vec::new();
+    for member in members {
+        calls.push(send(coordinator, *member, &message, timeouts));
+    }
+    join_all(calls).await.into_iter().flatten().collect()
+}
+
+/// Resends a request for up to `resend_time`, and waits up to `timeout` for each reply.
+async fn send(
+    coordinator: &Coordinator,
+    member: NodeKey,
+    message: &Message,
+    (resend_time, timeout): (Duration, Duration),
+) -> Option<(NodeKey, SecretReply)> {
+    const RESEND_DELAY: Duration = Duration::from_millis(100);
+    let env = &coordinator.env;
+    let until = env.clock.monotonic() + resend_time;
+    loop {
+        let call = (coordinator.calls).call_peer(SINCE_SECRET_ROTATION, PeerId(member), message.clone());
+        if let Ok(Ok(reply)) = env.timeout(timeout, call).await {
+            return Some((member, untagged(SECRET, &reply)?));
+        }
+        if env.clock.monotonic() >= until {
+            return None;
+        }
+        env.clock.sleep(RESEND_DELAY).await;
+    }
+}
