@@ -61,6 +61,7 @@ use cluster::SimulatedCluster;
 use config::params::Params;
 use config::profile::Pace;
 use config::sim::SimHandle;
+use faults::theft::Theft;
 use faults::{inject, relayout};
 use records::journal::Journal;
 use records::ledger::Ledger;
@@ -188,11 +189,12 @@ async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run
     }
     if world.journal.failures().is_empty() {
         let faults_ended = Cell::new(false);
+        let theft = world.params.rotates_secret.then(Theft::default);
         let faults = async {
-            let is_intact = Box::pin(fault_phase(&world, &workloads)).await;
+            let is_intact = Box::pin(fault_phase(&world, &workloads, theft.as_ref())).await;
             if is_intact {
                 Box::pin(progress::verify(&world, &workloads)).await;
-                inject::end(&world).await;
+                inject::end(&world, theft.as_ref()).await;
                 if_any(world.params.heals.then(|| healing::turn_off(&world))).await;
                 relayout::await_transitions(&world).await;
             }
@@ -217,7 +219,7 @@ async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run
 /// Runs the clients while faults are injected. Two tests control the links and processes themselves: the outage that
 /// tests offline reads runs before the random faults, and the restore of a snapshot after them. Returns whether the
 /// data of the cluster can still be checked.
-async fn fault_phase(world: &World, workloads: &Workloads) -> bool {
+async fn fault_phase(world: &World, workloads: &Workloads, theft: Option<&Theft>) -> bool {
     let (sim, params) = (&world.sim, &world.params);
     let head_start = dates::HEAD_START * u32::from(workloads.dates.is_some());
     let outage = (workloads.reads.as_ref()).zip(params.local_reads.filter(|reads| reads.has_outage));
@@ -232,7 +234,11 @@ async fn fault_phase(world: &World, workloads: &Workloads) -> bool {
         sim.sleep(head_start).await;
         if_any(outage.map(|(workload, reads)| reads::outage::run(workload, reads))).await;
         if_any(params.heals.then(|| healing::run(world))).await;
-        inject::run(world, random_until).await;
+        let injection = inject::run(world, random_until);
+        match theft {
+            Some(theft) => _ = tokio::join!(injection, Box::pin(theft.run(world, random_until))),
+            None => injection.await,
+        }
         if is_restored_under_load {
             let layouts = params.has(Feature::Layouts).then(|| relayout::run(world, until));
             tokio::join!(Box::pin(snapshots::run(world, true)), if_any(layouts));

@@ -12,6 +12,7 @@ use trellis_node::testing::simulation::SimulatedNode;
 use trellis_spec::layout::Member;
 
 use super::backup::Backup;
+use super::cluster::SecretFiles;
 
 /// A node, and the state that survives its restarts.
 pub(super) struct Slot {
@@ -35,6 +36,7 @@ pub(super) struct Machine {
     /// What the node has recorded about its peers' commit logs, by which it detects a peer that was restored from an
     /// old copy.
     pub(super) peer_logs: Arc<Mutex<PeerLogs>>,
+    pub(super) secrets: SecretFiles,
 }
 
 /// One run of a node, from its start until it crashes. The optional parts are `None` before the first start.
@@ -117,15 +119,17 @@ impl Machine {
             rows: self.rows.copy(),
             blocks: self.blocks.copy(),
             peer_logs: Arc::new(Mutex::new(peer_logs)),
+            secrets: self.secrets.copy(),
         }
     }
 
-    fn new(member: Member) -> Self {
+    pub(super) fn new(member: Member) -> Self {
         Machine {
             member,
             rows: MemoryDisk::new(),
             blocks: MemoryBlockDisk::new(),
             peer_logs: Arc::default(),
+            secrets: SecretFiles::default(),
         }
     }
 }

@@ -9,6 +9,7 @@ mod features;
 mod healing;
 mod k2v;
 mod reads;
+mod rotation;
 mod scenarios;
 mod storms;
 mod traces;

@@ -29,6 +29,7 @@ impl SimulatedCluster {
 
     pub(super) fn install_new_machine(&self, index: usize) {
         self.slots[index].replace_machine();
+        self.configure_newest_secret(index);
         *self.slots[index].backup() = None;
         if self.is_mixed {
             self.row_disk(index).set_format(FIRST_FORMAT);

@@ -8,6 +8,7 @@ mod cold_disks;
 mod disks;
 mod impairments;
 mod machines;
+mod secrets;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -22,8 +23,8 @@ use trellis_node::link::{Message, PeerId, Service, VERSION};
 use trellis_node::storage::{
     Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows, OpenError, OpenReport, Rows,
 };
+use trellis_node::store::ClusterStore;
 use trellis_node::store::assembly::{AssembledNode, NodeBuilder, NodeParts};
-use trellis_node::store::{ClusterStore, SecretWrapping};
 use trellis_node::testing::network::{Faults, SimulatedNetwork};
 use trellis_node::testing::simulation::{SimulatedNode, Simulation};
 use trellis_s3api::error::StoreError;
@@ -45,6 +46,7 @@ use super::records::traffic::CountingService;
 use super::sabotage::{MessageSabotage, Sabotage};
 use super::shards::Balancers;
 use super::slot::{Process, Slot};
+pub(super) use secrets::SecretFiles;
 
 /// The names under which the simulation records the events of the nodes.
 const NAMES: [&str; 10] = [
@@ -68,6 +70,7 @@ pub(crate) struct SimulatedCluster {
     has_cold_disks: bool,
     /// Whether the nodes run the worker for automatic re-replication.
     heals: bool,
+    rotates_secret: bool,
     outages: Outages,
     sabotage: Sabotage,
     message_sabotage: MessageSabotage,
@@ -159,6 +162,7 @@ impl SimulatedCluster {
             is_mixed: params.older_peers.is_some(),
             has_cold_disks: params.has(Feature::ColdDisks),
             heals: params.heals,
+            rotates_secret: params.rotates_secret,
             outages: Outages::default(),
             sabotage: Sabotage::None,
             message_sabotage: MessageSabotage::default(),
@@ -354,7 +358,7 @@ impl SimulatedCluster {
             .with_unchecked_clock(self.interceptor.is_some())
             .with_lifecycle_day(self.lifecycle_day_ms)
             .with_disks(self.disk_probe(index))
-            .connect(SecretWrapping::new(&[7; 32]), attach)
+            .connect(self.open_keychain(&slot.machine(), &env), attach)
             .expect("the event queue can be read at a start");
         // The worker named "standing" checks whether the peers accept this node's data.
         self.start_workers(&assembled, &env, |name| {

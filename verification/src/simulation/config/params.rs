@@ -81,6 +81,9 @@ pub(crate) struct Params {
     /// The settings for reads from a single replica, or `None` if all reads are linearizable.
     pub(crate) local_reads: Option<LocalReads>,
     pub(crate) older_peers: Option<OlderPeers>,
+    /// Whether the cluster secret is [rotated](crate::simulation::faults::theft). With at least four nodes, a machine
+    /// is also stolen.
+    pub(crate) rotates_secret: bool,
     /// The uplink of each node in bytes per second. Empty if bandwidth is unlimited.
     pub(crate) uplinks: Vec<u64>,
     /// Whether the nodes run the worker for [automatic re-replication](healing).
@@ -145,6 +148,7 @@ impl Params {
         let paces = filter.paces.iter();
         let paces = paces.flat_map(|(pace, weight)| std::iter::repeat_n(*pace, *weight));
         let mut params = Params::with_pace(sim, setup, *sim.pick(&paces.collect::<Vec<_>>()));
+        params.rotates_secret = setup.profile == FaultProfile::Rotation;
         params.damage = params.has(Feature::Corruption).then(|| *sim.pick(filter.damages));
         params.older_peers = (params.has(Feature::OlderPeers)).then(|| OlderPeers::draw(sim, &params));
         params.adjust_sizes(sim, setup);
@@ -213,6 +217,7 @@ impl Params {
             lifecycle_day_ms: DAY_MS,
             local_reads: None,
             older_peers: None,
+            rotates_secret: false,
             uplinks: Vec::new(),
             heals: false,
         }
@@ -333,6 +338,7 @@ impl Params {
             && self.damage != Some(Damage::Decay)
             && !(self.has(Feature::K2v) && (self.workloads.ordinary || self.workloads.versions))
             && !self.workloads.reads
+            && !self.rotates_secret
             && [Feature::Shards, Feature::Snapshots, Feature::ForcedLayouts]
                 .iter()
                 .all(|feature| !self.has(*feature));
@@ -369,7 +375,10 @@ impl Params {
 
     /// The lowest replication factor of any layout.
     pub(crate) fn replicas_min(&self) -> usize {
-        replicas_min(&self.features)
+        match self.rotates_secret && self.nodes > 3 {
+            true => 3,
+            false => replicas_min(&self.features),
+        }
     }
 
     /// The highest replication factor of any layout. A shard can be split only if there are more nodes than replicas.

@@ -6,7 +6,8 @@ use std::fmt::{self, Display, Formatter};
 use clap::ValueEnum;
 
 use super::features::Feature::{
-    self, Corruption, K2v, Layouts, Lifecycle, Locks, ReadModes, Search, Shards, Snapshots, Versions, WrongClocks,
+    self, Corruption, Encryption, K2v, Layouts, Lifecycle, Locks, ReadModes, Search, Shards, Snapshots, Versions,
+    WrongClocks,
 };
 use super::setup::Scale;
 
@@ -50,6 +51,8 @@ pub enum FaultProfile {
     /// No random faults, but one scenario for each guard of automatic re-replication. The seed selects the scenario, and
     /// with it the number of nodes.
     HealingGuards,
+    /// The cluster secret is rotated while objects are encrypted, and a stolen machine is revoked.
+    Rotation,
 }
 
 /// The sizes and timings of a run. Each is described at the [`FaultProfile`] of the same name.
@@ -157,7 +160,7 @@ impl FaultProfile {
                     Shards,
                     ReadModes,
                     Search,
-                    Feature::Encryption,
+                    Encryption,
                     Corruption,
                     Layouts,
                     Feature::ForcedLayouts,
@@ -165,6 +168,14 @@ impl FaultProfile {
                 nodes: &[4, 4, 5],
                 bounds: (3, 3, 15),
                 ..ORDINARY
+            },
+            FaultProfile::Rotation => Filter {
+                required: &[Encryption],
+                optional: &[Versions, Locks, K2v, Shards, ReadModes, Layouts],
+                paces: &[(Pace::Varied, 1)],
+                nodes: &[4, 5, 4, 3, 4, 1],
+                bounds: (6, 5, 30),
+                ..FEATURE
             },
             FaultProfile::Decay => Filter {
                 required: &[Corruption],

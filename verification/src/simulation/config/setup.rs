@@ -139,6 +139,11 @@ impl Setup {
         Setup::with_profile(FaultProfile::Uplinks, seed, nodes)
     }
 
+    /// A run in which the cluster secret is rotated, and a stolen machine is revoked.
+    pub fn rotation(seed: u64, nodes: usize) -> Self {
+        Setup::with_profile(FaultProfile::Rotation, seed, nodes)
+    }
+
     fn with_profile(profile: FaultProfile, seed: u64, nodes: usize) -> Self {
         Setup {
             profile,

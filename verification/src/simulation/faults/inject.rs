@@ -12,6 +12,7 @@ use trellis_node::storage::Blocks;
 use trellis_node::testing::network::Faults;
 
 use super::replacement::{self, VICTIM};
+use super::theft::Theft;
 use super::{decay, older_peers, relayout, storm};
 use crate::simulation::config::params::{ClockSkew, Params};
 use crate::simulation::config::profile::{Damage, Pace};
@@ -87,13 +88,16 @@ pub(crate) fn heal(world: &World) {
 }
 
 /// Ends all faults, and waits until their direct effects have passed.
-pub(crate) async fn end(world: &World) {
+pub(crate) async fn end(world: &World, theft: Option<&Theft>) {
     /// The wait after the last fault. It is longer than any message is delayed, any coordinator keeps sending to slow
     /// replicas, and any bucket deletion is considered in progress.
     const QUIET_TIME: Duration = Duration::from_secs(15);
     heal(world);
     world.journal.log_fault("all faults end".to_owned());
     world.sim.sleep(QUIET_TIME).await;
+    if let Some(theft) = theft {
+        Box::pin(theft.finish(world)).await;
+    }
     if world.params.has_victim() {
         replacement::finish(world).await;
     }

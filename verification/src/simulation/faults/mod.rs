@@ -6,3 +6,4 @@ pub(super) mod older_peers;
 pub(super) mod relayout;
 pub(super) mod replacement;
 pub(super) mod storm;
+pub(crate) mod theft;

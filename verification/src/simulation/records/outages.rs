@@ -21,7 +21,7 @@ pub(crate) enum Impairment {
     Disk(usize),
     /// The clock of a node differs too much from its peers' clocks to be trusted.
     Clock(usize),
-    /// A node cannot read the data format of its peers.
+    /// A node cannot read the data format of its peers, or lacks their cluster secret.
     Version(usize),
 }
 

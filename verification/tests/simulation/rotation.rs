@@ -1,0 +1,29 @@
+//! Runs in which the cluster secret is rotated and a stolen machine is revoked.
+
+use trellis_verification::simulation::{Counters, Setup, run};
+
+const SEEDS_MAX: u64 = 40;
+const EVENTS: [&str; 8] = [
+    "rotation: the secret was rotated",
+    "rotation: a node was revoked",
+    "rotation: the coordinator crashed",
+    "rotation: the thief had access before the switch",
+    "rotation: the stolen node was rejected",
+    "rotation: the thief's new key was rejected",
+    "rotation: an access key was decrypted",
+    "an encrypted object was read",
+];
+
+#[test]
+fn rotations_with_crashes_lose_nothing_and_exclude_the_thief() {
+    let counters = Counters::default();
+    let missing = || EVENTS.iter().find(|event| counters.get(event) == 0);
+    for seed in (1..=SEEDS_MAX).take_while(|_| missing().is_some()) {
+        let mut setup = Setup::rotation(seed, 4);
+        (setup.scale.fault_time_max_s, setup.scale.clients_max) = (12, 2);
+        let run = run(setup);
+        assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
+        counters.add_all(&run.counters);
+    }
+    assert_eq!(missing(), None, "\n{counters}");
+}
