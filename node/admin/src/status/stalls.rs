@@ -1,7 +1,7 @@
 //! Detects disks that neither complete nor fail writes, such as a frozen file system or a hung device.
 //!
-//! A disk that is in use is monitored through the node's own writes ([`PendingWrites`]). An idle one is probed only rarely, so
-//! that it can spin down.
+//! A disk that is in use is monitored through the node's own writes ([`PendingWrites`]). An idle one is probed only
+//! rarely, so that it can spin down.
 //!
 //! A probe updates the modification time of a directory and syncs it. That is a real write, but it creates no file and
 //! needs no free space. Each directory has at most one probe in flight, so a stalled disk blocks one thread.

@@ -41,7 +41,15 @@ pub(crate) enum BandwidthRequest {
     Report,
     /// Reports this many reads for background work. The reply is the time for which the sender must then rest, so that
     /// the work stays within its share of the receiver's disks.
-    ChargeReads(u32),
+    ChargeReads(ReadKind, u32),
+}
+
+/// What a background transfer reads at its sender.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum ReadKind {
+    Block,
+    /// A row with its inline body.
+    Row,
 }
 
 /// The announcement of a background transfer to its sender.
@@ -117,13 +125,13 @@ impl Bandwidth {
         &self,
         env: &Env,
         message: &Message,
-        charge_reads: impl FnOnce(u32) -> Duration,
+        charge_reads: impl FnOnce(ReadKind, u32) -> Duration,
     ) -> Option<Message> {
         Some(match untagged::<BandwidthRequest>(BANDWIDTH, message)? {
             BandwidthRequest::Configured => tagged(BANDWIDTH, &self.configured()),
             BandwidthRequest::Reserve(reservation) => tagged(BANDWIDTH, &self.reserve(env, reservation)),
             BandwidthRequest::Report => tagged(BANDWIDTH, &self.report()),
-            BandwidthRequest::ChargeReads(reads) => tagged(BANDWIDTH, &charge_reads(reads)),
+            BandwidthRequest::ChargeReads(kind, reads) => tagged(BANDWIDTH, &charge_reads(kind, reads)),
         })
     }
 }

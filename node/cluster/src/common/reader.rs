@@ -42,6 +42,8 @@ struct Queue {
     length: u32,
     /// The moving average of the time for which a request holds a slot.
     mean_hold: Duration,
+    /// The moving average of the disk time of a request for a single row that is not cached.
+    mean_row_load: Duration,
     /// When a request last got a slot, in monotonic time.
     advanced_at: Duration,
 }
@@ -52,6 +54,7 @@ struct QueueEntry<'a>(&'a RowReader);
 struct Slot<'a> {
     reader: &'a RowReader,
     acquired_at: Duration,
+    is_page: bool,
     _permit: SemaphorePermit<'a>,
 }
 
@@ -114,7 +117,7 @@ impl RowReader {
         Box::pin(async move {
             let started = match &request.slot {
                 Some(slot) => slot.acquired_at,
-                None => request.slot.insert(self.acquire().await?).acquired_at,
+                None => request.slot.insert(self.acquire(request.limit > 0).await?).acquired_at,
             };
             let can_shorten = request.limit > PAGE_MIN_ROWS;
             let mut batch = 2_usize;
@@ -133,7 +136,12 @@ impl RowReader {
         })
     }
 
-    async fn acquire(&self) -> Result<Slot<'_>, Overloaded> {
+    /// The disk time that a request for a single row has recently needed if the row was not cached.
+    pub(crate) fn row_load_time(&self) -> Duration {
+        self.queue().mean_row_load
+    }
+
+    async fn acquire(&self, is_page: bool) -> Result<Slot<'_>, Overloaded> {
         let _entry = self.enqueue()?;
         let permit = match self.slots.try_acquire() {
             Ok(permit) => Some(permit),
@@ -142,6 +150,7 @@ impl RowReader {
         let slot = Slot {
             reader: self,
             acquired_at: self.now(),
+            is_page,
             _permit: permit.ok_or(Overloaded)?,
         };
         self.queue().advanced_at = slot.acquired_at;
@@ -181,5 +190,10 @@ impl Drop for Slot<'_> {
         let hold = self.reader.now().saturating_sub(self.acquired_at);
         let mut queue = self.reader.queue();
         queue.mean_hold = (7 * queue.mean_hold + hold) / 8;
+        if !self.is_page {
+            // Concurrent requests wait for each other.
+            let free = u32::try_from(self.reader.slots.available_permits()).unwrap_or(0);
+            queue.mean_row_load = (7 * queue.mean_row_load + hold / SLOTS.saturating_sub(free).max(1)) / 8;
+        }
     }
 }

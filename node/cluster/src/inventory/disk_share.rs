@@ -119,11 +119,16 @@ impl DiskShare {
         }
     }
 
-    /// Counts reads that another node has made for background work. Returns how long that node must rest.
-    pub(crate) fn charge_reads(&self, env: &Env, reads: u32, is_busy: bool) -> Duration {
+    /// The mean time of the reads that [`Self::time_read`] has measured.
+    pub(crate) fn block_read_time(&self) -> Duration {
+        self.usage().read_time
+    }
+
+    /// Counts time that another node has used for background work. Returns how long that node must rest.
+    pub(crate) fn charge(&self, env: &Env, time: Duration, is_busy: bool) -> Duration {
         let mut usage = self.usage_now(env);
         if usage.percent < 100 {
-            usage.debt = DEBT_MAX.min(usage.debt.saturating_add(usage.read_time.saturating_mul(reads)));
+            usage.debt = DEBT_MAX.min(usage.debt.saturating_add(time));
         }
         usage.delay(is_busy)
     }

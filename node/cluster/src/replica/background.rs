@@ -7,6 +7,7 @@ use trellis_spec::row::BlockName;
 use trellis_storage::{BlocksError, Position};
 
 use super::Replica;
+use crate::bandwidth::ReadKind;
 use crate::inventory::disk_share::DiskPermit;
 use crate::peers::trust::PeerTrust;
 
@@ -19,8 +20,13 @@ impl Replica {
     }
 
     /// Counts reads that another node has made for background work. Returns how long that node must rest.
-    pub(super) fn charge_reads(&self, reads: u32) -> Duration {
-        (self.repairs.disk_share).charge_reads(&self.env, reads, self.are_clients_served())
+    pub(super) fn charge_reads(&self, kind: ReadKind, reads: u32) -> Duration {
+        let share = &self.repairs.disk_share;
+        let read_time = match kind {
+            ReadKind::Block => share.block_read_time(),
+            ReadKind::Row => self.reader.row_load_time(),
+        };
+        share.charge(&self.env, read_time.saturating_mul(reads), self.are_clients_served())
     }
 
     /// Reads an entire block, and measures how long that takes.

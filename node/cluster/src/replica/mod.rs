@@ -419,6 +419,7 @@ impl Replica {
                 Err(rejection) => Err(rejection),
             },
             Call::Pull { extent, from, limit } => {
+                let _permit = self.repairs.disk_share.immediate_permit(&self.env);
                 Box::pin(self.rows().pull(context, &extent, from.unwrap_or_default(), limit)).await
             }
             Call::Digest(scope) => Box::pin(self.digests().digest(context, scope)).await,

@@ -41,7 +41,8 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
     match message.head.split_first() {
         Some((&USAGE, request)) => Box::pin(replica.rows().serve_usage(request, &message.body)).await,
         Some((&BANDWIDTH, _)) => {
-            let reply = (replica.bandwidth).serve(&replica.env, &message, |reads| replica.charge_reads(reads));
+            let reply =
+                (replica.bandwidth).serve(&replica.env, &message, |kind, reads| replica.charge_reads(kind, reads));
             reply.unwrap_or_else(|| message_of(&CallReply::Failed))
         }
         Some((&CHANGES, _)) => {

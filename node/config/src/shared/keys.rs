@@ -75,4 +75,5 @@ pub(super) const LOCAL: &[&str] = &[
     "limits.status_interval_ms", "limits.gossip_interval_ms", "limits.sync_parallelism", "limits.sync_retry_delay_ms",
     "limits.sync_busy_bytes_per_s", "limits.repair_interval_ms", "limits.scrub_interval_s", "limits.scrub_bytes_per_s",
     "limits.gc_interval_ms", "limits.gc_steps_per_s", "limits.shard_interval_ms",
+    "bandwidth.background_disk_percent",
 ];

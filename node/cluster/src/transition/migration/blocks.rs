@@ -17,6 +17,7 @@ use trellis_storage::{Block, BlocksError};
 
 use super::unavailable::UnavailableBlock;
 use super::{Interrupted, PartitionSync, Purpose, Scope};
+use crate::bandwidth::ReadKind;
 use crate::blocks::block_store::{BlockStore, BlockStoreError};
 use crate::common::amount::Amount;
 use crate::coordinator::quorum::recorded::{self, RecordedPulling};
@@ -203,7 +204,9 @@ impl<S: Scope> PartitionSync<'_, S> {
                 Ok(CallReply::Stored) => {
                     drop(fetch);
                     coordinator.scheduler.record_block_bytes(bytes as u64);
-                    self.rate_limiter.record_read(coordinator, holder).await;
+                    self.rate_limiter
+                        .record_read(coordinator, holder, ReadKind::Block)
+                        .await;
                     self.record_copy_and_wait(Amount::block(bytes as u64)).await;
                     return Ok(None);
                 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use trellis_spec::quorum::NodeId;
 
-use crate::bandwidth::{BANDWIDTH_MESSAGE, BandwidthRequest};
+use crate::bandwidth::{BANDWIDTH_MESSAGE, BandwidthRequest, ReadKind};
 use crate::common::amount::Amount;
 use crate::coordinator::Coordinator;
 use crate::peers::logs::locked;
@@ -23,7 +23,7 @@ use crate::peers::logs::locked;
 pub(crate) struct RateLimiter {
     next: Mutex<NextSlots>,
     /// The reads at each source that have not been reported to it.
-    unreported_reads: Mutex<BTreeMap<NodeId, u32>>,
+    unreported_reads: Mutex<BTreeMap<(NodeId, ReadKind), u32>>,
 }
 
 /// The next free slots, in monotonic time.
@@ -46,11 +46,11 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 impl RateLimiter {
     /// Counts a read at a source, and delays the next copies if its disks need a rest. A source that runs an earlier
     /// release requests none.
-    pub(crate) async fn record_read(&self, coordinator: &Coordinator, source: NodeId) {
-        if !coordinator.throttle.is_busy() || !self.completes_report(source) {
+    pub(crate) async fn record_read(&self, coordinator: &Coordinator, source: NodeId, kind: ReadKind) {
+        if !coordinator.throttle.is_busy() || !self.completes_report(source, kind) {
             return;
         }
-        let request = BandwidthRequest::ChargeReads(REPORT_READS);
+        let request = BandwidthRequest::ChargeReads(kind, REPORT_READS);
         let reply: Option<Duration> = (coordinator.calls)
             .query(source, BANDWIDTH_MESSAGE, &request, REPORT_TIMEOUT)
             .await;
@@ -64,9 +64,9 @@ impl RateLimiter {
     }
 
     /// Counts a read, and returns whether it is the last one of a report.
-    fn completes_report(&self, source: NodeId) -> bool {
+    fn completes_report(&self, source: NodeId, kind: ReadKind) -> bool {
         let mut unreported_reads = locked(&self.unreported_reads);
-        let reads = unreported_reads.entry(source).or_default();
+        let reads = unreported_reads.entry((source, kind)).or_default();
         *reads = (*reads + 1) % REPORT_READS;
         *reads == 0
     }

@@ -28,6 +28,7 @@ use trellis_spec::stamp::Stamp;
 
 use super::sharded::redirects;
 use super::{Interrupted, PartitionSync, Scope};
+use crate::bandwidth::ReadKind;
 use crate::common::amount::Amount;
 use crate::coordinator::Contention;
 use crate::coordinator::fetching::SizedReply;
@@ -306,12 +307,14 @@ impl<S: Scope> PartitionSync<'_, S> {
         let mut fetch = coordinator
             .fetch_in_background(sources, bytes, |node| Box::pin(self.request_body(node, key)))
             .await;
-        while let Some((_, fetched)) = fetch.next_reply().await {
+        while let Some((source, fetched)) = fetch.next_reply().await {
             if let Some(fetched) = fetched
                 && fetched.ballot == accepted.ballot
                 && fetched.op == accepted.op
                 && fetched.content.is_whole()
             {
+                drop(fetch);
+                self.rate_limiter.record_read(coordinator, source, ReadKind::Row).await;
                 return Some(fetched);
             }
         }
