@@ -20,16 +20,21 @@ struct Node {
     process: Child,
 }
 
+/// Writes the configuration of a single node, and returns its path.
+fn configure(disk: &Path) -> PathBuf {
+    let port = trellis_node::testing::ports::reserve(2).unwrap();
+    let (s3, directory) = (format!("127.0.0.1:{port}"), disk.join("cluster"));
+    let generate = ["config", "generate", "--nodes", "1", "--s3", &s3, "--folder"];
+    run_checked(trellis().to_str().unwrap(), &generate, &directory);
+    let config = directory.join("node-1.toml");
+    let mut file = File::options().append(true).open(&config).unwrap();
+    let storage = "\n[storage]\nmin_free_bytes = 33_554_432\nsegment_bytes = 4_194_304\n";
+    file.write_all(storage.as_bytes()).unwrap();
+    config
+}
+
 impl Node {
-    fn start(disk: &Path) -> Self {
-        let port = trellis_node::testing::ports::reserve(2).unwrap();
-        let (s3, directory) = (format!("127.0.0.1:{port}"), disk.join("cluster"));
-        let generate = ["config", "generate", "--nodes", "1", "--s3", &s3, "--folder"];
-        run_checked(trellis().to_str().unwrap(), &generate, &directory);
-        let config = directory.join("node-1.toml");
-        let mut file = File::options().append(true).open(&config).unwrap();
-        let storage = "\n[storage]\nmin_free_bytes = 33_554_432\nsegment_bytes = 4_194_304\n";
-        file.write_all(storage.as_bytes()).unwrap();
+    fn start(config: PathBuf) -> Self {
         let mut server = Command::new(trellis());
         server.args(["server", "--config"]).arg(&config).stderr(Stdio::null());
         let process = server.spawn().unwrap();
@@ -85,7 +90,7 @@ fn assert_names_the_disk(status: &Value, kind: &str) {
 fn full_disk_is_reported_before_a_write() {
     in_a_namespace("disk_health::full_disk_is_reported_before_a_write", |disk| {
         run_checked("mount", &["-t", "tmpfs", "-o", "size=96m", "tmpfs"], disk);
-        let node = Node::start(disk);
+        let node = Node::start(configure(disk));
         let mut filler = File::create(disk.join("filler")).unwrap();
         while filler.write_all(&[1; 64 << 10]).is_ok() {}
         let status = node.wait_for("unavailable");
@@ -96,6 +101,27 @@ fn full_disk_is_reported_before_a_write() {
         filler.set_len(0).unwrap();
         node.wait_for("healthy");
     });
+}
+
+#[test]
+fn first_start_on_a_full_disk_names_the_space_it_needs() {
+    in_a_namespace(
+        "disk_health::first_start_on_a_full_disk_names_the_space_it_needs",
+        |disk| {
+            run_checked("mount", &["-t", "tmpfs", "-o", "size=96m", "tmpfs"], disk);
+            let (config, filler) = (configure(disk), disk.join("filler"));
+            std::fs::write(&filler, vec![1; 94 << 20]).unwrap();
+            let mut server = Command::new(trellis());
+            let output = server.args(["server", "--config"]).arg(&config).output().unwrap();
+            let message = String::from_utf8_lossy(&output.stderr);
+            assert!(
+                !output.status.success() && message.contains("a new node needs"),
+                "{message}"
+            );
+            std::fs::remove_file(filler).unwrap();
+            Node::start(config);
+        },
+    );
 }
 
 #[test]
@@ -111,7 +137,7 @@ fn frozen_disk_is_named() {
             eprintln!("SKIPPED: a loop device cannot be mounted here, so there is no file system to freeze");
             return;
         }
-        let node = Node::start(&disk);
+        let node = Node::start(configure(&disk));
         run_checked("fsfreeze", &["--freeze"], &disk);
         let frozen = Frozen(&disk);
         assert_names_the_disk(&node.wait_for("unavailable"), "disk-stalled");

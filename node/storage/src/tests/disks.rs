@@ -16,7 +16,7 @@ use crate::data_dir::block_dirs::BlockFolderError;
 use crate::disks::rooted::RootedFiles;
 use crate::disks::{Disks, FolderState};
 use crate::files::Files;
-use crate::{Block, BlockFolderConfig, BlockName, BlockSetup, BlocksError, OpenError};
+use crate::{Block, BlockFolderConfig, BlockName, BlockSetup, BlockWalk, BlocksError, OpenError, WalkPosition};
 
 const NODE: [u8; 16] = [7; 16];
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -165,6 +165,36 @@ fn listing_skips_and_reports_unreadable_directory() {
         .iter()
         .filter(|other| !other.to_string().starts_with(&name[..3]));
     assert!(others.eq(&rest.found));
+}
+
+#[test]
+fn walk_resumes_on_any_disk_and_reports_an_offline_one() {
+    let fixture = Fixture::new(3);
+    let disks = fixture.open();
+    put_all(&disks, 0..60);
+    // Each page starts from the saved position, as after a restart.
+    let walk_all = || {
+        let (mut position, mut names, mut is_complete) = (WalkPosition::default(), Vec::new(), true);
+        loop {
+            let (mut walk, count) = (BlockWalk::after(position), names.len());
+            while names.len() == count && !walk.is_finished() {
+                let page = disks.walk(&mut walk, 7);
+                is_complete &= page.unread.is_none();
+                names.extend(page.found);
+            }
+            if walk.is_finished() {
+                names.sort();
+                return (names, is_complete);
+            }
+            position = walk.position();
+        }
+    };
+    assert_eq!(walk_all(), (disks.list(None, usize::MAX).found, true));
+    let online_blocks = 60 - fixture.blocks_in("b");
+    fixture.unmount("b");
+    assert!(disks.poll());
+    let (names, is_complete) = walk_all();
+    assert_eq!((names.len(), is_complete), (online_blocks, false));
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod copies;
 mod corrupt_kinds;
 mod corrupt_versions;
 mod corruption;
+mod disk_share;
 mod events;
 mod idle;
 mod items;
@@ -31,6 +32,7 @@ mod repairs;
 mod shards;
 mod slow_fetches;
 mod slow_uploads;
+mod spin_down;
 mod stale_copies;
 mod tombstones;
 mod transitions;
@@ -71,6 +73,8 @@ struct World {
     layout: Layout,
     members: Vec<Member>,
     limits: Limits,
+    /// Whether nodes also start the workers in [`STARTED_BY_TESTS`].
+    starts_all_workers: bool,
 }
 
 /// The state that survives a node's restart.
@@ -152,6 +156,7 @@ fn start_node(world: &World, node: SimulatedNode, member: &Member, durable: Dura
         layout,
         members,
         limits,
+        starts_all_workers,
     } = world;
     let env = node.env();
     let flush = Flush::After {
@@ -181,7 +186,7 @@ fn start_node(world: &World, node: SimulatedNode, member: &Member, durable: Dura
     let others = members.iter().filter(|other| other.key != member.key);
     assembled.trust.add_peers(others.map(|other| PeerId(other.key)));
     for (name, worker) in assembled.workers(Arc::new(|_| {})) {
-        if !STARTED_BY_TESTS.contains(&name) {
+        if *starts_all_workers || !STARTED_BY_TESTS.contains(&name) {
             env.spawner.spawn(name, worker);
         }
     }
@@ -240,6 +245,7 @@ impl Cluster {
                 repair_pause_ms: 60_000,
                 ..limits
             },
+            starts_all_workers: false,
         };
         let start_empty =
             |member: &Member| start_node(&world, simulation.node("site"), member, DurableState::default());
