@@ -73,11 +73,11 @@ enum Command {
     /// The scripts run in all worlds of object keys, with up to two options such as a layout change or a shard move. Prints
     /// the pairs of features that were covered, and fails if a violation is found.
     Sweep(sweep::Options),
-    /// Start a web server for exploring the states of a claim in a browser.
+    /// Start a web server for exploring the states of a claim or a mutant in a browser.
     Explore {
-        /// A claim name as shown by `list`, such as C1.
+        /// The name of a claim or a mutant as shown by `list`, such as C1 or no-write-back.
         claim: String,
-        /// Part of the title of a size. The default is the claim's first size.
+        /// Part of the title of a size. The default is the claim's first size. A mutant has only one size.
         #[arg(long, default_value = "")]
         size: String,
         /// The address to listen on.
@@ -168,6 +168,10 @@ fn run(command: Command) -> io::Result<Outcome> {
         }
         Command::Sweep(options) => sweep::run(out, &options),
         Command::Explore { claim, size, address } => {
+            let mut mutants = claim::all().into_iter().flat_map(|claim| claim.mutants);
+            if let Some(mutant) = mutants.find(|mutant| mutant.name == claim) {
+                return program::explore_mutant(out, &mutant, &address).map(|()| Outcome::AsClaimed);
+            }
             let claims = find_claims(&claim)?;
             let size = first_selected_size(&claims, |candidate| size.is_empty() || matches_size(candidate, &size))?;
             program::explore(out, size, &address).map(|()| Outcome::AsClaimed)

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::claim::transcript::Scenario;
-use crate::claim::{self, Claim, Effort, Mutant, Report, Size};
+use crate::claim::{self, Claim, Effort, Mutant, Report, Size, Subject};
 use crate::parts::AnyWorld;
 use crate::search::check::{self, Engine, Search};
 use crate::search::trail::Trail;
@@ -188,14 +188,21 @@ pub fn replay(out: &mut impl Write, file: &Path, mermaid: Option<&Path>, svg: Op
         let error = format!("not a scenario written by `--save` ({error}); to replay traces, specify their directory");
         with_path(file, &io::Error::other(error))
     })?;
-    let walk = match scenario.subject().and_then(|world| world.erased().replay(&scenario)) {
-        Ok(walk) => walk,
-        Err(error) => {
-            writeln!(out, "{error}")?;
+    let replay = |scenario: &Scenario<Value>| scenario.subject()?.erased().replay(scenario);
+    let start = Scenario {
+        steps: Vec::new(),
+        ..scenario.clone()
+    };
+    let (initial, walk) = match (replay(&start), replay(&scenario)) {
+        (Ok(initial), Ok(walk)) => (initial.state, walk),
+        (Err(error), _) | (_, Err(error)) => {
+            writeln!(out, "{}: {error}", file.display())?;
             return Ok(Outcome::Otherwise);
         }
     };
-    writeln!(out, "{} | {}\n{}", scenario.claim, scenario.world, walk.text)?;
+    writeln!(out, "{} | {}", scenario.claim, scenario.world)?;
+    // Some worlds start after operations that are not steps of the scenario.
+    writeln!(out, "\ninitial state\n{initial}\n{}", walk.text)?;
     let pictures = [
         mermaid.map(|file| (file, walk.diagram.to_string())),
         svg.map(|file| (file, Picture::of(&walk).to_string())),
@@ -234,10 +241,19 @@ pub fn replay_traces(out: &mut impl Write, directory: &Path) -> io::Result<Outco
 
 /// Serves stateright's explorer until it is interrupted.
 pub fn explore(out: &mut impl Write, size: &Size, address: &str) -> io::Result<()> {
+    serve_explorer(out, &size.title(), size.subject(None), address)
+}
+
+/// As [`explore`], for the world of a mutant, in which its counterexamples can be reached.
+pub fn explore_mutant(out: &mut impl Write, mutant: &Mutant, address: &str) -> io::Result<()> {
+    serve_explorer(out, mutant.name, mutant.size.subject(mutant.flaw), address)
+}
+
+fn serve_explorer(out: &mut impl Write, title: &str, world: Subject, address: &str) -> io::Result<()> {
     // Test the address first, because the explorer panics if it cannot listen.
     TcpListener::bind(address).map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
-    writeln!(out, "{} at http://{address}", size.title())?;
-    size.subject(None).unsorted().erased().serve(address);
+    writeln!(out, "{title} at http://{address}")?;
+    world.unsorted().erased().serve(address);
     Ok(())
 }
 

@@ -133,7 +133,11 @@ pub fn walk<W: Replayable>(
         diagram.conclude(verdict.to_string());
     } else {
         let _ = writeln!(text, "violated: {violated}");
-        diagram.conclude(format!("{verdict}, violated: {violated}"));
+        let verdict = verdict.to_string();
+        diagram.conclude(match verdict.contains(&violated) {
+            true => format!("violated: {violated}"),
+            false => format!("{verdict}, violated: {violated}"),
+        });
     }
     Ok(Walk {
         text,
@@ -154,8 +158,11 @@ pub(super) fn violated_properties<W: Model>(world: &W, state: &W::State) -> Stri
 impl Display for ReplayError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ReplayError::NoClaim(name) => write!(f, "unknown claim {name}"),
-            ReplayError::NoWorld(name) => write!(f, "the claim has no size or mutant named {name}"),
+            ReplayError::NoClaim(name) => write!(f, "unknown claim {name}; `trellis-model list` shows the claims"),
+            ReplayError::NoWorld(name) => write!(
+                f,
+                "the claim has no size or mutant named {name}; `trellis-model list` shows them"
+            ),
             ReplayError::NoStart(start) => write!(f, "initial state {start} does not exist"),
             ReplayError::Impossible(step) => {
                 write!(f, "step {} is not possible in the state that precedes it", step + 1)

@@ -98,7 +98,8 @@ fn block_counterexample_is_saved_replayed_and_drawn() {
     for expected in [
         "client 0 to A: store a reference of v0 and the data",
         "crashes after its first step, with references: none; data: verified",
-        "node | object ",
+        "initial state\nnode | object ",
+        "(A has replied, B handled it, C has not handled it)",
         "violated invariant: no data without a reference or a mark",
     ] {
         assert!(text.contains(expected), "no {expected} in {text}");
@@ -405,6 +406,7 @@ fn explorer_shows_short_states_and_named_steps_on_a_white_diagram() {
         ("V1", "to replica A: #1 "),
         ("K1", "to replica A: #0 "),
         ("S1", "#0 starts with map 0"),
+        ("fence-not-adopted", "#0 starts with map 0"),
     ] {
         let response = Explorer::start(claim).get("/.states/0").unwrap();
         assert!(response.contains(expected_step), "{claim}: {response}");

@@ -75,8 +75,11 @@ impl State {
             format!("relay of {version}: {target} {progress}")
         }));
         for (pid, process) in self.processes.iter().enumerate() {
-            let slots = by_name.iter().map(|node| &self.nodes[usize::from(*node)].slots[pid]);
-            let slots: String = slots.map(show_slot).collect();
+            let describe = |node: &u8| {
+                let slot = show_slot(&self.nodes[usize::from(*node)].slots[pid])?;
+                Some(format!("{} {slot}", names.of(*node)))
+            };
+            let slots = Vec::from_iter(by_name.iter().filter_map(describe)).join(", ");
             lines.push(format!("{}: {}", self.name(pid), show_progress(process, &slots)));
         }
         lines.extend(self.dead.keys().map(|dead| format!("proved dead: {}", version(*dead))));
@@ -122,18 +125,18 @@ fn show_progress(process: &Process, slots: &str) -> String {
     match (&*process.stage, &process.call) {
         (Stage::Done, _) | (_, None) => process.result.text().unwrap_or("nothing to do").to_owned(),
         (Stage::Placing(_) | Stage::Row(..) | Stage::Listing(_), Some(request)) => {
-            format!("{} [{slots}]", show_call(request))
+            format!("{} ({slots})", show_call(request))
         }
     }
 }
 
-/// One character for the state of a request at a node: not sent, not served, reply lost, or reply received.
-fn show_slot(slot: &Slot) -> char {
+/// The state of a request at a node; `None` if it was not sent there.
+fn show_slot(slot: &Slot) -> Option<&'static str> {
     match slot {
-        Slot::Empty => '-',
-        Slot::Open => '.',
-        Slot::Served => 's',
-        Slot::Answered(_) => 'h',
+        Slot::Empty => None,
+        Slot::Open => Some("has not handled it"),
+        Slot::Served => Some("handled it"),
+        Slot::Answered(_) => Some("has replied"),
     }
 }
 

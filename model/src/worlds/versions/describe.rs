@@ -130,7 +130,13 @@ fn version(version: &Version<Object>) -> String {
     };
     let null = if version.id == VersionId::Null { " null" } else { "" };
     let revised = "'".repeat(version.revision as usize);
-    format!("v{}{revised}{null}{pending}{locked}", stamp(version.stamp))
+    // An object that was written without versioning has no stamp, so it is named after its operation.
+    let unversioned = version.body.object().filter(|_| version.stamp == Stamp::ZERO);
+    match unversioned.map(|object| Object(object.0 & !Object::TAG)) {
+        Some(Object::LEGACY) => format!("the initial object{revised}{locked}"),
+        Some(Object(op)) => format!("#{op}'s object{revised}{locked}"),
+        None => format!("v{}{revised}{null}{pending}{locked}", stamp(version.stamp)),
+    }
 }
 
 pub(crate) fn value(value: &Accepted<Version<Object>>) -> String {

@@ -103,7 +103,7 @@ pub(super) struct Script {
 impl Object {
     /// The object that was written before versioning was enabled.
     pub(super) const LEGACY: Object = Object(Object::TAG - 1);
-    const TAG: u8 = 0x80;
+    pub(super) const TAG: u8 = 0x80;
 
     pub(super) fn toggled(self) -> Object {
         Object(self.0 ^ Object::TAG)
