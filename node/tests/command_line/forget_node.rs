@@ -133,6 +133,8 @@ fn replaced_node_is_forgotten_by_all_nodes_until_it_restarts() {
             .all(|observer| servers.is_connected(*observer, &old_id))
     });
     assert_eq!(servers.log_lines(3, "has rejoined the cluster"), 1);
+    let warning = format!("node {old_id} was removed from the layout, but has connected again");
+    first.wait_until("the status warns about it", || status_of(1).contains(&warning));
     let error = servers.run_failing(&["node", "forget", &old_id]);
     assert!(error.contains("stop it first"), "{error}");
     assert!(third.stop_by(Signal::TERM).success());

@@ -24,6 +24,7 @@ mod no_mutants;
 mod notebook;
 mod outages;
 mod partitions;
+mod revocation;
 mod routers;
 mod servers;
 mod shards;

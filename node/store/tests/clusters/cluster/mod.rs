@@ -29,6 +29,7 @@ mod read_only;
 mod redundancy;
 mod repair_queue;
 mod repairs;
+mod secret_rotation;
 mod shards;
 mod slow_fetches;
 mod slow_uploads;
