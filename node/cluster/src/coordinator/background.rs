@@ -14,7 +14,7 @@ use trellis_spec::quorum::NodeId;
 use super::Coordinator;
 use crate::bandwidth::budget::{Budget, TransferSize};
 use crate::bandwidth::limit::BandwidthLimits;
-use crate::bandwidth::{BANDWIDTH_MESSAGE, BandwidthRequest, Reservation};
+use crate::bandwidth::{BANDWIDTH_MESSAGE, BandwidthRequest, ReadKind, Reservation};
 use crate::layouts::LayoutSnapshot;
 use crate::peers::active_layouts::active_layouts;
 use crate::peers::logs::locked;
@@ -99,6 +99,18 @@ fn zone_of(snapshot: &LayoutSnapshot, node: NodeId) -> Option<&str> {
 }
 
 impl Coordinator {
+    /// Reports background reads to their source. Returns how long to rest, so that they stay within the source's [share
+    /// of disk time](crate::inventory::disk_share). A source that runs an earlier release requests no rest.
+    #[boxed]
+    pub(crate) async fn report_reads(&self, source: NodeId, kind: ReadKind, reads: u32) -> Duration {
+        if source == self.me() {
+            return self.replica.charge_reads(kind, reads);
+        }
+        let request = BandwidthRequest::ChargeReads(kind, reads);
+        let reply = self.calls.query(source, BANDWIDTH_MESSAGE, &request, TIMEOUT).await;
+        reply.unwrap_or_default()
+    }
+
     /// Charges `bytes` that background work has received from `node`, and waits until the limit allows more.
     pub(crate) async fn pace_background(&self, node: NodeId, bytes: u64) {
         if self.is_limited(node).await {

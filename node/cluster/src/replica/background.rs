@@ -20,7 +20,7 @@ impl Replica {
     }
 
     /// Counts reads that another node has made for background work. Returns how long that node must rest.
-    pub(super) fn charge_reads(&self, kind: ReadKind, reads: u32) -> Duration {
+    pub(crate) fn charge_reads(&self, kind: ReadKind, reads: u32) -> Duration {
         let share = &self.repairs.disk_share;
         let read_time = match kind {
             ReadKind::Block => share.block_read_time(),

@@ -28,6 +28,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::usage::Usage;
 
 use super::client::{Responses, ShardClient};
+use crate::bandwidth::ReadKind;
 use crate::common::amount::Amount;
 use crate::coordinator::Contention;
 use crate::coordinator::fetching::SizedReply;
@@ -224,9 +225,11 @@ impl ShardClient<'_> {
         let mut fetch = (self.coordinator)
             .fetch_in_background(sources, bytes, |node| Box::pin(self.fetch(moving, node, &keys)))
             .await;
+        let mut last_source = None;
         while !missing.is_empty()
-            && let Some((_, rows)) = fetch.next_reply().await
+            && let Some((source, rows)) = fetch.next_reply().await
         {
+            last_source = Some(source);
             let mut fetched: BTreeMap<&RowKey, Option<Accepted<Row>>> = keys.iter().zip(rows).collect();
             for (key, head) in std::mem::take(&mut missing) {
                 // The row may have been replaced since it was pulled.
@@ -247,6 +250,11 @@ impl ShardClient<'_> {
             );
         }
         self.coordinator.throttle_steps(1).await;
+        if let Some(source) = last_source.filter(|_| self.coordinator.throttle.is_busy()) {
+            // The source has timed the fetch, so no further reads are reported.
+            let rest = self.coordinator.report_reads(source, ReadKind::Row, 0).await;
+            self.coordinator.env.clock.sleep(rest).await;
+        }
         Ok(missing.into_iter().map(to_settle).collect())
     }
 

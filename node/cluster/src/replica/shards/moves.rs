@@ -57,7 +57,10 @@ impl ShardReplica<'_> {
             (Request::Floor | Request::Pull { .. } | Request::Copy(_) | Request::IsClean, None) => {
                 return Ok(CallReply::Failed);
             }
-            (Request::Fetch(keys), _) => Response::Rows(self.fetch_full_rows(epoch, &keys).await?),
+            (Request::Fetch(keys), _) => {
+                let _permit = self.replica.repairs.disk_share.immediate_permit(&self.replica.env);
+                Response::Rows(self.fetch_full_rows(epoch, &keys).await?)
+            }
             (Request::Size(shard), _) => Response::Size(self.table_sizes(context, shard).await?.values().sum()),
             (
                 Request::Cut {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use trellis_spec::quorum::NodeId;
 
-use crate::bandwidth::{BANDWIDTH_MESSAGE, BandwidthRequest, ReadKind};
+use crate::bandwidth::ReadKind;
 use crate::common::amount::Amount;
 use crate::coordinator::Coordinator;
 use crate::peers::logs::locked;
@@ -39,26 +39,17 @@ struct NextSlots {
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest wait. Timers are too coarse for a small row, so its cost delays later copies instead.
 const WAIT_MIN: Duration = Duration::from_millis(10);
-/// The number of reads in one report to a source, and the timeout for its reply.
+/// The number of reads in one report to a source.
 const REPORT_READS: u32 = 32;
-const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl RateLimiter {
-    /// Counts a read at a source, and delays the next copies if its disks need a rest. A source that runs an earlier
-    /// release requests none.
+    /// Counts a read at a source, and delays the next copies if its disks need a rest.
     pub(crate) async fn record_read(&self, coordinator: &Coordinator, source: NodeId, kind: ReadKind) {
         if !coordinator.throttle.is_busy() || !self.completes_report(source, kind) {
             return;
         }
-        let request = BandwidthRequest::ChargeReads(kind, REPORT_READS);
-        let reply: Option<Duration> = (coordinator.calls)
-            .query(source, BANDWIDTH_MESSAGE, &request, REPORT_TIMEOUT)
-            .await;
-        let rested_at = coordinator
-            .env
-            .clock
-            .monotonic()
-            .saturating_add(reply.unwrap_or_default());
+        let rest = coordinator.report_reads(source, kind, REPORT_READS).await;
+        let rested_at = coordinator.env.clock.monotonic().saturating_add(rest);
         let mut next = locked(&self.next);
         (next.row, next.block) = (next.row.max(rested_at), next.block.max(rested_at));
     }
