@@ -1,0 +1,176 @@
+"""The processes of Trellis, Garage and MinIO. Each has its own disk."""
+
+import asyncio
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
+from pathlib import Path
+
+from client import (
+    BUCKET,
+    Client,
+    Endpoint,
+    Fields,
+    Request,
+    failures,
+    new_keys,
+    puts,
+    send_all,
+)
+from disk import Disk, evict
+from drive import Usage
+from system import run
+
+# The offsets of a server's other ports from its S3 port.
+PEER_PORT, ADMIN_PORT, METRICS_PORT = 5, 10, 15
+PROBE = Request("GET", f"{BUCKET}/probe")
+
+
+class Server(ABC):
+    def __init__(self, binary: Path, disk: Disk, port: int) -> None:
+        self.binary, self.disk = binary, disk
+        self.endpoint = Endpoint(port, "GK" + os.urandom(12).hex(), os.urandom(32).hex())
+        self.data, self.log = disk.path / "data", disk.path.with_suffix(".log")
+        self.config = disk.path.with_suffix(".toml")
+        self.process: subprocess.Popen[bytes] | None = None
+
+    @abstractmethod
+    def prepare(self) -> tuple[list[str | Path], Fields]:
+        """Prepares a start, and returns its arguments and environment variables."""
+
+    def start(self) -> None:
+        arguments, variables = self.prepare()
+        environment = {"PATH": os.environ["PATH"], "NO_COLOR": "1", **variables}
+        with self.log.open("ab") as log:
+            command: list[str | Path] = ["setpriv", "--pdeathsig", "KILL", self.binary, *arguments]
+            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
+
+    def stop(self, how: signal.Signals = signal.SIGTERM) -> None:
+        if self.process:
+            with self.disk.without_delays():
+                self.process.send_signal(how)
+                self.process.wait(120)
+
+    async def until_ok(self, request: Request) -> None:
+        deadline = time.monotonic() + 180
+        with Client(self.endpoint) as client:
+            while not (await client.send(request)).is_ok:
+                if time.monotonic() > deadline or not self.process or self.process.poll() is not None:
+                    raise RuntimeError(f"the server is not ready: {self.log.read_text()[-2000:]}")
+                await asyncio.sleep(0.1)
+
+    async def create_bucket(self) -> None:
+        await self.until_ok(Request("PUT", BUCKET))
+        await self.until_ok(Request("PUT", PROBE.path, b"probe"))
+
+    async def load(
+        self, prefix: str, count: int, size: int | None = None, headers: Fields | None = None, clients: int = 16
+    ) -> list[str]:
+        """Stores objects, and returns their keys."""
+        keys = new_keys(prefix, count)
+        if failed := failures(await send_all(self.endpoint, puts(keys, size, headers), clients)):
+            raise RuntimeError(f"{failed} uploads failed during the setup")
+        return keys
+
+    async def reboot(self, how: signal.Signals = signal.SIGTERM) -> Usage:
+        """Restarts on a cold hard disk. Returns the disk's usage up to the first successful GET."""
+        self.stop(how)
+        self.disk.remount()
+        before = self.disk.usage()
+        self.start()
+        await self.until_ok(PROBE)
+        return self.disk.usage(before)
+
+    async def make_cold(self) -> None:
+        with self.disk.without_delays():
+            await self.reboot()
+
+
+class Trellis(Server):
+    def configure(self, generated: Path, number: int, settings: str) -> None:
+        """Makes this server a node of the cluster that `trellis config generate` has written to `generated`."""
+        self.config = generated / f"node-{number}.toml"
+        shutil.move(generated / f"node-{number}", self.data)
+        text = self.config.read_text().replace(f'data_dir = "node-{number}"', f'data_dir = "{self.data}"')
+        port = self.endpoint.port
+        self.config.write_text(f'{text}\n[metrics]\nlisten = "127.0.0.1:{port + METRICS_PORT}"\n{settings}\n')
+        keys = dict(re.findall(r"(\w+)=(\S+)", (generated / "credentials.env").read_text()))
+        self.endpoint = Endpoint(port, keys["AWS_ACCESS_KEY_ID"], keys["AWS_SECRET_ACCESS_KEY"])
+
+    def prepare(self) -> tuple[list[str | Path], Fields]:
+        # The network threads of a two-core machine, wherever the benchmark runs.
+        return ["server", "--config", self.config], {"TOKIO_WORKER_THREADS": "2"}
+
+    async def command(self, *arguments: object) -> str:
+        return await asyncio.to_thread(run, self.binary, *arguments, "--data", self.data)
+
+    async def metric(self, name: str) -> float:
+        with Client(self.endpoint._replace(port=self.endpoint.port + METRICS_PORT)) as client:
+            text = (await client.send(Request("GET", "/metrics"))).body.decode()
+        if not (values := re.findall(rf"^{name}\b.* (\S+)$", text, re.MULTILINE)):
+            raise RuntimeError(f"the metric {name} is missing")
+        return sum(map(float, values))
+
+    async def make_cold(self) -> None:
+        # A node reads all of its rows after it starts, which warms the page cache again.
+        await super().make_cold()
+        await self.disk.settle()
+        evict(self.data / "rows")
+
+
+class Garage(Server):
+    def prepare(self) -> tuple[list[str | Path], Fields]:
+        fsync = json.dumps(self.disk.is_emulated)  # Off only while test data is loaded.
+        port = self.endpoint.port
+        self.config.write_text(f"""
+            metadata_dir = "{self.data}/meta"
+            data_dir = "{self.data}/blocks"
+            db_engine = "lmdb"
+            metadata_fsync = {fsync}
+            data_fsync = {fsync}
+            compression_level = "none"
+            replication_factor = 1
+            rpc_bind_addr = "127.0.0.1:{port + PEER_PORT}"
+            rpc_public_addr = "127.0.0.1:{port + PEER_PORT}"
+            rpc_secret = "{self.endpoint.secret_key}"
+            [s3_api]
+            s3_region = "us-east-1"
+            api_bind_addr = "127.0.0.1:{port}"
+        """)
+        return ["-c", self.config, "server"], {"RUST_LOG": "warn"}
+
+    async def create_bucket(self) -> None:
+        await asyncio.sleep(5)
+        garage = (self.binary, "-c", self.config)
+        run(*garage, "layout", "assign", "-z", "a", "-c", "60G", run(*garage, "node", "id", "-q")[:16])
+        run(*garage, "layout", "apply", "--version", "1")
+        run(*garage, "key", "import", "--yes", self.endpoint.access_key, self.endpoint.secret_key)
+        run(*garage, "key", "allow", "--create-bucket", self.endpoint.access_key)
+        await super().create_bucket()
+
+
+class Minio(Server):
+    def prepare(self) -> tuple[list[str | Path], Fields]:
+        environment = {
+            "HOME": str(self.disk.path.parent),
+            "MINIO_ROOT_USER": self.endpoint.access_key,
+            "MINIO_ROOT_PASSWORD": self.endpoint.secret_key,
+            "MINIO_UPDATE": "off",
+            "MINIO_BROWSER": "off",
+            "MINIO_CALLHOME_ENABLE": "off",
+        }
+        return ["server", "--quiet", "--address", f"127.0.0.1:{self.endpoint.port}", self.data], environment
+
+
+def trellis_nodes(servers: Iterable[Server]) -> list[Trellis]:
+    return [server for server in servers if isinstance(server, Trellis)]
+
+
+async def make_all_cold(servers: Iterable[Server]) -> None:
+    await asyncio.gather(*(server.make_cold() for server in servers))
