@@ -13,6 +13,8 @@ use super::namespace::{in_a_namespace, run_checked};
 
 const POLLS_MAX: u32 = 600;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A probe that a status has requested starts within this time.
+const PROBE_INTERVAL: Duration = Duration::from_secs(6);
 
 /// A single node on the file system at `disk`.
 struct Node {
@@ -43,13 +45,21 @@ impl Node {
         node
     }
 
+    fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(trellis());
+        command.args(arguments).arg("--config").arg(&self.config);
+        command
+    }
+
     /// Waits until the node's overall state is `state`, and returns that status.
     fn wait_for(&self, state: &str) -> Value {
+        self.poll(&["status", "--json"], state)
+    }
+
+    fn poll(&self, arguments: &[&str], state: &str) -> Value {
         let mut status = Value::Null;
         for _ in 0..POLLS_MAX {
-            let mut command = Command::new(trellis());
-            command.args(["status", "--json", "--config"]).arg(&self.config);
-            status = serde_json::from_slice(&command.output().unwrap().stdout).unwrap_or_default();
+            status = serde_json::from_slice(&self.command(arguments).output().unwrap().stdout).unwrap_or_default();
             if status["overall"]["state"] == state {
                 return status;
             }
@@ -143,5 +153,17 @@ fn frozen_disk_is_named() {
         assert_names_the_disk(&node.wait_for("unavailable"), "disk-stalled");
         drop(frozen);
         node.wait_for("healthy");
+
+        // A brief status does not probe the disk, so only the pending commit can reveal the stall.
+        let brief = ["status", "--json", "--brief"];
+        std::thread::sleep(PROBE_INTERVAL);
+        run_checked("fsfreeze", &["--freeze"], &disk);
+        let frozen = Frozen(&disk);
+        let mut write = node.command(&["key", "create", "pending"]);
+        let mut write = write.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        assert_names_the_disk(&node.poll(&brief, "unavailable"), "disk-stalled");
+        drop(frozen);
+        write.wait().unwrap();
+        node.poll(&brief, "healthy");
     });
 }
