@@ -1,0 +1,263 @@
+#!/usr/bin/env python3
+"""Measures small results from large ranges, on three nodes with a delay between them.
+
+For each number of rows, it reads and lists a key of which that many versions were deleted, and polls a K2V range of that
+many items for one change. The nodes are restarted before the measurements, so the first requests find nothing cached.
+The exit status is non-zero only if a request fails or returns a wrong result, never because of a measurement.
+"""
+
+import argparse
+import asyncio
+import base64
+import hashlib
+import hmac
+import http.client
+import json
+import re
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from pathlib import Path
+from urllib.parse import quote
+
+NODES = range(1, 4)
+# The offsets of the first node's ports from --port. Peers connect to PEER, which is a relay to RELAYED after the restart.
+S3, PEER, K2V, RELAYED = 0, 10, 20, 30
+TIMEOUT_S = 300
+WRITERS = 16
+BATCH_ROWS = 1000
+POLLS = 9
+
+
+class BenchmarkError(Exception):
+    """A request failed, or its result is wrong."""
+
+
+class Client:
+    """A keep-alive connection to the S3 or K2V port of the first node."""
+
+    def __init__(self, port: int, service: str, credentials: dict[str, str]) -> None:
+        self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)
+        self.service, self.credentials = service, credentials
+
+    def close(self) -> None:
+        self.connection.close()
+
+    def request(self, method: str, path: str, query: dict[str, str] | None = None, body: bytes = b"") -> bytes:
+        parameters = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted((query or {}).items()))
+        date, payload_hash = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), hashlib.sha256(body).hexdigest()
+        headers = {
+            "content-md5": base64.b64encode(hashlib.md5(body).digest()).decode(),
+            "host": f"127.0.0.1:{self.connection.port}",
+            "x-amz-content-sha256": payload_hash,
+            "x-amz-date": date,
+        }
+        names, scope = ";".join(headers), f"{date[:8]}/us-east-1/{self.service}/aws4_request"
+        lines = [method, path, parameters, *(f"{name}:{value}" for name, value in headers.items()), "", names]
+        digest = hashlib.sha256("\n".join([*lines, payload_hash]).encode()).hexdigest()
+        signature = f"AWS4{self.credentials['AWS_SECRET_ACCESS_KEY']}".encode()
+        for text in [*scope.split("/"), f"AWS4-HMAC-SHA256\n{date}\n{scope}\n{digest}"]:
+            signature = hmac.digest(signature, text.encode(), "sha256")
+        fields = f"Credential={self.credentials['AWS_ACCESS_KEY_ID']}/{scope}, SignedHeaders={names}"
+        headers["authorization"] = f"AWS4-HMAC-SHA256 {fields}, Signature={signature.hex()}"
+        self.connection.request(method, f"{path}?{parameters}" if parameters else path, body, headers)
+        response = self.connection.getresponse()
+        content = response.read()
+        if response.status >= 300:
+            raise BenchmarkError(f"{method} {path}?{parameters}: {response.status} {content[:300]!r}")
+        return content
+
+
+class Cluster:
+    def __init__(self, binary: Path, directory: Path, port: int) -> None:
+        self.binary, self.directory, self.port = binary, directory, port
+        self.processes: list[subprocess.Popen[bytes]] = []
+        offsets = {"s3": S3, "links": PEER, "k2v": K2V}
+        listeners = [f"--{name}=127.0.0.1:{port + offset}" for name, offset in offsets.items()]
+        self.run("config", "generate", "--nodes", str(len(NODES)), "--folder", str(directory), *listeners)
+        self.credentials = dict(re.findall(r"(\w+)=(\S+)", (directory / "credentials.env").read_text()))
+
+    def run(self, *arguments: str) -> None:
+        subprocess.run([self.binary, *arguments], check=True, stdout=subprocess.DEVNULL, timeout=TIMEOUT_S)
+
+    def config(self, node: int) -> Path:
+        return self.directory / f"node-{node}.toml"
+
+    def client(self, service: str) -> "closing[Client]":
+        return closing(Client(self.port + (S3 if service == "s3" else K2V), service, self.credentials))
+
+    def start(self) -> None:
+        with (self.directory / "log").open("ab") as log:
+            for node in NODES:
+                command = [str(self.binary), "server", "--config", str(self.config(node))]
+                self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
+        deadline = time.monotonic() + TIMEOUT_S
+        while time.monotonic() < deadline and all(process.poll() is None for process in self.processes):
+            with suppress(OSError, BenchmarkError), self.client("s3") as client:
+                client.request("GET", "/")
+                return self.run("wait", "--data", str(self.directory / "node-1"))
+            time.sleep(0.2)
+        raise BenchmarkError(f"the cluster did not start:\n{(self.directory / 'log').read_text()[-2000:]}")
+
+    def close(self) -> None:
+        for process in self.processes:
+            process.terminate()
+        while self.processes:
+            self.processes.pop().wait()
+
+    def add_delay(self, round_trip_s: float) -> None:
+        """Puts a relay in front of the peer port of each node. The nodes must be stopped."""
+        for node in NODES:
+            public, private = (self.port + offset + node - 1 for offset in (PEER, RELAYED))
+            relayed = f'listen = "127.0.0.1:{private}"\nadvertise = "127.0.0.1:{public}"'
+            config = self.config(node)
+            config.write_text(config.read_text().replace(f'listen = "127.0.0.1:{public}"', relayed))
+            threading.Thread(target=asyncio.run, args=[relay(public, private, round_trip_s / 2)], daemon=True).start()
+
+
+async def relay(public_port: int, private_port: int, delay_s: float) -> None:
+    async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        def deliver(data: bytes) -> None:
+            if not writer.is_closing():
+                writer.write(data)
+
+        with closing(writer), suppress(OSError):
+            while data := await reader.read(1 << 20):
+                asyncio.get_running_loop().call_later(delay_s, deliver, data)
+            await asyncio.sleep(delay_s)
+
+    async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError):
+            replies, requests = await asyncio.open_connection("127.0.0.1", private_port)
+            await asyncio.gather(forward(reader, requests), forward(replies, writer))
+
+    await (await asyncio.start_server(accept, "127.0.0.1", public_port)).serve_forever()
+
+
+def list_versions(client: Client, bucket: str) -> list[str]:
+    """The version IDs of the bucket's only key, newest first."""
+    versions: list[str] = []
+    query = {"versions": ""}
+    while True:
+        page = client.request("GET", bucket, query).decode()
+        versions += re.findall("<VersionId>([^<]*)", page)
+        if "<IsTruncated>true" not in page:
+            return versions
+        query |= {"key-marker": "key", "version-id-marker": versions[-1]}
+
+
+def fill(cluster: Cluster, bucket: str, rows: int) -> str:
+    """Writes the items and versions, and deletes all versions but the first and the newest. Returns the newest."""
+
+    def overwrite(writer: int) -> None:
+        with cluster.client("s3") as client:
+            for _ in range(writer, rows, WRITERS):
+                client.request("PUT", f"{bucket}/key", body=b"later")
+
+    with cluster.client("s3") as client:
+        client.request("PUT", bucket)
+        versioning = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+        client.request("PUT", bucket, {"versioning": ""}, versioning)
+        client.request("PUT", f"{bucket}/key", body=b"first")
+    with ThreadPoolExecutor(WRITERS) as pool:
+        list(pool.map(overwrite, range(WRITERS)))
+    with cluster.client("s3") as client:
+        # A deletion can fail for some of its versions, so it is repeated.
+        while doomed := (versions := list_versions(client, bucket))[1:-1]:
+            for start in range(0, len(doomed), BATCH_ROWS):
+                batch = doomed[start : start + BATCH_ROWS]
+                entries = "".join(f"<Object><Key>key</Key><VersionId>{version}</VersionId></Object>" for version in batch)
+                client.request("POST", bucket, {"delete": ""}, f"<Delete><Quiet>true</Quiet>{entries}</Delete>".encode())
+    with cluster.client("k2v") as client:
+        for start in range(0, rows, BATCH_ROWS):
+            items = [{"pk": "range", "sk": f"{row:09}", "v": "eA=="} for row in range(start, min(rows, start + BATCH_ROWS))]
+            client.request("POST", bucket, body=json.dumps(items).encode())
+    return versions[0]
+
+
+def timed(request: Callable[..., bytes], *arguments: object) -> tuple[bytes, float]:
+    """The response, and the latency in milliseconds."""
+    start = time.monotonic()
+    return request(*arguments), 1000 * (time.monotonic() - start)
+
+
+def measure_versions(client: Client, bucket: str, newest: str) -> dict[str, float]:
+    # Only now is the first version current, so no request has had to find it yet.
+    _, deletion_ms = timed(client.request, "DELETE", f"{bucket}/key", {"versionId": newest})
+    figures = {"DeleteObject of the newest version": deletion_ms}
+    reads = [
+        ("GetObject", f"{bucket}/key", {}, b"first"),
+        ("ListObjects", bucket, {}, b"<Key>key<"),
+        ("ListObjectVersions", bucket, {"versions": ""}, b"<Key>key<"),
+    ]
+    for attempt in ("first", "second"):
+        for name, path, query, expected in reads:
+            body, figures[f"{name}, {attempt} request"] = timed(client.request, "GET", path, query)
+            if body.count(expected) != 1:
+                raise BenchmarkError(f"{name} returned {body[:300]!r}")
+    return figures
+
+
+def measure_polls(client: Client, bucket: str, rows: int) -> dict[str, float]:
+    def poll(query: dict[str, str], expected_items: int) -> tuple[str, float]:
+        body, latency_ms = timed(client.request, "POST", f"{bucket}/range", {"poll_range": ""}, json.dumps(query).encode())
+        result = json.loads(body)
+        if len(result["items"]) != expected_items:
+            raise BenchmarkError(f"PollRange returned {len(result['items'])} items instead of {expected_items}")
+        return result["seenMarker"], latency_ms
+
+    marker, range_ms = poll({}, rows)
+    latencies_ms = []
+    for number in range(POLLS):
+        client.request("PUT", f"{bucket}/range", {"sort_key": f"change-{number}"}, b"y")
+        marker, latency_ms = poll({"seenMarker": marker}, 1)
+        latencies_ms.append(latency_ms)
+    return {
+        "PollRange of all items": range_ms,
+        "PollRange of one change, median": statistics.median(latencies_ms),
+        "PollRange of one change, maximum": max(latencies_ms),
+    }
+
+
+def measure(cluster: Cluster, sizes: list[int], round_trip_ms: float) -> None:
+    cluster.start()
+    newest = {rows: fill(cluster, f"/rows-{rows}", rows) for rows in sizes}
+    cluster.close()
+    cluster.add_delay(round_trip_ms / 1000)
+    cluster.start()
+    columns = []
+    for rows in sizes:
+        with cluster.client("s3") as s3, cluster.client("k2v") as k2v:
+            bucket = f"/rows-{rows}"
+            columns.append(measure_versions(s3, bucket, newest[rows]) | measure_polls(k2v, bucket, rows))
+    print("| Request |", *(f"{rows:,} rows, ms |" for rows in sizes))
+    print("|---|" + "---|" * len(sizes))
+    for name in columns[0]:
+        print(f"| {name} |", *(f"{column[name]:,.0f} |" for column in columns))
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--binary", type=Path, required=True, help="the trellis binary")
+    parser.add_argument("--rows", type=int, nargs="+", default=[10_000, 100_000], help="the sizes of the ranges")
+    parser.add_argument("--round-trip-ms", type=float, default=100, help="the round trip between two nodes")
+    parser.add_argument("--port", type=int, default=23_900, help="the first of 40 free loopback ports")
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as directory:
+        try:
+            with closing(Cluster(options.binary.resolve(), Path(directory) / "cluster", options.port)) as cluster:
+                measure(cluster, options.rows, options.round_trip_ms)
+        except (BenchmarkError, OSError, subprocess.SubprocessError) as error:
+            print(f"error: {error}", file=sys.stderr)
+            return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
