@@ -185,7 +185,7 @@ pub(super) fn l2() -> Claim {
             WALK_COMPARISONS,
         ),
         10_918,
-        148_044,
+        148_087,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Fresh, flaw, world, seed);
     Claim {

@@ -107,7 +107,7 @@ pub(super) fn v1() -> Claim {
             long_walks("W:CM0|D0;DN;R|CNM;L", PURGES, 2_555_185),
             long_walks("CMN|W;L;D1|N;R", legacy(3, TIMEOUTS), 1_320_967),
             long_walks("CNM+|CNM+;R|DN;L", PURGES, 2_111_697),
-            long_walks("W:CM0*|D0;DN;R*|CNM*;L*", PURGES, None),
+            long_walks("W:CM0*|D0;DN;R*|CNM*;L*", PURGES, 2_520_305),
         ],
         mutants: vec![
             mutant(Flaw::DeletedVersionUnreported, "W;D0;R", ORDERED, 0),
@@ -214,7 +214,7 @@ pub(super) fn v4() -> Claim {
             large(exhaustive("W|L", ORDERED, 7, 209_750)),
             large(exhaustive("W:D0|L", ORDERED, 4, 53_672)),
             long_walks("W;W;D1|W|L;R", PURGES, 1_223_047),
-            long_walks("W;W:D1;D0|IM1*|P1*;R*|N;L*", SHORT_SCANS, None),
+            long_walks("W;W:D1;D0|IM1*|P1*;R*|N;L*", SHORT_SCANS, 1_438_198),
             long_walks("INM|INM|W;D2;L|L", TIMEOUTS, 1_609_710),
             long_walks("W;W:D1;D0|IM1|P1;R|N;P", SHORT_SCANS, 1_525_724),
         ],
@@ -368,12 +368,12 @@ fn walks(script: &'static str, setup: Setup, states: usize) -> Size {
     size(script, setup, Search::Biased { seed: 0, walks: 800 }, Some(states))
 }
 
-fn long_walks(script: &'static str, setup: Setup, states: impl Into<Option<usize>>) -> Size {
+fn long_walks(script: &'static str, setup: Setup, states: usize) -> Size {
     large(size(
         script,
         setup,
         Search::Biased { seed: 0, walks: 25_000 },
-        states.into(),
+        Some(states),
     ))
 }
 
