@@ -45,7 +45,7 @@ pub use store::ObjectStore;
 /// server.
 pub mod budget {
     pub use crate::http::budget::buffers::{BufferMemory, share_buffer_memory, try_reserve_buffer};
-    pub use crate::http::budget::meter::{record_received, record_waiting};
+    pub use crate::http::budget::meter::{record_received, record_waiting, stop_if_exceeded};
     pub use crate::http::budget::transfer::{READ_MIN_BYTES, read_size};
 }
 

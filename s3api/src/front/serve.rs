@@ -33,8 +33,9 @@ use crate::http::connection::downloads;
 use crate::http::connection::interim::Interim;
 use crate::http::connection::peer::Peer;
 use crate::http::connection::port::Port;
-use crate::http::connection::socket::{Socket, tune};
+use crate::http::connection::socket::{Socket, lengthen_backlog, tune};
 use crate::http::connection::tls::Certificates;
+use crate::http::connection::unsent::AdaptiveLimit;
 use crate::http::response::ResponseBody;
 use crate::object::Timestamp;
 use crate::s3::config::S3ServerConfig;
@@ -160,6 +161,7 @@ fn spawn_listeners(
 ) -> JoinSet<()> {
     let mut listeners = JoinSet::new();
     for port in ports {
+        lengthen_backlog(&port.listener);
         let connections = Connections::new(Arc::clone(handler), port.certificates, draining.clone());
         listeners.spawn(connections.accept(port.listener));
     }
@@ -176,7 +178,7 @@ async fn handshake_and_serve(
 ) {
     let (mut peer, shutdown) = (Peer::from_stream(&stream), shutdown.shared());
     let stream: Stream = match certificates {
-        None => Box::new(stream),
+        None => Box::new(AdaptiveLimit::new(stream, |stream| stream, &activity)),
         Some(certificates) => {
             // The future is boxed, so that a connection does not keep the state of the handshake.
             let handshake = Box::pin(before_first_request(
@@ -184,11 +186,11 @@ async fn handshake_and_serve(
                 &activity,
                 shutdown.clone(),
             ));
-            let Some(stream) = handshake.await.flatten().map(Box::new) else {
+            let Some(stream) = handshake.await.flatten() else {
                 return;
             };
             peer = peer.with_tls(stream.get_ref().1.protocol_version());
-            stream
+            Box::new(AdaptiveLimit::new(stream, |stream| stream.get_ref().0, &activity))
         }
     };
     match handler.as_k2v() {

@@ -47,6 +47,12 @@ pub fn record_received(bytes: impl FnOnce() -> usize) {
     }
 }
 
+/// Suspends the current request if the server has no memory for its data, so that it does no further work before it is
+/// dropped. A store calls this after it has received data without waiting.
+pub async fn stop_if_exceeded() {
+    unless_exceeded(ready(())).await;
+}
+
 /// Reports that the store has discarded the data of the current request, and is waiting for a change.
 pub fn record_waiting() {
     let _ = METER.try_with(|meter| {
@@ -75,7 +81,7 @@ pub(crate) fn charge(bytes: usize) {
 pub(crate) async fn charge_response(bytes: usize) {
     charge(bytes);
     let _ = METER.try_with(|meter| meter.borrow_mut().is_final = true);
-    unless_exceeded(ready(())).await;
+    stop_if_exceeded().await;
 }
 
 /// Runs a read, restarting it whenever it runs out of memory, and returns its result with the memory that covers it.

@@ -11,6 +11,7 @@ pub mod proxy;
 pub(crate) mod rewind;
 pub(crate) mod socket;
 pub mod tls;
+pub(crate) mod unsent;
 pub(crate) mod yielding;
 
 use tokio::time::Instant;

@@ -11,10 +11,11 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Sleep, sleep};
 
 use super::activity::Activity;
+use super::unsent::{UNSENT_MAX_BYTES, set_limit};
 use super::yielding::{YIELD_INTERVAL_BYTES, maybe_yield};
 
 /// The maximum input that is discarded after a response. It exceeds the request sizes of clients that write everything
@@ -30,10 +31,13 @@ const DISCARD_BUFFER_BYTES: usize = 16 << 10;
 pub(crate) fn tune(stream: &TcpStream) {
     // Disable Nagle's algorithm, so that small responses do not wait for the acknowledgement of earlier ones.
     let _ = stream.set_nodelay(true);
-    // Without a limit, the kernel buffers megabytes for each client that does not read, and they count towards the
-    // memory limit of a container.
-    #[cfg(target_os = "linux")]
-    let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(128 << 10);
+    set_limit(stream, UNSENT_MAX_BYTES);
+}
+
+/// Lengthens the queue of the connections that a listener has yet to accept, up to the limit of the system. The default
+/// of 128 overflows when one client opens many connections, and other clients then retransmit for seconds.
+pub(crate) fn lengthen_backlog(listener: &TcpListener) {
+    let _ = socket2::SockRef::from(listener).listen(4096);
 }
 
 pub(crate) struct Socket<C> {

@@ -277,6 +277,7 @@ impl Calls {
             let context = RequestContext::of(&place.envelope(Call::Items));
             let response = self.replica.items().serve_items_here(context, call, watch).await;
             budget::record_received(|| encoded_bytes(&response.reply));
+            budget::stop_if_exceeded().await;
             return response;
         }
         if !self.supports(node, SINCE_ITEM_CALLS) {

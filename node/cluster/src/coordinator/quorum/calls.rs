@@ -101,6 +101,7 @@ impl Calls {
                 }
                 let reply = replica.serve_own_call(envelope, payload, holder).await;
                 budget::record_received(|| encoded_bytes(&reply.0) + reply.1.len());
+                budget::stop_if_exceeded().await;
                 reply
             });
         }
