@@ -108,6 +108,11 @@ fn configuration_cases() -> Vec<FailureCase> {
             &["limits.hedge_ms", "is not between 1 and 60000"],
         ),
         case(
+            "no disk time for background work",
+            |fixture| fixture.edit("[links]", "[bandwidth]\nbackground_disk_percent = 0\n[links]"),
+            &["bandwidth.background_disk_percent", "is not between 1 and 100"],
+        ),
+        case(
             "no secret file",
             |fixture| fs::remove_file(fixture.path("cluster.secret")).unwrap(),
             &["cluster_secret_file refers to", "cluster.secret, which does not exist"],
