@@ -27,12 +27,16 @@ pub(super) fn claim() -> Claim {
                    revoked node completes no operation once a majority has switched, with its own key or a new one.",
         source: "own",
         sizes: vec![
-            size(ONE_RUN, None),
-            size(TWO_RUNS, None),
-            size(THIEF_ROTATES, None),
-            size(("ABT:aB", "a revocation and a rotation"), None),
-            size(("ABT:!ab", "two revocations after a forged decision"), None),
-            size(("ABCT:ab", "a repeated revocation among four nodes"), None),
+            size(ONE_RUN, 30),
+            size(TWO_RUNS, 322),
+            size(THIEF_ROTATES, 704),
+            size(("ABT:aB", "a revocation and a rotation"), 740),
+            size(("ABT:!ab", "two revocations after a forged decision"), 442),
+            size(("ABCT:ab", "a repeated revocation among four nodes"), 1_956),
+            size(
+                ("ABT:abT", "a repeated revocation while the thief rotates the secret"),
+                None,
+            ),
         ],
         mutants: [
             (Flaw::SecretSentToRevokedNode, ONE_RUN),

@@ -35,7 +35,10 @@ impl Cluster {
             let config = fs::read_to_string(servers.config(number)).unwrap();
             let is_kept = |line: &&str| !line.starts_with("cluster_secret_file") && !line.starts_with("first_access");
             let config = config.lines().filter(is_kept).collect::<Vec<_>>().join("\n");
-            let config = config.replace("replication_factor = 3", &format!("replication_factor = {nodes}"));
+            let config = config.replace(
+                "replication_factor = 3",
+                &format!("replication_factor = {nodes}\npartitions = 16"),
+            );
             let admin = match number {
                 1 => format!("127.0.0.1:{}", servers.ports + 2 * nodes),
                 _ => "off".to_owned(),

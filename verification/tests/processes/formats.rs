@@ -15,7 +15,7 @@ use trellis_verification::s3client::{Connection, Endpoint, Recorder, Request, Se
 
 use super::binary::trellis;
 
-const FORMATS: [&str; 9] = [
+const FORMATS: [&str; 10] = [
     "format-3",
     "format-4",
     "format-5",
@@ -25,9 +25,11 @@ const FORMATS: [&str; 9] = [
     "format-9",
     "format-10",
     "format-11",
+    "format-12",
 ];
 /// The keys and sizes of the objects in the bucket `kept`. `parts` was uploaded in two parts; `gone` was deleted. From
 /// format 5 on `small` is encrypted, and in formats 6 to 9 it has an annotation. In format 7 `empty` is encrypted too.
+/// In format 12, `empty` was encrypted before a rotation of the cluster secret, and `small` after it.
 const OBJECTS: [(&str, usize); 4] = [
     ("small", 5),
     ("empty", 0),
