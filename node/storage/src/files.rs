@@ -6,6 +6,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSliceMut};
+use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -126,6 +127,10 @@ pub(crate) trait FileHandle: Send + Sync {
     /// Fills `data` from the page cache at `offset`. Returns `false` if any of it is not cached.
     fn read_cached(&self, _offset: u64, _data: &mut [u8]) -> bool {
         false
+    }
+    /// The file descriptor, if this is a real file.
+    fn descriptor(&self) -> Option<RawFd> {
+        None
     }
     /// Whether the file has been unlinked, or its state is unknown. This does not wait for the disk.
     fn is_removed(&self) -> bool {
@@ -349,6 +354,10 @@ impl FileHandle for RealFile {
             }
         }
         true
+    }
+
+    fn descriptor(&self) -> Option<RawFd> {
+        Some(self.0.as_raw_fd())
     }
 
     fn is_removed(&self) -> bool {

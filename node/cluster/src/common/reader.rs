@@ -4,18 +4,22 @@
 //! A request that needs the disk takes one of a few *slots*, and keeps it until it has all its data. It is rejected if
 //! the queue for the slots is too long. Requests whose data is cached never enter that queue.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 use trellis_env::{Boxed, Env};
 use trellis_storage::Rows;
-use trellis_storage::cold::Attempts;
+use trellis_storage::cold::{Attempts, Probing};
 
 /// More concurrent reads would mainly delay the commits of a hard disk.
 const SLOTS: u32 = 8;
 /// A request may always join a queue that is shorter than this.
 const QUEUE_MIN: u32 = 64;
+/// With this many in the queue, requests [limit their probing](Probing::Recent) until they have a slot. A hard disk's
+/// own queue has 64 places.
+const CONGESTED_QUEUE: u32 = 16;
 /// A page is shortened once it has been loading for this long, but not below this many rows.
 const PAGE_TIME: Duration = Duration::from_millis(500);
 const PAGE_MIN_ROWS: usize = 8;
@@ -35,6 +39,8 @@ pub(crate) struct RowReader {
     timeout: Duration,
     slots: Semaphore,
     queue: Mutex<Queue>,
+    /// Whether the queue has reached `CONGESTED_QUEUE`. Every request reads this, so it is outside the lock.
+    is_congested: AtomicBool,
 }
 
 #[derive(Default)]
@@ -90,6 +96,7 @@ impl RowReader {
             timeout: deadline / 2,
             slots: Semaphore::new(SLOTS as usize),
             queue: Mutex::default(),
+            is_congested: AtomicBool::new(false),
         }
     }
 
@@ -105,20 +112,32 @@ impl RowReader {
             slot: None,
         };
         loop {
-            if let Some(result) = request.attempts.run(|| work(request.limit)) {
+            let probing = match request.slot.is_none() && self.is_congested.load(Ordering::Relaxed) {
+                true => Probing::Recent,
+                false => Probing::Everything,
+            };
+            if let Some(result) = request.attempts.run_with(probing, || work(request.limit)) {
                 return result;
             }
-            self.prepare_retry(&mut request).await?;
+            self.prepare_retry(&mut request, probing).await?;
         }
     }
 
     /// Loads the misses of the last attempt, or halves a page whose time is up.
-    fn prepare_retry<'a: 'b, 'b>(&'a self, request: &'b mut Request<'a>) -> Boxed<'b, Result<(), Overloaded>> {
+    fn prepare_retry<'a: 'b, 'b>(
+        &'a self,
+        request: &'b mut Request<'a>,
+        probing: Probing,
+    ) -> Boxed<'b, Result<(), Overloaded>> {
         Box::pin(async move {
             let started = match &request.slot {
                 Some(slot) => slot.acquired_at,
                 None => request.slot.insert(self.acquire(request.limit > 0).await?).acquired_at,
             };
+            // The data may be cached after all.
+            if probing == Probing::Recent {
+                return Ok(());
+            }
             let can_shorten = request.limit > PAGE_MIN_ROWS;
             let mut batch = 2_usize;
             while request.attempts.has_misses() {
@@ -167,7 +186,13 @@ impl RowReader {
             return Err(Overloaded);
         }
         queue.length += 1;
+        self.update_congestion(&queue);
         Ok(QueueEntry(self))
+    }
+
+    fn update_congestion(&self, queue: &Queue) {
+        self.is_congested
+            .store(queue.length >= CONGESTED_QUEUE, Ordering::Relaxed);
     }
 
     fn now(&self) -> Duration {
@@ -181,7 +206,9 @@ impl RowReader {
 
 impl Drop for QueueEntry<'_> {
     fn drop(&mut self) {
-        self.0.queue().length -= 1;
+        let mut queue = self.0.queue();
+        queue.length -= 1;
+        self.0.update_congestion(&queue);
     }
 }
 

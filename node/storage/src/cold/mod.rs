@@ -12,6 +12,7 @@
 //! [`trellis_env::blocking::run`].
 
 mod extents;
+mod recent;
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -34,6 +35,7 @@ crate::sync::thread_local! {
 #[derive(Default)]
 struct ThreadState {
     mode: Cell<Mode>,
+    probing: Cell<Probing>,
     /// The extents of the attempt in progress. They are allocated by its first miss.
     extents: RefCell<Option<Box<Extents>>>,
     /// The number of [`HeldLock`]s.
@@ -52,6 +54,17 @@ enum Mode {
     Missed,
     /// The attempt cannot be repeated, so the thread waits.
     Final,
+}
+
+/// The data for which an attempt queries the page cache.
+///
+/// Linux starts to read the data that such a query does not find, and the query blocks if the device's queue is full.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Probing {
+    #[default]
+    Everything,
+    /// Only data that was read recently. Any other read from a file misses, and does not add to the disk's load.
+    Recent,
 }
 
 /// Sets the mode until it is dropped, which includes a panic.
@@ -84,30 +97,38 @@ pub struct Attempts(Option<Box<Extents>>);
 /// An attempt in progress, during which the thread owns the extents.
 struct ActiveAttempt<'a> {
     attempts: &'a mut Attempts,
+    outer_probing: Probing,
     _mode: ModeGuard,
 }
 
 impl Drop for ActiveAttempt<'_> {
     fn drop(&mut self) {
         self.attempts.swap_with_thread();
+        THREAD.with(|thread| thread.probing.set(self.outer_probing));
     }
 }
 
 impl Attempts {
     /// Runs one attempt. Returns `None` if it missed; call [`Self::load`] before the next one.
     pub fn run<T>(&mut self, work: impl FnOnce() -> T) -> Option<T> {
-        let _attempt = self.start();
+        self.run_with(Probing::Everything, work)
+    }
+
+    /// Like [`Self::run`], but can limit the queries of the page cache.
+    pub fn run_with<T>(&mut self, probing: Probing, work: impl FnOnce() -> T) -> Option<T> {
+        let _attempt = self.start(probing);
         let result = work();
         (!has_missed()).then_some(result)
     }
 
-    fn start(&mut self) -> ActiveAttempt<'_> {
+    fn start(&mut self, probing: Probing) -> ActiveAttempt<'_> {
         if let Some(extents) = &mut self.0 {
             extents.clear_misses();
         }
         self.swap_with_thread();
         ActiveAttempt {
             attempts: self,
+            outer_probing: THREAD.with(|thread| thread.probing.replace(probing)),
             _mode: ModeGuard::enter(Mode::Trying),
         }
     }
@@ -234,12 +255,15 @@ pub(crate) fn read(file: &Arc<dyn FileHandle>, offset: u64, bytes: usize, access
     }
     let loaded = THREAD.with(|thread| thread.extents.borrow().as_ref()?.get(file, offset, bytes));
     if let Some(loaded) = loaded {
+        recent::insert(file.as_ref(), offset);
         return loaded;
     }
     // Linux starts to read data that it reports as not cached, so an attempt stops querying it after the first miss.
-    if mode == Mode::Trying {
+    let probing = THREAD.with(|thread| thread.probing.get());
+    if mode == Mode::Trying && (probing == Probing::Everything || recent::contains(file.as_ref(), offset)) {
         let mut data = vec![0; bytes];
         if file.read_cached(offset, &mut data) {
+            recent::insert(file.as_ref(), offset);
             return Ok(data.into());
         }
     }
