@@ -37,11 +37,11 @@ pub(super) fn claim() -> Claim {
                 "W;R|INM;LIST",
                 "ABC, then BCD, one corrupt row",
                 1_000,
-                51_294,
+                50_182,
                 abc_then_bcd,
             )
             .took(1),
-            Size::walk("W;R|W;R", "ABC, then ADE, one corrupt row", 1_000, 55_223, abc_then_ade).took(1),
+            Size::walk("W;R|W;R", "ABC, then ADE, one corrupt row", 1_000, 54_259, abc_then_ade).took(1),
             Size::large("W;R|INM", "strict, one corrupt row", 886_525, corrupt_and_replaced),
             Size::long_breadth_first("INM|INM|R", "strict, one corrupt row", corrupt),
         ],

@@ -8,7 +8,7 @@
 //!   speed for each agent, from a range so wide that slow agents practically stall, and an agent can get a new speed after
 //!   each of its steps. Faults therefore tend to occur where an operation has just been preempted.
 //! - *Branching.* A world summarises each state as a few *situations*, which omit values, stamps and the script.
-//!   [`Situations`] counts them across all cases of a world. If a walk passes a situation that has had less than its
+//!   [`Situations`] counts them across many cases of a world. If a walk passes a situation that has had less than its
 //!   share of visits, further walks start from that state. The unlikely events then need not all occur in one walk.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -43,7 +43,7 @@ pub(crate) trait Guided: Model<State: Clone, Action: Copy> {
     fn situations(&self, state: &Self::State, situations: &mut Vec<usize>);
 }
 
-/// The number of visits to each situation of one world.
+/// The number of visits to each situation, in a group of cases of one world.
 pub(crate) struct Situations {
     visits: Vec<AtomicUsize>,
     /// The number of situations that have been visited.

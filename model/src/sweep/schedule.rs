@@ -8,7 +8,6 @@
 //! limit. Work is counted in states rather than in time, so the order of a sweep on one thread is reproducible.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -86,8 +85,9 @@ pub(super) struct Schedule<'a> {
     options: &'a Options,
     started: Instant,
     groups: Mutex<Vec<Group>>,
-    /// The situations that the walks in each world have visited.
-    situations: BTreeMap<&'static str, OnceLock<Situations>>,
+    /// The situations that the walks in each group have visited. Short scripts would otherwise use up the share of
+    /// situations in which only longer ones can fail.
+    situations: Vec<OnceLock<Situations>>,
     violation: OnceLock<Violation>,
 }
 
@@ -151,10 +151,7 @@ impl<'a> Schedule<'a> {
         Schedule {
             options,
             started: now(),
-            situations: groups
-                .iter()
-                .map(|cases| (cases[0].group().0, OnceLock::new()))
-                .collect(),
+            situations: groups.iter().map(|_| OnceLock::new()).collect(),
             groups: Mutex::new(groups.iter().map(|cases| Group::new(cases, options)).collect()),
             violation: OnceLock::new(),
         }
@@ -228,7 +225,7 @@ impl<'a> Schedule<'a> {
             // Walks use consecutive seeds. Those of different passes do not overlap, so no walk is repeated.
             let seed = (u64::from(self.options.seed) << 48) + (stream << 26) + limit as u64;
             let walks = limit.div_ceil(states_per_walk);
-            let situations = || self.situations[turn.case.group().0].get_or_init(Situations::default);
+            let situations = || self.situations[turn.group].get_or_init(Situations::default);
             let report = match strategy == Strategy::Walks {
                 true => world().walk(situations(), seed, walks),
                 false => world().erased().search(Search::Biased { seed, walks }),

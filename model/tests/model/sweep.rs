@@ -56,8 +56,6 @@ const SHALLOW_GUARDS: &[&str] = &[
     "forward-jump-accepted",
     "backward-jump-accepted",
     "lost-gate-trusted",
-    "lost-gate-not-restored",
-    "interrupted-deletion-kept",
 ];
 
 /// Guards like those above, but whose removal rarely causes a violation. They are tested only if `DEEP_TESTS` is set.
@@ -72,6 +70,8 @@ const DEEP_GUARDS: &[&str] = &[
     "unclaimed-rows-kept",
     "purged-rows-merged",
     "gates-assumed-across-force",
+    "lost-gate-not-restored",
+    "interrupted-deletion-kept",
     "only-source-skips-leaves",
 ];
 

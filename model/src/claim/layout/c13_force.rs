@@ -38,7 +38,7 @@ fn claim_about_rows() -> Claim {
         sizes: vec![
             Size::small("W;R", "ABC, then A, B and C lost", 1_319, sole_survivor).took(0),
             Size::small("W;R|R", "ABC, then A, B and C lost", 40_618, sole_survivor).took(1),
-            Size::walk("DROP;W", "ABC, then A, B and C lost", 1_000, 22_222, sole_survivor).took(0),
+            Size::walk("DROP;W", "ABC, then A, B and C lost", 1_000, 13_584, sole_survivor).took(0),
             Size::small("W|INM", "A, then B, A lost", 980, all_lost).took(0),
             Size::walk("W|INM|R", "ABCD, then AB, C and D lost", 3_000, 84_387, half_lost).took(2),
             Size::walk(

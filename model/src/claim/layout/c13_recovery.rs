@@ -58,10 +58,10 @@ pub(super) fn sizes() -> Vec<Size> {
     let mut sizes = vec![
         exhaustive(OBJECTS, SPLIT, 19_402),
         exhaustive("W", FIRST_MOVE, 136_462),
-        exhaustive(VERSIONS, SINGLE, 114_260),
+        exhaustive(VERSIONS, SINGLE, 109_600),
         exhaustive(LOCKED, TWO_NODES, 17_668),
-        exhaustive(ITEMS, TWO_NODES, 45_572),
-        exhaustive(LATE_WRITE, TWO_NODES, 11_111),
+        exhaustive(ITEMS, TWO_NODES, 61_151),
+        exhaustive(LATE_WRITE, TWO_NODES, 25_346),
         large(exhaustive("W:", SECOND_MOVE, 1_422_995)),
         large(exhaustive("W:W", faulty(SPLIT), 610_844)),
         large(exhaustive("W:", two_forces(SPLIT), 293_428)),
@@ -71,7 +71,7 @@ pub(super) fn sizes() -> Vec<Size> {
         walks("W:W;DEL|GC;W", faulty(MANY_MOVES), 2_000, 192_945),
         walks("W:W;DEL|GC;W", two_forces(faulty(MANY_MOVES)), 2_000, 196_513),
         walks("W;ON;OFF;ON;W;LOCK;K;OFF;W|GC;W|I", faulty(MANY_MOVES), 2_000, 199_163),
-        walks("W;DEL;I|DROP|ON;W", faulty(MANY_MOVES), 1_999, 194_322),
+        walks("W;DEL;I|DROP|ON;W", faulty(MANY_MOVES), 2_000, 194_322),
     ];
     sizes.extend(walked.into_iter().flatten());
     sizes

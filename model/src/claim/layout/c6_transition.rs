@@ -43,7 +43,7 @@ pub(crate) fn claim() -> Claim {
                 "W|INM",
                 "A, then AB, syncs compare first, walks",
                 500,
-                33_333,
+                7_676,
                 own_only_source,
             )
             .took(0),

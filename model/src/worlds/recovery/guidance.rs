@@ -4,6 +4,7 @@
 
 use std::mem::discriminant;
 
+use super::client::Operation;
 use super::reconciliation::Reconciliation;
 use super::state::{Rows, State, index};
 use super::{Action, RecoveryWorld};
@@ -54,9 +55,13 @@ impl Guided for RecoveryWorld {
         };
         let route = state.route(&row.map);
         let owner = &state.shards[route[0]];
-        let mut clients = state.clients.iter().zip(&self.clients);
-        let has_work = clients.any(|(client, operations)| client.finished_count < operations.len());
-        let progress = (phase, has_work, state.system.is_damaged(0), owner.is_damaged(0));
+        let clients = state.clients.iter().zip(&self.clients);
+        let remaining = clients.flat_map(|(client, operations)| &operations[client.finished_count..]);
+        // `None` if all operations have finished.
+        let has_write = remaining
+            .map(|operation| matches!(operation, Operation::Write | Operation::Item))
+            .max();
+        let progress = (phase, has_write, state.system.is_damaged(0), owner.is_damaged(0));
 
         let fence_age = |shard: usize| {
             let fence = state.shards[shard].current.fence.as_ref();

@@ -6,6 +6,7 @@ use std::mem::discriminant;
 
 use super::weight;
 use crate::operations::coordinator::Call;
+use crate::operations::operation::bucket_row;
 use crate::search::guided::{Guided, situation};
 use crate::worlds::rows::{Action, Column, Progress, State, World};
 
@@ -55,7 +56,10 @@ impl Guided for World {
         };
         let has_object =
             |column: &Column| (column.rows[0].accepted.as_ref()).is_some_and(|row| row.content.live().is_some());
+        let bucket = usize::from(bucket_row(self.script.keys()).0);
+        let has_bucket_row = |column: &Column| column.rows.get(bucket).is_some_and(|row| row.accepted.is_some());
         let replicas = (
+            count(&has_bucket_row) > 0,
             count(&has_object),
             count(&|column| self.gate(column).gate.is_closed()),
             state.columns.iter().any(|column| column.dead),
