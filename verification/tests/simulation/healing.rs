@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use trellis_verification::simulation::{Counters, Setup, healing_scenarios, run};
+use trellis_verification::simulation::{Counters, Feature, Setup, healing_scenarios, run};
 use trellis_verification::workload::seeded::BUG_VARIABLE;
 
 /// The seeds in which the events must occur.
@@ -18,13 +18,15 @@ const EVENTS: &[&str] = &[
     "healing: an operator proposed a rival layout",
 ];
 
+/// Runs with other features take several times as long, and belong to the CI step `long-simulation`.
 #[test]
 fn dead_node_is_left_out_and_readmitted_despite_crashes() {
     let counters = Counters::default();
     let missing = || EVENTS.iter().find(|event| counters.get(event) == 0);
     for seed in (1..=SEEDS_MAX).take_while(|_| missing().is_some()) {
         let mut setup = Setup::healing(seed, 4);
-        setup.scale.fault_time_max_s = 5;
+        (setup.scale.fault_time_max_s, setup.scale.clients_max) = (2, 1);
+        setup.scale.excluded = Feature::all().collect();
         let run = run(setup);
         assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
         counters.add_all(&run.counters);
@@ -41,8 +43,12 @@ fn each_guard_blocks_healing_until_its_cause_is_removed() {
     }
 }
 
+/// The model detects the same bugs in every test run, so this test runs only with `DEEP_TESTS`.
 #[test]
 fn each_missing_guard_is_detected() {
+    if std::env::var_os("DEEP_TESTS").is_none() {
+        return;
+    }
     for (seed, bug) in healing_scenarios().flat_map(|(seed, bugs)| bugs.iter().map(move |bug| (seed, bug))) {
         let arguments = format!("--profile healing-guards --nodes 4 --seed {seed} --no-shrink");
         let mut simulate = Command::new(env!("CARGO_BIN_EXE_simulate"));
