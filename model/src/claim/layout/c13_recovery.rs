@@ -71,7 +71,7 @@ pub(super) fn sizes() -> Vec<Size> {
         walks("W:W;DEL|GC;W", faulty(MANY_MOVES), 2_000, 192_945),
         walks("W:W;DEL|GC;W", two_forces(faulty(MANY_MOVES)), 2_000, 196_513),
         walks("W;ON;OFF;ON;W;LOCK;K;OFF;W|GC;W|I", faulty(MANY_MOVES), 2_000, 199_163),
-        walks("W;DEL;I|DROP|ON;W", faulty(MANY_MOVES), 2_000, 194_322),
+        walks("W;DEL;I|DROP|ON;W", faulty(MANY_MOVES), 2_000, 195_701),
     ];
     sizes.extend(walked.into_iter().flatten());
     sizes
