@@ -55,7 +55,6 @@ const SHALLOW_GUARDS: &[&str] = &[
     "readings-outlive-jump",
     "forward-jump-accepted",
     "backward-jump-accepted",
-    "lost-gate-trusted",
 ];
 
 /// Guards like those above, but whose removal rarely causes a violation. They are tested only if `DEEP_TESTS` is set.
@@ -70,6 +69,7 @@ const DEEP_GUARDS: &[&str] = &[
     "unclaimed-rows-kept",
     "purged-rows-merged",
     "gates-assumed-across-force",
+    "lost-gate-trusted",
     "lost-gate-not-restored",
     "interrupted-deletion-kept",
     "only-source-skips-leaves",
