@@ -35,7 +35,7 @@ pub(super) fn claim() -> Claim {
             size(("ABCT:ab", "a repeated revocation among four nodes"), 1_956),
             size(
                 ("ABT:abT", "a repeated revocation while the thief rotates the secret"),
-                None,
+                24_546,
             ),
         ],
         mutants: [

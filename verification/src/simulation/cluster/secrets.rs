@@ -131,6 +131,12 @@ impl SimulatedCluster {
             .map(|index| (self.id(index), self.peer(index)))
             .collect();
         assembled.meet(&others);
+        // Nodes serve only peers that they have greeted. A real node announces itself if it can connect.
+        for slot in &self.slots {
+            if let Some(running) = slot.process().running() {
+                running.trust.add_peers([key]);
+            }
+        }
         Some((node, assembled))
     }
 }
