@@ -49,7 +49,8 @@ class Run:
         self.layouts, self.shards = LayoutChanges(self.client), Shards(self.client)
         self.encryption, self.locks, self.items = Encryption(self.client), Locks(self.client), Items(self.client)
         self.bystander = Bystander(self.client)
-        others = [kind(self.client) for kind in (Versions, Lifecycle, VersionLifecycle, ReadModes, Search, DisabledKeys)]
+        kinds = (Versions, Lifecycle, VersionLifecycle, ReadModes, Search, DisabledKeys)
+        others = [kind(self.client) for kind in kinds]
         self.features: list[Feature] = [self.layouts, self.shards, self.encryption, self.locks, self.items, *others]
         self.rounds = itertools.count()
 

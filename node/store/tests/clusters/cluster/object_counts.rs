@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::ObjectCounts;
+use trellis_cluster::{Limits, ObjectCounts};
 use trellis_env::simulation::Simulation;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::settings::{Setting, SettingsChange};
@@ -84,7 +84,7 @@ impl Cluster {
 #[test]
 fn counts_match_a_listing_after_versioning_changes_restarts_and_moves() {
     Simulation::run(1, |simulation| async move {
-        let mut cluster = Cluster::start(&simulation, 4, 4).await;
+        let mut cluster = Cluster::start_with_replicas(&simulation, 4, 4, 3, Limits::default()).await;
         for number in 0..OBJECTS {
             cluster.put(0, &name(number), &BODY).await.unwrap();
         }
@@ -106,10 +106,9 @@ fn counts_match_a_listing_after_versioning_changes_restarts_and_moves() {
         }
 
         let store = &cluster.nodes[0].store;
-        let mut map = store.split_shard(&cluster.bucket, Some(&key(&name(60)))).await.unwrap();
-        while let Some(moving) = map.current_move() {
-            map = store.sharding.advance(&map, moving).await.unwrap();
-        }
+        (0..4).for_each(|node| cluster.start_sharding(node));
+        store.split_shard(&cluster.bucket, Some(&key(&name(60)))).await.unwrap();
+        cluster.await_split(&simulation, 0).await;
         cluster.assert_counts_match_listing(&simulation, "after a split").await;
 
         let before = cluster.object_counts().await.unwrap();

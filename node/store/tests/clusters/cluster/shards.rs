@@ -38,7 +38,7 @@ impl Cluster {
         cluster
     }
 
-    fn start_sharding(&self, node_index: usize) {
+    pub(super) fn start_sharding(&self, node_index: usize) {
         let node = &self.nodes[node_index];
         let worker = node.store.clone().balance_shards();
         node.process.env().spawner.spawn("sharding", Box::pin(worker));
@@ -51,7 +51,7 @@ impl Cluster {
         self.await_split(simulation, node).await
     }
 
-    async fn await_split(&self, simulation: &Simulation, node: usize) -> ShardMap {
+    pub(super) async fn await_split(&self, simulation: &Simulation, node: usize) -> ShardMap {
         for _ in 0..300 {
             let map = self.nodes[node].store.shard_map(&self.bucket).await.unwrap();
             if map.current_move().is_none() {
