@@ -6,11 +6,20 @@ use trellis_node::env::Env;
 use trellis_node::testing::disk::ColdCache;
 
 use super::SimulatedCluster;
+use crate::simulation::Feature;
+use crate::simulation::config::params::Params;
+use crate::simulation::config::profile::Pace;
 
 /// The possible percentages of reads that miss.
 const MISS_PERCENTS: [u8; 3] = [10, 50, 100];
 /// The longest time for which one load occupies a disk. It is short enough for the disk to keep up with the clients.
 const SEEK_MAX: Duration = Duration::from_micros(500);
+
+/// Whether reads miss in this run. In a bucket of thousands of keys, one scan spans hundreds of the simulation's tiny
+/// index tables, and starts over for each of them. Such a run would take minutes.
+pub(super) fn is_enabled(params: &Params) -> bool {
+    params.has(Feature::ColdDisks) && params.pace != Pace::Plenty
+}
 
 impl SimulatedCluster {
     /// Draws the behaviour of a node's cache until its next start.

@@ -160,7 +160,7 @@ impl SimulatedCluster {
             lifecycle_day_ms: params.lifecycle_day_ms,
             damage: params.damage,
             is_mixed: params.older_peers.is_some(),
-            has_cold_disks: params.has(Feature::ColdDisks),
+            has_cold_disks: cold_disks::is_enabled(params),
             heals: params.heals,
             rotates_secret: params.rotates_secret,
             outages: Outages::default(),
