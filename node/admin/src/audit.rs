@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::{Method, Response};
+use hyper::{Method, Response, StatusCode};
 use serde_json::{Map, Value, json};
 use trellis_env::audit::{Entry, Outcome, Via};
 use trellis_s3api::front::{BucketChange, ChangeLog};
@@ -30,6 +30,10 @@ const PUBLIC_FIELDS: &[&str] = &[
 /// The fields of a response that identify what the request has created or changed.
 const RESULT_FIELDS: [&str; 2] = ["id", "version"];
 const HIDDEN: &str = "(hidden)";
+/// The fields of a request that refer to an access key.
+const KEY_FIELDS: [&str; 2] = ["key", "owner"];
+/// The length of a generated secret access key.
+const SECRET_DIGITS: usize = 40;
 const UNAUTHENTICATED: &str = "unauthenticated";
 /// Anyone can send requests without credentials. Without a limit, they could make the log collector drop other entries.
 const UNAUTHENTICATED_PER_WINDOW: u64 = 60;
@@ -125,6 +129,11 @@ impl PendingRequest {
         self.entry.actor = actor;
     }
 
+    /// Records the access key that a request names, if it was rejected before its signature was verified.
+    pub(crate) fn set_claimed_key(&mut self, id: &str) {
+        self.entry.details["claimed_key"] = id.into();
+    }
+
     /// Logs the request with its result. An error message is not logged, because it can quote the request.
     pub(crate) fn finish(mut self, response: &Response<Bytes>) {
         self.entry.status = Some(response.status().as_u16());
@@ -140,6 +149,7 @@ impl PendingRequest {
 impl Drop for PendingRequest {
     fn drop(&mut self) {
         self.entry.outcome = Outcome::of_status(self.entry.status);
+        hide_mistaken_secrets(&mut self.entry);
         match &self.port {
             Some(port) => port.log(&mut self.entry),
             None => self.entry.log(),
@@ -174,6 +184,31 @@ fn is_read(method: &Method, path: &str) -> bool {
             | ["v1", "layout", "force", "preview"]
     );
     method.is_safe() || (is_query && method == Method::POST)
+}
+
+/// Hides the references to an access key that may be its secret, passed by mistake: those that were not found, and
+/// those in other failed requests that look like a generated secret.
+fn hide_mistaken_secrets(entry: &mut Entry) {
+    if entry.outcome == Outcome::Done {
+        return;
+    }
+    let is_not_found = entry.status == Some(StatusCode::NOT_FOUND.as_u16());
+    let may_be_secret =
+        |text: &str| is_not_found || (text.len() == SECRET_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    let mut segments: Vec<&str> = entry.action.split('/').collect();
+    if let [_, "v1", "keys", key, ..] | [_, "v1", "buckets", _, "keys", key, ..] = &mut segments[..]
+        && may_be_secret(key)
+    {
+        *key = HIDDEN;
+    }
+    entry.action = segments.join("/");
+    for field in KEY_FIELDS {
+        if let Some(key) = entry.details.pointer_mut(&format!("/request/{field}"))
+            && key.as_str().is_some_and(may_be_secret)
+        {
+            *key = HIDDEN.into();
+        }
+    }
 }
 
 /// Hides all text that is not in one of the [`PUBLIC_FIELDS`]. `is_public` describes the field that contains `value`.

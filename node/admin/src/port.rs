@@ -26,6 +26,9 @@ use crate::outage::{OperatorKeyCache, is_diagnostic};
 use crate::status::context::AdminContext;
 
 const CONSOLE: &str = "/console/";
+const ROTATE_PATH: &str = "/v1/cluster-secret/rotate";
+/// The start of the error for a key from before a revocation. The key's ID follows.
+const EXPOSED_KEY: &str = "a revoked node may know the secret of the access key ";
 
 /// The handler for all requests on the admin port other than S3 requests.
 #[derive(Clone)]
@@ -43,12 +46,9 @@ impl PortalHandler for AdminPages {
             // This is checked for the very secret that verifies the signature, because the key may be rotated before
             // the body has arrived.
             if let Some(credential) = credential.as_ref().filter(|_| request.method != Method::GET)
-                && self.0.store().is_exposed_operator_key(key, &credential.secret).await?
+                && self.0.store().is_exposed_key(key, Some(&credential.secret)).await?
             {
-                return Err(StoreError::InvalidRequest(format!(
-                    "a revoked node may know the secret of this operator key, so it cannot change the cluster; run \
-                     `trellis key rotate {key}` on a node"
-                )));
+                return Err(StoreError::InvalidRequest(exposed_key_error(key.as_str()).message));
             }
             return Ok(credential);
         }
@@ -92,11 +92,16 @@ impl AdminPages {
     ) -> Response<Bytes> {
         let request = match request {
             Ok(request) => request,
-            Err(error) => return response(Err(admin_error(error.status, error.message))),
+            Err(error) => return response(Err(authentication_error(error, audit))),
         };
         let (method, path) = (&request.method, request.uri.path());
         if path.starts_with("/v1/") {
-            let result = self.call(&request, audit).await;
+            let revocation = self.last_revocation();
+            let mut result = self.call(&request, audit).await;
+            // The caller was checked before the revocation, but a credential in the result may count as created after it.
+            if result.is_ok() && method != Method::GET && path != ROTATE_PATH && self.last_revocation() != revocation {
+                result = Err(concurrent_revocation_error());
+            }
             let is_unauthenticated = matches!(&result, Err(error) if error.status == StatusCode::UNAUTHORIZED);
             let mut response = response(result);
             let headers = response.headers_mut();
@@ -115,6 +120,10 @@ impl AdminPages {
         let page = path.strip_prefix(CONSOLE);
         let page = page.and_then(|page| console::serve(page, &request.headers));
         page.unwrap_or_else(|| response(Err(not_found_error(method, path))))
+    }
+
+    fn last_revocation(&self) -> u32 {
+        self.0.store().keychain().state().history().last_revocation()
     }
 
     /// The result of a quorum read or, during an outage, the local value.
@@ -170,6 +179,10 @@ impl AdminPages {
             PortalCaller::Key(key) => {
                 set_actor(format!("key {key}"));
                 let caller = self.signer(request, key).await?.ok_or_else(unauthenticated_error)?;
+                // A node may have been revoked between the check of the signature and the end of the body.
+                if method != Method::GET && context.store().is_exposed_key(key, None).await? {
+                    return Err(exposed_key_error(key.as_str()));
+                }
                 match caller.operator && path != ME_PATH {
                     true => route(context, &Actor::of_key(&caller), method, path, &request.body).await,
                     false => owners::route(context, caller, method, path, &request.body).await,
@@ -188,6 +201,29 @@ impl AdminPages {
             }
         }
     }
+}
+
+fn exposed_key_error(id: &str) -> AdminError {
+    let message = format!("{EXPOSED_KEY}{id}, so it can only read; run `trellis key rotate {id}` on a node");
+    admin_error(StatusCode::FORBIDDEN, message)
+}
+
+/// Converts a failed authentication. The portal passes on only the message of [`exposed_key_error`].
+fn authentication_error(error: PortalError, audit: &mut Option<PendingRequest>) -> AdminError {
+    let exposed_key = error.message.strip_prefix(EXPOSED_KEY);
+    let Some((id, _)) = exposed_key.and_then(|rest| rest.split_once(',')) else {
+        return admin_error(error.status, error.message);
+    };
+    if let Some(audit) = audit {
+        audit.set_claimed_key(id);
+    }
+    exposed_key_error(id)
+}
+
+fn concurrent_revocation_error() -> AdminError {
+    let message =
+        "a node was revoked during this request, so its result is withheld; check whether the change took effect";
+    admin_error(StatusCode::SERVICE_UNAVAILABLE, message.to_owned())
 }
 
 fn unauthenticated_error() -> AdminError {

@@ -179,6 +179,10 @@ fn format_preview(preview: &RotationPreview, nodes: &[NodeStatus]) -> String {
         rows.extend(ids.iter().map(|id| row(id, effect)));
     }
     let mut text = table(["NODE", "NAME", "ADDRESS", "STATE", "ROLE", "EFFECT"], rows);
+    if !preview.revoke.is_empty() {
+        text += "\nEvery existing access key and token will count as known to a revoked node, including those that you \
+                 replaced after an earlier run of this command.";
+    }
     if preview.unavailable_partitions > 0 {
         text += &format!(
             "\nwarning: {} partitions will have no quorum until the offline nodes return",
@@ -195,8 +199,10 @@ fn format_report(report: &ClusterSecretReport, options: &str) -> String {
     }
     if !report.is_configured {
         steps.push(format!(
-            "Back up the new secret, which `trellis cluster-secret export{options}` prints. Then configure each node \
-             with it, and restart the nodes one at a time."
+            "Back up the new secret, which `trellis cluster-secret export{options}` prints, and keep the earlier ones. \
+             On a single node, also back up the file `cluster-secrets` in its data directory, because the new secret \
+             alone does not decrypt earlier data. Then configure each node with the new secret, and restart the nodes \
+             one at a time."
         ));
     }
     steps.extend(report.not_switched.iter().map(|id| {

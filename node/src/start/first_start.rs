@@ -103,7 +103,7 @@ impl FirstStart {
     }
 
     /// Creates the key unless its ID was ever used. Returns the key, or `None` if none is configured, or if it was
-    /// deleted, is disabled or has expired.
+    /// deleted, is disabled, has expired or has a secret that a revoked node may know.
     pub(super) async fn import_key(
         &self,
         store: &ClusterStore,
@@ -114,7 +114,13 @@ impl FirstStart {
             // The key is noted for the operator role before it is imported, because an import can take effect even if
             // it fails or reports that the key exists.
             deferred.new_operator = Some(key.id.clone());
-            if store.import_key(KEY_NAME, key).await? == ImportOutcome::Created {
+            let outcome = store.import_key(KEY_NAME, key).await;
+            if let Err(KeyError::Store(StoreError::InvalidRequest(reason))) = &outcome {
+                tracing::warn!(%reason, "neither the first access key nor its buckets are created");
+                deferred.new_operator = None;
+                return Ok(None);
+            }
+            if outcome? == ImportOutcome::Created {
                 let actor = if self.is_key_from_variables {
                     ACCESS_KEY_ID
                 } else {

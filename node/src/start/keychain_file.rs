@@ -13,7 +13,7 @@ use trellis_env::secret_file::{self, SecretFileError};
 use trellis_env::{Boxed, Env};
 use trellis_link::{ClusterSecret, Keychain, KeychainState, KeychainStore, SaveError};
 use trellis_s3api::object::hex;
-use trellis_spec::secret::Secret;
+use trellis_spec::secret::{History, Secret};
 use trellis_storage::{DiskRows, Rows};
 use trellis_store::SecretWrapping;
 
@@ -36,23 +36,36 @@ pub(super) struct KeychainFile {
 #[derive(Clone)]
 struct RunningFile(KeychainFile, Weak<DiskRows>);
 
-/// Loads the keychain. Returns `None` if there is none, or if `configured` decrypts neither copy.
+/// Loads the copy of the keychain that has the most secrets. Returns `None` if `configured` decrypts neither copy.
 pub(super) fn load(data_dir: &Path, configured: &ClusterSecret) -> Result<Option<KeychainState>, SecretFileError> {
     let (wrapping, mut failure) = (SecretWrapping::new(configured.bytes()), None);
+    let mut newest: Option<KeychainState> = None;
     for path in [FILE, COPY_FILE].map(|name| data_dir.join(name)) {
         match std::fs::read(&path) {
             Ok(bytes) => {
                 let slots: Vec<Vec<u8>> = decode(&bytes).unwrap_or_default();
                 let text = slots.iter().find_map(|slot| wrapping.unwrap(PURPOSE, slot));
-                if let Some(state) = text.and_then(|text| serde_json::from_str(&text).ok()) {
-                    return Ok(Some(state));
+                let state: Option<KeychainState> = text.and_then(|text| serde_json::from_str(&text).ok());
+                if state.as_ref().map(generation) > newest.as_ref().map(generation) {
+                    newest = state;
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => failure = Some(secret_file::io_error(&path)(error)),
         }
     }
-    failure.map_or(Ok(None), Err)
+    failure.filter(|_| newest.is_none()).map_or(Ok(newest), Err)
+}
+
+fn generation(state: &KeychainState) -> u32 {
+    state.history().generation()
+}
+
+/// Whether the history has the secret that the fingerprint file records, if there is one. That need not be the current
+/// secret, because the fingerprint is written after the keychain.
+pub(super) fn has_recorded_secret(history: &History, recorded: Option<[u8; 8]>) -> bool {
+    let fingerprints = |secret: Secret| [ClusterSecret::new(secret.0).fingerprint(), switched_fingerprint(secret)];
+    recorded.is_none_or(|recorded| history.secrets().any(|secret| fingerprints(secret).contains(&recorded)))
 }
 
 /// The value in the fingerprint file of a node that has switched to this secret. It is not the fingerprint of any
@@ -71,7 +84,13 @@ impl KeychainFile {
         if let Some(Err(error)) = state.as_ref().map(|state| file.write(state)) {
             tracing::warn!(%error, "cannot refresh the stored cluster secrets; retrying at the next start");
         }
-        Ok(Keychain::durable(&self.env, &self.configured, state, Box::new(file)))
+        Ok(self.keychain(rows, state))
+    }
+
+    /// A keychain that starts with this state, and stores its changes in the file.
+    pub(super) fn keychain(&self, rows: &Arc<DiskRows>, state: Option<KeychainState>) -> Arc<Keychain> {
+        let file = RunningFile(self.clone(), Arc::downgrade(rows));
+        Keychain::durable(&self.env, &self.configured, state, Box::new(file))
     }
 
     /// Replaces the keychain, and waits until it is durable.

@@ -6,6 +6,7 @@ pub mod dev;
 pub(crate) mod first_start;
 pub(crate) mod front;
 mod keychain_file;
+mod keychain_restore;
 pub mod node;
 mod operator;
 pub(crate) mod peer_listener;

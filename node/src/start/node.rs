@@ -32,6 +32,7 @@ use trellis_store::assembly::{AssembledNode, NodeBuilder, NodeParts};
 use trellis_store::{ClusterStore, SecretEvidence, SecretWrapping};
 
 use super::keychain_file::KeychainFile;
+use super::keychain_restore;
 use super::provisional::Provisional;
 use super::secret_check::check_fingerprint;
 use crate::front::{self, Ports, ServerTask};
@@ -220,6 +221,7 @@ impl Node {
             data_dir: storage_dir.path().to_owned(),
             configured: cluster_secret.clone(),
         };
+        keychain_restore::run(&keychain_file, &rows, builder.replica()).inspect_err(|_| drop(rows.close()))?;
         let keychain = keychain_file.open(&rows).map_err(FolderError::from)?;
         let wrapping = SecretWrapping::with_keychain(keychain.clone());
         let verified =

@@ -8,18 +8,24 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use trellis_cluster::folder::NodeFolder;
+use trellis_cluster::folder::{FolderError, NodeFolder};
 use trellis_config::Config;
 use trellis_config::membership::{Membership, MembershipConfig};
 use trellis_env::Env;
-use trellis_link::{ClusterSecret, Keychain, handshake};
-use trellis_spec::secret::Secret;
+use trellis_env::secret_file::SecretFileError;
+use trellis_link::{Keychain, handshake};
 
-use super::keychain_file::{KeychainFile, switched_fingerprint};
+use super::keychain_file::{self, KeychainFile, has_recorded_secret};
 use super::secret_check::recorded_fingerprint;
 
 /// How long the peers are tried.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Whether the history from a peer can resolve this error: the secret is unknown, or the keychain file is unusable.
+pub(super) fn may_resolve(error: &FolderError) -> bool {
+    matches!(error, FolderError::OtherSecret { .. })
+        || matches!(error, FolderError::File(SecretFileError::Io { path, .. }) if path.ends_with(keychain_file::FILE))
+}
 
 /// Obtains and stores the history of the secret. Returns `None`, and changes nothing, if no peer provides a history
 /// that matches both the configuration and the data.
@@ -48,11 +54,7 @@ pub(super) async fn run(env: &Env, config: &Config, path: &Path) -> Option<()> {
     let _ = env.timeout(TIMEOUT, first_history).await;
 
     let (state, recorded) = (keychain.state(), recorded_fingerprint(&config.data_folder).ok()?);
-    let is_recorded = |secret: Secret| {
-        let fingerprints = [ClusterSecret::new(secret.0).fingerprint(), switched_fingerprint(secret)];
-        recorded.is_none_or(|recorded| fingerprints.contains(&recorded))
-    };
-    if !state.history().is_rotated() || !state.history().secrets().any(is_recorded) {
+    if !state.history().is_rotated() || !has_recorded_secret(state.history(), recorded) {
         return None;
     }
     let file = KeychainFile {

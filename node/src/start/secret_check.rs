@@ -12,13 +12,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use trellis_cluster::folder::FolderError;
-use trellis_config::variables::{ACCEPT_SECRET, Variables};
+use trellis_config::variables::{ACCEPT_SECRET, EARLIER_SECRETS, Variables};
 use trellis_env::{Env, audit, secret_file};
 use trellis_link::ClusterSecret;
 use trellis_s3api::object::{hex, unhex};
+use trellis_spec::secret::Secret;
 use trellis_store::{ClusterStore, SecretEvidence};
 
 use super::keychain_file::{self, FINGERPRINT_FILE as FILE};
+use super::keychain_restore;
 
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
@@ -37,7 +39,8 @@ pub(super) fn check_fingerprint(
     data_dir: &Path,
     secret: &ClusterSecret,
 ) -> Result<Option<UnrecordedSecret>, FolderError> {
-    if keychain_file::load(data_dir, secret)?.is_some() {
+    // A restore verifies the secret itself.
+    if is_confirmed(data_dir, secret)? || keychain_restore::is_requested() {
         return Ok(None);
     }
     let (path, keychain) = (data_dir.join(FILE), data_dir.join(keychain_file::FILE));
@@ -48,8 +51,16 @@ pub(super) fn check_fingerprint(
         fingerprint,
         is_accepted: variables.text(ACCEPT_SECRET).ok().flatten().and_then(unhex) == Some(fingerprint),
     };
+    let is_correct = recorded == Some(keychain_file::switched_fingerprint(Secret(*secret.bytes())))
+        || keychain_file::load(data_dir, secret)?.is_some();
     match recorded {
-        Some(recorded) if recorded == fingerprint => Ok(None),
+        _ if is_correct && !unrecorded.is_accepted => {
+            let problem = match keychain.exists() {
+                true => "it is corrupt, or older than the last rotation of the cluster secret",
+                false => "it is missing, although the cluster secret was rotated",
+            };
+            Err(keychain_error(data_dir, problem))
+        }
         _ if keychain.exists() && !unrecorded.is_accepted => {
             Err(unrecorded.wrong_secret_error(format!("it does not decrypt {}", keychain.display())))
         }
@@ -58,6 +69,24 @@ pub(super) fn check_fingerprint(
         }
         Some(_) | None => Ok(Some(unrecorded)),
     }
+}
+
+/// Whether the secret is the recorded one, or decrypts a keychain that is as recent as the recorded fingerprint.
+pub(super) fn is_confirmed(data_dir: &Path, secret: &ClusterSecret) -> Result<bool, FolderError> {
+    let (state, recorded) = (keychain_file::load(data_dir, secret)?, recorded_fingerprint(data_dir)?);
+    Ok(recorded == Some(secret.fingerprint())
+        || state.is_some_and(|state| keychain_file::has_recorded_secret(state.history(), recorded)))
+}
+
+/// The error for a keychain file that lacks secrets which the data needs.
+pub(super) fn keychain_error(data_dir: &Path, problem: &str) -> FolderError {
+    let message = format!(
+        "{problem}. The node does not start, because it could not decrypt all of its data. Start it while another node \
+         is reachable, restore the file from a backup made after the last rotation, or put all earlier secrets into \
+         {EARLIER_SECRETS}; see \"Lost cluster-secrets file\" in docs/operate/recovery.md"
+    );
+    let path = data_dir.join(keychain_file::FILE);
+    secret_file::io_error(&path)(std::io::Error::other(message)).into()
 }
 
 /// The fingerprint that the data directory records, if any.

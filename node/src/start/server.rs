@@ -5,7 +5,7 @@ use std::path::Path;
 use tokio::net::TcpListener;
 use trellis_admin::metrics::MetricsPort;
 use trellis_cluster::first_layout::FirstLayoutState;
-use trellis_cluster::folder::{FolderError, NodeFolder, read_name};
+use trellis_cluster::folder::{NodeFolder, read_name};
 use trellis_config::shared::{ListenAddresses, SharedSettings};
 use trellis_config::{
     ADMIN_PORT, AdminListen, BandwidthConfig, Config, ConfigError, ConfigFile, K2vConfig, stored_layout,
@@ -127,7 +127,9 @@ async fn start_with(
     path: &Path,
 ) -> Result<Node, ServerError> {
     let error = match try_start(env, config, k2v, bandwidth, path).await {
-        Err(error @ ServerError::Start(StartError::Folder(FolderError::OtherSecret { .. }))) => error,
+        Err(ServerError::Start(StartError::Folder(error))) if secret_catch_up::may_resolve(&error) => {
+            ServerError::Start(StartError::Folder(error))
+        }
         result => return result,
     };
     secret_catch_up::run(env, config, path).await.ok_or(error)?;

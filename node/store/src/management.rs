@@ -30,7 +30,7 @@ use crate::common::ids::bucket_id;
 use crate::common::support::require_reconciled;
 use crate::versions::convert::stored_id;
 use crate::{
-    BucketMove, ClusterStore, ImportOutcome, KeyError, KeyReport, KeyRights, KeySummary, NewKey, Provenance,
+    Authority, BucketMove, ClusterStore, ImportOutcome, KeyError, KeyReport, KeyRights, KeySummary, NewKey, Provenance,
     PublicObjects, RightChange, RightsError, SecretError, SecretSummary, ShardError, ShardReport, StoredEntry, entries,
 };
 
@@ -295,16 +295,20 @@ impl ClusterStore {
     }
 
     /// Disables an access key and its children, and waits until no node uses a cached copy of them.
-    pub async fn disable_key(&self, id: &str) -> Result<(), KeyError> {
-        self.access_keys.disable_key(id).await?;
+    pub async fn disable_key(&self, id: &str, authority: Authority) -> Result<(), KeyError> {
+        self.access_keys.disable_key(id, authority).await?;
         self.wait_for_cached_settings().await;
         Ok(())
     }
 
-    /// Enables an access key, and the children that were disabled with it. Other nodes accept them within
-    /// `limits.control_cache_ms`.
-    pub async fn enable_key(&self, id: &str) -> Result<(), KeyError> {
-        self.access_keys.enable_key(id).await
+    /// Enables an access key and the children that were disabled with it, and waits until no node uses a cached copy of
+    /// them. Returns `false`, and changes nothing, if only an operator may enable the key.
+    pub async fn enable_key(&self, id: &str, authority: Authority) -> Result<bool, KeyError> {
+        let is_permitted = self.access_keys.enable_key(id, authority).await?;
+        if is_permitted {
+            self.wait_for_cached_settings().await;
+        }
+        Ok(is_permitted)
     }
 
     /// Reads an access key from a quorum. Returns `None` unless the key can sign requests.

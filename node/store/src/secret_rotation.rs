@@ -2,11 +2,12 @@
 //!
 //! The decision for each generation is an [entry](crate::entries), so it stays linearizable while layouts change.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_cluster::secrets::{self, RECONNECT_TIME};
+use trellis_cluster::{Replica, stale_system_table};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::{Keychain, PeerId, SaveError};
@@ -14,15 +15,13 @@ use trellis_s3api::bucket::{AccessKey, Secret as SecretAccessKey};
 use trellis_s3api::encryption::DEFAULT_KEY;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{hex, unhex};
-use trellis_spec::register::Fetch;
-use trellis_spec::row::{Address, Blob};
+use trellis_spec::row::{Address, Blob, Row, RowKey};
 use trellis_spec::secret::{Membership, NodeKey, Rotation, RotationFailure, RotationStep, Secret, SecretId};
 
-use crate::buckets::control::read_control;
 use crate::common::support::system_table;
 use crate::encryption::document;
 use crate::keys::row::KeyRow;
-use crate::{ClusterStore, SecretError, entries};
+use crate::{ClusterStore, NewKey, SecretError, entries};
 
 /// The kind of the entries. Each is named by its generation, and holds the ID of that generation's secret.
 const KIND: &str = "cluster-secret";
@@ -212,21 +211,30 @@ impl ClusterStore {
         Ok(keys.filter_map(outdated).collect())
     }
 
-    /// Whether this is an operator key, and a revoked node may know this secret of it. The secret may be from a cache,
-    /// so any other one than the key's current secret counts as known.
+    /// Whether a revoked node may know the secret of this key, or `used` is not the key's present secret.
     #[doc(hidden)]
-    pub async fn is_exposed_operator_key(&self, id: &AccessKey, secret: &SecretAccessKey) -> Result<bool, StoreError> {
-        let last_revocation = self.keychain().state().history().last_revocation();
-        if last_revocation == 0 {
-            return Ok(false);
-        }
-        let found = read_control(&self.coordinator, Address::access_key(id.as_str()), Fetch::Head).await?;
-        let row = found.into_live().as_ref().and_then(KeyRow::read);
-        Ok(row.filter(|row| row.is_operator).is_some_and(|row| {
-            let stored = (self.access_keys.wrapping).unwrap_with_generation(&row.key.id, &row.key.wrapped_secret);
-            stored.is_none_or(|(stored, generation)| generation < last_revocation || stored != secret.0)
-        }))
+    pub async fn is_exposed_key(&self, id: &AccessKey, used: Option<&SecretAccessKey>) -> Result<bool, StoreError> {
+        self.access_keys.is_exposed(id, used).await
     }
+
+    /// Fails if this secret cannot be imported, because a revoked node may know it.
+    #[doc(hidden)]
+    pub async fn check_imported_secret(&self, key: &NewKey) -> Result<(), StoreError> {
+        let generation = self.access_keys.import_generation(key.id.as_str(), &key.secret);
+        generation.await.map(drop)
+    }
+}
+
+/// The ID of the secret of each generation after the first, according to this node's own replica.
+pub fn decided_secrets(replica: &Replica) -> BTreeMap<u32, SecretId> {
+    let prefix = Address::entries(KIND);
+    let decision = |(key, row): (RowKey, Row)| {
+        let Row::Entry(entry) = row else { return None };
+        let generation: u32 = str::from_utf8(key.strip_prefix(&prefix[..])?).ok()?.parse().ok()?;
+        Some((generation, decode_id(&entry.text)))
+    };
+    let rows = stale_system_table(replica, &prefix);
+    rows.into_iter().filter_map(decision).collect()
 }
 
 /// The ID in a decision. Invalid content counts as the ID of a proposal that no node has.

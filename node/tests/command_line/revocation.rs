@@ -1,5 +1,7 @@
 //! `trellis node revoke` and `trellis cluster-secret`, with separate server processes whose secret is in a variable.
 
+mod recovery;
+
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -249,6 +251,15 @@ fn revoked_node_is_excluded_under_load_while_a_member_is_offline() {
     ] {
         assert!(warnings.contains(warning), "{warnings}");
     }
+    let summary = status(&["--config", &servers.config(2)]);
+    assert!(
+        summary.contains("replace it, or remove it from the layout"),
+        "{summary}"
+    );
+    // Only the offline member is to be started, according to the verdict and to the state of the replicas.
+    let mut advice = summary.lines().filter(|line| line.contains("start it or check"));
+    assert!(advice.all(|line| line.contains(&offline_id)), "{summary}");
+    assert_eq!(summary.matches("start the node or").count(), 1, "{summary}");
     objects.extend(cluster.write_objects(2, &owner, "kept-1"));
 
     // The thief has no access with the node's key, a new key, an operator's credentials or an earlier invitation.

@@ -62,7 +62,8 @@ pub struct ImportedSecret {
     pub secret: String,
 }
 
-/// Compares an ID and a secret with the existing keys, without changing any. Fails if the ID is that of a deleted key.
+/// Compares an ID and a secret with the existing keys, without changing any. Fails if the ID is that of a deleted key,
+/// or if an import would restore a secret that a revoked node may know.
 pub(super) async fn check_import(
     context: &AdminContext,
     ImportCheck { id, secret }: ImportCheck,
@@ -72,11 +73,15 @@ pub(super) async fn check_import(
     let (store, id, secret) = (context.store(), AccessKey(id), Secret(secret));
     let key = NewKey { id, secret };
     if !store.is_key_id_used(&key.id).await? {
+        store.check_imported_secret(&key).await?;
         return Ok(to_json(&ImportState::New));
     }
     match store.key_has_secret(&key).await? {
         Some(true) => Ok(to_json(&ImportState::SameSecret)),
-        Some(false) => Ok(to_json(&ImportState::OtherSecret)),
+        Some(false) => {
+            store.check_imported_secret(&key).await?;
+            Ok(to_json(&ImportState::OtherSecret))
+        }
         None => {
             let message = format!(
                 "the access key {} was deleted, and its ID cannot be reused; choose another ID",

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
-use trellis_store::{KeyError, KeyReport};
+use trellis_store::{Authority, KeyError, KeyReport};
 
 use super::actor::Actor;
 use super::permissions::{self, KeyPermission};
@@ -51,6 +51,10 @@ pub(super) async fn show(context: &AdminContext, id: &str) -> Result<Bytes, Admi
 pub(super) async fn set(context: &AdminContext, actor: &Actor, id: &str, state: KeyState) -> Result<Bytes, AdminError> {
     let store = context.store();
     let is_signer = matches!(actor, Actor::Operator(signer) | Actor::Owner(signer) if signer == id);
+    let authority = match actor.is_operator() {
+        true => Authority::Operator,
+        false => Authority::Owner,
+    };
     match state {
         KeyState::Disabled if is_signer => {
             let message = format!(
@@ -58,8 +62,13 @@ pub(super) async fn set(context: &AdminContext, actor: &Actor, id: &str, state: 
             );
             return Err(admin_error(StatusCode::CONFLICT, message));
         }
-        KeyState::Disabled => store.disable_key(id).await?,
-        KeyState::Enabled => store.enable_key(id).await?,
+        KeyState::Disabled => store.disable_key(id, authority).await?,
+        KeyState::Enabled => {
+            if !store.enable_key(id, authority).await? {
+                let message = format!("an operator has disabled the access key {id}; ask an operator to enable it");
+                return Err(admin_error(StatusCode::FORBIDDEN, message));
+            }
+        }
     }
     Ok(to_json(&find(&store.list_effective_key_reports().await?, id)?))
 }

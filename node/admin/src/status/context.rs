@@ -451,12 +451,12 @@ impl AdminContext {
     /// All nodes of the newest layout, and all other known nodes.
     pub fn nodes(&self) -> Vec<NodeStatus> {
         let components = &self.inner.components;
-        nodes(
+        self.mark_revoked(nodes(
             &self.layouts().peer.knowledge,
             &components.membership.known_peers(),
             &components.membership.own_contact(),
             &components.mesh.status(),
-        )
+        ))
     }
 
     /// The current layout knowledge.

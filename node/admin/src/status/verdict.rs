@@ -18,6 +18,9 @@ use super::{HealthState, LinkState, NodeRole, NodeStatus, Status};
 /// The length of a node ID as commands print it.
 const ID_DIGITS: usize = 16;
 
+/// The `problem` of a node that is revoked.
+pub(super) const REVOKED: &str = "the node is revoked";
+
 /// The verdict, and the problems that lead to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -206,7 +209,9 @@ fn not_serving(status: &Status, outage: Outage) -> Option<Problem> {
         return Some(problem.with_action("resolve the problems with nodes and disks; reads continue"));
     }
     let problem = Problem::new(ProblemKind::NotServing, None, status.health.reason.clone());
-    let labels: Vec<String> = outage.system_replicas.iter().map(|id| label(status, id)).collect();
+    let can_return = |id: &&String| !status.nodes.iter().any(|node| node.id == **id && node.is_revoked());
+    let replicas = outage.system_replicas.iter().filter(can_return);
+    let labels: Vec<String> = replicas.map(|id| label(status, id)).collect();
     let restore_system = || {
         format!(
             "start these replicas of the buckets and access keys first: {}",
@@ -220,10 +225,21 @@ fn not_serving(status: &Status, outage: Outage) -> Option<Problem> {
     Some(Problem { action, ..problem })
 }
 
+impl NodeStatus {
+    /// Whether the node is revoked, so that it can never connect again.
+    pub fn is_revoked(&self) -> bool {
+        self.problem.as_deref() == Some(REVOKED)
+    }
+}
+
 fn node_problem(status: &Status, node: &NodeStatus) -> Option<Problem> {
     let is_connected = matches!(node.state, LinkState::ThisNode | LinkState::Connected);
     let (label, id) = (label(status, &node.id), Some(node.id.as_str()));
     match (node.role, is_connected) {
+        (NodeRole::Storage | NodeRole::Gateway, false) if node.is_revoked() => {
+            let problem = Problem::new(ProblemKind::NodeUnreachable, id, format!("{label} is revoked"));
+            Some(problem.with_action("replace it, or remove it from the layout"))
+        }
         (NodeRole::Storage | NodeRole::Gateway, false) => {
             let problem = Problem::new(ProblemKind::NodeUnreachable, id, format!("{label} is unreachable"));
             Some(

@@ -33,12 +33,21 @@ pub const BUCKETS: &str = "TRELLIS_BUCKETS";
 pub const JOIN: &str = "TRELLIS_JOIN";
 /// The fingerprint of a cluster secret that the node accepts although its data was written with another one.
 pub const ACCEPT_SECRET: &str = "TRELLIS_ACCEPT_SECRET_FINGERPRINT";
+/// All earlier cluster secrets, from which a node rebuilds its lost file `cluster-secrets`.
+pub const EARLIER_SECRETS: &str = "TRELLIS_EARLIER_CLUSTER_SECRETS";
 
 const PREFIX: &str = "TRELLIS_";
 const FILE_SUFFIX: &str = "_FILE";
 
 /// Variables that are not configuration keys, and also have a `_FILE` form.
-const OTHER_VALUES: [&str; 5] = [SECRET_VARIABLE, ACCESS_KEY_ID, SECRET_ACCESS_KEY, BUCKETS, JOIN];
+const OTHER_VALUES: [&str; 6] = [
+    SECRET_VARIABLE,
+    EARLIER_SECRETS,
+    ACCESS_KEY_ID,
+    SECRET_ACCESS_KEY,
+    BUCKETS,
+    JOIN,
+];
 /// Variables of the commands and of the container's start script.
 const OTHER_NAMES: [&str; 5] = [
     ACCEPT_SECRET,

@@ -208,11 +208,11 @@ fn replacement_advice(node: &str, options: &str) -> String {
 
 /// The next step for an offline node. Replacement is suggested only after a long absence.
 fn offline_advice(entry: &NodeMissingData, nodes: &[NodeStatus], options: &str) -> String {
-    let differs = nodes
-        .iter()
-        .find(|node| node.id == entry.id)
-        .and_then(|node| node.differs);
-    let remedy = match differs {
+    let node = nodes.iter().find(|node| node.id == entry.id);
+    if node.is_some_and(NodeStatus::is_revoked) {
+        return format!("it is revoked; {}", replacement_advice(short_id(&entry.id), options));
+    }
+    let remedy = match node.and_then(|node| node.differs) {
         Some(ClusterSetting::ClusterSecret) => {
             Some(("cluster secret", "copy the file named by cluster_secret_file to it"))
         }

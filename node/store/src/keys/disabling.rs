@@ -35,6 +35,15 @@ pub struct KeyReport {
     pub disabled_ms: Option<u64>,
 }
 
+/// Who disables or enables a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Authority {
+    /// An operator.
+    Operator,
+    /// The owner of the key's bucket, or a token that only manages buckets. It cannot override an operator.
+    Owner,
+}
+
 /// The content of the field [`DISABLED`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Disabled {
@@ -47,8 +56,10 @@ struct Disabled {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Cause {
-    /// A request named this key.
+    /// An operator's request named this key.
     Request,
+    /// The request of a bucket's owner named this key. Unlike an operator's, the owner can undo it.
+    Owner,
     /// The key's parent was disabled. Enabling the parent also enables this key.
     Parent,
 }
@@ -121,23 +132,41 @@ impl AccessKeys {
 
     /// Disables a key and its children. After a failure, the call can be repeated.
     #[boxed]
-    pub(crate) async fn disable_key(&self, id: &str) -> Result<(), KeyError> {
+    pub(crate) async fn disable_key(&self, id: &str, authority: Authority) -> Result<(), KeyError> {
         require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
-        self.change_cause(id, |_| Some(Cause::Request)).await?;
+        let cause = match authority {
+            Authority::Operator => Cause::Request,
+            Authority::Owner => Cause::Owner,
+        };
+        self.change_cause_as(authority, id, Some(cause)).await?;
         self.change_children(id, None, Some(Cause::Parent)).await
     }
 
     /// Enables a key, and the children that were disabled with it. A child stays disabled until its parent is enabled.
-    /// After a failure, the call can be repeated.
+    /// Returns whether the authority suffices. After a failure, the call can be repeated.
     #[boxed]
-    pub(crate) async fn enable_key(&self, id: &str) -> Result<(), KeyError> {
+    pub(crate) async fn enable_key(&self, id: &str, authority: Authority) -> Result<bool, KeyError> {
         let parent = match self.key_row(id).await?.and_then(|row| row.provenance.parent) {
             Some(parent) => self.key_row(&parent).await?,
             None => None,
         };
         let cause = parent.filter(KeyRow::is_disabled).map(|_| Cause::Parent);
-        self.change_cause(id, move |_| cause).await?;
-        self.change_children(id, Some(Cause::Parent), None).await
+        let is_permitted = self.change_cause_as(authority, id, cause).await?;
+        if is_permitted {
+            self.change_children(id, Some(Cause::Parent), None).await?;
+        }
+        Ok(is_permitted)
+    }
+
+    /// Sets the cause, unless an owner would override an operator. Returns whether it was set.
+    async fn change_cause_as(&self, authority: Authority, id: &str, cause: Option<Cause>) -> Result<bool, KeyError> {
+        let mut is_permitted = true;
+        let new_cause = |current: Option<Cause>| {
+            is_permitted = authority == Authority::Operator || current != Some(Cause::Request);
+            if is_permitted { cause } else { current }
+        };
+        self.change_cause(id, new_cause).await?;
+        Ok(is_permitted)
     }
 
     async fn change_cause(

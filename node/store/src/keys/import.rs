@@ -1,4 +1,4 @@
-//! Access keys whose ID and secret are chosen by the operator.
+//! Access keys whose ID and secret are chosen by the operator. A secret that a revoked node may know is rejected.
 
 use trellis_cluster::{Swapped, Target};
 use trellis_s3api::bucket::{AccessKey, Secret};
@@ -16,10 +16,11 @@ impl AccessKeys {
         if self.is_key_id_used(&new_key.id).await? {
             return Ok(ImportOutcome::Known);
         }
+        let generation = self.import_generation(new_key.id.as_str(), &new_key.secret).await?;
         let target = Target::of(Address::access_key(new_key.id.as_str()));
         let swap = Swap {
             guard: Guard::Absent,
-            content: self.key_content(name, new_key, KeyRights::default(), Provenance::default()),
+            content: self.key_content(name, (new_key, generation), KeyRights::default(), Provenance::default()),
         };
         let swap_result = self
             .coordinator
@@ -57,8 +58,9 @@ impl AccessKeys {
 
     /// Replaces the secret of an access key with the given one.
     pub(crate) async fn import_secret(&self, id: &str, secret: &Secret) -> Result<KeySummary, KeyError> {
-        let random = &*self.coordinator.env.random;
-        let replace = |row: &mut KeyRow| row.key.wrapped_secret = self.wrapping.wrap(random, &row.key.id, &secret.0);
+        let generation = self.import_generation(id, secret).await?;
+        let wrapped = (self.wrapping).wrap_in(generation, &*self.coordinator.env.random, id, &secret.0);
+        let replace = |row: &mut KeyRow| row.key.wrapped_secret = wrapped;
         self.change_key(id, replace, KeyError::Store).await
     }
 }

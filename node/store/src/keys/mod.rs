@@ -5,6 +5,7 @@
 
 mod delegation;
 mod disabling;
+mod exposure;
 mod import;
 mod local;
 pub mod row;
@@ -27,7 +28,7 @@ use crate::common::credentials::{CachedKey, CredentialCache};
 use crate::common::support::{CoordinatorExt, require_format, system_table};
 use crate::{read_failed, write_failed};
 pub use delegation::Provenance;
-pub use disabling::KeyReport;
+pub use disabling::{Authority, KeyReport};
 use row::KeyRow;
 pub use wrapping::SecretWrapping;
 
@@ -266,7 +267,8 @@ impl AccessKeys {
             secret: self.fresh_secret(),
         };
         let target = Target::of(Address::access_key(new_key.id.as_str()));
-        let content = self.key_content(name, &new_key, rights, provenance);
+        let generation = self.wrapping.keychain().generation();
+        let content = self.key_content(name, (&new_key, generation), rights, provenance);
         let result = self
             .coordinator
             .write_row(&target, self.coordinator.fresh_op(), content, u64::MAX)
@@ -283,13 +285,13 @@ impl AccessKeys {
         Secret(hex(&random))
     }
 
-    fn key_content(&self, name: &str, new_key: &NewKey, rights: KeyRights, provenance: Provenance) -> Content<Row> {
-        let random = &*self.coordinator.env.random;
+    fn key_content(&self, name: &str, key: (&NewKey, u32), rights: KeyRights, provenance: Provenance) -> Content<Row> {
+        let (random, (NewKey { id, secret }, generation)) = (&*self.coordinator.env.random, key);
         let key = rows::AccessKey {
-            id: new_key.id.as_str().to_owned(),
+            id: id.as_str().to_owned(),
             name: name.to_owned(),
             created_ms: self.coordinator.now_ms(),
-            wrapped_secret: self.wrapping.wrap(random, new_key.id.as_str(), &new_key.secret.0),
+            wrapped_secret: self.wrapping.wrap_in(generation, random, id.as_str(), &secret.0),
             rights: stored_rights(rights.creates_buckets),
         };
         Content::Value(KeyRow::new(key, rights.operator, provenance).write())
@@ -380,10 +382,14 @@ impl AccessKeys {
         let op = found.accepted.as_ref().map(|accepted| accepted.op);
         let row = found.into_live().as_ref().and_then(KeyRow::read);
         let (op, mut row) = op.zip(row).ok_or_else(no_such_key)?;
+        let previous = row.clone();
         change(&mut row);
         if let Some(delegation) = row.delegation().filter(|_| row.exceeds_child()) {
             let (id, parent) = (id.to_owned(), delegation.parent.0);
             return Err(KeyError::HasParent { id, parent });
+        }
+        if row.key.wrapped_secret != previous.key.wrapped_secret {
+            self.retire_secret(&previous).await?;
         }
         let swap = Swap {
             guard: Guard::MadeBy(op),
@@ -410,7 +416,7 @@ impl AccessKeys {
             .await
             .map_err(read_failed)?;
         let no_such_key = || KeyError::NoSuchKey(id.to_owned());
-        found.live().ok_or_else(no_such_key)?;
+        let row = KeyRow::read(found.live().ok_or_else(no_such_key)?);
         let op = found.accepted.map(|accepted| accepted.op).ok_or_else(no_such_key)?;
         let owned: Vec<String> = self
             .buckets
@@ -422,6 +428,9 @@ impl AccessKeys {
             .collect();
         if !owned.is_empty() {
             return Err(KeyError::OwnsBuckets(owned.join(", ")));
+        }
+        if let Some(row) = &row {
+            self.retire_secret(row).await?;
         }
         let swap = Swap {
             guard: Guard::MadeBy(op),

@@ -12,6 +12,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use trellis_env::Random;
 use trellis_link::{ClusterSecret, Keychain};
 use trellis_s3api::encryption::{EtagKey, SecretKey};
+use trellis_s3api::object::hex;
 use trellis_spec::row::Blob;
 use trellis_spec::secret::Secret;
 
@@ -28,6 +29,8 @@ pub(crate) type Generations = Arc<[DerivedKeys]>;
 /// The keys of one generation of the cluster secret.
 pub(crate) struct DerivedKeys {
     secrets: LessSafeKey,
+    /// Keys the digests of secrets that are no longer in use.
+    digests: [u8; 32],
     /// Keys the envelopes and digests of uploads. In generation 0, it is also version 1 of the default encryption key.
     pub objects: SecretKey,
     pub etags: EtagKey,
@@ -46,6 +49,7 @@ impl DerivedKeys {
         let objects = SecretKey::new(derive(b"trellis objects 1"));
         DerivedKeys {
             secrets: LessSafeKey::new(secrets),
+            digests: derive(b"trellis retired secrets 1"),
             etags: EtagKey::derive(&objects),
             objects,
         }
@@ -111,16 +115,32 @@ impl SecretWrapping {
 
     /// Encrypts a secret, bound to `id`. The result is the nonce followed by the ciphertext.
     pub fn wrap(&self, random: &dyn Random, id: &str, secret: &str) -> Blob {
+        self.wrap_in(self.keychain.generation(), random, id, secret)
+    }
+
+    /// Like [`Self::wrap`], under any generation of the keychain.
+    pub(crate) fn wrap_in(&self, generation: u32, random: &dyn Random, id: &str, secret: &str) -> Blob {
         let mut nonce = [0; NONCE_LEN];
         random.fill(&mut nonce);
         let mut sealed = secret.as_bytes().to_vec();
-        let result = newest(&self.generations()).secrets.seal_in_place_append_tag(
-            Nonce::assume_unique_for_key(nonce),
-            Aad::from(id.as_bytes()),
-            &mut sealed,
-        );
+        let result = self.generations()[generation as usize]
+            .secrets
+            .seal_in_place_append_tag(
+                Nonce::assume_unique_for_key(nonce),
+                Aad::from(id.as_bytes()),
+                &mut sealed,
+            );
         result.expect("a secret is far below the limit of the cipher");
         Blob::from(&[&nonce[..], &sealed].concat()[..])
+    }
+
+    /// Identifies a secret within one generation of the keychain. It is keyed, so a stolen disk cannot confirm a guess.
+    pub(crate) fn digest(&self, generation: u32, secret: &str) -> String {
+        let key = <Blake2bMac<U32> as KeyInit>::new_from_slice(&self.generations()[generation as usize].digests);
+        let mut mac = key.expect("32 bytes are a valid key");
+        mac.update(secret.as_bytes());
+        let digest: [u8; 32] = mac.finalize().into_bytes().into();
+        hex(&digest)
     }
 
     /// Decrypts the result of [`Self::wrap`]; `None` if it was wrapped with another key or `id`.

@@ -44,8 +44,10 @@ fn every_route_and_bucket_operation_that_changes_something_is_logged_with_its_ac
             assert_eq!(entries(&log, &[&action]), [""; 0]);
             continue;
         }
+        let without_key = with_arguments(&route.replace("{key}", "(hidden)")).replace("/photos", "/absent");
+        let operator_action = format!("action=\"{}\"", if status == 404 { &without_key } else { &request });
         let status = format!("status={status}");
-        assert_logged_once(&log, &[&action, &operator_actor, "address=127.0.0.1", &status]);
+        assert_logged_once(&log, &[&operator_action, &operator_actor, "address=127.0.0.1", &status]);
         assert_logged_once(&log, &[&action, "actor=\"token read\"", "outcome=\"denied\""]);
     }
     let changes = TABLE
@@ -86,6 +88,8 @@ fn entries_have_the_parameters_and_results_of_changes_but_no_secrets() {
     node.as_owner("PUT /second/object", &[], "content");
     let invitation = node.json("invite");
     node.error(&format!("token delete {token}"));
+    node.error(&format!("key disable {SECRET}"));
+    node.error(&format!("bucket allow photos --key {SECRET} --read"));
     let mut command = trellis(&node.arguments("key allow app --operator"));
     assert!(command.env("SUDO_USER", "anna").output().unwrap().status.success());
     node.run(&node.apply_command("[[key]]\nname = \"declared\"\n"));

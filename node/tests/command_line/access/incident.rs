@@ -61,6 +61,12 @@ fn owner_disables_only_keys_of_its_bucket_and_no_key_disables_itself() {
     assert_eq!(node.json("bucket show photos")["disabled_keys"], json!([child.id()]));
     assert_eq!(post(&node.owner, "buckets/photos/keys/app/enable"), 200);
     assert_eq!(node.s3.send(&child, "GET /photos", "").status, 200);
+
+    // The owner cannot undo an operator's decision, even by disabling the key itself first.
+    node.run("key disable photos/app");
+    assert_eq!(post(&node.owner, "buckets/photos/keys/app/disable"), 200);
+    assert_eq!(post(&node.owner, "buckets/photos/keys/app/enable"), 403);
+    assert_eq!(node.s3.send(&child, "GET /photos", "").status, 403);
 }
 
 #[test]

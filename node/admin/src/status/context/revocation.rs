@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join;
+use trellis_cluster::folder::NodeName;
 use trellis_cluster::in_use;
 use trellis_link::{PeerId, PeerStatus};
 use trellis_spec::secret::NodeKey;
@@ -14,6 +15,8 @@ use trellis_spec::secret::NodeKey;
 use super::AdminContext;
 use super::serving::missing_system_replicas;
 use crate::api::cluster_secret::{self, ClusterSecretReport, OutdatedCredential};
+use crate::status::NodeStatus;
+use crate::status::verdict::REVOKED;
 
 /// How long a status waits for the members and the keys. A slower reply only delays its warnings.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -50,6 +53,18 @@ impl AdminContext {
         missing_system_replicas(&snapshot, &connected)
             .is_empty()
             .then_some(partitions)
+    }
+
+    /// Reports the revocation as the reason why a node is not connected, so that nothing advises reconnecting it.
+    pub(super) fn mark_revoked(&self, mut nodes: Vec<NodeStatus>) -> Vec<NodeStatus> {
+        let state = self.store().keychain().state();
+        let is_revoked = |name: NodeName| state.history().revoked().contains(&name.key.0);
+        for node in &mut nodes {
+            if node.id.parse::<NodeName>().is_ok_and(is_revoked) {
+                (node.problem, node.differs) = (Some(REVOKED.to_owned()), None);
+            }
+        }
+        nodes
     }
 
     /// Tracks which removed nodes have stayed connected, until the node stops.

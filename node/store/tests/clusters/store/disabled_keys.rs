@@ -11,7 +11,7 @@ use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_spec::register::Fetch;
 use trellis_spec::row::Address;
 use trellis_store::keys::row::KeyRow;
-use trellis_store::{KeyRights, Provenance};
+use trellis_store::{Authority, KeyRights, Provenance};
 
 use super::{ClusterStore, member, three_nodes};
 
@@ -65,15 +65,14 @@ fn disabled_owner_and_its_children_are_rejected_everywhere_until_it_is_enabled()
         };
         let [_, app, leaked] = keys.each_ref().map(AccessKey::as_str);
         assert_eq!(accepted().await, [true, true, true]);
-        store.disable_key(leaked).await.unwrap();
+        store.disable_key(leaked, Authority::Operator).await.unwrap();
         assert_eq!(accepted().await, [true, true, false]);
-        store.disable_key(owner.as_str()).await.unwrap();
+        store.disable_key(owner.as_str(), Authority::Operator).await.unwrap();
         assert_eq!(accepted().await, [false, false, false]);
-        store.enable_key(app).await.unwrap();
+        store.enable_key(app, Authority::Operator).await.unwrap();
         assert_eq!(accepted().await, [false, false, false], "a child needs its parent");
 
-        store.enable_key(owner.as_str()).await.unwrap();
-        store.wait_for_cached_settings().await;
+        store.enable_key(owner.as_str(), Authority::Operator).await.unwrap();
         assert_eq!(
             accepted().await,
             [true, true, false],
@@ -93,7 +92,7 @@ fn other_changes_neither_enable_a_key_nor_are_lost_while_it_is_disabled() {
         for other in [1, 2] {
             network.cut(PeerId(member(3).key), PeerId(member(other).key));
         }
-        store.disable_key(id).await.unwrap();
+        store.disable_key(id, Authority::Operator).await.unwrap();
         assert!(
             stores[2].credential(&key).await.is_err(),
             "a node without a quorum accepts no key"
@@ -105,10 +104,10 @@ fn other_changes_neither_enable_a_key_nor_are_lost_while_it_is_disabled() {
         store.set_key_expiry(id, None).await.unwrap();
         let second_expiry = store.set_key_expiry(id, Some(86_400)).await.unwrap().ends_ms;
         let (_, secret) = store.rotate_key(id).await.unwrap();
-        store.disable_key(id).await.unwrap();
+        store.disable_key(id, Authority::Operator).await.unwrap();
         assert!(!is_accepted(&stores[..2], &key).await);
 
-        store.enable_key(id).await.unwrap();
+        store.enable_key(id, Authority::Operator).await.unwrap();
         assert_eq!(store.credential(&key).await.unwrap().unwrap().secret, secret);
         assert_eq!(store.key_uncached(&key).await.unwrap().unwrap().ends_ms, second_expiry);
     });

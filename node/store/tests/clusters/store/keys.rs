@@ -101,8 +101,9 @@ fn rotation_with_an_unknown_outcome_can_be_retried() {
         let stores = three_nodes(&simulation, &network);
         let id = stores[0].create_key("backups", true).await.unwrap().id;
         let cut = async {
-            // The key has been read and the promises have arrived; the new secret is in flight to the other replicas.
-            simulation.sleep(4 * ONE_WAY + ONE_WAY / 2).await;
+            // The key has been read, its old secret is recorded and the promises have arrived; the new secret is in flight
+            // to the other replicas.
+            simulation.sleep(8 * ONE_WAY + ONE_WAY / 2).await;
             for other in [2, 3] {
                 network.cut(PeerId(member(1).key), PeerId(member(other).key));
             }
