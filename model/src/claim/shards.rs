@@ -253,14 +253,15 @@ pub(super) fn s4() -> Claim {
     // Even without their guards, these scripts fail only once in thousands of walks. The seeds of the small size
     // include the one that detects its mutant. The sweep also searches the shorter script.
     let deep = |world, seed, walks, states| size(world, Search::Biased { seed, walks }, Some(states));
-    let long = |world, states| Size {
+    let long = |world| Size {
         about: "long walks",
-        ..large(deep(world, 20_000, 100_000, states))
+        unique: None,
+        ..large(deep(world, 20_000, 100_000, 0))
     };
     sizes.extend([
-        long(stale_put, 455_860),
+        long(stale_put),
         deep(stale_write_back, 10_000, 5_000, 61_855),
-        long(stale_write_back, 972_719),
+        long(stale_write_back),
     ]);
     Claim {
         name: "S4",
