@@ -1,8 +1,9 @@
 //! Repairs the rows that the row store lists as corrupt, from the other replicas.
 //!
 //! A corrupt inline body is copied from any replica that holds the same value. Otherwise the row is settled above this
-//! replica's ceiling: the other replicas determine the value, and this one accepts it like any write. Rows that cannot
-//! be repaired stay listed, and are reported until they are overwritten or deleted.
+//! replica's ceiling: the other replicas determine the value, and this one accepts it like any write. A row of a
+//! deleted bucket is replaced by a tombstone. Rows that cannot be repaired stay listed, and are reported until they
+//! are overwritten or deleted.
 //!
 //! To *settle* a row is to have a quorum accept its newest value again under a new ballot. A replica's *ceiling* is a
 //! durable upper bound on the ballots that it has promised or accepted in a partition. A *place* is a partition with
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_env::boxed;
-use trellis_spec::register::Fetch;
+use trellis_spec::register::{Fetch, SettleOutcome};
 use trellis_spec::row::{Address, RowKey, bucket_of};
 use trellis_spec::stamp::Stamp;
 
@@ -141,7 +142,13 @@ async fn repair(coordinator: &Coordinator, physical_key: &[u8]) -> Result<Corrup
             .await?;
     } else if !is_restored {
         let (place, key) = coordinator.place_stored(epoch.partition, key, Spread::Majorities);
-        coordinator.settle(place, &key, above, Contention::Expected).await;
+        if coordinator
+            .settle(place.clone(), &key, above, Contention::Expected)
+            .await
+            == SettleOutcome::Gated
+        {
+            coordinator.discard_if_bucket_deleted(&place, &key, above).await;
+        }
     }
     let state_after = replica.read(examine).await?;
     if matches!(state_after, Corrupt::Resolved) {

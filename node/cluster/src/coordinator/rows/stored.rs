@@ -8,20 +8,22 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
+use trellis_spec::gate::contents_are_dead;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Accepted, Cell, Content, Fetch, Reply, Request, Settle, SettleOutcome};
-use trellis_spec::row::{Address, Blob, BlockName, Row, RowKey, gate_of};
+use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId, Reply, Request, Settle, SettleOutcome};
+use trellis_spec::row::{Address, Blob, BlockName, Row, RowKey, bucket_of, gate_of};
 use trellis_spec::shard::{self, Fence, object_key_of, relocate};
 use trellis_spec::stamp::Stamp;
 
 use crate::common::keyspace::CellsError;
-use crate::coordinator::routing::place::{Place, Spread, Subject};
+use crate::coordinator::routing::place::{Place, Spread, Subject, Target};
 use crate::coordinator::{Contention, Coordinator};
 
 impl Coordinator {
@@ -80,6 +82,35 @@ impl Coordinator {
         self.run(row, place, settle, self.stamp(above), contention)
             .await
             .outcome
+    }
+
+    /// Replaces a row with a tombstone on the replicas that reply, if its bucket has been deleted. The closed gate keeps
+    /// a live value of such a row from being settled. No quorum is needed, because the row is never served again.
+    pub(crate) async fn discard_if_bucket_deleted(&self, place: &Place, key: &RowKey, above: Stamp) {
+        let Some(bucket) = bucket_of(key).filter(|_| self.allows_deletion()) else {
+            return;
+        };
+        let found = self.read_row(&Target::of(Address::bucket(bucket)), Fetch::Head).await;
+        let bucket = found.as_ref().ok().and_then(|found| found.live()?.bucket());
+        if !bucket.is_some_and(|bucket| contents_are_dead::<NodeRules>(&bucket.state)) {
+            return;
+        }
+        let tombstone = Accepted {
+            ballot: self.stamp(above),
+            op: OpId::default(),
+            base: None,
+            content: Content::Tombstone,
+        };
+        let discard = |member| {
+            let (key, gate, request) = (key.clone(), gate_of(key), Request::Accept(tombstone.clone()));
+            self.call_member(place, member, Lane::Control, Call::Row { key, gate, request })
+        };
+        let calls = join_all(place.sets.members().into_iter().map(discard));
+        // The caller checks its own replica afterwards, and retries if necessary.
+        let _ = (self
+            .env
+            .timeout(Duration::from_millis(self.limits.request_deadline_ms), calls))
+        .await;
     }
 
     /// The inline body with this digest, from any replica of its row.

@@ -9,13 +9,14 @@ use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::HEADS;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
+use trellis_s3api::store::ObjectStore;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::register::{Accepted, Content, Fetch, OpId, Purpose, Reply, Request};
 use trellis_spec::row::{Address, BucketId, Row};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::{CORRUPT_VALUE, Change};
 
-use super::Cluster;
+use super::{Cluster, origin};
 
 /// Long enough for the repair of a row that is known to be corrupt.
 const REPAIR_TIME: Duration = Duration::from_secs(30);
@@ -218,6 +219,33 @@ fn a_single_node_names_corrupt_objects_until_they_are_overwritten_or_deleted() {
             assert!(matches!(cluster.get(0, &deleted).await, Err(StoreError::NoSuchKey)));
         }
         simulation.sleep(REPAIR_TIME).await;
+        assert!(cluster.corrupt_rows(0).is_empty());
+    });
+}
+
+#[test]
+fn corrupt_row_of_a_deleted_bucket_is_discarded() {
+    Simulation::run(7, |simulation| async move {
+        let mut cluster = Cluster::three_nodes(&simulation).await;
+        cluster.put(0, "object", &body(1)).await.unwrap();
+        let Some(Reply::Row { accepted: Some(put) }) = cluster.reply(0, "object", Request::Read(Fetch::Full)).await
+        else {
+            panic!("the object has no row");
+        };
+        cluster.delete(0, "object").await.unwrap();
+        simulation.sleep(Duration::from_secs(1)).await;
+        // A second PUT reaches only replica 1, which then misses the deletion of the bucket.
+        let failed_put = Request::Write(put.with_ballot(cluster.nodes[1].coordinator.stamp(Stamp::ZERO)));
+        assert_eq!(cluster.reply(1, "object", failed_put).await, Some(Reply::Accept));
+        cluster.nodes[1].process.crash();
+        let store = &cluster.nodes[0].store;
+        store.delete_bucket(&origin(), &cluster.bucket).await.unwrap();
+        cluster.corrupt_metadata(0, "object");
+        assert_eq!(cluster.reply(0, "object", Request::Read(Fetch::Head)).await, None);
+
+        cluster.restart(1, cluster.nodes[1].durable.rows.clone());
+        simulation.sleep(REPAIR_TIME).await;
+        assert!(cluster.reply(0, "object", Request::Read(Fetch::Head)).await.is_some());
         assert!(cluster.corrupt_rows(0).is_empty());
     });
 }
