@@ -11,6 +11,7 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use trellis_model::claim::transcript::for_nodes;
+use trellis_node::env::logging::{self, LogFormat};
 use trellis_verification::clock::Clock;
 use trellis_verification::defects;
 use trellis_verification::history::file;
@@ -89,6 +90,9 @@ struct Arguments {
     /// Print the injected faults of every run.
     #[arg(long)]
     verbose: bool,
+    /// Print the log messages of the nodes that match this filter, such as `debug`, to standard error.
+    #[arg(long, value_name = "FILTER")]
+    log: Option<String>,
     /// Replay a scenario that `trellis-model` saved instead of a random run, step by step for as long as the nodes
     /// behave like the model. Nodes cannot run workbench protocols.
     #[arg(long)]
@@ -116,6 +120,9 @@ fn main() -> ExitCode {
         Arguments::command().error(ErrorKind::ValueValidation, message).exit();
     }
     if let Err(error) = defects::select_from_environment() {
+        Arguments::command().error(ErrorKind::InvalidValue, error).exit();
+    }
+    if let Some(Err(error)) = (arguments.log.as_ref()).map(|filter| logging::start(filter, LogFormat::Human)) {
         Arguments::command().error(ErrorKind::InvalidValue, error).exit();
     }
     let is_good = match &arguments.scenario {
