@@ -28,7 +28,8 @@ pub struct ColdCache {
 pub(super) struct PageCache {
     /// `None` while everything is cached.
     cold: Mutex<Option<(ColdCache, Rng)>>,
-    head: tokio::sync::Mutex<()>,
+    /// The monotonic time at which the last load finishes.
+    busy_until: Mutex<Duration>,
     /// The number of reads that could wait for the disk.
     disk_reads: AtomicU64,
     loads: AtomicU64,
@@ -64,15 +65,21 @@ impl PageCache {
         self.loads.load(Ordering::Relaxed)
     }
 
-    /// Runs a job, and waits for as long as its reads take, after those of earlier jobs.
+    /// Runs a job, and waits for as long as its reads take, after those of earlier jobs. Like a real disk, this
+    /// one continues with the next job even if a caller does not poll its future.
     pub(super) async fn run(&self, env: &Env, job: Box<dyn FnOnce() + Send>) {
-        let _head = self.head.lock().await;
         let before = self.disk_reads();
         job();
         let reads = u32::try_from(self.disk_reads() - before).unwrap_or(u32::MAX);
         if let Some(cache) = self.settings() {
             self.loads.fetch_add(1, Ordering::Relaxed);
-            env.clock.sleep(cache.seek * reads).await;
+            let now = env.clock.monotonic();
+            let finish = {
+                let mut busy_until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
+                *busy_until = now.max(*busy_until) + cache.seek * reads;
+                *busy_until
+            };
+            env.clock.sleep(finish - now).await;
         }
     }
 
