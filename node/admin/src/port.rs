@@ -43,8 +43,8 @@ impl PortalHandler for AdminPages {
     ) -> Result<Option<Credential>, StoreError> {
         if !is_diagnostic(&request.method, request.uri.path()) {
             let credential = stored.await?;
-            // This is checked for the very secret that verifies the signature, because the key may be rotated before
-            // the body has arrived.
+            // This is checked for the very secret that verifies the signature, because the key may be rotated at any
+            // time.
             if let Some(credential) = credential.as_ref().filter(|_| request.method != Method::GET)
                 && self.0.store().is_exposed_key(key, Some(&credential.secret)).await?
             {

@@ -223,7 +223,12 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
     async fn read_signed(&self, parts: &mut Parts, raw_body: &RawBody) -> Result<(PortalCaller, Bytes), S3Error> {
         if parts.headers.contains_key(HASH_HEADER) {
             let (caller, payload) = self.authenticate(parts).await?;
-            return Ok((caller, self.body(parts, raw_body, payload).await?));
+            let body = self.body(parts, raw_body, payload).await?;
+            // A client can delay its body until after its key has been rotated.
+            if parts.method != Method::GET {
+                self.authenticate(parts).await?;
+            }
+            return Ok((caller, body));
         }
         let body = self.body(parts, raw_body, Payload::Unsigned).await?;
         let hash = HeaderValue::try_from(hex(&Sha256::digest(&body))).map_err(|_| Code::InternalError)?;

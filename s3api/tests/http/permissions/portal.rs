@@ -3,10 +3,14 @@
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use hyper::StatusCode;
+use hyper::http::request::Parts;
 use tokio::net::TcpListener;
+use trellis_s3api::bucket::{AccessKey, Credential};
+use trellis_s3api::error::StoreError;
 use trellis_s3api::front::{S3ServerConfig, WallTime};
 use trellis_s3api::port::Port;
 use trellis_s3api::portal::{Portal, PortalError, PortalHandler, PortalRequest};
@@ -36,14 +40,38 @@ impl PortalHandler for Echo {
     }
 }
 
-/// A server whose address is that of a portal, with a bucket named `bucket`.
+/// A handler like [`Echo`], for which a key is deleted right after its first lookup.
+#[derive(Clone, Default)]
+struct DeletingKey(Arc<AtomicBool>);
+
+impl PortalHandler for DeletingKey {
+    async fn credential(
+        &self,
+        _: &Parts,
+        _: &AccessKey,
+        stored: impl Future<Output = Result<Option<Credential>, StoreError>> + Send,
+    ) -> Result<Option<Credential>, StoreError> {
+        let is_deleted = self.0.swap(true, Ordering::Relaxed);
+        Ok(stored.await?.filter(|_| !is_deleted))
+    }
+
+    async fn answer(&self, request: Result<PortalRequest, PortalError>) -> hyper::Response<Bytes> {
+        Echo.answer(request).await
+    }
+}
+
 async fn start_portal() -> Server {
+    start_portal_with(Echo).await
+}
+
+/// A server whose address is that of a portal, with a bucket named `bucket`.
+async fn start_portal_with(handler: impl PortalHandler) -> Server {
     let mut server = Server::start().await;
     let config = S3ServerConfig {
         clock: Arc::new(|| WallTime::from_seconds(NOW)),
         ..S3ServerConfig::default()
     };
-    let portal = Portal::new(MemoryStore::new().with_key(KEY, SECRET), config, Echo);
+    let portal = Portal::new(MemoryStore::new().with_key(KEY, SECRET), config, handler);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     server.address = listener.local_addr().unwrap();
     #[expect(clippy::disallowed_methods, reason = "this test runs on the real runtime")]
@@ -111,6 +139,13 @@ async fn handler_receives_the_authenticated_caller() {
         status_and_body(&server.get("/s3x").await),
         (200, format!("{key} /s3x "))
     );
+}
+
+#[tokio::test]
+async fn key_must_still_be_valid_when_the_body_has_arrived() {
+    let server = start_portal_with(DeletingKey::default()).await;
+    let response = Request::new("POST", "/v1/keys").body("{}").send(&server).await;
+    assert_eq!(status_and_body(&response), (403, "InvalidAccessKeyId".to_owned()));
 }
 
 #[tokio::test]
