@@ -45,7 +45,7 @@ pub fn compare_now(replica: &Replica) {
 
 /// Marks this node's block partitions as unverified and schedules their comparison. Called after a disk change.
 pub fn recheck_blocks(replica: &Replica) {
-    replica.repairs().report_loss(&replica.partitions_of_blocks());
+    replica.report_block_loss(&replica.partitions_of_blocks());
 }
 
 /// The result of a comparison with the other replicas.

@@ -380,7 +380,7 @@ impl Scrubber {
                 let message = format!("block {name} is corrupt; it will be copied from another replica");
                 workers.failed(env, Worker::Scrub, &message);
                 let place = self.coordinator.place(&Placement::Block(name));
-                self.repairs().report_loss(&[place.partition]);
+                self.coordinator.replica.report_block_loss(&[place.partition]);
                 Some(0)
             }
             Err(error) => {

@@ -82,7 +82,7 @@ pub(crate) async fn detect_lost_blocks(
             lost.push(partition);
         }
     }
-    coordinator.replica.repairs().report_loss(&lost);
+    coordinator.replica.report_block_loss(&lost);
     Ok(lost)
 }
 

@@ -57,13 +57,13 @@ impl Replica {
                 let state = self.block_store.references().state_of(partition, name);
                 if state.is_ok_and(|state| state.value == ReferenceState::Referenced) && self.block_store.suspect(name)
                 {
-                    self.repairs.report_loss(&[partition]);
+                    self.report_block_loss(&[partition]);
                 }
             }
             Err(error @ BlocksError::Damaged { .. }) => {
                 tracing::error!(%error, "cannot read a local block; other replicas will serve it");
                 self.repairs.damaged.fetch_add(1, Ordering::Relaxed);
-                self.repairs.report_loss(&[partition]);
+                self.report_block_loss(&[partition]);
             }
             // The block may exist despite the error.
             Err(error) => {

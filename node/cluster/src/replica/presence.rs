@@ -17,6 +17,7 @@ use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::row::BlockName;
 use trellis_storage::{Change, SpaceClass};
 
+use super::Replica;
 use super::digest::{BETWEEN_STEPS, Digests};
 use crate::blocks::block_store::BlockStoreError;
 use crate::blocks::presence::{PartialScan, RestoredScan, ScanDecision, ScanGuard, ScanTotals, validity};
@@ -65,6 +66,23 @@ fn tree_of(blocks: &[BlockName]) -> Tree {
     let mut tree = Tree::default();
     blocks.iter().for_each(|block| tree.add(&block.0, &[]));
     tree
+}
+
+impl Replica {
+    /// Schedules the repair of partitions that have lost blocks. Their stored scans are removed, because a restart
+    /// before the next scan would otherwise count those blocks as present.
+    pub(crate) fn report_block_loss(&self, partitions: &[Partition]) {
+        self.repairs().report_loss(partitions);
+        if partitions.is_empty() {
+            return;
+        }
+        let removals = partitions
+            .iter()
+            .map(|partition| (scan_key(*partition), Change::Remove));
+        if let Err(error) = self.cells().rows.apply_within(removals.collect(), SpaceClass::Upkeep) {
+            tracing::warn!(%error, "cannot remove the stored results of checks of block files");
+        }
+    }
 }
 
 impl Digests<'_> {
@@ -262,7 +280,7 @@ impl Digests<'_> {
             ?partition,
             "a stored block has disappeared; comparing all block partitions"
         );
-        self.replica.repairs().report_loss(&self.replica.partitions_of_blocks());
+        self.replica.report_block_loss(&self.replica.partitions_of_blocks());
     }
 
     fn record_block_size(&self, partition: Partition, started: Count, (blocks, bytes): (u64, u64)) {

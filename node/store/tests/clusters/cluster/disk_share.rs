@@ -150,3 +150,21 @@ fn slow_check_for_missing_blocks_rests_across_a_restart_but_notices_an_emptied_d
         cluster.disk_use(&simulation, 0, Clients::Absent, is_repaired).await;
     });
 }
+
+#[test]
+fn restart_does_not_hide_a_reported_loss_of_blocks() {
+    Simulation::run(3, |simulation| async move {
+        let mut cluster = Cluster::with_blocks(&simulation, 3, 3, Limits::default()).await;
+        let disk = cluster.nodes[0].durable.blocks.clone();
+        disk.set_seek_time(SECOND * 3 / 10);
+        simulation.sleep(8 * MINUTE).await;
+        assert!(disk.lose(disk.names().pop().unwrap()));
+        trellis_cluster::recheck_blocks(&cluster.nodes[0].coordinator.replica);
+        // The report becomes durable, but no check can finish.
+        simulation.sleep(SECOND / 10).await;
+
+        cluster.restart(0, cluster.nodes[0].durable.rows.clone());
+        let is_repaired = || cluster.has_all_blocks(0);
+        cluster.disk_use(&simulation, 0, Clients::Absent, is_repaired).await;
+    });
+}
