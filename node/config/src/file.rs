@@ -57,7 +57,7 @@ pub struct BandwidthConfig {
     /// Whether uploads skip the blocks that the replicas already have.
     pub deduplicate_uploads: bool,
     /// The share of the disks' time that background work may use while clients are being served.
-    pub background_disk_percent: u8,
+    pub background_disk_percent: u64,
 }
 
 impl Default for BandwidthConfig {
@@ -65,7 +65,7 @@ impl Default for BandwidthConfig {
         BandwidthConfig {
             background_bytes_per_s: 0,
             deduplicate_uploads: false,
-            background_disk_percent: trellis_cluster::inventory::disk_share::DISK_PERCENT_DEFAULT,
+            background_disk_percent: trellis_cluster::inventory::disk_share::DISK_PERCENT_DEFAULT.into(),
         }
     }
 }

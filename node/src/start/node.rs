@@ -215,7 +215,8 @@ impl Node {
         };
         let builder = NodeBuilder::open(env, parts)?;
         builder.replica().bandwidth.configure(bandwidth.background_bytes_per_s);
-        (builder.replica().repairs().disk_share).configure(bandwidth.background_disk_percent);
+        let disk_percent = u8::try_from(bandwidth.background_disk_percent).unwrap_or(u8::MAX);
+        builder.replica().repairs().disk_share.configure(disk_percent);
         let keychain_file = KeychainFile {
             env: env.clone(),
             data_dir: storage_dir.path().to_owned(),
