@@ -92,8 +92,15 @@ fn the_node_runs_the_guards_that_the_model_checks() {
             }
         }
     }
-    let is_in_spec =
-        |flaw: &str| rules.contains(&format!("Flaw::{flaw})")) || rules.contains(&format!("=> Flaw::{flaw},"));
+    rules.retain(|character| !character.is_whitespace());
+    let is_in_spec = |flaw: &str| {
+        let uses = [
+            format!("Flaw::{flaw})"),
+            format!("=>Flaw::{flaw},"),
+            format!("guard(Flaw::{flaw},"),
+        ];
+        uses.iter().any(|text| rules.contains(text))
+    };
     let outside_spec: Vec<&str> = flaws().into_iter().filter(|flaw| !is_in_spec(flaw)).collect();
     let expected = DRIVER_GUARDS.map(|(flaw, _)| flaw);
     assert_eq!(
