@@ -27,6 +27,8 @@ const RESTART_DELAY: Duration = Duration::from_millis(200);
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time in which everything that is due must expire once the faults have ended.
 const EXPIRY_TIME: Duration = Duration::from_secs(8);
+/// That time is extended by this many flushes, because a worker applies its changes one after another.
+const EXPIRY_FLUSHES: u32 = 100;
 
 /// Sets a bucket's rule for the keys under [`EXPIRING`]. This also resumes the rule, if nodes paused it after a
 /// recovery from lost nodes (a forced layout).
@@ -68,7 +70,7 @@ pub(super) async fn expire(session: &Session, bucket: &BucketInfo, actions: &str
     if world.params.has(Feature::ForcedLayouts) {
         set_rule(session, bucket, actions).await;
     }
-    let until = world.sim.now() + EXPIRY_TIME;
+    let until = world.sim.now() + EXPIRY_TIME + EXPIRY_FLUSHES * world.params.flush;
     let watch = async {
         while !is_done().await && world.sim.now() < until {
             world.sim.sleep(EXPIRY_TIME / 4).await;
