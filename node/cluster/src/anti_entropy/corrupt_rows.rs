@@ -8,6 +8,7 @@
 //! To *settle* a row is to have a quorum accept its newest value again under a new ballot. A replica's *ceiling* is a
 //! durable upper bound on the ballots that it has promised or accepted in a partition. A *place* is a partition with
 //! its replicas in the active layouts. A partition's *epoch* is the layout in which this node last became its replica.
+//! A *fence* is the row that records a shard's key range (`docs/design/sharding.md`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use trellis_env::boxed;
 use trellis_spec::register::{Fetch, SettleOutcome};
 use trellis_spec::row::{Address, RowKey, bucket_of};
+use trellis_spec::shard::{Fence, shard_of_row};
 use trellis_spec::stamp::Stamp;
 
 use super::{derived_rows, items, references};
@@ -141,6 +143,7 @@ async fn repair(coordinator: &Coordinator, physical_key: &[u8]) -> Result<Corrup
             .read(|| replica.versions().reset_current_row(epoch, key, above))
             .await?;
     } else if !is_restored {
+        update_fence(coordinator, &place, key).await;
         let (place, key) = coordinator.place_stored(epoch.partition, key, Spread::Majorities);
         if coordinator
             .settle(place.clone(), &key, above, Contention::Expected)
@@ -155,6 +158,28 @@ async fn repair(coordinator: &Coordinator, physical_key: &[u8]) -> Result<Corrup
         tracing::info!(key = %physical_key.escape_ascii(), "a corrupt row was repaired");
     }
     Ok(state_after)
+}
+
+/// Copies the fence of a row's shard from the other replicas, as anti-entropy repair does in a partition without
+/// corrupt rows. If this node missed a move, settling cannot replace the row, and only the new fence removes it.
+async fn update_fence(coordinator: &Coordinator, place: &Place, key: &RowKey) {
+    let Some(fence_key) = shard_of_row(key).map(Fence::key) else {
+        return;
+    };
+    let (me, absent) = (coordinator.me(), absent_nodes(coordinator));
+    let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
+    let others = place.sets.members().into_iter();
+    for node in others.filter(|node| *node != me && !absent.contains_key(node)) {
+        if let Some(fence) = coordinator.fetch_stored(place, node, &fence_key, timeout).await
+            && let Err(error) = (coordinator
+                .replica
+                .rows()
+                .copy(place.sync_context(), &fence_key, &fence))
+            .await
+        {
+            tracing::debug!(%error, "cannot store the fence of a corrupt row; it will be retried");
+        }
+    }
 }
 
 /// Requests the row from one replica after the other, until one supplies its body.

@@ -114,6 +114,30 @@ fn a_replica_that_missed_a_move_is_repaired_and_drops_the_departed_rows() {
 }
 
 #[test]
+fn a_replica_that_missed_a_merge_drops_a_corrupt_departed_row() {
+    Simulation::run(1, |simulation| async move {
+        let mut cluster = Cluster::four_nodes_with_objects(&simulation).await;
+        let source = cluster.split(&simulation, 0).await.shards()[0].id;
+        simulation.sleep(MINUTE).await;
+        let (absent, _) = cluster.shard_replicas(source)[0];
+        let other = (absent + 1) % 4;
+        cluster.nodes[absent].process.crash();
+        let store = &cluster.nodes[other].store;
+        store.merge_shards(&cluster.bucket, &key("m")).await.unwrap();
+        simulation.sleep(5 * MINUTE).await;
+        assert_eq!(store.shard_map(&cluster.bucket).await.unwrap().shards().len(), 1);
+        cluster.restart(absent, cluster.nodes[absent].durable.rows.clone());
+        let is_head_of_a = |row: &[u8]| is_in(row, HEADS, b'o') && row.ends_with(&[&source.0[..], b"a"].concat());
+        assert_eq!(cluster.corrupt_on_node(absent, is_head_of_a), 1);
+        cluster.start_sharding(absent);
+        simulation.sleep(2 * MINUTE).await;
+        assert_eq!(cluster.corrupt_rows(absent), [""; 0]);
+        cluster.assert_shard_has(source, &[]);
+        assert_eq!(cluster.get(absent, "a").await, Ok(BODY));
+    });
+}
+
+#[test]
 fn a_move_of_inline_bodies_finishes_on_slow_links() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::four_nodes_with_objects(&simulation).await;
