@@ -48,14 +48,8 @@ impl<S: Scope> PartitionSync<'_, S> {
                     SyncStep::Wait
                 }
                 SyncStep::Wait => {
-                    self.next_step(
-                        &mut protocol,
-                        &mut calls,
-                        &mut RepairRouter::default(),
-                        &mut None,
-                        timeout,
-                    )
-                    .await?
+                    self.next_step(&mut protocol, &mut calls, &mut RepairRouter::default(), timeout)
+                        .await?
                 }
                 SyncStep::Copy(gates) => {
                     self.store_gates(&gates).await?;
