@@ -17,6 +17,7 @@ use trellis_spec::replica::CopyOutcome;
 use trellis_spec::row::{Row, RowKey, gate_and_fence_keys};
 use trellis_spec::shard::RepairRouter;
 
+use super::own_page::OwnPage;
 use super::{Everything, Interrupted, Migrator, PartitionSync, Scope};
 use crate::common::amount::Amount;
 use crate::coordinator::quorum::recorded;
@@ -48,8 +49,14 @@ impl<S: Scope> PartitionSync<'_, S> {
                     SyncStep::Wait
                 }
                 SyncStep::Wait => {
-                    self.next_step(&mut protocol, &mut calls, &mut RepairRouter::default(), timeout)
-                        .await?
+                    self.next_step(
+                        &mut protocol,
+                        &mut calls,
+                        &mut RepairRouter::default(),
+                        &mut OwnPage::Delayed,
+                        timeout,
+                    )
+                    .await?
                 }
                 SyncStep::Copy(gates) => {
                     self.store_gates(&gates).await?;

@@ -16,6 +16,7 @@ pub(crate) mod blocks;
 mod entering;
 pub(crate) mod items;
 mod leave;
+mod own_page;
 pub(crate) mod rate_limiter;
 mod rows;
 mod scope;

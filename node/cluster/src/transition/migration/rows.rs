@@ -26,8 +26,9 @@ use trellis_spec::row::{Row, RowKey, bucket_of, gate_of};
 use trellis_spec::shard::RepairRouter;
 use trellis_spec::stamp::Stamp;
 
+use super::own_page::OwnPage;
 use super::sharded::redirects;
-use super::{Interrupted, PartitionSync, Scope};
+use super::{Interrupted, PartitionSync, Purpose, Scope};
 use crate::bandwidth::ReadKind;
 use crate::common::amount::Amount;
 use crate::coordinator::Contention;
@@ -54,7 +55,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         let (mut calls, mut pages) = (Calls::new(), PageSizes::default());
         let mut retries = Retries::new(self.coordinator.env.clock.monotonic());
         let (mut stamp, mut previous_key) = (Stamp::ZERO, None);
-        let mut router = RepairRouter::default();
+        let (mut router, mut own_page) = (RepairRouter::default(), OwnPage::Delayed);
         let mut step = protocol.on(SyncInput::Start);
         loop {
             self.check_view()?;
@@ -69,6 +70,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                     router.on_page();
                     calls.clear();
                     self.pace_pages(&pages).await;
+                    own_page = self.pull_own_page(round, extent, from.as_ref()).await;
                     (calls, pages) =
                         self.pull_from_all(round, extent, from.as_ref(), self.page_limit(), self.step_timeout());
                     SyncStep::Wait
@@ -106,11 +108,30 @@ impl<S: Scope> PartitionSync<'_, S> {
                     GatedRow::BucketThere => return Err(Interrupted::Gated),
                 },
                 SyncStep::Wait => {
-                    self.next_step(&mut protocol, &mut calls, &mut router, self.step_timeout())
-                        .await?
+                    self.next_step(
+                        &mut protocol,
+                        &mut calls,
+                        &mut router,
+                        &mut own_page,
+                        self.step_timeout(),
+                    )
+                    .await?
                 }
             };
         }
+    }
+
+    /// Reads this node's page for a repair, which may [count it early](OwnPage::Held).
+    async fn pull_own_page(&self, round: u32, extent: Extent, from: Option<&RowKey>) -> OwnPage {
+        if S::PURPOSE != Purpose::Repair || self.sources.is_only_source() {
+            return OwnPage::Delayed;
+        }
+        let (from, limit) = (from.cloned(), self.page_limit());
+        let (me, pull) = (self.coordinator.me(), Call::Pull { extent, from, limit });
+        let (.., CallReply::Pulled(page)) = self.call(round, me, Lane::Bulk, pull, self.step_timeout()).await else {
+            return OwnPage::Delayed;
+        };
+        OwnPage::Held(page)
     }
 
     /// Charges the pages that have arrived to the limit on background traffic.
@@ -128,6 +149,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         protocol: &mut RecordedSync<'_>,
         calls: &mut Calls,
         router: &mut RepairRouter,
+        own_page: &mut OwnPage,
         timeout: Duration,
     ) -> Result<Step, Interrupted> {
         let mut deadline = self.coordinator.env.clock.sleep(timeout);
@@ -137,7 +159,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                 biased;
                 Some((round, node, reply)) = calls.next() => match redirects(router, protocol.settling(), &reply) {
                     true => SyncStep::Again { above: Stamp::ZERO },
-                    false => self.on_reply(protocol, round, node, reply),
+                    false => self.on_reply(protocol, own_page, (round, node, reply)),
                 },
                 () = &mut straggler_timeout => {
                     straggler_timeout = self.coordinator.straggler_timer(&self.place);
@@ -152,9 +174,14 @@ impl<S: Scope> PartitionSync<'_, S> {
         }
     }
 
-    fn on_reply(&self, protocol: &mut RecordedSync<'_>, round: u32, node: NodeId, reply: CallReply) -> Step {
+    fn on_reply(&self, protocol: &mut RecordedSync<'_>, own_page: &mut OwnPage, reply: SourceReply) -> Step {
+        let (round, node, reply) = reply;
         match reply {
-            CallReply::Pulled(pulled) => protocol.on(SyncInput::Pulled(round, node, pulled)),
+            CallReply::Pulled(pulled) => {
+                let pages = own_page.on_page(self.coordinator.me(), node, pulled).into_iter();
+                let mut steps = pages.map(|(node, page)| protocol.on(SyncInput::Pulled(round, node, page)));
+                steps.find(|step| *step != SyncStep::Wait).unwrap_or(SyncStep::Wait)
+            }
             CallReply::Row { reply, .. } => {
                 self.coordinator.observe(&reply);
                 protocol.on(SyncInput::Reply(round, node, reply))

@@ -67,6 +67,8 @@ use crate::fixtures::{get, key, member, origin};
 
 /// Objects above this size are one block each.
 const INLINE_MAX_BYTES: usize = 64 << 10;
+/// The repair interval of tests that run without routine repairs. All other tests get one minute.
+const RARE_REPAIRS_MS: u64 = 86_400_000;
 
 /// The workers that remove or move objects, uploads, blocks, events and replicas. A test that needs one starts it.
 const STARTED_BY_TESTS: [&str; 6] = ["collector", "events", "uploads", "lifecycle", "sharding", "healing"];
@@ -246,7 +248,10 @@ impl Cluster {
             members: members.clone(),
             limits: Limits {
                 inline_max_bytes: INLINE_MAX_BYTES,
-                repair_pause_ms: 60_000,
+                repair_pause_ms: match limits.repair_pause_ms {
+                    RARE_REPAIRS_MS => RARE_REPAIRS_MS,
+                    _ => 60_000,
+                },
                 ..limits
             },
             starts_all_workers: false,

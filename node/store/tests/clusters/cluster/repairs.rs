@@ -259,6 +259,27 @@ fn repair_of_lost_rows_pulls_only_the_differing_leaves() {
 }
 
 #[test]
+fn repair_settles_a_value_that_only_one_replica_has() {
+    Simulation::run(25, |simulation| async move {
+        let cluster = Cluster::three_nodes(&simulation).await;
+        cluster.put(0, "object", &Bytes::from_static(b"body")).await.unwrap();
+        simulation.sleep(REPAIR_ROUND).await;
+        let row = cluster.object_rows(0).remove(0);
+        for node in 1..3 {
+            let cells = cluster.nodes[node].coordinator.replica.cells();
+            let mut rows = cells.lock(row.epoch.partition);
+            rows.purge(row.epoch, &[&row.key], Stamp::ZERO).unwrap();
+        }
+        cluster.compare_everywhere();
+        simulation.sleep(REPAIR_ROUND).await;
+        let tree = cluster.digest_tree(0, row.epoch.partition).await;
+        for node in 1..3 {
+            assert_eq!(cluster.digest_tree(node, row.epoch.partition).await.root(), tree.root());
+        }
+    });
+}
+
+#[test]
 fn scrub_detects_rows_that_are_missing_from_disk_but_not_from_the_tree() {
     Simulation::run(29, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;

@@ -22,7 +22,7 @@ use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId, Reply, Reques
 use trellis_spec::row::{Row, RowKey, gate_of, is_purgeable};
 use trellis_spec::stamp::Stamp;
 
-use super::{Cluster, Simulation};
+use super::{Cluster, Limits, RARE_REPAIRS_MS, Simulation};
 
 /// The age at which tombstones are purged in these tests.
 const AGE: Duration = Duration::from_secs(60);
@@ -236,14 +236,20 @@ fn tombstone_is_purged_although_a_replica_missed_the_put_and_the_delete() {
 #[test]
 fn tombstone_is_not_purged_while_one_replica_holds_a_newer_value() {
     Simulation::run(37, |simulation| async move {
-        let cluster = Cluster::start_purging(&simulation, 3, 3, AGE).await;
+        // A routine repair would settle the newer value before the purge finds it.
+        let limits = Limits {
+            tombstone_age_s: AGE.as_secs(),
+            repair_pause_ms: RARE_REPAIRS_MS,
+            ..Limits::default()
+        };
+        let cluster = Cluster::start_with_limits(&simulation, 3, 3, limits).await;
         let body = Bytes::from_static(b"body");
         cluster.put(0, "object", &body).await.unwrap();
         let object = cluster.object_rows(0).remove(0);
         cluster.delete(0, "object").await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
         let tombstone = cluster.object_rows(0).remove(0).cell.ballot();
-        // Both writes are then too old for anti-entropy repair, but the tombstone has not been purged yet.
+        // The tombstone has not been purged yet.
         simulation.sleep(AGE * 3 / 4).await;
         let newer = Stamp::new(tombstone.time + 1, 1);
         let unacknowledged = Request::Write(object.cell.accepted.clone().unwrap().with_ballot(newer));
