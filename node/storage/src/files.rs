@@ -6,7 +6,6 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -18,12 +17,11 @@ use rustix::fs::{
 };
 use rustix::io::{Errno, pread};
 
-use trellis_env::closing::BackgroundClose;
 use trellis_env::ownership::{inherit_dir_owner, inherit_owner};
 
 use crate::direct::DirectWriter;
 use crate::fault::{StorageFault, sync_failed};
-use crate::residency::Residency;
+use crate::residency::{MappedFile, Residency};
 
 /// What a file is opened for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,8 +128,8 @@ pub(crate) trait FileHandle: Send + Sync {
     fn read_cached(&self, _offset: u64, _data: &mut [u8]) -> bool {
         false
     }
-    /// The file descriptor, if this is a real file.
-    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+    /// The underlying file, if this is a real one.
+    fn mapped(&self) -> Option<&MappedFile> {
         None
     }
     /// Whether the file has been unlinked, or its state is unknown. This does not wait for the disk.
@@ -329,14 +327,14 @@ impl Files for ReadOnlyFiles {
 }
 
 pub(crate) struct RealFile {
-    file: BackgroundClose,
+    file: MappedFile,
     residency: Residency,
 }
 
 impl RealFile {
     pub(crate) fn new(file: File) -> Self {
         RealFile {
-            file: file.into(),
+            file: MappedFile::new(file),
             residency: Residency::default(),
         }
     }
@@ -347,7 +345,7 @@ impl FileHandle for RealFile {
         let mut data = Vec::with_capacity(bytes);
         while data.len() < bytes {
             let at = offset + data.len() as u64;
-            match pread(&self.file, spare_capacity(&mut data), at) {
+            match pread(&*self.file, spare_capacity(&mut data), at) {
                 Ok(0) => break,
                 Ok(_) | Err(Errno::INTR) => {}
                 Err(error) => return Err(error.into()),
@@ -360,15 +358,15 @@ impl FileHandle for RealFile {
     }
 
     fn read_cached(&self, offset: u64, data: &mut [u8]) -> bool {
-        self.residency.read(self.file.as_fd(), offset, data)
+        self.residency.read(&self.file, offset, data)
     }
 
-    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.file.as_fd())
+    fn mapped(&self) -> Option<&MappedFile> {
+        Some(&self.file)
     }
 
     fn is_removed(&self) -> bool {
-        !fstat(&self.file).is_ok_and(|status| status.st_nlink > 0)
+        !fstat(&*self.file).is_ok_and(|status| status.st_nlink > 0)
     }
 
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
@@ -387,7 +385,7 @@ impl FileHandle for RealFile {
     }
 
     fn reserve(&self, bytes: u64) -> io::Result<()> {
-        match fallocate(&self.file, FallocateFlags::empty(), 0, bytes) {
+        match fallocate(&*self.file, FallocateFlags::empty(), 0, bytes) {
             // Some file systems cannot preallocate. The file then grows with every write.
             Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
             Err(error) => Err(error.into()),
@@ -397,7 +395,7 @@ impl FileHandle for RealFile {
     fn overwrites_in_place(&self) -> bool {
         // The types that statfs(2) reports for Btrfs, ZFS, bcachefs and F2FS.
         const COPY_ON_WRITE: [u32; 4] = [0x9123_683E, 0x2FC1_2FC1, 0xCA45_1A4E, 0xF2F5_2010];
-        !rustix::fs::fstatfs(&self.file).is_ok_and(|status| COPY_ON_WRITE.contains(&(status.f_type as u32)))
+        !rustix::fs::fstatfs(&*self.file).is_ok_and(|status| COPY_ON_WRITE.contains(&(status.f_type as u32)))
     }
 
     fn truncate(&self, bytes: u64) -> io::Result<()> {
@@ -414,7 +412,7 @@ impl FileHandle for RealFile {
 
     fn checksums(&self) -> io::Result<Option<Vec<u8>>> {
         let mut checksums = Vec::with_capacity(CHECKSUMS_MAX_BYTES);
-        match fgetxattr(&self.file, CHECKSUMS_ATTRIBUTE, spare_capacity(&mut checksums)) {
+        match fgetxattr(&*self.file, CHECKSUMS_ATTRIBUTE, spare_capacity(&mut checksums)) {
             Ok(_) => Ok(Some(checksums)),
             Err(Errno::NODATA | Errno::OPNOTSUPP | Errno::RANGE) => Ok(None),
             Err(error) => Err(error.into()),
@@ -423,7 +421,7 @@ impl FileHandle for RealFile {
 
     fn set_checksums(&self, checksums: &[u8]) -> io::Result<()> {
         Ok(fsetxattr(
-            &self.file,
+            &*self.file,
             CHECKSUMS_ATTRIBUTE,
             checksums,
             XattrFlags::empty(),

@@ -2,26 +2,34 @@
 //!
 //! `RWF_NOWAIT` alone is not enough. Linux can start to read the pages that such a call does not find, which blocks if
 //! the device's queue is full or the file's extents are not in memory. mincore(2) reports the resident pages without
-//! any I/O, so it is called first.
+//! any I/O, so it is called immediately before every read.
 //!
 //! The first read of a resident page can still start readahead of the pages after it. A page is therefore read only if
-//! this process has used it before, or if the rest of the file is resident too.
+//! this process has used it before, or if the rest of the file is resident too. That requires a periodic check of
+//! the whole file.
 
-use std::io::IoSliceMut;
-use std::ops::Range;
-use std::os::fd::BorrowedFd;
+use std::fs::File;
+use std::io::{self, IoSliceMut};
+use std::ops::{Deref, Range};
+use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
+use rustix::fs::fstat;
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::param::page_size;
 use rustix::time::{ClockId, clock_gettime};
+use trellis_env::closing::BackgroundClose;
+use trellis_mincore::Mapping;
 
-/// The limits of the time for which a result of mincore is reused. The call takes about 5 µs per MiB, so the time grows
-/// with the size of the file.
+/// The limits of the time between two checks of a whole file. A check takes about 5 µs per MiB, so the time grows with
+/// the size of the file.
 const LIFETIME_MIN_MS: usize = 250;
-pub(crate) const LIFETIME_MAX_MS: usize = 1000;
+const LIFETIME_MAX_MS: usize = 1000;
 const PAGES_PER_LIFETIME_MS: usize = 8;
+
+/// The size of the smallest mapping. A mapping is doubled when its file outgrows it.
+const MAPPED_PAGES_MIN: usize = 1024;
 
 const WORD_BITS: usize = u64::BITS as usize;
 
@@ -40,6 +48,13 @@ static HAS_MINCORE: LazyLock<AtomicBool> = LazyLock::new(|| {
     AtomicBool::new(!is_fatal)
 });
 
+/// An open file whose pages can be looked up in the page cache.
+pub(crate) struct MappedFile {
+    // The mapping is dropped first. Otherwise it could be the last reference to a removed file, which frees its space.
+    mapping: Mutex<Option<Mapping>>,
+    file: BackgroundClose,
+}
+
 /// The pages of one file that can be read without disk I/O.
 #[derive(Default)]
 pub(crate) struct Residency(Mutex<Pages>);
@@ -50,8 +65,59 @@ struct Pages {
     used: Vec<u64>,
     /// The first page from which the rest of the file is resident.
     tail_start: usize,
-    /// The monotonic time at which mincore has to be called again.
+    /// The monotonic time at which the whole file has to be checked again.
     expires_at_ms: u64,
+}
+
+impl MappedFile {
+    pub(crate) fn new(file: File) -> Self {
+        MappedFile {
+            mapping: Mutex::default(),
+            file: file.into(),
+        }
+    }
+
+    /// Whether each page of the file is in the page cache. The result is empty if that cannot be determined.
+    pub(crate) fn resident_pages(&self) -> Vec<bool> {
+        let bytes = fstat(&self.file).map_or(0, |status| usize::try_from(status.st_size).unwrap_or(0));
+        self.look_up(pages_of(0, bytes))
+    }
+
+    /// Whether one of these pages is known not to be in the page cache.
+    fn has_absent_page(&self, pages: Range<usize>) -> bool {
+        self.look_up(pages).contains(&false)
+    }
+
+    fn look_up(&self, pages: Range<usize>) -> Vec<bool> {
+        if !HAS_MINCORE.load(Ordering::Relaxed) {
+            return Vec::new();
+        }
+        self.call_mincore(pages).unwrap_or_else(|error| {
+            let errno = Errno::from_io_error(&error);
+            let is_forbidden = matches!(errno, Some(Errno::PERM | Errno::ACCESS | Errno::NOSYS));
+            if is_forbidden && HAS_MINCORE.swap(false, Ordering::Relaxed) {
+                tracing::warn!(%error, "mincore is unavailable, which slows cached reads; allow it in the node's sandbox");
+            }
+            Vec::new()
+        })
+    }
+
+    fn call_mincore(&self, pages: Range<usize>) -> io::Result<Vec<bool>> {
+        let mut slot = self.mapping.lock().unwrap_or_else(PoisonError::into_inner);
+        let mapping = match slot.take() {
+            Some(mapping) if mapping.pages() >= pages.end => mapping,
+            Some(_) | None => Mapping::new(self.file.as_fd(), pages.end.next_power_of_two().max(MAPPED_PAGES_MIN))?,
+        };
+        slot.insert(mapping).resident(pages)
+    }
+}
+
+impl Deref for MappedFile {
+    type Target = File;
+
+    fn deref(&self) -> &File {
+        &self.file
+    }
 }
 
 impl Residency {
@@ -61,22 +127,22 @@ impl Residency {
     }
 
     /// Whether a range of `file` can be read without disk I/O.
-    pub(crate) fn contains(&self, file: BorrowedFd<'_>, offset: u64, bytes: usize) -> bool {
-        self.contains_at(monotonic_ms(), file, offset, bytes)
+    pub(crate) fn contains(&self, file: &MappedFile, offset: u64, bytes: usize) -> bool {
+        let pages = pages_of(offset, bytes);
+        self.avoids_readahead(file, pages.clone()) && !file.has_absent_page(pages)
     }
 
-    /// Like [`Self::contains`], at a given monotonic time.
-    pub(crate) fn contains_at(&self, now_ms: u64, file: BorrowedFd<'_>, offset: u64, bytes: usize) -> bool {
-        let mut pages = self.pages();
+    fn avoids_readahead(&self, file: &MappedFile, mut range: Range<usize>) -> bool {
+        let (mut pages, now_ms) = (self.pages(), monotonic_ms());
         if now_ms >= pages.expires_at_ms {
-            pages.refresh(&resident_pages(file), now_ms);
+            pages.refresh(&file.resident_pages(), now_ms);
         }
-        pages_of(offset, bytes).all(|page| page >= pages.tail_start || pages.is_used(page))
+        range.all(|page| page >= pages.tail_start || pages.is_used(page))
     }
 
     /// Fills `data` from the page cache at `offset`. Returns `false` if that might need disk I/O.
     #[expect(clippy::disallowed_methods, reason = "the pages are known to be resident")]
-    pub(crate) fn read(&self, file: BorrowedFd<'_>, offset: u64, data: &mut [u8]) -> bool {
+    pub(crate) fn read(&self, file: &MappedFile, offset: u64, data: &mut [u8]) -> bool {
         if !self.contains(file, offset, data.len()) {
             return false;
         }
@@ -84,7 +150,7 @@ impl Residency {
         while filled < data.len() {
             let rest = &mut [IoSliceMut::new(&mut data[filled..])];
             // A page may have been evicted since mincore reported it.
-            match preadv2(file, rest, offset + filled as u64, ReadWriteFlags::NOWAIT) {
+            match preadv2(&file.file, rest, offset + filled as u64, ReadWriteFlags::NOWAIT) {
                 Ok(0) | Err(_) => return false,
                 Ok(bytes) => filled += bytes,
             }
@@ -138,24 +204,9 @@ fn pages_of(offset: u64, bytes: usize) -> Range<usize> {
 }
 
 /// The real monotonic time. A simulation has no real files, so it never calls this.
-pub(crate) fn monotonic_ms() -> u64 {
+fn monotonic_ms() -> u64 {
     let time = clock_gettime(ClockId::Monotonic);
     time.tv_sec as u64 * 1000 + time.tv_nsec as u64 / 1_000_000
-}
-
-/// Whether each page of the file is in the page cache. The result is empty if that cannot be determined.
-pub(crate) fn resident_pages(file: BorrowedFd<'_>) -> Vec<bool> {
-    if !HAS_MINCORE.load(Ordering::Relaxed) {
-        return Vec::new();
-    }
-    mincore::mincore_wrapper(file).unwrap_or_else(|error| {
-        let errno = Errno::from_raw_os_error(error.raw_os_error());
-        // The library leaks its mapping of the file each time a sandbox rejects the call.
-        if matches!(errno, Errno::PERM | Errno::ACCESS | Errno::NOSYS) && HAS_MINCORE.swap(false, Ordering::Relaxed) {
-            tracing::warn!(%error, "mincore is unavailable, which slows cached reads; allow it in the node's sandbox");
-        }
-        Vec::new()
-    })
 }
 
 /// Whether calling mincore may kill the process. systemd does that by default for a call outside a unit's filter, and

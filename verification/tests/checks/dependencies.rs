@@ -36,7 +36,7 @@ struct Rule {
     forbidden: &'static [&'static str],
 }
 
-const RULES: [Rule; 17] = [
+const RULES: [Rule; 18] = [
     Rule {
         package: "trellis-spec",
         internal: &[],
@@ -67,7 +67,7 @@ const RULES: [Rule; 17] = [
     },
     Rule {
         package: "trellis-storage",
-        internal: &["trellis-spec", "trellis-env"],
+        internal: &["trellis-spec", "trellis-env", "trellis-mincore"],
         test_only: &["trellis-strategies"],
         external_only: None,
         forbidden: &["stateright"],
@@ -167,6 +167,13 @@ const RULES: [Rule; 17] = [
         forbidden: &[],
     },
     Rule {
+        package: "trellis-mincore",
+        internal: &[],
+        test_only: &[],
+        external_only: Some(&["libc", "memmap2", "rustix"]),
+        forbidden: &[],
+    },
+    Rule {
         package: "trellis-commit",
         internal: &[],
         test_only: &[],
@@ -196,7 +203,7 @@ const RULES: [Rule; 17] = [
     Rule {
         package: "trellis-verification",
         internal: &["trellis-spec", "trellis-model", "trellis-s3api", "trellis-node"],
-        test_only: &["trellis-env", "trellis-link", "trellis-strategies"],
+        test_only: &["trellis-env", "trellis-link", "trellis-mincore", "trellis-strategies"],
         external_only: None,
         forbidden: &[],
     },

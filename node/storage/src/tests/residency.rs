@@ -11,6 +11,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustix::fs::{Advice, fadvise};
+use rustix::param::page_size;
+use trellis_mincore::Mapping;
 
 use crate::Block;
 use crate::blocks::directory::{BlockDir, CHUNK_BYTES};
@@ -18,7 +20,7 @@ use crate::blocks::packing::Packing;
 use crate::cold::{self, Access, Attempts};
 use crate::disks::rooted::RootedFiles;
 use crate::files::{FileHandle, Files, OpenFor, RealFiles};
-use crate::residency::{LIFETIME_MAX_MS, Residency, may_be_fatal, monotonic_ms, resident_pages};
+use crate::residency::{MappedFile, may_be_fatal};
 
 const FILE_BYTES: usize = 1 << 20;
 
@@ -42,7 +44,7 @@ fn evict(path: &Path) -> bool {
     let file = File::open(path).unwrap();
     file.sync_all().unwrap();
     fadvise(&file, 0, None, Advice::DontNeed).unwrap();
-    let pages = resident_pages(file.as_fd());
+    let pages = MappedFile::new(file).resident_pages();
     !pages.is_empty() && !pages.contains(&true) && read_calls().is_some()
 }
 
@@ -98,19 +100,38 @@ fn a_download_does_not_read_an_evicted_block() {
 }
 
 #[test]
-fn an_eviction_is_noticed_when_the_result_of_mincore_expires() {
+fn an_eviction_is_noticed_by_the_next_read() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("rows");
     fs::write(&path, vec![7; FILE_BYTES]).unwrap();
-    let (file, residency, now_ms) = (File::open(&path).unwrap(), Residency::default(), monotonic_ms());
-    residency.record_use(0, FILE_BYTES);
-    if !residency.contains_at(now_ms, file.as_fd(), 0, FILE_BYTES) || !evict(&path) {
+    let file = RealFiles.open(&path, OpenFor::Read).unwrap();
+    file.read_at(0, FILE_BYTES).unwrap();
+    if attempt(&file, 0).is_none() || !evict(&path) {
         return;
     }
-    assert!(residency.contains_at(now_ms + 1, file.as_fd(), 0, FILE_BYTES));
-    for offset in [0, 500_000, FILE_BYTES as u64 - 1] {
-        assert!(!residency.contains_at(now_ms + LIFETIME_MAX_MS as u64, file.as_fd(), offset, 1));
+    for offset in [0, 500_000, FILE_BYTES as u64 - 100] {
+        assert_misses_without_reading(|| attempt(&file, offset));
     }
+}
+
+#[test]
+fn pages_are_found_after_a_file_outgrows_its_mapping() {
+    let writer = tempfile::tempfile().unwrap();
+    let file = MappedFile::new(writer.try_clone().unwrap());
+    for page in [0, 5000] {
+        writer.write_all_at(&[7], (page * page_size()) as u64).unwrap();
+        let resident = file.resident_pages();
+        assert_eq!((resident.len(), resident[page]), (page + 1, true));
+    }
+}
+
+#[test]
+fn a_query_outside_the_mapping_is_rejected() {
+    let file = tempfile::tempfile().unwrap();
+    let mapping = Mapping::new(file.as_fd(), 4).unwrap();
+    assert_eq!(mapping.resident(1..4).unwrap(), [false; 3]);
+    assert!(mapping.resident(1..5).is_err());
+    assert!(Mapping::new(file.as_fd(), usize::MAX).is_err());
 }
 
 #[test]

@@ -45,10 +45,10 @@ impl BlockDir {
         }
         let known = self.checksums.get(name)?;
         let file = self.files.open_cached(&self.path(name, Form::Raw))?;
-        let (descriptor, start) = (file.descriptor()?, within.start as u64);
+        let (mapped, start) = (file.mapped()?, within.start as u64);
         // Reading one byte shows whether the file system supports cache-only reads.
-        let is_cached = known.residency.contains(descriptor, start, within.len())
-            && known.residency.read(descriptor, start, &mut [0]);
+        let is_cached =
+            known.residency.contains(mapped, start, within.len()) && known.residency.read(mapped, start, &mut [0]);
         if !is_cached {
             return None;
         }
@@ -87,7 +87,7 @@ impl CachedBlock {
         let stored_checksums = self.known.checksums.get(first_chunk * CHECKSUM_BYTES..)?;
         let mut buffer = self.buffers.take(to.checked_sub(from)?);
         let data = &mut buffer.bytes[..buffer.length];
-        let is_valid = self.known.residency.read(self.file.descriptor()?, from as u64, data)
+        let is_valid = self.known.residency.read(self.file.mapped()?, from as u64, data)
             && stored_checksums.starts_with(&checksums(data));
         is_valid.then(|| Bytes::from_owner(buffer).slice(within.start - from..within.end - from))
     }
