@@ -4,6 +4,7 @@
 //! [date](trellis_spec::date) that they trust.
 
 mod single_node;
+mod skew;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
