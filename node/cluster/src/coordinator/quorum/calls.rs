@@ -1,7 +1,8 @@
 //! Calls from this node to any replica, including its own.
 //!
 //! Calls also reconcile views. If the peer does not know the layout of a request, this node sends the layout and
-//! retries. If the peer is ahead, it rejects the request, and this node catches up before it returns the rejection.
+//! retries, for at most the request deadline. If the peer is ahead, it rejects the request, and this node catches up
+//! before it returns the rejection.
 //!
 //! A *view* is the range of layout versions that are active for a partition. A *lane* is one of the two connections to
 //! a peer: control for small messages, and bulk for data.
@@ -123,15 +124,22 @@ impl Calls {
             if calls.layouts().durable().await.is_err() {
                 return (CallReply::Failed, Bytes::new());
             }
+            let mut deferred_at = None;
             loop {
                 let received = calls.send(node, lane, &message, holding.as_deref()).await;
                 match &received.0 {
                     CallReply::Refused(Refusal::NeedLayout(version)) => {
                         calls.deferred.add(node, lane, message.size_bytes());
-                        let peer_newest = calls.exchange(node).await;
-                        if peer_newest.is_none_or(|newest| newest < *version) {
-                            calls.env.clock.sleep(calls.resend_delay).await;
+                        let since = *deferred_at.get_or_insert_with(|| calls.env.clock.monotonic());
+                        if calls.exchange(node).await.is_some_and(|newest| newest >= *version) {
+                            continue;
                         }
+                        // A peer with a full disk cannot store the layout. A caller that waits while data is moving
+                        // would take these exchanges for progress, and never time out.
+                        if calls.env.clock.monotonic() >= since + calls.deadline {
+                            return (CallReply::Failed, Bytes::new());
+                        }
+                        calls.env.clock.sleep(calls.resend_delay).await;
                     }
                     CallReply::Refused(Refusal::Entering) => {
                         calls.deferred.add(node, lane, message.size_bytes());

@@ -72,7 +72,7 @@ impl Cluster {
     }
 
     /// Sends a request for a row to one node, under the current layouts.
-    pub(super) async fn send_row_request(
+    pub(crate) async fn send_row_request(
         &self,
         from: usize,
         to: usize,

@@ -6,6 +6,7 @@
 
 mod bandwidth;
 mod forces;
+mod full_disk;
 mod grace;
 mod left_out;
 mod losses;
