@@ -31,6 +31,7 @@ mod restore;
 mod round_trips;
 mod search;
 mod shards;
+mod version_skips;
 mod versions;
 
 use std::sync::Arc;
