@@ -5,8 +5,9 @@ use std::process::Command;
 
 use trellis_verification::simulation::{Counters, Run, Sabotage, Setup, run};
 
-/// The number of seeds for each cluster size.
-const SEEDS: u64 = 6;
+/// The least number of seeds for each cluster size, by default and with `DEEP_TESTS`.
+const SEEDS: u64 = 2;
+const DEEP_SEEDS: u64 = 6;
 /// The number of seeds within which a bug must be detected, and every event must occur.
 const DETECTION_SEEDS_MAX: u64 = 60;
 /// What the runs must cover.
@@ -32,7 +33,8 @@ fn assert_good(run: &Run) {
 fn correct_clusters_pass_storms() {
     let counters = Counters::default();
     let missing = || EVENTS.iter().find(|event| counters.get(event) == 0);
-    for seed in (1..=DETECTION_SEEDS_MAX).take_while(|seed| *seed <= SEEDS || missing().is_some()) {
+    let seeds = std::env::var_os("DEEP_TESTS").map_or(SEEDS, |_| DEEP_SEEDS);
+    for seed in (1..=DETECTION_SEEDS_MAX).take_while(|seed| *seed <= seeds || missing().is_some()) {
         for nodes in [3, 4, 5] {
             let run = run(Setup::storm(seed, nodes));
             assert_good(&run);
