@@ -723,6 +723,8 @@ flaws! {
     SkipPassesNullVersion,
     /// A listing that skips deleted versions stops at a key whose current row holds a version.
     SkipIgnoresCurrentRows,
+    /// A listing returns to the newest version of a key if a version was created above those that it skipped.
+    SkipMissesNewVersion,
     /// A replica rejects a request whose newest layout has the same version as its own, but different content.
     OtherLayoutServed,
     /// A replica of a shard adopts the purge watermark in a request's header.

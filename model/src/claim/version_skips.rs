@@ -10,12 +10,17 @@ pub(super) fn claim() -> Claim {
     let mutant = |flaw| Mutant::rule(flaw, size(None));
     Claim {
         name: "version-skips",
-        sentence: "A listing that skips deleted versions passes no version, and no key whose current row holds one.",
+        sentence: "A listing that skips deleted versions passes no version and no key whose current row holds one, \
+                   and begins each key with its current version.",
         source: "own",
-        sizes: vec![size(Some(392))],
-        mutants: [Flaw::SkipPassesNullVersion, Flaw::SkipIgnoresCurrentRows]
-            .map(mutant)
-            .into(),
+        sizes: vec![size(Some(3_276))],
+        mutants: [
+            Flaw::SkipPassesNullVersion,
+            Flaw::SkipIgnoresCurrentRows,
+            Flaw::SkipMissesNewVersion,
+        ]
+        .map(mutant)
+        .into(),
     }
 }
 

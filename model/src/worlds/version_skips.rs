@@ -2,8 +2,8 @@
 //!
 //! The rows are those on which a majority agrees; C11 checks how replicas establish a run of tombstones. Each key can
 //! have two stamped versions, and a null version that is older than both or between them. A key's *current row* holds a
-//! copy of its current version. A deletion leaves that row unchanged until a later step *reconciles* the key. See
-//! [`trellis_spec::version::skip`].
+//! copy of its current version. A deletion leaves that row unchanged until a later step *reconciles* the key. Clients
+//! can write between the skip and the page that follows it. See [`trellis_spec::version::skip`].
 
 use std::collections::BTreeSet;
 
@@ -33,8 +33,19 @@ pub struct SkipWorld {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct State {
     keys: Vec<Key>,
-    /// What a listing has skipped.
-    skipped: Option<Skipped>,
+    listing: Listing,
+}
+
+/// The progress of the listing.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Listing {
+    NotStarted,
+    /// It has skipped only tombstones, and reads a page at `end` next.
+    Skipped {
+        start: Position,
+        end: Position,
+    },
+    Finished(Outcome),
 }
 
 /// The live rows of a key.
@@ -46,10 +57,13 @@ struct Key {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Skipped {
-    OnlyTombstones,
-    Version,
-    CurrentRow,
+enum Outcome {
+    Correct,
+    CorrectAfterRestart,
+    SkippedVersion,
+    SkippedCurrentRow,
+    NoLatestVersion,
+    RepeatedVersion,
 }
 
 /// One step. Keys are identified by their index, and versions by the time of their stamp.
@@ -63,6 +77,8 @@ pub enum Action {
     Reconcile(u8),
     /// A listing skips from the first key's versions below this one, or else from its newest version.
     Skip(Option<u64>),
+    /// The listing reads the page after the skipped rows.
+    ReadPage,
 }
 
 impl SkipWorld {
@@ -78,7 +94,7 @@ fn stamp(time: u64) -> Stamp {
 }
 
 impl State {
-    fn skip(&self, below: Option<u64>) -> Skipped {
+    fn skip(&self, below: Option<u64>) -> Listing {
         let keys = || (0_u8..).zip(&self.keys);
         let follows_start = |index: u8, time: u64| index > 0 || below.is_none_or(|below| time < below);
         let first_key = |has_row: fn(&Key) -> bool| keys().find(|(_, key)| has_row(key)).map(|(index, _)| vec![index]);
@@ -92,7 +108,8 @@ impl State {
             currents: first_key(|key| key.has_current_version),
         };
         let (key, below) = (vec![0], below.map(stamp));
-        let end = runs.resume::<MutantRules>(&Position { key, below }, self.keys[0].null.map(stamp));
+        let start = Position { key, below };
+        let end = runs.resume::<MutantRules>(&start, self.keys[0].null.map(stamp));
 
         let is_passed = |index: u8| end.as_ref().is_none_or(|end| index < end.key[0]);
         let precedes_end = |index: u8, time: u64| {
@@ -104,12 +121,37 @@ impl State {
             times.any(|time| follows_start(index, time) && precedes_end(index, time))
         };
         if keys().any(misses_version) {
-            Skipped::Version
+            Listing::Finished(Outcome::SkippedVersion)
         } else if keys().any(|(index, key)| key.has_current_version && is_passed(index)) {
-            Skipped::CurrentRow
+            Listing::Finished(Outcome::SkippedCurrentRow)
         } else {
-            Skipped::OnlyTombstones
+            // A node skips from the end of a page, which `Position::at` never places below the time zero.
+            let end = end.filter(|_| start.below != Some(Stamp::ZERO));
+            end.map_or(Listing::Finished(Outcome::Correct), |end| Listing::Skipped {
+                start,
+                end,
+            })
         }
+    }
+
+    /// Lists the versions of the key at which a skip ended.
+    fn read_page(&self, start: &Position, end: &Position) -> Outcome {
+        let key = &self.keys[usize::from(end.key[0])];
+        let versions = || key.stamped.iter().copied().chain(key.null).map(stamp);
+        let current = versions().max();
+        let restarts = end.requires_restart::<MutantRules>(start, current);
+        let is_listed = |version: &Stamp| restarts || end.below.is_none_or(|below| *version < below);
+        let newest_listed = versions().filter(is_listed).max();
+        match start.below.filter(|_| start.key == end.key) {
+            Some(marker) if newest_listed >= Some(marker) => Outcome::RepeatedVersion,
+            None if newest_listed.is_some() && newest_listed != current => Outcome::NoLatestVersion,
+            Some(_) | None if restarts => Outcome::CorrectAfterRestart,
+            Some(_) | None => Outcome::Correct,
+        }
+    }
+
+    fn ends_with(&self, outcome: Outcome) -> bool {
+        self.listing == Listing::Finished(outcome)
     }
 }
 
@@ -118,17 +160,18 @@ impl Model for SkipWorld {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let (keys, skipped) = (vec![Key::default(); self.keys.into()], None);
-        vec![State { keys, skipped }]
+        let (keys, listing) = (vec![Key::default(); self.keys.into()], Listing::NotStarted);
+        vec![State { keys, listing }]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        if state.skipped.is_some() {
-            return;
+        let times = STAMPED.into_iter().chain(NULL);
+        match state.listing {
+            Listing::NotStarted => actions.extend(times.clone().map(Some).chain([None]).map(Action::Skip)),
+            Listing::Skipped { .. } => actions.push(Action::ReadPage),
+            Listing::Finished(_) => return,
         }
-        actions.push(Action::Skip(None));
-        for time in STAMPED.into_iter().chain(NULL) {
-            actions.push(Action::Skip(Some(time)));
+        for time in times {
             actions.extend((0..self.keys).flat_map(|key| [Action::Put(key, time), Action::Delete(key, time)]));
         }
         actions.extend((0..self.keys).map(Action::Reconcile));
@@ -155,7 +198,13 @@ impl Model for SkipWorld {
                 let key = &mut next.keys[usize::from(index)];
                 key.has_current_version = key.null.is_some() || !key.stamped.is_empty();
             }
-            Action::Skip(below) => next.skipped = Some(last.skip(below)),
+            Action::Skip(below) => next.listing = last.skip(below),
+            Action::ReadPage => {
+                let Listing::Skipped { start, end } = &last.listing else {
+                    return None;
+                };
+                next.listing = Listing::Finished(last.read_page(start, end));
+            }
         }
         (next != *last).then_some(next)
     }
@@ -163,12 +212,21 @@ impl Model for SkipWorld {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always("no version is skipped", |_, state: &State| {
-                state.skipped != Some(Skipped::Version)
+                !state.ends_with(Outcome::SkippedVersion)
             }),
             Property::always("no current row that holds a version is skipped", |_, state: &State| {
-                state.skipped != Some(Skipped::CurrentRow)
+                !state.ends_with(Outcome::SkippedCurrentRow)
             }),
-            Property::sometimes("a listing skips", |_, state: &State| state.skipped.is_some()),
+            Property::always("the first entry of a key is its current version", |_, state: &State| {
+                !state.ends_with(Outcome::NoLatestVersion)
+            }),
+            Property::always("no version of an earlier page is listed", |_, state: &State| {
+                !state.ends_with(Outcome::RepeatedVersion)
+            }),
+            Property::sometimes("a listing skips", |_, state: &State| state.ends_with(Outcome::Correct)),
+            Property::sometimes("a listing reads a key again", |_, state: &State| {
+                state.ends_with(Outcome::CorrectAfterRestart)
+            }),
         ]
     }
 }
@@ -181,12 +239,17 @@ impl Narrated for SkipWorld {
                 .with_facts(key.null.map(|time| format!("null version at {time}")))
                 .with_facts(key.has_current_version.then_some("the current row holds a version"))
         };
-        let skipped = state.skipped.map(|skipped| match skipped {
-            Skipped::OnlyTombstones => "has skipped only tombstones",
-            Skipped::Version => "has skipped a version",
-            Skipped::CurrentRow => "has skipped a current row",
-        });
-        let client = Lifeline::new(Party::client(0), "client").with_facts(skipped);
+        let progress = match state.listing {
+            Listing::NotStarted => None,
+            Listing::Skipped { .. } => Some("has skipped only tombstones"),
+            Listing::Finished(Outcome::Correct) => Some("has a correct page"),
+            Listing::Finished(Outcome::CorrectAfterRestart) => Some("has a correct page after reading a key again"),
+            Listing::Finished(Outcome::SkippedVersion) => Some("has skipped a version"),
+            Listing::Finished(Outcome::SkippedCurrentRow) => Some("has skipped a current row"),
+            Listing::Finished(Outcome::NoLatestVersion) => Some("has listed a key without its latest version"),
+            Listing::Finished(Outcome::RepeatedVersion) => Some("has listed a version of an earlier page"),
+        };
+        let client = Lifeline::new(Party::client(0), "client").with_facts(progress);
         [client]
             .into_iter()
             .chain(state.keys.iter().enumerate().map(key))
@@ -200,6 +263,7 @@ impl Narrated for SkipWorld {
             Action::Reconcile(key) => (key, "reconcile".to_owned()),
             Action::Skip(Some(time)) => (0, format!("skip below {time}")),
             Action::Skip(None) => (0, "skip from the newest version".to_owned()),
+            Action::ReadPage => (0, "read the next page".to_owned()),
         };
         vec![Party::client(0).sends(Party::node(key.into()), request)]
     }

@@ -35,6 +35,17 @@ impl Position {
         let below = Some(successor(stamp));
         Position { key, below }
     }
+
+    /// Whether a listing that has skipped from `start` to this position must read the key again from its newest
+    /// version. `current` is the stamp of the key's current version in the page that was read here.
+    ///
+    /// Otherwise, after a write that follows the skip, no entry of the key would be marked as the latest. A key that the
+    /// client's previous page began is not read again, because that would repeat entries.
+    pub fn requires_restart<R: Rules>(&self, start: &Position, current: Option<Stamp>) -> bool {
+        let is_continued = start.key == self.key && start.below.is_some();
+        let omits_current = current.zip(self.below).is_some_and(|(current, below)| current >= below);
+        omits_current && !is_continued && !R::lacks(Flaw::SkipMissesNewVersion)
+    }
 }
 
 impl Runs {
@@ -84,5 +95,19 @@ mod tests {
         for runs in [runs("a", "b", "c"), runs("b", "a", "c"), runs("b", "c", "a")] {
             assert_eq!(runs.first_key::<Sound>(), key("a").as_ref());
         }
+    }
+
+    #[test]
+    fn listing_restarts_a_key_only_if_it_skipped_the_current_version() {
+        let stamp = |time| Stamp::new(time, 0);
+        let position = |key: u8, below: Option<u64>| Position {
+            key: [key].into(),
+            below: below.map(stamp),
+        };
+        let restarts =
+            |start, current: Option<u64>| position(1, Some(20)).requires_restart::<Sound>(&start, current.map(stamp));
+        assert!(restarts(position(1, None), Some(20)) && restarts(position(0, Some(30)), Some(21)));
+        assert!(!restarts(position(1, None), Some(19)) && !restarts(position(1, None), None));
+        assert!(!restarts(position(1, Some(30)), Some(40)), "the key was continued");
     }
 }

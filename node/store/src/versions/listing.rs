@@ -7,6 +7,7 @@ use std::ops::Bound;
 
 use trellis_cluster::KeyPage;
 use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectKey, Timestamp};
@@ -78,15 +79,16 @@ impl Versions {
         etags: &EtagKeys,
     ) -> Result<VersionPage, StoreError> {
         let (from, mut below) = self.start_of(bucket, scan).await?;
-        let resumed_key = below.map(|_| from.clone());
+        let start = position(&from, below);
         let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
         let mut range = BucketIndex::of(bucket).keys(gate, &scan.prefix, from, limit.max(SCAN_MIN_ROWS));
         let page = loop {
             let page = self.coordinator.list_versions(&range, below).await;
             let page = page.map_err(read_failed)?;
             self.buckets.check_gate(bucket, page.gate).await?;
-            if resumed_key.as_ref() != Some(&range.from) && starts_below_current(&page, &range.from, below) {
-                // A version was created above the skipped ones. Without it, no entry of its key would be the latest.
+            let history = page.keys.first().filter(|(key, _)| *key == range.from);
+            let current = history.and_then(|(_, history)| history.current);
+            if position(&range.from, below).requires_restart::<NodeRules>(&start, current) {
                 below = None;
                 continue;
             }
@@ -160,11 +162,9 @@ impl Versions {
     }
 }
 
-/// Whether a page that has only the versions of `key` below a stamp omits its current version.
-fn starts_below_current(page: &KeyPage<Listed<Summary>>, key: &RowKey, below: Option<Stamp>) -> bool {
-    let history = page.keys.first().filter(|(first, _)| first == key);
-    let current = history.and_then(|(_, history)| history.current);
-    current.zip(below).is_some_and(|(current, below)| current >= below)
+fn position(key: &RowKey, below: Option<Stamp>) -> Position {
+    let key = key.clone();
+    Position { key, below }
 }
 
 /// The position after a page of versions, or `None` at the end of the range.
