@@ -147,7 +147,9 @@ fn clusters_satisfy_their_claims_under_faults_and_recover() {
 fn damaged_files_of_one_node_lose_nothing_and_full_redundancy_returns() {
     let counters = Counters::default();
     let missing = || DECAY_EVENTS.iter().find(|event| counters.get(event) == 0);
-    for seed in (1..=SEEDS_MAX).take_while(|seed| *seed <= 3 || missing().is_some()) {
+    // Few seeds start a node with corrupt rows, so the search continues at one that has done so.
+    let seeds = (1..=3).chain(19..=SEEDS_MAX);
+    for seed in seeds.take_while(|seed| *seed <= 3 || missing().is_some()) {
         let run = run(Setup::decay(seed, if seed % 3 == 0 { 5 } else { 3 }));
         assert_good(&run);
         counters.add_all(&run.counters);

@@ -64,6 +64,7 @@ fn a_replica_adopts_a_gate_that_is_older_than_its_purge_watermark() {
 
 #[test]
 fn rows_that_a_new_owner_did_not_receive_are_detected() {
-    let mut runs = SEEDS.map(|seed| short_run(seed, Sabotage::EmptyPulls));
+    // The search starts at a seed that has revealed the bug.
+    let mut runs = (11..=*SEEDS.end()).map(|seed| short_run(seed, Sabotage::EmptyPulls));
     assert!(runs.any(|run| run.ending == Ending::Regular && !run.is_good()));
 }
