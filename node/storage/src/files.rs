@@ -342,6 +342,7 @@ impl RealFile {
 
 impl FileHandle for RealFile {
     fn read_at(&self, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
+        self.residency.prepare_load(&self.file);
         let mut data = Vec::with_capacity(bytes);
         while data.len() < bytes {
             let at = offset + data.len() as u64;

@@ -5,8 +5,8 @@
 //! any I/O, so it is called immediately before every read.
 //!
 //! The first read of a resident page can still start readahead of the pages after it. A page is therefore read only if
-//! this process has used it before, or if the rest of the file is resident too. That requires a periodic check of
-//! the whole file.
+//! this process has used it before, or if the same call shows that the rest of the file is resident too. An evicted
+//! page can return through readahead, so a periodic check of the whole file resets the absent pages to unused.
 
 use std::fs::File;
 use std::io::{self, IoSliceMut};
@@ -27,6 +27,9 @@ use trellis_mincore::Mapping;
 const LIFETIME_MIN_MS: usize = 250;
 const LIFETIME_MAX_MS: usize = 1000;
 const PAGES_PER_LIFETIME_MS: usize = 8;
+
+/// The longest remainder of a file that is checked for one read. A longer check costs more than a disk thread.
+const TAIL_PAGES_MAX: usize = 1024;
 
 /// The size of the smallest mapping. A mapping is doubled when its file outgrows it.
 const MAPPED_PAGES_MIN: usize = 1024;
@@ -63,8 +66,6 @@ pub(crate) struct Residency(Mutex<Pages>);
 struct Pages {
     /// One bit for each page that this process has read or written, and that has not been found absent since.
     used: Vec<u64>,
-    /// The first page from which the rest of the file is resident.
-    tail_start: usize,
     /// The monotonic time at which the whole file has to be checked again.
     expires_at_ms: u64,
 }
@@ -79,8 +80,18 @@ impl MappedFile {
 
     /// Whether each page of the file is in the page cache. The result is empty if that cannot be determined.
     pub(crate) fn resident_pages(&self) -> Vec<bool> {
+        self.look_up(0..self.page_count())
+    }
+
+    /// Whether the file is known to be in the page cache from this page to its end.
+    fn is_resident_from(&self, page: usize) -> bool {
+        let tail = page..self.page_count();
+        (1..=TAIL_PAGES_MAX).contains(&tail.len()) && are_resident(&self.look_up(tail))
+    }
+
+    fn page_count(&self) -> usize {
         let bytes = fstat(&self.file).map_or(0, |status| usize::try_from(status.st_size).unwrap_or(0));
-        self.look_up(pages_of(0, bytes))
+        bytes.div_ceil(page_size())
     }
 
     /// Whether one of these pages is known not to be in the page cache.
@@ -128,16 +139,23 @@ impl Residency {
 
     /// Whether a range of `file` can be read without disk I/O.
     pub(crate) fn contains(&self, file: &MappedFile, offset: u64, bytes: usize) -> bool {
-        let pages = pages_of(offset, bytes);
-        self.avoids_readahead(file, pages.clone()) && !file.has_absent_page(pages)
+        let (range, mut pages) = (pages_of(offset, bytes), self.pages());
+        let whole_file = pages.refresh_if_expired(file);
+        let is_used = range.clone().all(|page| pages.is_used(page));
+        drop(pages);
+        match whole_file {
+            Some(resident) => is_used || resident.get(range.start..).is_some_and(are_resident),
+            None if is_used => !file.has_absent_page(range),
+            None => file.is_resident_from(range.start),
+        }
     }
 
-    fn avoids_readahead(&self, file: &MappedFile, mut range: Range<usize>) -> bool {
-        let (mut pages, now_ms) = (self.pages(), monotonic_ms());
-        if now_ms >= pages.expires_at_ms {
-            pages.refresh(&file.resident_pages(), now_ms);
+    /// Call this before a read that may wait for the disk, because its readahead can hide an eviction.
+    pub(crate) fn prepare_load(&self, file: &MappedFile) {
+        let mut pages = self.pages();
+        if !pages.used.is_empty() {
+            pages.refresh_if_expired(file);
         }
-        range.all(|page| page >= pages.tail_start || pages.is_used(page))
     }
 
     /// Fills `data` from the page cache at `offset`. Returns `false` if that might need disk I/O.
@@ -178,20 +196,26 @@ impl Pages {
         }
     }
 
-    /// Applies a result of mincore, which is empty if the call failed.
-    fn refresh(&mut self, resident: &[bool], now_ms: u64) {
+    /// Checks the whole file if that is due, and then returns the result.
+    fn refresh_if_expired(&mut self, file: &MappedFile) -> Option<Vec<bool>> {
+        let now_ms = monotonic_ms();
+        if now_ms < self.expires_at_ms {
+            return None;
+        }
+        let resident = file.resident_pages();
         self.used.truncate(resident.len().div_ceil(WORD_BITS));
         for (word, pages) in self.used.iter_mut().zip(resident.chunks(WORD_BITS)) {
             *word &= pages.iter().rfold(0_u64, |bits, page| (bits << 1) | u64::from(*page));
         }
-        self.tail_start = match resident.iter().rposition(|is_resident| !is_resident) {
-            Some(last_absent) => last_absent + 1,
-            None if resident.is_empty() => usize::MAX,
-            None => 0,
-        };
         let lifetime_ms = (resident.len() / PAGES_PER_LIFETIME_MS).clamp(LIFETIME_MIN_MS, LIFETIME_MAX_MS);
         self.expires_at_ms = now_ms + lifetime_ms as u64;
+        Some(resident)
     }
+}
+
+/// Whether a result of mincore, which is empty if the call failed, has only resident pages.
+fn are_resident(pages: &[bool]) -> bool {
+    !pages.is_empty() && !pages.contains(&false)
 }
 
 /// The pages that a range overlaps.

@@ -63,6 +63,8 @@ pub(crate) struct BlockDir {
     may_lack_dirs: AtomicBool,
     writes: WriteCounter,
     syncs: DirSyncs,
+    /// Whether a read that uses only the page cache has succeeded.
+    supports_cached_reads: AtomicBool,
     /// Buffers for reads from the page cache.
     buffers: Arc<Buffers>,
     checksums: ChecksumCache,
@@ -101,6 +103,7 @@ impl BlockDir {
             may_lack_dirs: AtomicBool::new(false),
             writes: WriteCounter::default(),
             syncs: DirSyncs::default(),
+            supports_cached_reads: AtomicBool::new(false),
             buffers: Arc::default(),
             checksums: ChecksumCache::default(),
             recent: RecentBlocks::default(),

@@ -151,10 +151,10 @@ impl Disks {
             let mut dirs = self.dirs(name).into_iter();
             dirs.find_map(|dir| dir.cached(name, length, within))
         };
-        match within.len() <= CHUNK_BYTES {
-            true => self.open_blocks.get_or_open(name, open),
-            false => open(),
-        }
+        let block = self.open_blocks.get(name);
+        // A download prefetches the large ranges that are not cached. For a small one, the check of the read is enough.
+        let block = block.filter(|block| within.len() <= CHUNK_BYTES || block.contains(within));
+        block.or_else(|| open().inspect(|block| self.open_blocks.insert(name, block)))
     }
 
     /// Reads a range from the page cache. This never waits for a disk.

@@ -1,7 +1,7 @@
-//! A cache of open block files, for small reads. It is cleared every second.
+//! A cache of open block files. It is cleared every second.
 //!
-//! Small range requests often hit the same block. Opening its file and loading its checksums takes longer than reading
-//! and checking a chunk. Every read is still checked.
+//! Requests often hit the same block. Opening and mapping its file takes longer than reading and checking a chunk.
+//! Every read is still checked.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -29,23 +29,18 @@ impl OpenBlocks {
         }
     }
 
-    /// Returns the cached block unless its file was removed. Otherwise calls `open`, and caches the result if there is
-    /// space.
-    pub(super) fn get_or_open(
-        &self,
-        name: BlockName,
-        open: impl FnOnce() -> Option<CachedBlock>,
-    ) -> Option<CachedBlock> {
-        let cached = self.blocks().get(&name).cloned();
-        if let Some(cached) = cached.filter(|cached| !cached.is_removed()) {
-            return Some(cached);
-        }
-        let opened = open()?;
+    /// Returns the block if it is open, unless its file was removed.
+    pub(super) fn get(&self, name: BlockName) -> Option<CachedBlock> {
+        let block = self.blocks().get(&name).cloned();
+        block.filter(|block| !block.is_removed())
+    }
+
+    /// Keeps a block open if there is space.
+    pub(super) fn insert(&self, name: BlockName, block: &CachedBlock) {
         let mut blocks = self.blocks();
         if (blocks.len() as u64) < self.capacity {
-            blocks.entry(name).or_insert_with(|| opened.clone());
+            blocks.entry(name).or_insert_with(|| block.clone());
         }
-        Some(opened)
     }
 
     /// Closes all files, because a removed file occupies space while it is open. Closing may block, so the lock is
@@ -80,8 +75,11 @@ mod tests {
             capacity: 1,
             ..OpenBlocks::new()
         };
-        let open = |block: &Block| blocks.get_or_open(block.name(), || dir.cached(block.name(), 5, &(0..5)));
-        let read_cached = |block: &Block| blocks.get_or_open(block.name(), || None)?.read(1..4);
+        let open = |block: &Block| {
+            let opened = dir.cached(block.name(), 5, &(0..5));
+            opened.inspect(|opened| blocks.insert(block.name(), opened))
+        };
+        let read_cached = |block: &Block| blocks.get(block.name())?.read(1..4);
         for block in [&first, &second] {
             dir.put(block).unwrap();
             // Some kernels and file systems do not support cache-only reads.

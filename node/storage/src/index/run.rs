@@ -113,7 +113,8 @@ impl<'a> RunWriter<'a> {
         self.created.push(number);
         file.write_at(0, &data)?;
         file.sync_data()?;
-        self.tables.push(Table::open(dir, summary)?);
+        // The handle has recorded the written pages, so network threads can read them at once.
+        self.tables.push(Table::from_file(dir, summary, file)?);
         Ok(())
     }
 

@@ -105,6 +105,10 @@ pub(super) enum ReadHint {
 impl Table {
     pub(super) fn open(dir: &Arc<TableDir>, summary: Summary) -> io::Result<Arc<Self>> {
         let file = dir.files.open(&dir.table(summary.number), OpenFor::Read)?;
+        Self::from_file(dir, summary, file)
+    }
+
+    pub(super) fn from_file(dir: &Arc<TableDir>, summary: Summary, file: Arc<dyn FileHandle>) -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self {
             root: read(&file, summary.root, Access::Random)?,
             summary,

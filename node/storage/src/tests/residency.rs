@@ -115,6 +115,22 @@ fn an_eviction_is_noticed_by_the_next_read() {
 }
 
 #[test]
+fn an_unused_page_is_not_read_after_the_rest_of_its_file_is_evicted() {
+    let home = tempfile::tempdir().unwrap();
+    let path = home.path().join("rows");
+    fs::write(&path, vec![7; FILE_BYTES]).unwrap();
+    let file = RealFiles.open(&path, OpenFor::Read).unwrap();
+    let other_program = File::open(&path).unwrap();
+    fadvise(&other_program, 0, None, Advice::Random).unwrap();
+    other_program.sync_all().unwrap();
+    if attempt(&file, 0).is_none() || !evict(&path) {
+        return;
+    }
+    other_program.read_exact_at(&mut [0; 100], 500_000).unwrap();
+    assert_misses_without_reading(|| attempt(&file, 500_000));
+}
+
+#[test]
 fn pages_are_found_after_a_file_outgrows_its_mapping() {
     let writer = tempfile::tempfile().unwrap();
     let file = MappedFile::new(writer.try_clone().unwrap());

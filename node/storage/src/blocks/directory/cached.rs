@@ -5,6 +5,7 @@
 //! is not in memory after all, or fails its checksum, the caller falls back to an ordinary read.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -45,20 +46,22 @@ impl BlockDir {
         }
         let known = self.checksums.get(name)?;
         let file = self.files.open_cached(&self.path(name, Form::Raw))?;
-        let (mapped, start) = (file.mapped()?, within.start as u64);
-        // Reading one byte shows whether the file system supports cache-only reads.
-        let is_cached =
-            known.residency.contains(mapped, start, within.len()) && known.residency.read(mapped, start, &mut [0]);
-        if !is_cached {
-            return None;
-        }
-        self.record_read(name);
-        Some(CachedBlock {
+        let block = CachedBlock {
             file,
             known,
             length,
             buffers: self.buffers.clone(),
-        })
+        };
+        if !block.contains(within) {
+            return None;
+        }
+        // Reading one byte shows whether the file system supports cache-only reads.
+        if !self.supports_cached_reads.load(Ordering::Relaxed) {
+            block.read_into(within.start, &mut [0]).then_some(())?;
+            self.supports_cached_reads.store(true, Ordering::Relaxed);
+        }
+        self.record_read(name);
+        Some(block)
     }
 
     /// See [`crate::Blocks::read_cached`].
@@ -76,6 +79,16 @@ impl CachedBlock {
         self.file.is_removed()
     }
 
+    /// Whether the range `within` can now be read without disk I/O.
+    pub(crate) fn contains(&self, within: &Range<usize>) -> bool {
+        let residency = &self.known.residency;
+        (self.file.mapped()).is_some_and(|file| residency.contains(file, within.start as u64, within.len()))
+    }
+
+    fn read_into(&self, offset: usize, data: &mut [u8]) -> bool {
+        (self.file.mapped()).is_some_and(|file| self.known.residency.read(file, offset as u64, data))
+    }
+
     /// Reads the range `within`. Returns `None` if it may not be in the page cache, or fails its checksum.
     pub fn read(&self, within: Range<usize>) -> Option<Bytes> {
         if within.end > self.length {
@@ -87,8 +100,7 @@ impl CachedBlock {
         let stored_checksums = self.known.checksums.get(first_chunk * CHECKSUM_BYTES..)?;
         let mut buffer = self.buffers.take(to.checked_sub(from)?);
         let data = &mut buffer.bytes[..buffer.length];
-        let is_valid = self.known.residency.read(self.file.mapped()?, from as u64, data)
-            && stored_checksums.starts_with(&checksums(data));
+        let is_valid = self.read_into(from, data) && stored_checksums.starts_with(&checksums(data));
         is_valid.then(|| Bytes::from_owner(buffer).slice(within.start - from..within.end - from))
     }
 }
