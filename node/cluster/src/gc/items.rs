@@ -60,8 +60,8 @@ pub(super) async fn collect(
         let purges = stream::iter(page.deleted).map(|key| async move { client.purge(&key, before_ms).await });
         let outcomes: Vec<bool> = purges.buffer_unordered(CONCURRENT_PURGES).try_collect().await?;
         *purged += outcomes.iter().filter(|is_purged| **is_purged).count() as u64;
-        if outcomes.contains(&false) {
-            // This replica may have missed the purge. A purge does not change the version vectors, so anti-entropy
+        if outcomes.contains(&false) || page.has_old_sibling {
+            // This replica may have missed a purge. A purge does not change the version vectors, so anti-entropy
             // repair would not notice that.
             replica.items().set_items_need_sync(context, true).await?;
         }

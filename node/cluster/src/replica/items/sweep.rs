@@ -29,9 +29,11 @@ const SYNC_IDLE: Duration = Duration::from_secs(60);
 pub(crate) struct SweepPage {
     /// The items that have only old tombstones.
     pub deleted: Vec<RowKey>,
+    /// Whether an item has an old tombstone beside a value. The other replicas may have purged it before that value.
+    pub(crate) has_old_sibling: bool,
     /// The items whose bucket may have been deleted, because its gate is closed.
     pub(crate) gated: Vec<RowKey>,
-    /// The time of the first deletion of an item that has only tombstones. It is 0 if an item needs another sweep
+    /// The time of the first deletion that a later sweep must examine. It is 0 if an item needs another sweep
     /// regardless of its age.
     pub oldest_ms: Option<u64>,
     /// The start of the next page, if there is one.
@@ -59,10 +61,14 @@ impl ItemReplica<'_> {
                 };
                 last_gate = Some((bucket, gate));
                 let is_old = (item.entries.values()).all(|entry| entry.length.is_none() && entry.time_ms < before_ms);
+                let is_live = item.entries.values().any(|entry| entry.length.is_some());
+                let tombstones = item.entries.values().filter(|entry| entry.length.is_none());
+                let deletions_ms = tombstones.map(|entry| entry.time_ms);
+                page.has_old_sibling |= is_live && deletions_ms.clone().any(|time_ms| time_ms < before_ms);
                 let deleted_ms = match gate.is_closed() || !item.early.is_empty() {
                     true => Some(0),
-                    false if item.entries.values().any(|entry| entry.length.is_some()) => None,
-                    false => item.entries.values().map(|entry| entry.time_ms).max(),
+                    false if is_live => deletions_ms.filter(|time_ms| *time_ms >= before_ms).min(),
+                    false => deletions_ms.max(),
                 };
                 page.oldest_ms = page.oldest_ms.into_iter().chain(deleted_ms).min();
                 if gate.is_closed() {

@@ -150,6 +150,25 @@ fn old_tombstones_are_purged_even_while_a_replica_is_offline() {
 }
 
 #[test]
+fn a_missed_purge_is_repaired_after_the_item_is_written_again() {
+    Simulation::run(3, |simulation| async move {
+        let cluster = Cluster::start_purging(&simulation, 3, 3, TOMBSTONE_AGE).await;
+        let stored_values = || [0, 1, 2].map(|node| cluster.physical_rows(node, ITEM_VALUES).len());
+        cluster.write_item(0, "k", None, None).await;
+        simulation.sleep(SECOND).await;
+        cluster.isolate(2);
+        simulation.sleep(2 * TOMBSTONE_AGE).await;
+        assert_eq!(stored_values(), [0, 0, 1]);
+        cluster.world.network.heal();
+        // All replicas receive this write, so their vectors are equal.
+        cluster.write_item(2, "k", None, Some("x")).await;
+        assert_eq!(stored_values()[2], 2);
+        simulation.sleep(2 * REPAIR_TIME).await;
+        assert_eq!(stored_values(), [1, 1, 1]);
+    });
+}
+
+#[test]
 fn the_tombstones_of_a_deleted_bucket_are_removed_before_they_are_old() {
     Simulation::run(4, |simulation| async move {
         let cluster = Cluster::start_purging(&simulation, 3, 3, TOMBSTONE_AGE).await;
