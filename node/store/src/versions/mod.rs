@@ -11,6 +11,7 @@ mod listing;
 pub(crate) mod locked;
 mod pins;
 pub(crate) mod reservation;
+mod retention;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -92,8 +93,15 @@ impl Versions {
         options: impl Fn() -> KeyOptions<'static>,
     ) -> Result<(KeyOutcome, Stamp), StoreError> {
         require_writable(&self.coordinator, bucket).await?;
-        let result = self.run_past_gate(bucket, key, command, options).await?;
-        Ok((result.outcome.map_err(write_failed)?, result.stamp))
+        let mut deadline = None;
+        loop {
+            let result = self.run_past_gate(bucket, key, &command, &options).await?;
+            let outcome = result.outcome.map_err(write_failed)?;
+            if !retention::may_have_ended(&self.coordinator, &command, &outcome) {
+                return Ok((outcome, result.stamp));
+            }
+            retention::wait_for_retry(&self.coordinator, &mut deadline).await?;
+        }
     }
 
     /// Runs a command, and retries it if a gate rejects it and the bucket turns out to be active.
@@ -101,7 +109,7 @@ impl Versions {
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
-        command: KeyCommand,
+        command: &KeyCommand,
         options: impl Fn() -> KeyOptions<'static>,
     ) -> Result<KeyResult, StoreError> {
         for _ in 0..GATE_ATTEMPTS {
@@ -142,7 +150,7 @@ impl Versions {
         fetch: Fetch,
     ) -> Result<(Option<Version<Object>>, Option<(RowId, Stamp)>), StoreError> {
         let command = id.map_or(KeyCommand::Get(fetch), |id| KeyCommand::GetVersion(id, fetch));
-        let result = self.run_past_gate(bucket, key, command, KeyOptions::default).await?;
+        let result = self.run_past_gate(bucket, key, &command, KeyOptions::default).await?;
         let Ok(KeyOutcome::Found(version)) = result.outcome else {
             return Err(unexpected());
         };

@@ -143,7 +143,7 @@ fn a_coordinator_whose_clock_is_ahead_cannot_delete_a_retained_version() {
             .configure(Versioning::Enabled, Some(ObjectLock::default()))
             .await;
         let id = cluster.put_via(1, "a", b"content").await;
-        let until = Timestamp::from_ms(cluster.stores[1].coordinator.now_ms() + 3_000);
+        let until = Timestamp::from_ms(cluster.stores[1].coordinator.now_ms() + 8_000);
         let mode = Mode::Compliance;
         let (key, change) = (
             key("a"),
@@ -152,10 +152,15 @@ fn a_coordinator_whose_clock_is_ahead_cannot_delete_a_retained_version() {
         let request = cluster.stores[1].change_lock(&cluster.origin, &cluster.bucket, &key, Some(&id), change);
         request.await.unwrap();
 
-        cluster.nodes[0].jump_clock(4_000_000);
         assert_eq!(cluster.delete_by_id("a", &id).await, Err(StoreError::ObjectLocked));
-        cluster.sleep(Duration::from_secs(4)).await;
+
+        // The coordinator cannot tell whether its clock is ahead or the replicas are behind, so it retries.
+        cluster.nodes[0].jump_clock(9_000_000);
+        let early = cluster.delete_by_id("a", &id).await;
+        assert!(matches!(&early, Err(StoreError::Unavailable(why)) if why.contains("retention period")));
+        assert!(cluster.stores[1].coordinator.now_ms() < until.ms());
         assert_eq!(cluster.delete_by_id("a", &id).await, Ok(()));
+        assert!(cluster.stores[1].coordinator.now_ms() >= until.ms());
     });
 }
 
