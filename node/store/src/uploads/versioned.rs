@@ -107,23 +107,22 @@ impl Uploads {
         object: row::VersionId,
         until_us: u64,
     ) -> Result<FenceOutcome, StoreError> {
+        let coordinator = &self.coordinator;
         // If the log is live, the first pass removes it and the second one proves that it stays absent.
         for _ in 0..2 {
-            let log_row = match self.coordinator.inquire(address, object, until_us).await {
+            let row = match coordinator.inquire(address, object, until_us).await {
                 Finding::Dead(_) => return Ok(FenceOutcome::Void),
-                Finding::Alive(log_row) => log_row,
+                Finding::Alive(row) => row,
                 Finding::Unreached => break,
             };
-            let Some(log) = log_row.content.live().and_then(Row::attempt_log) else {
-                break;
+            let verdict = match row.content.live().and_then(Row::attempt_log) {
+                Some(log) => coordinator.examine_attempts(address, log, Contention::Expected).await,
+                // After a forced layout, the inquiry also finds a version that the log does not list.
+                None => coordinator.examine_version(address, &row).await,
             };
-            match self
-                .coordinator
-                .examine_attempts(address, log, Contention::Expected)
-                .await
-            {
+            match verdict {
                 LogVerdict::Stored(_) => return Ok(FenceOutcome::Written),
-                LogVerdict::Dead(proofs) => self.coordinator.remove_attempt_log(address, &log_row, &proofs).await,
+                LogVerdict::Dead(proofs) => coordinator.remove_attempt_log(address, &row, &proofs).await,
                 LogVerdict::Undecided => break,
             };
         }

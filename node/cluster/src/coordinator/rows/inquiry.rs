@@ -68,8 +68,12 @@ impl Coordinator {
         }
         let relies_on_log = may_be_shared || log == *owner;
         let must_search = relies_on_log && must_search_versions::<NodeRules>(self.recovery.predates_force(until_us));
-        if must_search && self.is_in_some_version(&key, version).await != Ok(false) {
-            return Finding::Unreached;
+        if must_search {
+            match self.search_versions(&key, version).await {
+                Ok(None) => {}
+                Ok(Some(row)) => return self.confirm_alive(row, version).await,
+                Err(_) => return Finding::Unreached,
+            }
         }
         match recovery.proves_absence::<NodeRules>(self.recovery.now()) {
             true => outcome,
@@ -77,9 +81,9 @@ impl Coordinator {
         }
     }
 
-    /// Whether any row of the key may store the object, whatever its attempt log lists.
+    /// Finds a row of the key that may store the object, whatever its attempt log lists.
     #[boxed]
-    async fn is_in_some_version(&self, key: &VersionedKey, object: VersionId) -> Result<bool, ClusterError> {
+    async fn search_versions(&self, key: &VersionedKey, object: VersionId) -> Result<Option<Address>, ClusterError> {
         let single_row = |row: Address| ([&row.key[..], &[0]].concat(), row.key);
         let stamped_versions = (successor(&key.versions()).unwrap_or_default(), key.versions());
         for (to, from) in [
@@ -96,14 +100,26 @@ impl Coordinator {
             };
             loop {
                 let page = self.list_unrepaired(&span, ReplyFilter::All).await?.page;
-                if page.live().any(|(_, row)| row.names(object)) {
-                    return Ok(true);
+                if let Some((row_key, _)) = page.live().find(|(_, row)| row.names(object)) {
+                    let (placement, key) = (key.placement(), row_key.clone());
+                    return Ok(Some(Address { placement, key }));
                 }
                 let Some(bound) = page.bound else { break };
                 span.from = bound;
             }
         }
-        Ok(false)
+        Ok(None)
+    }
+
+    /// Reads a row that a search has found. The search repairs nothing, so the value may have been on a minority.
+    #[boxed]
+    async fn confirm_alive(&self, row: Address, object: VersionId) -> Finding<Row> {
+        match self.read_row(&Target::of(row), Fetch::Head).await {
+            Ok(found) if found.live().is_some_and(|row| row.names(object)) => {
+                found.accepted.map_or(Finding::Unreached, Finding::Alive)
+            }
+            Ok(_) | Err(_) => Finding::Unreached,
+        }
     }
 
     /// The inquiry on this one row, regardless of restored versions that share the object.

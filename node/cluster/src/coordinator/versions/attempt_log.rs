@@ -249,28 +249,29 @@ impl Coordinator {
     pub async fn examine_attempts(&self, address: &Address, log: &AttemptLog, contention: Contention) -> LogVerdict {
         let mut proofs = Vec::new();
         for inquiry in log.inquiries::<NodeRules>(address).into_iter().rev() {
-            let accepted = match self
+            match self
                 .inquire_row(&inquiry.row, log.object, inquiry.until, contention)
                 .await
                 .outcome
             {
-                Finding::Dead(proof) => {
-                    proofs.push(proof);
-                    continue;
-                }
-                Finding::Alive(accepted) => accepted,
+                Finding::Dead(proof) => proofs.push(proof),
+                Finding::Alive(row) => return self.examine_version(address, &row).await,
                 Finding::Unreached => return LogVerdict::Undecided,
-            };
-            return match accepted.content.live().cloned().and_then(version_of) {
-                Some(version) if version.is_live() => LogVerdict::Stored(version),
-                Some(pending) => {
-                    self.decide_pending(address, pending.stamp).await;
-                    LogVerdict::Undecided
-                }
-                None => LogVerdict::Undecided,
-            };
+            }
         }
         LogVerdict::Dead(proofs)
+    }
+
+    /// The verdict on the log at `address`, given a `row` of its key that stores the log's object.
+    pub async fn examine_version(&self, address: &Address, row: &Accepted<Row>) -> LogVerdict {
+        match row.content.live().cloned().and_then(version_of) {
+            Some(version) if version.is_live() => LogVerdict::Stored(version),
+            Some(pending) => {
+                self.decide_pending(address, pending.stamp).await;
+                LogVerdict::Undecided
+            }
+            None => LogVerdict::Undecided,
+        }
     }
 
     /// Activates or aborts a pending version. Only a listing would do so otherwise, unless the version is the newest

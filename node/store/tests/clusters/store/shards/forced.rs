@@ -11,6 +11,7 @@ mod clocks;
 mod in_flight;
 mod losses;
 mod pauses;
+mod uploads;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
