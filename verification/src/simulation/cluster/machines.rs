@@ -3,12 +3,15 @@
 
 use std::sync::atomic::Ordering;
 
+use trellis_node::cluster::{DecodeError, LayoutsError};
 use trellis_node::storage::Rows;
 use trellis_node::store::ClusterStore;
 
 use super::SimulatedCluster;
 use crate::simulation::backup::LAYOUTS;
+use crate::simulation::config::profile::Damage;
 use crate::simulation::faults::older_peers::FIRST_FORMAT;
+use crate::simulation::faults::replacement::VICTIM;
 use crate::simulation::slot::Machine;
 
 impl SimulatedCluster {
@@ -36,6 +39,23 @@ impl SimulatedCluster {
         if self.is_mixed {
             self.row_disk(index).set_format(FIRST_FORMAT);
         }
+    }
+
+    /// Whether the files of a node are damaged permanently, so that only a new machine helps if it does not start.
+    pub(super) fn has_decaying_files(&self, index: usize) -> bool {
+        self.damage == Some(Damage::Decay) && index == VICTIM
+    }
+
+    /// Replaces a node that has lost a layout record, as docs/operate/corrupt-files.md instructs. Any other failure to
+    /// open the layouts is a bug.
+    pub(super) fn replace_after_failed_start(&self, index: usize, error: &LayoutsError) {
+        assert!(
+            self.has_decaying_files(index) && matches!(error, LayoutsError::Damaged(DecodeError::Corrupt)),
+            "node {index} cannot read or write its layouts at a start: {error}"
+        );
+        self.counters.count("a node did not start on a corrupt layout record");
+        self.replace_machine(index);
+        self.start(index);
     }
 
     /// A new node must store its first layout, so it does not start on a full disk. Its operator would free some space.

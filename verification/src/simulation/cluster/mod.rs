@@ -37,7 +37,6 @@ use super::backup::Backup;
 use super::config::params::Params;
 use super::config::profile::Damage;
 use super::faults::older_peers::{FIRST_FORMAT, LimitedNetwork};
-use super::faults::replacement::VICTIM;
 use super::interceptor::Interceptor;
 use super::records::counters::Counters;
 use super::records::outages::{Impairment, Outages};
@@ -352,8 +351,11 @@ impl SimulatedCluster {
                 None => (network, service),
             }
         };
-        let (assembled, service) = NodeBuilder::open(&env, parts)
-            .expect("layouts can be read and written at a start")
+        let builder = match NodeBuilder::open(&env, parts) {
+            Ok(builder) => builder,
+            Err(error) => return self.replace_after_failed_start(index, &error),
+        };
+        let (assembled, service) = builder
             .with_recorder(self.recording.begin(self.id(index)))
             .with_unchecked_clock(self.interceptor.is_some())
             .with_lifecycle_day(self.lifecycle_day_ms)
@@ -404,7 +406,7 @@ impl SimulatedCluster {
                 | OpenError::Older { .. }
                 | OpenError::BlockFolder(_) => "a node did not start",
             });
-            if self.damage == Some(Damage::Decay) && index == VICTIM && matches!(error, OpenError::Damaged { .. }) {
+            if self.has_decaying_files(index) && matches!(error, OpenError::Damaged { .. }) {
                 self.install_new_machine(index);
             }
             disk.restore_flipped_bits();
