@@ -7,6 +7,8 @@
 //! started. Instead, each *pass* over a group searches every unfinished case up to a limit, and the next pass raises the
 //! limit. Work is counted in states rather than in time, so the order of a sweep on one thread is reproducible.
 
+#![expect(clippy::disallowed_types, reason = "the model depends on no crate of the node")]
+
 use std::cmp::Reverse;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;

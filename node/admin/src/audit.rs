@@ -4,13 +4,14 @@
 //! a request is logged only if its field is in [`PUBLIC_FIELDS`], so a new field cannot leak a secret.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{Method, Response, StatusCode};
 use serde_json::{Map, Value, json};
 use trellis_env::audit::{Entry, Outcome, Via};
+use trellis_locks::Mutex;
 use trellis_s3api::front::{BucketChange, ChangeLog};
 
 use crate::api::tokens::without_token_secret;
@@ -102,7 +103,7 @@ impl PortAudit {
 
     fn log(&self, entry: &mut Entry) {
         if entry.actor == UNAUTHENTICATED && entry.outcome != Outcome::Done {
-            let mut throttle = self.throttle.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut throttle = self.throttle.lock();
             match throttle.admit(self.context.uptime()) {
                 None => return,
                 Some(0) => {}

@@ -5,10 +5,10 @@
 //! been revoked while this node was cut off, so it is accepted on no other route.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hyper::Method;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::bucket::{AccessKey, BucketCreation, Credential, Secret};
 use trellis_store::KeySummary;
 
@@ -75,7 +75,7 @@ impl OperatorKeyCache {
     }
 
     fn verified(&self) -> MutexGuard<'_, BTreeMap<AccessKey, VerifiedKey>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use hyper::{Method, StatusCode};
 use tokio::sync::Semaphore;
 use trellis_env::boxed;
 use trellis_identity::{IdentityError, SignInRequest};
+use trellis_locks::Mutex;
 use trellis_s3api::access::identity::Context;
 use trellis_s3api::portal::PortalRequest;
 
@@ -93,7 +94,7 @@ impl SignIn {
         let permit = self.permits.try_acquire();
         let _permit = permit.map_err(|_| too_many("too many sign-ins are in progress; retry in a moment"))?;
         let client = address.map(network_of);
-        if !self.attempts().admit(client, self.context.uptime()) {
+        if !self.attempts.lock().admit(client, self.context.uptime()) {
             return Err(too_many(
                 "too many sign-ins have failed; retry in a minute, or use an access key",
             ));
@@ -101,17 +102,13 @@ impl SignIn {
         let facts = Context::of_request(address, is_secure, self.context.now_ms());
         let session = self.context.identity().sign_in(&request, facts).await;
         let session = session.map_err(public_error)?;
-        self.attempts().discount(client);
+        self.attempts.lock().discount(client);
         if let Some(audit) = audit {
             audit.set_actor(format!("subject {} of provider {}", session.subject, request.provider));
             audit.set_result("role", &session.role);
             audit.set_result("name", &session.name);
         }
         Ok(to_json(&session))
-    }
-
-    fn attempts(&self) -> MutexGuard<'_, Attempts> {
-        self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,8 +6,10 @@
 use std::fs::File;
 use std::ops::Deref;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::LazyLock;
 use std::time::Duration;
+
+use trellis_locks::{Condvar, Mutex};
 
 use crate::blocking;
 
@@ -77,7 +79,7 @@ impl<T> Closer<T> {
         if !blocking::is_network_thread() {
             return drop(file);
         }
-        let mut files = self.files();
+        let mut files = self.files.lock();
         if files.len() >= QUEUE_MAX_FILES {
             drop(files);
             return blocking::run(|| drop(file));
@@ -90,16 +92,13 @@ impl<T> Closer<T> {
 
     fn run(&self) {
         loop {
-            let result = self.queued.wait_while(self.files(), |files| files.is_empty());
-            let files = result.unwrap_or_else(PoisonError::into_inner);
-            let result = (self.queued).wait_timeout_while(files, BATCH_DELAY, |files| files.len() < BATCH_FILES);
-            let batch = std::mem::take(&mut *result.unwrap_or_else(PoisonError::into_inner).0);
+            let files = self.queued.wait_while(self.files.lock(), |files| files.is_empty());
+            let mut files = (self.queued).wait_timeout_while(files, BATCH_DELAY, |files| files.len() < BATCH_FILES);
+            let batch = std::mem::take(&mut *files);
+            // Closing can block, so the lock is released first.
+            drop(files);
             drop(batch);
         }
-    }
-
-    fn files(&self) -> MutexGuard<'_, Vec<T>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

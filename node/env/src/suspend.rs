@@ -4,8 +4,9 @@
 //! that its wall clock is set forward. That cannot be distinguished from the correction of a slow clock, so every
 //! forward step counts as elapsed time. A backward step is ignored.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use trellis_locks::Mutex;
 
 /// The two clocks are not read at the same instant, so smaller changes of their difference are noise.
 const NOISE_US: i128 = 100_000;
@@ -26,7 +27,7 @@ impl ClockSteps {
     /// The time since boot, plus all forward steps so far. `read` returns the time since boot and the wall time in
     /// microseconds. It runs under the lock, so the result never decreases.
     pub(crate) fn elapsed(&self, read: impl FnOnce() -> (Duration, u64)) -> Duration {
-        let mut steps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut steps = self.0.lock();
         let (since_boot, wall_us) = read();
         let offset_us = i128::from(wall_us) - since_boot.as_micros().cast_signed();
         let step_us = offset_us - *steps.offset_us.get_or_insert(offset_us);

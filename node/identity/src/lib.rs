@@ -21,10 +21,11 @@ mod trust;
 mod web_identity;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_env::Env;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_store::ClusterStore;
 use trellis_store::common::support::CoordinatorExt;
 
@@ -96,6 +97,6 @@ impl Identity {
     }
 
     fn states(&self) -> MutexGuard<'_, BTreeMap<Revision, Arc<ProviderState>>> {
-        self.0.states.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.states.lock()
     }
 }

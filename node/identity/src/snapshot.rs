@@ -2,10 +2,11 @@
 //!
 //! Anonymous requests look up providers and roles. However many of them arrive, they share one scan.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_env::{Boxed, Env};
+use trellis_locks::Mutex;
 use trellis_s3api::error::StoreError;
 
 /// The limit for waiting for other scans and for scanning. Without a quorum, a queue would otherwise grow.
@@ -52,9 +53,9 @@ impl<T> Snapshot<T> {
 
     /// The rows from a scan that started less than `max_age` ago, or after this call.
     pub(crate) async fn get(&self, max_age: Duration, scan: Scan<'_, T>) -> Result<Rows<T>, StoreError> {
-        let earlier_scans = self.state().scans;
+        let earlier_scans = self.state.lock().scans;
         let cached = || {
-            let state = self.state();
+            let state = self.state.lock();
             let latest = state.latest.as_ref()?;
             let is_recent =
                 self.now().saturating_sub(latest.started_at) < max_age && latest.number > state.outdated_scans;
@@ -70,7 +71,7 @@ impl<T> Snapshot<T> {
             }
             let (number, started_at) = (self.count_scan(), self.now());
             let rows: Rows<T> = scan.await?.into_iter().map(Arc::new).collect();
-            self.state().latest = Some(Completed {
+            self.state.lock().latest = Some(Completed {
                 number,
                 started_at,
                 rows: rows.clone(),
@@ -83,18 +84,14 @@ impl<T> Snapshot<T> {
 
     /// Makes later calls see a change that this node has made.
     pub(crate) fn invalidate(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.outdated_scans = state.scans;
     }
 
     fn count_scan(&self) -> u64 {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.scans += 1;
         state.scans
-    }
-
-    fn state(&self) -> std::sync::MutexGuard<'_, State<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn now(&self) -> Duration {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use trellis_locks::Mutex;
 use trellis_s3api::access::identity::Context;
 use trellis_s3api::bucket::AccessKey;
 use trellis_s3api::front::query_protocol::{QueryError, QueryRequest, Xml, iso_time};
@@ -223,7 +224,7 @@ impl Identity {
     /// Logs which check a request for a session has failed. `caller` is a provider or an access key.
     pub(crate) fn log_rejection(&self, action: &str, caller: &str, address: Option<IpAddr>, reason: &IdentityError) {
         let now = self.env().clock.monotonic();
-        let mut window = self.0.rejections.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.0.rejections.0.lock();
         if now >= window.start + REJECTION_WINDOW {
             (window.start, window.logged) = (now, 0);
         }

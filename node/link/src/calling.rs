@@ -114,7 +114,7 @@ impl Calling {
     }
 
     fn lock(&self) -> MutexGuard<'_, Calls> {
-        self.calls.lock().expect("the lock is not poisoned")
+        self.calls.lock()
     }
 }
 

@@ -12,14 +12,15 @@ mod reassembly;
 
 use std::future::Future;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio_util::sync::CancellationToken;
 use trellis_env::Env;
+use trellis_locks::Mutex;
 
 use crate::frame::{Batch, Frame, HEADER_BYTES, Header, Violation};
 use crate::handshake::Stream;
@@ -285,7 +286,7 @@ impl Connection {
         writer.flush().await?;
         if let Some(started_at) = started_at {
             let ping = self.now_us();
-            self.deliveries().push(WrittenBatch {
+            self.deliveries.lock().push(WrittenBatch {
                 bytes,
                 started_at,
                 ping,
@@ -313,10 +314,6 @@ impl Connection {
         (is_message && self.remote.sends_requests).then_some(self.lane)
     }
 
-    fn deliveries(&self) -> MutexGuard<'_, Deliveries> {
-        self.deliveries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn record_activity(&self) {
         self.last_received_us.store(self.now_us(), Ordering::Relaxed);
     }
@@ -324,7 +321,8 @@ impl Connection {
     /// Updates the round-trip estimate from a pong, whose number is the time at which the ping was queued.
     fn record_pong(&self, number: u64) {
         let now = self.env.clock.monotonic();
-        self.deliveries()
+        self.deliveries
+            .lock()
             .confirm(number, now, &mut self.remote.meters.sent.rate());
         let sample = self.now_us().saturating_sub(number).max(1);
         let estimate = match self.round_trip_us.load(Ordering::Relaxed) {

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
+use trellis_locks::Mutex;
 
 use crate::connection::{CloseReason, Connection, Side};
 use crate::handshake::{self, Caller, HandshakeError, Session};
@@ -167,13 +168,13 @@ pub(crate) async fn serve(shared: Arc<Shared>, peer: PeerId, lane: Lane, from: S
 impl IncomingConnections {
     /// Whether there are no incoming connections.
     pub(crate) fn is_empty(&self) -> bool {
-        self.connections.lock().expect("the lock is not poisoned").is_empty()
+        self.connections.lock().is_empty()
     }
 
     /// Registers a connection, or returns `false` at the limit. It replaces the peer's previous connection on this
     /// lane: a peer that dials again has abandoned that connection, even if this node has not noticed yet.
     fn register(&self, shared: &Shared, id: PeerId, lane: Lane, entry: &Arc<IncomingConnection>) -> bool {
-        let mut connections = self.connections.lock().expect("the lock is not poisoned");
+        let mut connections = self.connections.lock();
         if connections.len() >= INCOMING_MAX && !connections.contains_key(&(id, lane)) {
             return false;
         }
@@ -190,7 +191,7 @@ impl IncomingConnections {
 
     /// The peer's incoming control connection, if there is one.
     pub(crate) fn control(&self, peer: PeerId) -> Option<Arc<IncomingConnection>> {
-        let connections = self.connections.lock().expect("the lock is not poisoned");
+        let connections = self.connections.lock();
         connections.get(&(peer, Lane::Control)).cloned()
     }
 
@@ -200,7 +201,7 @@ impl IncomingConnections {
     }
 
     fn unregister(&self, peer: PeerId, lane: Lane, entry: &Arc<IncomingConnection>) {
-        let mut connections = self.connections.lock().expect("the lock is not poisoned");
+        let mut connections = self.connections.lock();
         if connections
             .get(&(peer, lane))
             .is_some_and(|newest| Arc::ptr_eq(newest, entry))
@@ -212,12 +213,7 @@ impl IncomingConnections {
     fn log_rejection(&self, shared: &Shared, from: SocketAddr, reason: &str) {
         let now = shared.env.clock.monotonic();
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-        if let Some(suppressed) =
-            self.rejections
-                .lock()
-                .expect("the lock is not poisoned")
-                .record(from.ip(), reason, now)
-        {
+        if let Some(suppressed) = self.rejections.lock().record(from.ip(), reason, now) {
             tracing::warn!(%from, reason, suppressed, "rejected a connection");
         }
     }

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use trellis_env::{Boxed, Env};
+use trellis_locks::RwLock;
 
 use crate::backlog::NodeBacklog;
 use crate::connection::{CloseReason, Connection, Idling, Remote, Side};
@@ -114,7 +115,7 @@ impl Shared {
     /// Creates this node's side of a connection with a peer of this link version.
     pub(crate) fn connection(&self, peer: PeerId, lane: Lane, version: u16, side: Side) -> Connection {
         let idling = Idling::new(version, side);
-        let mut meters = self.meters.write().unwrap_or_else(PoisonError::into_inner);
+        let mut meters = self.meters.write();
         let remote = Remote {
             version,
             sends_requests: side == Side::Dialer,
@@ -143,7 +144,7 @@ impl Shared {
     }
 
     fn measure<T: Default>(&self, peer: PeerId, read: impl FnOnce(&Meters) -> T) -> T {
-        let meters = self.meters.read().unwrap_or_else(PoisonError::into_inner);
+        let meters = self.meters.read();
         meters.get(&peer).map(|meters| read(meters)).unwrap_or_default()
     }
 }

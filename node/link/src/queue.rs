@@ -88,7 +88,7 @@ impl Pending {
 impl Queue {
     /// Applies `add` and wakes the writer, unless the queue is closed.
     pub(crate) fn push(&self, add: impl FnOnce(&mut Pending)) {
-        let mut waiting = self.waiting.lock().expect("the lock is not poisoned");
+        let mut waiting = self.waiting.lock();
         match waiting.phase {
             Phase::Open | Phase::Finishing => add(&mut waiting),
             Phase::Closed => return,
@@ -110,7 +110,7 @@ impl Queue {
 
     /// Removes what remains of the request or reply with this number.
     pub(crate) fn withdraw(&self, number: u64) -> Sent {
-        let mut waiting = self.waiting.lock().expect("the lock is not poisoned");
+        let mut waiting = self.waiting.lock();
         let has_number = |frame: &Frame| frame.message().is_some_and(|(queued, _)| queued == number);
         let position = |frames: &Frames| frames.iter().position(|(frame, _)| has_number(frame));
         if let Some(index) = position(&waiting.long) {
@@ -125,13 +125,13 @@ impl Queue {
     }
 
     fn is_idle(&self) -> bool {
-        let waiting = self.waiting.lock().expect("the lock is not poisoned");
+        let waiting = self.waiting.lock();
         let is_empty = waiting.short.is_empty() && waiting.long.is_empty();
         is_empty && waiting.ping.is_none() && waiting.pong.is_none() && matches!(waiting.phase, Phase::Open)
     }
 
     fn take(&self, share: Share) -> Option<Batch> {
-        let mut waiting = self.waiting.lock().expect("the lock is not poisoned");
+        let mut waiting = self.waiting.lock();
         let mut batch = Batch::default();
         if let Some(number) = waiting.ping.take() {
             batch.push(Frame::Ping { number });
@@ -154,13 +154,13 @@ impl Queue {
 
     /// Makes the writer stop once the queue is empty.
     pub(crate) fn finish(&self) {
-        self.waiting.lock().expect("the lock is not poisoned").phase = Phase::Finishing;
+        self.waiting.lock().phase = Phase::Finishing;
         self.wake.notify_one();
     }
 
     /// Discards all queued and future frames.
     pub(crate) fn close(&self) {
-        let mut waiting = self.waiting.lock().expect("the lock is not poisoned");
+        let mut waiting = self.waiting.lock();
         let discarded = std::mem::take(&mut *waiting);
         waiting.phase = Phase::Closed;
         drop(waiting);

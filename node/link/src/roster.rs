@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
+use trellis_locks::{Mutex, MutexGuard, RwLock};
 
 use crate::calling::Calling;
 use crate::handshake::{HandshakeError, Session};
@@ -149,12 +150,12 @@ impl Roster {
     }
 
     pub(crate) fn get(&self, id: PeerId) -> Option<Arc<Peer>> {
-        self.peers.read().expect("the lock is not poisoned").get(&id).cloned()
+        self.peers.read().get(&id).cloned()
     }
 
     /// Replaces the set of peers, and returns the new ones. Peers that remain keep their connections.
     pub(crate) fn replace(&self, new_peers: BTreeMap<PeerId, Vec<String>>, stop: &CancellationToken) -> Vec<Arc<Peer>> {
-        let mut peers = self.peers.write().expect("the lock is not poisoned");
+        let mut peers = self.peers.write();
         let mut old_peers = std::mem::take(&mut *peers);
         let mut added = Vec::new();
         for (id, addresses) in new_peers {
@@ -174,17 +175,12 @@ impl Roster {
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Peer>> {
-        let peers = self.peers.read().expect("the lock is not poisoned");
+        let peers = self.peers.read();
         peers.values().cloned().collect()
     }
 
     pub(crate) fn status(&self) -> Vec<PeerStatus> {
-        self.peers
-            .read()
-            .expect("the lock is not poisoned")
-            .values()
-            .map(|peer| peer.status())
-            .collect()
+        self.peers.read().values().map(|peer| peer.status()).collect()
     }
 
     pub(crate) fn changed(&self) {
@@ -232,7 +228,7 @@ impl Peer {
 
     /// Replaces the addresses. If they have changed, any backoff is interrupted.
     fn set_addresses(&self, addresses: Vec<String>) {
-        let mut current = self.addresses();
+        let mut current = self.addresses.lock();
         if current.likeliest_first != addresses {
             current.likeliest_first = addresses;
             drop(current);
@@ -241,12 +237,12 @@ impl Peer {
     }
 
     pub(crate) fn set_source(&self, source: IpAddr) {
-        self.addresses().source = Some(source);
+        self.addresses.lock().source = Some(source);
     }
 
     /// The addresses to dial: the known ones, and then the peer's source address with the port of the most likely one.
     pub(crate) fn candidates(&self) -> Vec<String> {
-        let current = self.addresses();
+        let current = self.addresses.lock();
         let mut candidates = current.likeliest_first.clone();
         let port = candidates
             .first()
@@ -254,10 +250,6 @@ impl Peer {
         let inferred = current.source.zip(port).map(|at| SocketAddr::from(at).to_string());
         candidates.extend(inferred.filter(|address| !current.likeliest_first.contains(address)));
         candidates
-    }
-
-    fn addresses(&self) -> MutexGuard<'_, Addresses> {
-        self.addresses.lock().expect("the lock is not poisoned")
     }
 
     /// The outgoing connection of a lane, if it is established.
@@ -307,14 +299,14 @@ impl Peer {
         address: Option<String>,
     ) -> CancellationToken {
         let stop = self.stop.child_token();
-        self.addresses().last = address;
+        self.addresses.lock().last = address;
         let mut slot = self.slot(lane);
         slot.connections += 1;
         slot.stop = stop.clone();
         slot.reasons.clear();
         slot.state = SlotState::Connected(calling);
         drop(slot);
-        *self.conflict() = None;
+        *self.conflict.lock() = None;
         stop
     }
 
@@ -341,7 +333,7 @@ impl Peer {
     pub(crate) fn record_failure(&self, lane: Lane, address: &str, failure: HandshakeError) -> FailureLog {
         let is_wrong_node = matches!(failure, HandshakeError::WrongKey(_));
         self.record_conflict(address, &failure);
-        self.addresses().last = Some(address.to_owned());
+        self.addresses.lock().last = Some(address.to_owned());
         let mut slot = self.slot(lane);
         slot.state = SlotState::Waiting(failure.clone());
         let is_logged = slot.reasons.contains(&failure) || slot.reasons.len() == REASONS_MAX;
@@ -358,15 +350,11 @@ impl Peer {
             let (address, by) = (address.to_owned(), *by);
             conflict = Some(AddressConflict { address, by });
         }
-        *self.conflict() = conflict;
-    }
-
-    fn conflict(&self) -> MutexGuard<'_, Option<AddressConflict>> {
-        self.conflict.lock().expect("the lock is not poisoned")
+        *self.conflict.lock() = conflict;
     }
 
     fn address(&self) -> Option<String> {
-        let current = self.addresses();
+        let current = self.addresses.lock();
         current.last.as_ref().or(current.likeliest_first.first()).cloned()
     }
 
@@ -378,7 +366,7 @@ impl Peer {
         PeerStatus {
             peer: self.id,
             address: self.address(),
-            taken: self.conflict().clone(),
+            taken: self.conflict.lock().clone(),
             round_trip,
             control,
             bulk,
@@ -390,7 +378,7 @@ impl Peer {
             Lane::Control => &self.control,
             Lane::Bulk => &self.bulk,
         };
-        slot.lock().expect("the lock is not poisoned")
+        slot.lock()
     }
 }
 

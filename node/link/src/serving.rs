@@ -3,9 +3,10 @@
 //! *Credit* is a request's share of the connection's flow-control window.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use tokio::sync::Semaphore;
+use trellis_locks::{Mutex, MutexGuard};
 
 use crate::backlog::{Backlog, NodeBacklog};
 use crate::connection::{Connection, Receive};
@@ -34,7 +35,7 @@ struct AwaitedRequests(Mutex<BTreeSet<u64>>);
 
 impl AwaitedRequests {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

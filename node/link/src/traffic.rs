@@ -1,8 +1,9 @@
 //! Byte counts and measured rates of the connections with one peer.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use trellis_locks::{Mutex, MutexGuard};
 
 use crate::Lane;
 
@@ -123,7 +124,7 @@ impl Meter {
     }
 
     pub(crate) fn rate(&self) -> MutexGuard<'_, RateEstimate> {
-        self.rate.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rate.lock()
     }
 
     fn flow(&self) -> Flow {

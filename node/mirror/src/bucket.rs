@@ -1,15 +1,14 @@
 //! One bucket of one store: its features, and how its resources are addressed.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 use hyper::Method;
+use trellis_locks::Mutex;
 use trellis_s3api::object::import::{HAS_ITEMS, INSPECT};
 
 use crate::client::{Call, Client, Reply, header};
 use crate::error::{Error, Result};
 use crate::listing::{CURRENT_VERSION, Entry, NULL_VERSION};
-use crate::session::lock;
 use crate::xml::Element;
 
 pub(crate) const CONTENT_ADDRESSED: &str = "x-trellis-content-addressed";
@@ -188,7 +187,7 @@ impl Bucket {
         }
         if self.is_minio() {
             // MinIO returns a constant ACL for every object.
-            lock(&self.unsupported).extend(["acl", "annotation"]);
+            self.unsupported.lock().extend(["acl", "annotation"]);
         }
         Ok(())
     }
@@ -248,7 +247,7 @@ impl Bucket {
         if !self.exists {
             return Ok(Reading::Absent);
         }
-        if version.is_some() && lock(&self.unsupported).contains(subresource.query) {
+        if version.is_some() && self.unsupported.lock().contains(subresource.query) {
             return Ok(Reading::Unsupported);
         }
         let call = self.get(subresource, version);
@@ -284,7 +283,7 @@ impl Bucket {
             Some(Err(_)) | None => {}
         }
         if version.is_some() {
-            lock(&self.unsupported).insert(subresource.query);
+            self.unsupported.lock().insert(subresource.query);
         }
         Ok(Reading::Unsupported)
     }

@@ -1,11 +1,12 @@
 //! The mirror of one bucket.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use hyper::Method;
 use tokio::sync::{OnceCell, Semaphore};
+use trellis_locks::Mutex;
 
 use crate::bucket::{Bucket, VERSIONING, Versioning};
 use crate::error::{Error, Result};
@@ -14,7 +15,7 @@ use crate::listing::{KeyVersions, Merge};
 use crate::loss::Loss;
 use crate::options::Options;
 use crate::plan::Policy;
-use crate::session::{Session, lock};
+use crate::session::Session;
 use crate::transfer::Upload;
 
 /// The number of versions, on both sides together, that the keys in progress may have. It limits their memory.
@@ -162,7 +163,7 @@ impl Job {
         }
         drop(permits.acquire_many(VERSIONS_IN_PROGRESS_MAX).await);
 
-        let uploads = std::mem::take(&mut *lock(&self.uploads));
+        let uploads = std::mem::take(&mut *self.uploads.lock());
         futures_util::future::join_all(uploads.iter().map(|upload| self.abort_upload(upload))).await;
         if self.finished_keys.load(Ordering::Relaxed) != started && !self.session.stop.is_cancelled() {
             return Err(Error::Other(

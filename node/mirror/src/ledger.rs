@@ -11,17 +11,16 @@ use std::fs::{DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
-use std::sync::Mutex;
 
 use ring::digest;
 use serde::Serialize;
+use trellis_locks::Mutex;
 use trellis_s3api::object::hex;
 
 use crate::bucket::Version;
 use crate::job::Job;
 use crate::listing::NULL_VERSION;
 use crate::loss::Loss;
-use crate::session::lock;
 
 const SLOT_BYTES: usize = 32;
 const PAGE_BYTES: usize = 32 * SLOT_BYTES;
@@ -100,12 +99,12 @@ impl Ledger {
     }
 
     fn contains(&self, subject: Subject<'_>, value: [u8; 8]) -> io::Result<bool> {
-        let (_, copies) = find(&lock(&self.file), fingerprint(&subject))?;
+        let (_, copies) = find(&self.file.lock(), fingerprint(&subject))?;
         Ok(copies.contains(&value))
     }
 
     fn update(&self, subject: Subject<'_>, change: impl FnOnce(Copies) -> Copies) -> io::Result<()> {
-        let (subject, file) = (fingerprint(&subject), lock(&self.file));
+        let (subject, file) = (fingerprint(&subject), self.file.lock());
         let (offset, previous) = find(&file, subject)?;
         let copies = change(previous);
         if previous == copies {
@@ -132,7 +131,7 @@ impl Job {
         if !self.destination.exists && self.options().dry_run {
             self.ledger = None;
         } else if let Some(ledger) = self.ledger.as_ref().filter(|_| !self.destination.exists) {
-            self.or_note(lock(&ledger.file).set_len(0));
+            self.or_note(ledger.file.lock().set_len(0));
         }
     }
 

@@ -1,11 +1,11 @@
 //! The state that all tasks of a run share.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use trellis_env::Env;
+use trellis_locks::{Mutex, MutexGuard};
 
 use crate::loss::Loss;
 use crate::options::Options;
@@ -33,10 +33,6 @@ pub(crate) struct Session {
     busy_until: Mutex<Duration>,
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Session {
     pub(crate) fn new(env: Env, options: Options) -> Session {
         let by_rate = options
@@ -59,11 +55,11 @@ impl Session {
     }
 
     pub(crate) fn report(&self) -> MutexGuard<'_, Report> {
-        lock(&self.report)
+        self.report.lock()
     }
 
     pub(crate) fn progress(&self) -> MutexGuard<'_, Progress> {
-        lock(&self.progress)
+        self.progress.lock()
     }
 
     pub(crate) fn start_phase(&self, bucket: &str, phase: Phase, total: u64) {
@@ -118,7 +114,7 @@ impl Session {
         let Some(rate) = self.options.bytes_per_s else { return };
         let now = self.env.clock.monotonic();
         let delay = {
-            let mut busy_until = lock(&self.busy_until);
+            let mut busy_until = self.busy_until.lock();
             let duration = Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64);
             *busy_until = (*busy_until).max(now.saturating_sub(BURST)) + duration;
             busy_until.saturating_sub(now)

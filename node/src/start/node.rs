@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::TcpListener;
@@ -210,7 +210,7 @@ impl Node {
             rows: rows.clone(),
             opened: open_report,
             blocks: blocks.clone(),
-            peer_logs: Arc::new(Mutex::new(PeerLogs::load(data_dir.peers()).map_err(FolderError::from)?)),
+            peer_logs: Arc::new(PeerLogs::load(data_dir.peers()).map_err(FolderError::from)?.into()),
             limits: settings.limits,
         };
         let builder = NodeBuilder::open(env, parts)?;

@@ -6,7 +6,8 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::sync::{Mutex, PoisonError};
+
+use trellis_locks::Mutex;
 
 /// The ports to reserve. They are below the ephemeral ports, and below those that the scripts in `verification/clients`
 /// choose.
@@ -26,7 +27,7 @@ pub fn reserve(count: u16) -> io::Result<u16> {
     let offset = std::process::id() as usize * 64 % candidates.len().max(1);
     for first in candidates.clone().skip(offset).chain(candidates.take(offset)) {
         if let Ok(sockets) = (first..first + count).map(reserve_one).collect::<io::Result<Vec<_>>>() {
-            let mut reservations = RESERVATIONS.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut reservations = RESERVATIONS.lock();
             let excess = (reservations.len() + sockets.len()).saturating_sub(RESERVATIONS_MAX);
             let excess = excess.min(reservations.len());
             reservations.drain(..excess);

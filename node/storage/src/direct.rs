@@ -8,11 +8,11 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use memmap2::{Advice, MmapMut};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::io::Errno;
+use trellis_locks::{Mutex, MutexGuard};
 
 /// The largest sector size of common disks. Direct I/O requires addresses and lengths that are multiples of the sector
 /// size.
@@ -50,10 +50,10 @@ impl DirectWriter {
     }
 
     fn lock_buffer(&self) -> MutexGuard<'_, Option<MmapMut>> {
-        let free = self.buffers.iter().find_map(|buffer| buffer.try_lock().ok());
+        let free = self.buffers.iter().find_map(Mutex::try_lock);
         free.unwrap_or_else(|| {
             let buffer = &self.buffers[self.waits.fetch_add(1, Ordering::Relaxed) % BUFFERS];
-            buffer.lock().unwrap_or_else(PoisonError::into_inner)
+            buffer.lock()
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::rows::{Position, RowsError};
-use crate::sync::{Mutex, Notify, PoisonError};
+use crate::sync::{Mutex, Notify};
 
 /// The durable position of the log, and whether the store has closed.
 ///
@@ -76,7 +76,7 @@ impl Progress {
     }
 
     fn with_state<T>(&self, access: impl FnOnce(&mut State) -> T) -> T {
-        access(&mut self.now.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.now.lock())
     }
 }
 

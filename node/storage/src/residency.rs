@@ -12,14 +12,15 @@ use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::ops::{Deref, Range};
 use std::os::fd::AsFd;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::fstat;
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::param::page_size;
 use rustix::time::{ClockId, clock_gettime};
 use trellis_env::closing::BackgroundClose;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_mincore::Mapping;
 
 /// The limits of the time between two checks of a whole file. A check takes about 5 µs per MiB, so the time grows with
@@ -114,7 +115,7 @@ impl MappedFile {
     }
 
     fn call_mincore(&self, pages: Range<usize>) -> io::Result<Vec<bool>> {
-        let mut slot = self.mapping.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.mapping.lock();
         let mapping = match slot.take() {
             Some(mapping) if mapping.pages() >= pages.end => mapping,
             Some(_) | None => Mapping::new(self.file.as_fd(), pages.end.next_power_of_two().max(MAPPED_PAGES_MIN))?,
@@ -178,7 +179,7 @@ impl Residency {
     }
 
     fn pages(&self) -> MutexGuard<'_, Pages> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

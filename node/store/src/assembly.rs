@@ -6,16 +6,17 @@
 //! A node's *replica* serves requests from its peers, and its *coordinator* runs quorum operations for its clients. The
 //! terms are defined in `docs/concepts/glossary.md`.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_cluster::events::{self, EventsError, Queue, WebhookConfig};
 use trellis_cluster::health::bandwidth::watch_bandwidth;
 use trellis_cluster::peers::active_layouts::depend_on_active_layouts;
+use trellis_cluster::peers::logs::PeerLogsLock;
 use trellis_cluster::trace::Recorder;
 use trellis_cluster::{
     CollectionCounts, Collector, Coordinator, DiskProbe, EventPeers, IncarnationState, LayoutsError, Limits, Migrator,
-    PeerLogs, PeerTrust, PurgeCounts, Repairer, Replica, ReplicaService, Scrubber, TombstoneGc, gossip_layouts,
+    PeerTrust, PurgeCounts, Repairer, Replica, ReplicaService, Scrubber, TombstoneGc, gossip_layouts,
 };
 use trellis_env::{Boxed, Env};
 use trellis_link::{Network, PeerId};
@@ -42,7 +43,7 @@ pub struct NodeParts {
     /// The block store.
     pub blocks: Arc<dyn Blocks>,
     /// The log positions that the node's peers have reported.
-    pub peer_logs: Arc<Mutex<PeerLogs>>,
+    pub peer_logs: Arc<PeerLogsLock>,
     /// The configured limits and timeouts.
     pub limits: Limits,
 }

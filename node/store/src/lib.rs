@@ -54,11 +54,12 @@ pub mod shards;
 pub mod uploads;
 pub mod versions;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use trellis_cluster::events::Queue;
 use trellis_cluster::{ClusterError, Coordinator, Gatekeeper, KeyLocks};
 use trellis_env::Boxed;
+use trellis_locks::Mutex;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_spec::layout::GatedRow;

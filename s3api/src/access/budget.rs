@@ -6,7 +6,8 @@
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use trellis_locks::{Mutex, MutexGuard};
 
 use super::facts::{Facts, Key};
 
@@ -47,7 +48,7 @@ pub(super) struct Meter<'f> {
 
 impl Evaluation {
     fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,7 +4,7 @@
 //! its bodies are paced. A request is rejected with `SlowDown` only if it would wait longer than [`DELAY_MAX`].
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::stream::poll_fn;
 use hyper::header::{CONTENT_LENGTH, HeaderMap};
 use tokio::time::{Instant, sleep};
+use trellis_locks::Mutex;
 
 use crate::body::ByteStream;
 use crate::bucket::{AccessKey, Caller, Credential};
@@ -77,7 +78,7 @@ impl Rates {
 
     /// How many requests of each key were rejected.
     pub fn rejections(&self) -> Vec<(AccessKey, u64)> {
-        let usage = self.usage();
+        let usage = self.usage.lock();
         let rejected = usage.iter().filter(|(_, usage)| usage.rejected > 0);
         rejected.map(|(key, usage)| (key.clone(), usage.rejected)).collect()
     }
@@ -139,7 +140,7 @@ impl Rates {
     }
 
     fn update<T>(&self, key: &AccessKey, rate: Rate, now: Instant, change: impl FnOnce(&mut Usage) -> T) -> T {
-        let mut usage_by_key = self.usage();
+        let mut usage_by_key = self.usage.lock();
         if usage_by_key.len() >= KEYS_MAX && !usage_by_key.contains_key(key) {
             usage_by_key.retain(|_, usage| now.saturating_duration_since(usage.updated_at) < IDLE_TIMEOUT);
         }
@@ -151,10 +152,6 @@ impl Rates {
         });
         usage.decay(rate, now);
         change(usage)
-    }
-
-    fn usage(&self) -> MutexGuard<'_, BTreeMap<AccessKey, Usage>> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

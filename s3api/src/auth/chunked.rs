@@ -6,13 +6,14 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Buf as _, Bytes};
 use futures_core::Stream;
 use hyper::header::{CONTENT_LENGTH, HeaderMap};
 use sha2::{Digest as _, Sha256};
+use trellis_locks::Mutex;
 
 use super::{ChunkSigner, Trailer};
 use crate::body::ByteSource;
@@ -269,7 +270,7 @@ impl Decoder {
             return Err(malformed("the request has trailers that it did not declare"));
         }
         self.check_trailers(&mut trailers)?;
-        *self.trailers.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = trailers;
+        *self.trailers.lock() = trailers;
         Ok(())
     }
 
@@ -313,7 +314,7 @@ mod tests {
             decoder.feed(Bytes::copy_from_slice(slice), &mut out)?;
         }
         decoder.finish()?;
-        let trailers = trailers.lock().unwrap().clone();
+        let trailers = trailers.lock().clone();
         Ok((out.into_iter().flatten().collect(), trailers))
     }
 

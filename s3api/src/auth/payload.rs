@@ -1,9 +1,8 @@
 //! Determines from the request headers how a body is framed and verified.
 
-use std::sync::Mutex;
-
 use hyper::header::HeaderMap;
 use sha2::{Digest as _, Sha256};
+use trellis_locks::Mutex;
 
 use super::chunked;
 use super::signature::ChunkSigner;

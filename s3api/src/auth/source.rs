@@ -1,7 +1,6 @@
 //! Builds a [`Body`] from the raw request body and the length and checksums that the headers declare.
 
 use std::pin::Pin;
-use std::sync::PoisonError;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -111,7 +110,7 @@ impl UnreadBody {
         };
         let raw_source = with_idle_timeout(self.raw_body, self.idle_timeout);
         let (source, trailers) = match self.payload {
-            Payload::File(file) => (file.into_inner().unwrap_or_else(PoisonError::into_inner), None),
+            Payload::File(file) => (file.into_inner(), None),
             Payload::Unsigned => (raw_source, None),
             Payload::Hash(hash) => {
                 expected.sha256 = Some(hash);
@@ -168,7 +167,7 @@ fn declared_checksum(
     let algorithm = algorithm.ok_or_else(unsupported)?;
     let read_trailer = move || {
         let trailers = trailers?;
-        let trailers = trailers.lock().unwrap_or_else(PoisonError::into_inner);
+        let trailers = trailers.lock();
         trailers
             .iter()
             .find(|(name, _)| name == algorithm.header())

@@ -8,11 +8,12 @@
 //! until it queues its next chunk.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::LazyLock;
 use std::thread::{Builder, available_parallelism};
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use trellis_locks::{Condvar, Mutex, MutexGuard};
 
 use super::{Algorithm, Hasher, md5};
 
@@ -119,7 +120,7 @@ impl Drop for BatchHasher {
 }
 
 fn bodies() -> MutexGuard<'static, Bodies> {
-    BODIES.lock().unwrap_or_else(PoisonError::into_inner)
+    BODIES.lock()
 }
 
 /// Waits until `condition` is true. It must be true at the latest when all the body's chunks are hashed.
@@ -252,8 +253,7 @@ fn run_hashing_thread() {
     loop {
         let mut bodies = bodies();
         jobs.into_iter().for_each(|job| bodies.finish(job));
-        let guard = BATCH_DUE.wait_while(bodies, |bodies| !bodies.is_due());
-        let mut bodies = guard.unwrap_or_else(PoisonError::into_inner);
+        let mut bodies = BATCH_DUE.wait_while(bodies, |bodies| !bodies.is_due());
         jobs = bodies.take_batch();
         bodies.wake_if_due();
         drop(bodies);

@@ -4,7 +4,7 @@
 //! of the parser, such as a round trip, does not hold.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::http::request::Parts;
@@ -58,7 +58,7 @@ fn decode_chunked(wire: &[u8], step: usize, trailer: Trailer) -> Result<DecodedB
         body.len() < wire.len(),
         "a decoded body must be shorter than its encoding"
     );
-    let trailers = trailers.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let trailers = trailers.lock().clone();
     Ok((body, trailers))
 }
 

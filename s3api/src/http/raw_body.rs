@@ -7,7 +7,7 @@
 
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use hyper::rt::Executor as _;
 use hyper::{Response, Version};
 use hyper_util::rt::TokioExecutor;
 use tokio::time::timeout;
+use trellis_locks::Mutex;
 
 use super::budget::account::{Account, Requester};
 use super::budget::transfer::{self, Upload};
@@ -107,7 +108,7 @@ impl RawBody {
 
     /// Charges the memory of the request to this caller and operation from now on.
     pub(crate) fn open_account(&self, caller: &Caller, operation: &str) {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         let account = Account::new(caller, inner.address, operation);
         inner.account = Some(account);
         let body_bytes = usize::try_from(inner.incoming.size_hint().lower()).unwrap_or(usize::MAX);
@@ -116,7 +117,7 @@ impl RawBody {
 
     /// The account to which the memory of the request is charged.
     pub(crate) fn account(&self) -> Account {
-        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.inner.lock();
         inner.account.unwrap_or_else(|| Account::anonymous(inner.address))
     }
 
@@ -135,19 +136,19 @@ impl RawBody {
     /// Waits for the memory to receive an object of this length. It stays reserved until the request ends.
     pub(crate) async fn reserve_memory(&self, length: Option<u64>) -> Result<(), StoreError> {
         if let Some(upload) = Upload::start(length, &self.requester()).await? {
-            self.inner.lock().unwrap_or_else(PoisonError::into_inner).upload = Some(upload);
+            self.inner.lock().upload = Some(upload);
         }
         Ok(())
     }
 
     /// Limits the rate at which the rest of the body is read.
     pub(crate) fn set_throttle(&self, throttle: Throttle) {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner).throttle = Some(throttle);
+        self.inner.lock().throttle = Some(throttle);
     }
 
     /// Polls for the next chunk. S3 does not use HTTP trailers, so they yield an empty chunk.
     pub(crate) fn poll_chunk(&self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, hyper::Error>>> {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         let chunk = Self::poll_incoming(&mut inner, cx);
         if let Some(upload) = &mut inner.upload {
             upload.record(match &chunk {
@@ -183,7 +184,7 @@ impl RawBody {
 
     /// The number of body bytes received so far.
     pub(crate) fn received_bytes(&self) -> u64 {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner).received_bytes
+        self.inner.lock().received_bytes
     }
 
     /// Handles the unread remainder of the body, and returns whether the connection can be reused.
@@ -218,7 +219,7 @@ impl RawBody {
     }
 
     async fn drain(&self, limit_bytes: usize) -> KeepAlive {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner).throttle = None;
+        self.inner.lock().throttle = None;
         let mut drained = 0;
         while drained <= limit_bytes {
             match std::future::poll_fn(|cx| self.poll_chunk(cx)).await {
@@ -232,12 +233,12 @@ impl RawBody {
 
     /// The number of bytes still to be received according to `Content-Length`, or 0 if that is unknown.
     fn remaining_bytes(&self) -> u64 {
-        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.inner.lock();
         inner.incoming.size_hint().lower()
     }
 
     fn progress(&self) -> Progress {
-        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.inner.lock();
         // A body of known length can be complete although no poll has returned its end.
         if inner.incoming.is_end_stream() && inner.progress != Progress::ExpectWithoutBody {
             Progress::Ended

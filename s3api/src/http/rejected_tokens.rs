@@ -1,11 +1,11 @@
 //! Logs why session tokens were rejected. The client receives only S3's error, which does not name the failed check.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::warn;
+use trellis_locks::Mutex;
 
 use super::connection::now;
 use super::error::S3Error;
@@ -48,7 +48,7 @@ impl Limiter {
 /// Logs the failed check, if `error` is the rejection of a token.
 pub(crate) fn log(error: &S3Error, request_id: &str, address: Option<IpAddr>) {
     let Some(check) = error.token_rejection else { return };
-    let admission = LIMITER.lock().unwrap_or_else(PoisonError::into_inner).admit(now());
+    let admission = LIMITER.lock().admit(now());
     if let Some(omitted) = admission {
         let (address, omitted_lines) = (address.map(tracing::field::display), (omitted > 0).then_some(omitted));
         warn!(%request_id, address, reason = check.to_string(), omitted_lines, "session token rejected");

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::USER_AGENT;
 use hyper::http::request::Parts;
 use tokio::time::Instant;
+use trellis_locks::Mutex;
 
 use super::clock::WallTime;
 use super::connection::now;
@@ -111,7 +112,7 @@ impl RequestDetails {
 
     /// Whether the bucket of the request has CORS rules; `None` if the request ended before its bucket was looked up.
     pub(crate) fn has_cors(&self) -> Option<bool> {
-        self.collected.lock().unwrap_or_else(PoisonError::into_inner).has_cors
+        self.collected.lock().has_cors
     }
 
     /// Records whether the bucket of the request allows local reads, which a node serves without a quorum.
@@ -120,7 +121,7 @@ impl RequestDetails {
     }
 
     pub(crate) fn has_local_reads(&self) -> bool {
-        let collected = self.collected.lock().unwrap_or_else(PoisonError::into_inner);
+        let collected = self.collected.lock();
         collected.has_local_reads
     }
 
@@ -147,13 +148,13 @@ impl RequestDetails {
 
     /// The recorded session.
     pub(crate) fn session(&self) -> Option<Arc<Session>> {
-        let collected = self.collected.lock().unwrap_or_else(PoisonError::into_inner);
+        let collected = self.collected.lock();
         collected.session.clone()
     }
 
     /// The access key of the recorded caller.
     pub(crate) fn access_key(&self) -> Option<AccessKey> {
-        let collected = self.collected.lock().unwrap_or_else(PoisonError::into_inner);
+        let collected = self.collected.lock();
         collected.access_key.clone()
     }
 
@@ -173,12 +174,12 @@ impl RequestDetails {
 
     /// The name of the operation, or `none` if it is not known yet.
     pub(crate) fn operation_name(&self) -> &'static str {
-        let collected = self.collected.lock().unwrap_or_else(PoisonError::into_inner);
+        let collected = self.collected.lock();
         collected.operation.unwrap_or("none")
     }
 
     fn update(&self, update: impl FnOnce(&mut Collected)) {
-        update(&mut self.collected.lock().unwrap_or_else(PoisonError::into_inner));
+        update(&mut self.collected.lock());
     }
 }
 

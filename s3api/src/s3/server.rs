@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use trellis_locks::Mutex;
 
 use super::changes::ChangeLog;
 use super::config::{HealthFuture, S3ServerConfig};
@@ -110,7 +112,7 @@ struct CorsCache(Mutex<HashMap<BucketId, (String, Arc<Rules>)>>);
 
 impl CorsCache {
     fn get_or_parse(&self, bucket: BucketId, document: &str) -> Option<Arc<Rules>> {
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.lock();
         if let Some((_, rules)) = cache.get(&bucket).filter(|(text, _)| text == document) {
             return Some(Arc::clone(rules));
         }

@@ -1,10 +1,10 @@
 //! Logs each unsupported feature that clients request, once per process.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
 use hyper::header::HeaderValue;
 use tracing::warn;
+use trellis_locks::Mutex;
 
 /// The maximum number of distinct messages. S3 has fewer features, but a message can contain a name that the client
 /// chose.
@@ -34,7 +34,7 @@ impl UnsupportedLog {
     }
 
     fn is_new(&self, message: &str) -> bool {
-        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.0.lock();
         logged.len() < MESSAGES_MAX && logged.insert(message.to_owned())
     }
 }

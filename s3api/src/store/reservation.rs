@@ -4,7 +4,9 @@
 //! the version ID. The server therefore [reserves](super::ObjectStore::reserve_version) an ID while the write is in
 //! progress, and the store [takes](take) it when it is about to add the version. The ID travels with the request's task.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use trellis_locks::{Mutex, MutexGuard};
 
 use crate::object::version::VersionId;
 use crate::task_context;
@@ -38,7 +40,7 @@ impl Reservation {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,8 +2,9 @@
 //! logged.
 
 use std::io::Write;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use trellis_locks::Mutex;
 use trellis_s3api::front::surface;
 use trellis_s3api::front::{Scope, Support, TABLE};
 
@@ -193,7 +194,7 @@ struct Log(Arc<Mutex<Vec<u8>>>);
 
 impl Write for Log {
     fn write(&mut self, text: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().extend(text);
+        self.0.lock().extend(text);
         Ok(text.len())
     }
 
@@ -236,7 +237,7 @@ async fn each_unsupported_feature_is_logged_once_with_the_user_agent() {
         .send(&server)
         .await
         .expect(501, "NotImplemented");
-    let text = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+    let text = String::from_utf8(log.0.lock().clone()).unwrap();
     let lines: Vec<&str> = text.lines().filter(|line| line.contains("/1.0\"")).collect();
     assert_eq!(lines.len(), 3, "{text}");
     for (line, expected) in lines.iter().zip([

@@ -1,8 +1,9 @@
 //! The records of the access log.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use trellis_locks::Mutex;
 use trellis_s3api::front::{RequestRecord, S3ServerConfig, WallTime};
 
 use crate::common::{KEY, NOW, Request, Server};
@@ -14,7 +15,7 @@ async fn start_server() -> (Server, UnboundedReceiver<RequestRecord>) {
     let (sender, mut records) = unbounded_channel();
     let sender = Mutex::new(sender);
     let config = S3ServerConfig {
-        log_request: Some(Arc::new(move |record| sender.lock().unwrap().send(record).unwrap())),
+        log_request: Some(Arc::new(move |record| sender.lock().send(record).unwrap())),
         ..S3ServerConfig::default()
     };
     let server = Server::start_with(config).await;

@@ -6,8 +6,8 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use trellis_locks::Mutex;
 
 /// The size of one read.
 const CHUNK_BYTES: usize = 16 << 10;
@@ -113,7 +114,7 @@ impl Links {
 
     /// Records the process ID of a node, or `None` if it is not running.
     pub(crate) fn set_process(&self, node: usize, process: Option<u32>) {
-        self.shared.processes()[node] = process;
+        self.shared.processes.lock()[node] = process;
     }
 
     /// Records the process ID of a replaced node. No faults are injected into its connections.
@@ -141,16 +142,12 @@ impl Links {
     }
 }
 
-impl Shared {
-    fn processes(&self) -> MutexGuard<'_, Vec<Option<u32>>> {
-        self.processes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+impl Shared {}
 
 async fn accept(shared: Arc<Shared>, listener: TcpListener, to: usize, target: SocketAddr) {
     let mut connections = JoinSet::new();
     while let Ok((incoming, source_address)) = listener.accept().await {
-        let processes = shared.processes().clone();
+        let processes = shared.processes.lock().clone();
         let proxy_address = incoming.local_addr();
         let Some(from) = proxy_address
             .ok()

@@ -1,7 +1,8 @@
 //! Collects the requests and responses of all clients in a run.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use trellis_locks::Mutex;
 
 use crate::clock::Clock;
 use crate::history::{Action, Operation, Outcome};
@@ -42,7 +43,7 @@ impl Recorder {
 
     /// Continues a history that was taken from this recorder.
     pub fn resume(&self, history: Vec<Operation>) {
-        self.records().history = history;
+        self.records.lock().history = history;
     }
 
     /// Nanoseconds since the start.
@@ -53,7 +54,7 @@ impl Recorder {
     /// Records an operation that started at `call` and has just finished.
     pub fn record(&self, client: u32, call: u64, action: Action, outcome: Outcome) {
         let response_time = Some(self.now());
-        self.records().history.push(Operation {
+        self.records.lock().history.push(Operation {
             client,
             call,
             response_time,
@@ -64,12 +65,13 @@ impl Recorder {
 
     /// Records the MD5 of the complete body of the multipart object with this ETag.
     pub fn record_multipart_md5(&self, etag: &str, body_md5: String) {
-        self.records().multipart_md5s.insert(etag.to_owned(), body_md5);
+        self.records.lock().multipart_md5s.insert(etag.to_owned(), body_md5);
     }
 
     /// Whether this ETag belongs to a multipart object whose body has this MD5.
     pub fn has_multipart_md5(&self, etag: &str, body_md5: &str) -> bool {
-        self.records()
+        self.records
+            .lock()
             .multipart_md5s
             .get(etag)
             .is_some_and(|recorded| recorded == body_md5)
@@ -77,34 +79,30 @@ impl Recorder {
 
     /// Records a response that contradicts itself.
     pub fn record_contradiction(&self, description: String) {
-        self.records().contradictions.push(description);
+        self.records.lock().contradictions.push(description);
     }
 
     /// Counts a retry.
     pub(super) fn record_retry(&self) {
-        self.records().client_impact.retries += 1;
+        self.records.lock().client_impact.retries += 1;
     }
 
     /// Records an error that remained after the last attempt.
     pub(super) fn record_error(&self, error: String) {
-        self.records().client_impact.errors.push(error);
+        self.records.lock().client_impact.errors.push(error);
     }
 
     /// Returns and clears the retries and errors.
     pub fn take_client_impact(&self) -> ClientImpact {
-        std::mem::take(&mut self.records().client_impact)
+        std::mem::take(&mut self.records.lock().client_impact)
     }
 
     /// Returns and clears the history and the self-contradictory responses.
     pub fn take(&self) -> (Vec<Operation>, Vec<String>) {
-        let mut records = self.records();
+        let mut records = self.records.lock();
         (
             std::mem::take(&mut records.history),
             std::mem::take(&mut records.contradictions),
         )
-    }
-
-    fn records(&self) -> MutexGuard<'_, Records> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

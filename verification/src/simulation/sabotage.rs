@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::ValueEnum;
+use trellis_locks::Mutex;
 use trellis_node::env::{Boxed, Env};
 use trellis_node::link::Message;
 use trellis_node::storage::{Batch, Position, Rows, RowsError, Verification, Versioned, WriteAdmission};
@@ -96,7 +97,7 @@ impl MessageSabotage {
 
     /// The reply that the caller receives in place of `reply`, if the sabotage changes it.
     pub(crate) fn falsify(&self, call: &Call, reply: &CallReply) -> Option<CallReply> {
-        let mut tombstones = self.tombstones.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tombstones = self.tombstones.lock();
         match (self.sabotage, call, reply) {
             (Sabotage::EmptyPulls, _, CallReply::Pulled(_)) => Some(CallReply::Pulled(Pulled {
                 rows: Vec::new(),
@@ -149,16 +150,12 @@ impl SabotagedRows {
     fn triggers(&self, sabotage: Sabotage, one_in: u64) -> bool {
         self.sabotage == sabotage && self.env.random_u64().is_multiple_of(one_in)
     }
-
-    fn previous_values(&self) -> MutexGuard<'_, BTreeMap<Bytes, Option<Bytes>>> {
-        self.previous_values.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Rows for SabotagedRows {
     fn get(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
         let result = self.sabotage.report_as_durable(self.rows.get(key)?);
-        let previous = self.previous_values().get(key).cloned();
+        let previous = self.previous_values.lock().get(key).cloned();
         Ok(match previous {
             Some(value) if self.triggers(Sabotage::OldCopies, 50) => Versioned { value, ..result },
             Some(_) | None => result,
@@ -178,7 +175,7 @@ impl Rows for SabotagedRows {
         if self.sabotage == Sabotage::OldCopies {
             for (key, _) in &batch {
                 let before = self.rows.get(key)?.value;
-                self.previous_values().insert(key.clone(), before);
+                self.previous_values.lock().insert(key.clone(), before);
             }
         }
         self.rows.apply(batch)

@@ -1,9 +1,10 @@
 //! The *slot* for one node index of a simulated cluster: its current machine, which can be replaced, and the process
 //! that runs on that machine.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU16;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_node::cluster::{DiskReport, Limits, PeerLogs};
 use trellis_node::link::{Service, VERSION};
 use trellis_node::storage::{MemoryBlockDisk, MemoryBlocks, MemoryDisk, Rows};
@@ -35,7 +36,8 @@ pub(super) struct Machine {
     pub(super) blocks: MemoryBlockDisk,
     /// What the node has recorded about its peers' commit logs, by which it detects a peer that was restored from an
     /// old copy.
-    pub(super) peer_logs: Arc<Mutex<PeerLogs>>,
+    #[expect(clippy::disallowed_types, reason = "a node requires this type")]
+    pub(super) peer_logs: Arc<std::sync::Mutex<PeerLogs>>,
     pub(super) secrets: SecretFiles,
 }
 
@@ -71,12 +73,12 @@ impl Slot {
     }
 
     pub(super) fn machine(&self) -> Machine {
-        self.machine.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.machine.lock().clone()
     }
 
     /// Installs a machine with a new identity and empty disks.
     pub(super) fn replace_machine(&self) {
-        let mut machine = self.machine.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut machine = self.machine.lock();
         let mut member = machine.member.clone();
         member.key[0] = member.key[0].wrapping_add(1);
         member.id = Member::derive_id(&member.key, &member.disk);
@@ -85,12 +87,12 @@ impl Slot {
 
     /// Installs another machine, or an earlier state of this one.
     pub(super) fn install(&self, machine: Machine) {
-        *self.machine.lock().unwrap_or_else(PoisonError::into_inner) = machine;
+        *self.machine.lock() = machine;
     }
 
     /// The latest backup of the row store, if any.
     pub(super) fn backup(&self) -> MutexGuard<'_, Option<Backup>> {
-        self.backup.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backup.lock()
     }
 
     pub(super) fn restart_node(&self) -> SimulatedNode {
@@ -99,7 +101,7 @@ impl Slot {
     }
 
     pub(super) fn process(&self) -> MutexGuard<'_, Process> {
-        self.process.lock().unwrap_or_else(PoisonError::into_inner)
+        self.process.lock()
     }
 }
 
@@ -113,12 +115,12 @@ impl Process {
 impl Machine {
     /// An independent copy of everything that is durable now.
     pub(super) fn snapshot(&self) -> Self {
-        let peer_logs = self.peer_logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let peer_logs = self.peer_logs.lock().expect("a panic ends the run").clone();
         Machine {
             member: self.member.clone(),
             rows: self.rows.copy(),
             blocks: self.blocks.copy(),
-            peer_logs: Arc::new(Mutex::new(peer_logs)),
+            peer_logs: Arc::new(peer_logs.into()),
             secrets: self.secrets.copy(),
         }
     }

@@ -36,13 +36,16 @@ struct Rule {
     forbidden: &'static [&'static str],
 }
 
-const RULES: [Rule; 18] = [
+/// Any crate may depend on this one, unless its rule forbids that.
+const LOCKS: &str = "trellis-locks";
+
+const RULES: [Rule; 19] = [
     Rule {
         package: "trellis-spec",
         internal: &[],
         test_only: &[],
         external_only: Some(&["serde", "blake2"]),
-        forbidden: &["tokio", "stateright", "tracing", "rand", "fastrand", "sled"],
+        forbidden: &[LOCKS, "tokio", "stateright", "tracing", "rand", "fastrand", "sled"],
     },
     Rule {
         package: "trellis-model",
@@ -167,6 +170,13 @@ const RULES: [Rule; 18] = [
         forbidden: &[],
     },
     Rule {
+        package: LOCKS,
+        internal: &[],
+        test_only: &[],
+        external_only: Some(&[]),
+        forbidden: &[],
+    },
+    Rule {
         package: "trellis-mincore",
         internal: &[],
         test_only: &[],
@@ -222,7 +232,7 @@ fn forbidden_dependencies(package: &Package) -> Vec<String> {
             .is_some_and(|external_only| !external_only.contains(&name));
         let is_test_only = dependency.kind.as_deref() == Some("dev") && rule.test_only.contains(&name);
         rule.forbidden.contains(&name)
-            || (is_internal && !rule.internal.contains(&name) && !is_test_only)
+            || (is_internal && name != LOCKS && !rule.internal.contains(&name) && !is_test_only)
             || (!is_internal && is_unlisted && dependency.kind.as_deref() != Some("dev"))
     };
     let violations = package.dependencies.iter().filter(is_forbidden);

@@ -2,14 +2,42 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::LockResult;
-pub(crate) use std::sync::PoisonError;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 pub(crate) use loom::sync::atomic::{AtomicU64, Ordering};
-pub(crate) use loom::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+pub(crate) use loom::sync::{Arc, MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 pub(crate) use loom::thread_local;
+
+#[derive(Debug, Default)]
+pub(crate) struct Mutex<T>(loom::sync::Mutex<T>);
+
+impl<T> Mutex<T> {
+    pub(crate) fn new(value: T) -> Self {
+        Mutex(loom::sync::Mutex::new(value))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+        self.0.lock().unwrap()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct RwLock<T>(loom::sync::RwLock<T>);
+
+impl<T> RwLock<T> {
+    pub(crate) fn new(value: T) -> Self {
+        RwLock(loom::sync::RwLock::new(value))
+    }
+
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, T> {
+        self.0.read().unwrap()
+    }
+
+    pub(crate) fn write(&self) -> RwLockWriteGuard<'_, T> {
+        self.0.write().unwrap()
+    }
+}
 
 /// A condition variable whose timeouts expire immediately if they are zero, and otherwise never, so that they cannot
 /// hide a missed wake-up.
@@ -29,15 +57,11 @@ impl Condvar {
         self.0.notify_all();
     }
 
-    pub(crate) fn wait<'a, T>(&self, guard: MutexGuard<'a, T>) -> LockResult<MutexGuard<'a, T>> {
-        self.0.wait(guard)
+    pub(crate) fn wait<'a, T>(&self, guard: MutexGuard<'a, T>) -> MutexGuard<'a, T> {
+        self.0.wait(guard).unwrap()
     }
 
-    pub(crate) fn wait_timeout<'a, T>(
-        &self,
-        guard: MutexGuard<'a, T>,
-        time: Duration,
-    ) -> LockResult<(MutexGuard<'a, T>, ())> {
+    pub(crate) fn wait_timeout<'a, T>(&self, guard: MutexGuard<'a, T>, time: Duration) -> MutexGuard<'a, T> {
         let mut is_first = true;
         self.wait_timeout_while(guard, time, |_| std::mem::take(&mut is_first))
     }
@@ -47,11 +71,11 @@ impl Condvar {
         mut guard: MutexGuard<'a, T>,
         time: Duration,
         mut should_wait: impl FnMut(&mut T) -> bool,
-    ) -> LockResult<(MutexGuard<'a, T>, ())> {
+    ) -> MutexGuard<'a, T> {
         while !time.is_zero() && should_wait(&mut guard) {
-            guard = self.0.wait(guard).unwrap_or_else(PoisonError::into_inner);
+            guard = self.wait(guard);
         }
-        Ok((guard, ()))
+        guard
     }
 }
 
@@ -88,7 +112,7 @@ impl Notify {
     }
 
     pub(crate) fn notified(&self) -> Notified<'_> {
-        let created_at = self.0.lock().unwrap().count;
+        let created_at = self.0.lock().count;
         Notified {
             notify: self,
             created_at,
@@ -97,7 +121,7 @@ impl Notify {
 
     fn update_and_wake(&self, update: impl FnOnce(&mut NotifyState)) {
         let wakers = {
-            let mut state = self.0.lock().unwrap();
+            let mut state = self.0.lock();
             update(&mut state);
             std::mem::take(&mut state.wakers)
         };
@@ -107,7 +131,7 @@ impl Notify {
 
 impl Notified<'_> {
     pub(crate) fn enable(self: Pin<&mut Self>) -> bool {
-        self.notify.0.lock().unwrap().count != self.created_at
+        self.notify.0.lock().count != self.created_at
     }
 }
 
@@ -115,7 +139,7 @@ impl Future for Notified<'_> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let mut state = self.notify.0.lock().unwrap();
+        let mut state = self.notify.0.lock();
         if state.count != self.created_at || std::mem::take(&mut state.has_permit) {
             return Poll::Ready(());
         }
@@ -156,7 +180,7 @@ pub(crate) mod oneshot {
         }
 
         fn resolve(&self, value: Slot<T>) {
-            let mut slot = self.0.lock().unwrap();
+            let mut slot = self.0.lock();
             let Slot::Empty(waker) = &mut *slot else { return };
             let waker = waker.take();
             *slot = value;
@@ -175,7 +199,7 @@ pub(crate) mod oneshot {
         type Output = Result<T, ()>;
 
         fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-            let mut slot = self.0.lock().unwrap();
+            let mut slot = self.0.lock();
             match std::mem::replace(&mut *slot, Slot::Closed) {
                 Slot::Empty(_) => {
                     *slot = Slot::Empty(Some(context.waker().clone()));

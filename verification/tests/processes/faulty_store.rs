@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -13,6 +13,7 @@ use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
+use trellis_locks::Mutex;
 use trellis_verification::s3client::etag_of;
 
 /// The bug of the store. Most bugs affect only some requests.
@@ -87,7 +88,7 @@ async fn respond(request: Request<Incoming>, store: Arc<Mutex<Store>>) -> Result
     let (head, body) = request.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
     let path = head.uri.path().trim_matches('/').to_owned();
-    let mut store = store.lock().unwrap();
+    let mut store = store.lock();
     store.requests += 1;
     let path = path.split_once('/');
     if let Some((bucket, key)) = path {

@@ -10,7 +10,7 @@ pub(crate) mod serving;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -22,6 +22,7 @@ use trellis_config::membership::joining::Invitations;
 use trellis_env::Env;
 use trellis_identity::Identity;
 use trellis_link::{Mesh, PeerId, PeerStatus, fanout};
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::front::Health;
 use trellis_s3api::object::hex;
 use trellis_s3api::tls::Certificates;
@@ -211,7 +212,7 @@ impl AdminContext {
 
     /// Locks the file of staged layout changes.
     pub(crate) fn lock_staged_changes(&self) -> MutexGuard<'_, ()> {
-        self.inner.staging.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.staging.lock()
     }
 
     /// Marks the node as ready for clients. This has no effect once the node is stopping.
@@ -448,7 +449,7 @@ impl AdminContext {
 
     /// Returns the cached quorums, and recomputes them if the layout knowledge has changed.
     fn quorums(&self, snapshot: &Arc<LayoutSnapshot>) -> Arc<Quorums> {
-        let mut cached = self.inner.quorums.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.inner.quorums.lock();
         match &*cached {
             Some((cached_snapshot, quorums)) if Arc::ptr_eq(cached_snapshot, snapshot) => quorums.clone(),
             Some(_) | None => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use trellis_env::Env;
 
-use crate::sync::{Arc, Mutex, PoisonError};
+use crate::sync::{Arc, Mutex};
 
 /// An expensive measurement is cached for this multiple of its duration, so that it uses at most 1% of the disk's time.
 const CACHE_TIME_FACTOR: u32 = 99;
@@ -56,7 +56,7 @@ impl<T: Clone + Send + 'static> Sampler<T> {
     }
 
     fn last(&self) -> Option<Measurement<T>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.last.lock().clone()
     }
 
     /// Runs `read` on a blocking thread and returns its result. After `timeout`, returns the previous
@@ -86,7 +86,7 @@ impl<T: Clone + Send + 'static> Sampler<T> {
                 let now = clock.monotonic();
                 let expires_at = now + now.saturating_sub(started) * CACHE_TIME_FACTOR;
                 let version = version.filter(|_| now.saturating_sub(started) >= SLOW_MEASUREMENT);
-                *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Measurement {
+                *last.lock() = Some(Measurement {
                     value,
                     expires_at,
                     version,
@@ -139,7 +139,7 @@ mod tests {
 
     impl ManualClock {
         fn advance(&self, by: Duration) {
-            *self.0.lock().unwrap() += by;
+            *self.0.lock() += by;
         }
     }
 
@@ -149,7 +149,7 @@ mod tests {
         }
 
         fn monotonic(&self) -> Duration {
-            *self.0.lock().unwrap()
+            *self.0.lock()
         }
 
         fn sleep(&self, _: Duration) -> Boxed<'static, ()> {

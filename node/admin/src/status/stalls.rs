@@ -13,11 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens};
 use tokio::task::JoinHandle;
+use trellis_locks::Mutex;
 use trellis_storage::WriteProgress;
 
 /// A disk is stalled once a write has been pending for this long: twice the default deadline of a request.
@@ -31,7 +32,7 @@ pub(super) struct PendingWrites(Mutex<BTreeMap<String, (u64, Duration)>>);
 impl PendingWrites {
     /// Records the progress of a directory's writes. Returns how long none has finished, if its disk is stalled.
     pub(super) fn observe(&self, directory: &str, progress: WriteProgress, now: Duration) -> Option<Duration> {
-        let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.0.lock();
         let previous = pending.remove(directory);
         if !progress.is_pending {
             return None;
@@ -60,7 +61,7 @@ impl Probes {
         now: Duration,
         probe: impl FnOnce(&Path) -> io::Result<()> + Send + 'static,
     ) -> Option<JoinHandle<()>> {
-        let mut in_flight = self.in_flight();
+        let mut in_flight = self.in_flight.lock();
         if in_flight.contains_key(directory) {
             return None;
         }
@@ -71,30 +72,22 @@ impl Probes {
             let result = probe(Path::new(&directory));
             let result = result.inspect_err(|error| tracing::debug!(directory, %error, "disk probe failed"));
             match result.is_err_and(|error| error.kind() == io::ErrorKind::ReadOnlyFilesystem) {
-                true => probes.read_only().insert(directory.clone()),
-                false => probes.read_only().remove(&directory),
+                true => probes.read_only.lock().insert(directory.clone()),
+                false => probes.read_only.lock().remove(&directory),
             };
-            probes.in_flight().remove(&directory);
+            probes.in_flight.lock().remove(&directory);
         }))
     }
 
     /// How long the disk of this directory has been blocking a write, if it is stalled.
     pub(super) fn stalled_for(&self, directory: &str, now: Duration) -> Option<Duration> {
-        let waited = now.saturating_sub(*self.in_flight().get(directory)?);
+        let waited = now.saturating_sub(*self.in_flight.lock().get(directory)?);
         (waited >= STALL_THRESHOLD).then_some(waited)
     }
 
     /// Whether the last probe of this directory found a read-only file system.
     pub(super) fn is_read_only(&self, directory: &str) -> bool {
-        self.read_only().contains(directory)
-    }
-
-    fn read_only(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.read_only.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn in_flight(&self) -> MutexGuard<'_, BTreeMap<String, Duration>> {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
+        self.read_only.lock().contains(directory)
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use trellis_cluster::{Coordinator, Redundancy, survey_redundancy};
 use trellis_spec::layout::LayoutVersion;
 
-use crate::sync::{Mutex, MutexGuard, Notify, PoisonError};
+use crate::sync::{Mutex, Notify};
 
 /// A survey is reused until it reaches this age.
 pub(super) const CACHE_TTL: Duration = Duration::from_secs(5);
@@ -49,7 +49,8 @@ impl Survey {
 impl Surveys {
     /// The last survey, if it is of the newest layout and was fresh at `time`.
     pub(super) fn fresh(&self, time: Duration, newest: LayoutVersion) -> Option<Arc<Survey>> {
-        self.lock_state()
+        self.state
+            .lock()
             .last
             .clone()
             .filter(|last| last.is_fresh(time, newest))
@@ -66,7 +67,7 @@ impl Surveys {
         // Subscribe before reading the state, so that a survey which finishes in between is not missed.
         let done = self.done.notified();
         let is_running = {
-            let mut state = self.lock_state();
+            let mut state = self.state.lock();
             if let Some(last) = state.last.as_ref().filter(is_fresh) {
                 return Some(last.clone());
             }
@@ -77,7 +78,7 @@ impl Surveys {
         }
         // After a timeout, the caller gets the previous survey, which records its age.
         let _ = coordinator.env.timeout(wait, done).await;
-        self.lock_state().last.clone()
+        self.state.lock().last.clone()
     }
 
     /// Starts a survey in a separate task, so that it outlives its caller.
@@ -92,16 +93,12 @@ impl Surveys {
                 started_ms,
                 redundancy,
             };
-            *surveys.lock_state() = SurveyState {
+            *surveys.state.lock() = SurveyState {
                 last: Some(Arc::new(survey)),
                 is_running: false,
             };
             surveys.done.notify_waiters();
         };
         coordinator.env.spawner.spawn("survey", Box::pin(task));
-    }
-
-    fn lock_state(&self) -> MutexGuard<'_, SurveyState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

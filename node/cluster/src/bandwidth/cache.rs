@@ -1,14 +1,14 @@
 //! This node's copy of the cluster's bandwidth limits. It is refreshed only while it is used, so that an idle node
 //! sends nothing for it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use trellis_env::Env;
+use trellis_locks::Mutex;
 
 use super::limit::BandwidthLimits;
-use super::locked;
 use crate::changes::Signal;
 
 /// A copy that is older than this is refreshed in the background when it is used.
@@ -38,7 +38,7 @@ impl LimitsCache {
     pub async fn get(&self, env: &Env, timeout: Duration) -> Arc<BandwidthLimits> {
         let mut refreshed = self.refreshed.subscribe();
         let (refreshed_at, has_refresher) = {
-            let state = locked(&self.state);
+            let state = self.state.lock();
             (state.refreshed_at, state.has_refresher)
         };
         let age = refreshed_at.map_or(Duration::MAX, |at| env.clock.monotonic().saturating_sub(at));
@@ -49,13 +49,13 @@ impl LimitsCache {
             // After a timeout, the old copy applies.
             let _ = env.timeout(timeout, refreshed.changed()).await;
         }
-        locked(&self.state).limits.clone()
+        self.state.lock().limits.clone()
     }
 
     /// Records the result of a refresh, which is `None` if it failed.
     pub fn store(&self, env: &Env, limits: Option<BandwidthLimits>) {
         {
-            let mut state = locked(&self.state);
+            let mut state = self.state.lock();
             if let Some(limits) = limits {
                 state.limits = Arc::new(limits);
             }
@@ -72,7 +72,7 @@ impl LimitsCache {
         read: impl Fn() -> F,
     ) {
         let mut demand = self.demand.notified();
-        *locked(&self.state) = State {
+        *self.state.lock() = State {
             limits: Arc::new(initial),
             refreshed_at: None,
             has_refresher: true,

@@ -12,13 +12,13 @@ pub mod throughput;
 
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trellis_env::Env;
 use trellis_env::tags::message::BANDWIDTH;
 use trellis_link::{Message, SINCE_BANDWIDTH};
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::quorum::NodeId;
 
 use crate::wire::{tagged, untagged};
@@ -105,12 +105,12 @@ impl Bandwidth {
     }
 
     pub(crate) fn samples(&self) -> MutexGuard<'_, Samples> {
-        locked(&self.samples)
+        self.samples.lock()
     }
 
     /// Reserves a part of this node's uplink, and returns the number of bytes that the transfer must wait for.
     pub(crate) fn reserve(&self, env: &Env, reservation: Reservation) -> u64 {
-        reservation.apply(&mut locked(&self.uplink), env)
+        reservation.apply(&mut self.uplink.lock(), env)
     }
 
     pub(crate) fn report(&self) -> UplinkReport {
@@ -134,9 +134,4 @@ impl Bandwidth {
             BandwidthRequest::ChargeReads(kind, reads) => tagged(BANDWIDTH, &charge_reads(kind, reads)),
         })
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every field is valid on its own, so a panic leaves the state consistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -20,7 +20,7 @@ use trellis_spec::digest::leaves::{LeafSet, Tree};
 use trellis_spec::layout::Partition;
 use trellis_spec::row::{BlockName, BlockReference, VersionId};
 
-use crate::sync::{Mutex, MutexGuard, PoisonError};
+use crate::sync::{Mutex, MutexGuard};
 
 /// The result of a scan stays valid for this multiple of the duration of a pass.
 const VALIDITY_FACTOR: u32 = 20;
@@ -251,7 +251,7 @@ impl DiskScans {
 
     fn table(&self) -> MutexGuard<'_, Table> {
         // Each update affects one entry, so a panic leaves the table consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,8 +2,8 @@
 //! access.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::row::BlockName;
 
 /// The suspect blocks of this node.
@@ -59,6 +59,6 @@ impl SuspectBlocks {
 
     fn table(&self) -> MutexGuard<'_, BTreeMap<BlockName, Suspicion>> {
         // Each update affects one entry, so a panic leaves the table consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

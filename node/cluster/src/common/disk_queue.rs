@@ -4,11 +4,11 @@
 //! the queue for the slots is too long. Requests whose data is cached never enter that queue.
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 use trellis_env::Env;
+use trellis_locks::Mutex;
 
 /// More concurrent reads would mainly delay the commits of a hard disk.
 const SLOTS_PER_DISK: u32 = 8;
@@ -80,7 +80,7 @@ impl DiskQueue {
             is_page,
             _permit: permit.ok_or(Overloaded)?,
         };
-        self.times().advanced_at = slot.acquired_at;
+        self.times.lock().advanced_at = slot.acquired_at;
         Ok(slot)
     }
 
@@ -91,7 +91,7 @@ impl DiskQueue {
 
     /// The disk time that a request for a single row or block has recently needed.
     pub(super) fn single_load_time(&self) -> Duration {
-        self.times().mean_single_load
+        self.times.lock().mean_single_load
     }
 
     /// The monotonic time.
@@ -102,7 +102,7 @@ impl DiskQueue {
     /// Rejects a request at once if it would probably wait for more than half of the timeout. Waiting requests would
     /// otherwise fill the peer connections, and so delay cached reads.
     fn enqueue(&self) -> Result<QueueEntry<'_>, Overloaded> {
-        let (now, times) = (self.now(), self.times());
+        let (now, times) = (self.now(), self.times.lock());
         // A stalled disk releases no slot, which the average does not show.
         let (hold, length) = (
             times.mean_hold.max(now.saturating_sub(times.advanced_at)),
@@ -113,10 +113,6 @@ impl DiskQueue {
         }
         self.length.fetch_add(1, Ordering::Relaxed);
         Ok(QueueEntry(self))
-    }
-
-    fn times(&self) -> MutexGuard<'_, Times> {
-        self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -129,7 +125,7 @@ impl Drop for QueueEntry<'_> {
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
         let hold = self.queue.now().saturating_sub(self.acquired_at);
-        let mut times = self.queue.times();
+        let mut times = self.queue.times.lock();
         times.mean_hold = (7 * times.mean_hold + hold) / 8;
         if !self.is_page {
             // Concurrent requests wait for each other.

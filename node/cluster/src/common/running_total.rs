@@ -9,6 +9,11 @@
 //!
 //! Scan steps and changes both hold the lock of their partition (`PartitionLocks`).
 
+#![expect(
+    clippy::disallowed_types,
+    reason = "a poisoned lock shows that its totals must be reset"
+)]
+
 use std::ops::{Deref, DerefMut};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 

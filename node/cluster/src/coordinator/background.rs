@@ -3,11 +3,12 @@
 //! Callers must not put a timeout around the methods that wait for a limit, because the wait can be arbitrarily long.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use trellis_env::boxed;
+use trellis_locks::Mutex;
 use trellis_spec::layout::LayoutVersion;
 use trellis_spec::quorum::NodeId;
 
@@ -17,7 +18,6 @@ use crate::bandwidth::limit::BandwidthLimits;
 use crate::bandwidth::{BANDWIDTH_MESSAGE, BandwidthRequest, ReadKind, Reservation};
 use crate::layouts::LayoutSnapshot;
 use crate::peers::active_layouts::active_layouts;
-use crate::peers::logs::locked;
 
 /// How long a transfer waits for the limits to be read, and for a reply of the sender.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -190,7 +190,7 @@ impl Coordinator {
     }
 
     fn account(&self, sender: NodeId) -> Arc<Account> {
-        locked(&self.accounts.0).entry(sender).or_default().clone()
+        self.accounts.0.lock().entry(sender).or_default().clone()
     }
 
     /// Reserves `bytes` at a sender, and waits until the limit has covered all earlier reservations.
@@ -244,6 +244,6 @@ impl Coordinator {
         }
         let request = BandwidthRequest::Reserve(reservation);
         let reply: Option<u64> = self.calls.query(sender, BANDWIDTH_MESSAGE, &request, TIMEOUT).await;
-        reply.unwrap_or_else(|| reservation.apply(&mut locked(&account.budget), &self.env))
+        reply.unwrap_or_else(|| reservation.apply(&mut account.budget.lock(), &self.env))
     }
 }

@@ -22,7 +22,7 @@ pub mod routing;
 pub(crate) mod rows;
 pub(crate) mod versions;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -31,6 +31,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_env::{Boxed, Env};
 use trellis_link::{Lane, Network, PeerId};
+use trellis_locks::Mutex;
 use trellis_spec::peer::Envelope;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Audience, Reply};
@@ -284,8 +285,8 @@ impl Coordinator {
         self.replica.layouts()
     }
 
-    fn issuer(&self) -> std::sync::MutexGuard<'_, Issuer> {
-        self.issuer.lock().unwrap_or_else(PoisonError::into_inner)
+    fn issuer(&self) -> trellis_locks::MutexGuard<'_, Issuer> {
+        self.issuer.lock()
     }
 }
 

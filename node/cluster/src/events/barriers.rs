@@ -5,12 +5,13 @@
 //! until it replies again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;
+use trellis_locks::Mutex;
 use trellis_spec::events::{DeliveryBarrier, OrderReply};
 use trellis_spec::quorum::NodeId;
 
@@ -108,7 +109,8 @@ impl<'a> Barriers<'a> {
         let querying = by_node.into_iter().map(|(node, (keys, queries))| {
             let (nodes, in_batch) = (&peers.nodes, &in_batch);
             let should_skip = peers
-                .silent()
+                .silent
+                .lock()
                 .get(&node)
                 .is_some_and(|silence| silence.should_skip(now_ms));
             async move {
@@ -140,20 +142,16 @@ impl Peers {
         }
     }
 
-    fn silent(&self) -> MutexGuard<'_, BTreeMap<NodeId, Silence>> {
-        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Converts the outcome of a query into replies. Returns no replies while delivery must keep waiting for the node.
     fn interpret(&self, node: NodeId, outcome: QueryOutcome, query_count: usize, now_ms: u64) -> Vec<OrderReply> {
         match outcome {
             QueryOutcome::Replies(replies) if replies.len() == query_count => {
-                self.silent().remove(&node);
+                self.silent.lock().remove(&node);
                 replies
             }
             QueryOutcome::Unsupported => vec![OrderReply::Clear; query_count],
             QueryOutcome::Replies(_) | QueryOutcome::NoReply => {
-                let mut silent = self.silent();
+                let mut silent = self.silent.lock();
                 let silence = silent.entry(node).or_insert(Silence {
                     since_ms: now_ms,
                     queried_ms: now_ms,

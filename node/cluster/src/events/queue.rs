@@ -9,8 +9,8 @@
 //! and sort first.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use trellis_env::Env;
 use trellis_env::tags::event_record::{EXPECTED, WAITING};
 use trellis_env::tags::table::EVENTS;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::settings::events::{Event, ObjectMetadata, Recipient};
 use trellis_spec::events::OrderReply;
@@ -149,7 +150,7 @@ impl Queue {
                     _ => {
                         if let Ok(intent) = serde_json::from_slice::<ChangeIntent>(value) {
                             queue.pending().add_unresolved(&intent.change.event, number);
-                            queue.unresolved().push((number, intent));
+                            queue.unresolved.lock().push((number, intent));
                         }
                     }
                 }
@@ -227,12 +228,12 @@ impl Queue {
 
     /// Takes the changes whose outcome is unknown, each with its number.
     pub fn take_unresolved(&self) -> Vec<(u64, ChangeIntent)> {
-        std::mem::take(&mut *self.unresolved())
+        std::mem::take(&mut *self.unresolved.lock())
     }
 
     /// Puts back a change whose outcome is still unknown.
     pub fn leave_unresolved(&self, number: u64, intent: ChangeIntent) {
-        self.unresolved().push((number, intent));
+        self.unresolved.lock().push((number, intent));
     }
 
     /// Records the outcome of a change, and queues its events. `commit_stamp` is the stamp under which it was written,
@@ -339,17 +340,13 @@ impl Queue {
 
     /// Locks the index of pending changes. If a [`Backlog`] is locked as well, this lock must be taken first.
     fn pending(&self) -> MutexGuard<'_, PendingIndex> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn unresolved(&self) -> MutexGuard<'_, Vec<(u64, ChangeIntent)>> {
-        self.unresolved.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 }
 
 impl Outbox {
     pub(super) fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backlog.lock()
     }
 
     /// Adds an event that is in the row store under `key` to the in-memory indexes.

@@ -4,7 +4,7 @@
 //! not delay the others. Retries use separate connections, because a webhook can also fail by not responding.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::Semaphore;
 use trellis_env::Env;
+use trellis_locks::Mutex;
 
 use super::Webhook;
 use super::barriers::{Barriers, Nodes, Peers};
@@ -219,7 +220,7 @@ impl Pool {
 
     async fn post(&self, message: Bytes) -> Result<(), String> {
         let _permit = self.requests.acquire().await;
-        let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle = || self.idle.lock();
         let mut connection = idle().pop().ok_or("no connection is available")?;
         let result = connection.post(message).await;
         idle().push(connection);

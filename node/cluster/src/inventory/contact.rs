@@ -8,9 +8,9 @@
 //! with it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::quorum::NodeId;
 
 /// The delay between a peer's return and the comparison, because several nodes often return together.
@@ -99,6 +99,6 @@ impl Contact {
     }
 
     fn state(&self) -> MutexGuard<'_, ContactState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -3,9 +3,9 @@
 //! A *leaf* is one hash range of a partition's digest tree (`docs/design/anti-entropy.md`).
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::digest::leaves::LeafSet;
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::row::BlockReference;
@@ -48,7 +48,7 @@ pub struct SyncCheck {
 impl Copies {
     /// The partitions that were in sync at their last check.
     pub fn in_sync(&self) -> MutexGuard<'_, BTreeMap<Partition, SyncCheck>> {
-        locked(&self.in_sync)
+        self.in_sync.lock()
     }
 
     /// Whether the partition was in sync at its last check.
@@ -63,15 +63,12 @@ impl Copies {
 
     /// Records the leaves of a partition of blocks that have references without data.
     pub(crate) fn record_missing_leaves(&self, partition: Partition, leaves: LeafSet) {
-        locked(&self.missing_leaves).insert(partition, leaves);
+        self.missing_leaves.lock().insert(partition, leaves);
     }
 
     /// The leaves in which the last check of a partition of blocks found references without data.
     pub(crate) fn missing_leaves(&self, partition: Partition) -> LeafSet {
-        locked(&self.missing_leaves)
-            .get(&partition)
-            .copied()
-            .unwrap_or_default()
+        self.missing_leaves.lock().get(&partition).copied().unwrap_or_default()
     }
 
     /// The partitions of blocks in which every reference had its data at the last check.
@@ -86,68 +83,68 @@ impl Copies {
 
     /// Records the counted size of a partition.
     pub(crate) fn record_size(&self, partition: Partition, count: Count) {
-        locked(&self.sizes).insert(partition, count);
+        self.sizes.lock().insert(partition, count);
     }
 
     /// Adds copied data to the counted size of a partition.
     pub(crate) fn record_copy(&self, partition: Partition, copied: Amount) {
-        if let Some(count) = locked(&self.sizes).get_mut(&partition) {
+        if let Some(count) = self.sizes.lock().get_mut(&partition) {
             count.amount = count.amount.plus(copied);
         }
     }
 
     /// The last known size of a partition.
     pub fn size_of(&self, partition: Partition) -> Option<Count> {
-        locked(&self.sizes).get(&partition).copied()
+        self.sizes.lock().get(&partition).copied()
     }
 
     /// The last known sizes of all partitions.
     pub(crate) fn all_sizes(&self) -> BTreeMap<Partition, Count> {
-        locked(&self.sizes).clone()
+        self.sizes.lock().clone()
     }
 
     /// Records that a partition was compared, and whether a lack of space prevented its repair.
     pub(crate) fn record_comparison(&self, partition: Partition, is_disk_full: bool) {
-        locked(&self.compared).insert(partition, is_disk_full);
+        self.compared.lock().insert(partition, is_disk_full);
     }
 
     /// Those of these partitions that have not been compared since the process started.
     pub fn uncompared(&self, partitions: &[Partition]) -> Vec<Partition> {
-        let compared = locked(&self.compared);
+        let compared = self.compared.lock();
         let uncompared = partitions.iter().filter(|partition| !compared.contains_key(partition));
         uncompared.copied().collect()
     }
 
     /// The partitions whose missing data this node has no space for.
     pub(crate) fn without_space(&self) -> Vec<Partition> {
-        let compared = locked(&self.compared);
+        let compared = self.compared.lock();
         let full = compared.iter().filter(|(_, is_disk_full)| **is_disk_full);
         full.map(|(partition, _)| *partition).collect()
     }
 
     /// Blocks that the last repairs found at no node.
     pub fn lost(&self) -> MutexGuard<'_, BTreeMap<Partition, LostBlocks>> {
-        locked(&self.lost)
+        self.lost.lock()
     }
 
     /// Replaces the unreadable objects of a partition of rows.
     pub fn record_unreadable(&self, partition: Partition, lost: &LostBlocks) {
         match lost.is_empty() {
-            true => locked(&self.unreadable).remove(&partition),
-            false => locked(&self.unreadable).insert(partition, lost.clone()),
+            true => self.unreadable.lock().remove(&partition),
+            false => self.unreadable.lock().insert(partition, lost.clone()),
         };
     }
 
     /// The number of lost blocks that were found in each partition, by repairs or from the rows of objects.
     pub(crate) fn lost_blocks(&self) -> BTreeMap<Partition, u64> {
-        let (lost, unreadable) = (self.lost(), locked(&self.unreadable));
+        let (lost, unreadable) = (self.lost(), self.unreadable.lock());
         let entries = lost.iter().chain(unreadable.iter());
         entries.map(|(partition, lost)| (*partition, lost.blocks())).collect()
     }
 
     /// The references to lost blocks, in a stable order.
     pub(crate) fn lost_references(&self) -> Vec<BlockReference> {
-        let (lost, unreadable) = (self.lost(), locked(&self.unreadable));
+        let (lost, unreadable) = (self.lost(), self.unreadable.lock());
         let entries = lost.values().chain(unreadable.values());
         entries.flat_map(LostBlocks::references).cloned().collect()
     }
@@ -155,14 +152,11 @@ impl Copies {
     /// Discards the state of all partitions except these.
     pub fn retain(&self, assigned: &[Partition]) {
         self.in_sync().retain(|partition, _| assigned.contains(partition));
-        locked(&self.sizes).retain(|partition, _| assigned.contains(partition));
+        self.sizes.lock().retain(|partition, _| assigned.contains(partition));
         self.lost().retain(|partition, _| assigned.contains(partition));
-        locked(&self.unreadable).retain(|partition, _| assigned.contains(partition));
-        locked(&self.compared).retain(|partition, _| assigned.contains(partition));
+        self.unreadable
+            .lock()
+            .retain(|partition, _| assigned.contains(partition));
+        self.compared.lock().retain(|partition, _| assigned.contains(partition));
     }
-}
-
-fn locked<T>(table: &Table<T>) -> MutexGuard<'_, BTreeMap<Partition, T>> {
-    // Each update affects one entry, so a panic leaves the table consistent.
-    table.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,6 +1,6 @@
 //! Counts the data that was copied to this node.
 
-use std::sync::{Mutex, PoisonError};
+use trellis_locks::Mutex;
 
 use crate::common::amount::Amount;
 
@@ -11,11 +11,11 @@ pub struct CopyCounter(Mutex<Amount>);
 impl CopyCounter {
     /// The current total.
     pub fn total(&self) -> Amount {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 
     pub fn add(&self, amount: Amount) {
-        let mut total = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut total = self.0.lock();
         *total = total.plus(amount);
     }
 }

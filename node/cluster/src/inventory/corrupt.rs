@@ -1,9 +1,9 @@
 //! The corrupt rows of this node that have not been repaired.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::layout::Partition;
 
 /// Rows that are corrupt on a node.
@@ -39,6 +39,6 @@ impl Unrepaired {
     }
 
     fn locked(&self) -> MutexGuard<'_, (CorruptRows, BTreeSet<Partition>)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

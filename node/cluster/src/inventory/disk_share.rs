@@ -4,11 +4,11 @@
 //! more than all of it for small ones. Each step of background work therefore holds a [`DiskPermit`]. The time during
 //! which any permit is held adds to a *debt*, which rest pays off. All workers and all disks of a node share one debt.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 use trellis_env::Env;
+use trellis_locks::{Mutex, MutexGuard};
 
 /// The default share, in percent.
 pub const DISK_PERCENT_DEFAULT: u8 = 30;
@@ -146,7 +146,7 @@ impl DiskShare {
 
     fn usage(&self) -> MutexGuard<'_, Usage> {
         // Every field is valid on its own, so a panic leaves the state consistent.
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.usage.lock()
     }
 }
 

@@ -1,8 +1,8 @@
 //! The part of a node's [observation](trellis_spec::healing::Observation) that its healing worker maintains.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::healing::Timers;
 
 /// The state that the healing worker shares with the service for peers.
@@ -19,7 +19,7 @@ impl HealingState {
     /// The current timers.
     pub fn timers(&self) -> MutexGuard<'_, Timers> {
         // The timers are replaced as a whole, so a panic leaves them consistent.
-        self.timers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.timers.lock()
     }
 
     /// Whether a peer has requested the observation since the last call.

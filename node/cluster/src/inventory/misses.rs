@@ -11,7 +11,7 @@ use trellis_spec::layout::Partition;
 use trellis_spec::quorum::NodeId;
 
 use super::repair_state::ReplicaReport;
-use crate::sync::{Mutex, MutexGuard, Notify, PoisonError};
+use crate::sync::{Mutex, MutexGuard, Notify};
 
 /// The reason why a replica missed a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -180,7 +180,7 @@ impl Misses {
 
     fn table(&self) -> MutexGuard<'_, Table> {
         // Each update affects one entry, so a panic leaves the table consistent.
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 }
 

@@ -4,8 +4,8 @@
 //! mark*, and is deleted after a grace period.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::row::BlockName;
 
 /// Times are rounded up to a multiple of this interval.
@@ -43,7 +43,7 @@ impl ReclaimableSpace {
     }
 
     fn table(&self) -> MutexGuard<'_, ByTime> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

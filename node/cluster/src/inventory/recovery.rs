@@ -4,7 +4,8 @@
 //! rows of buckets consistent with the surviving data (`docs/design/forced-layouts.md`).
 
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use trellis_locks::{Mutex, MutexGuard};
 
 /// A stage of the reconciliation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +64,7 @@ impl RecoveryProgress {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<RecoveryReport>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

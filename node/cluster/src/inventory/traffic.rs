@@ -1,9 +1,9 @@
 //! The client requests that this node served during the last hour, in a history of fixed size.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::front::RequestMetrics;
 
 /// The length of the interval that one sample covers. Intervals are aligned to the Unix epoch, so that the samples of
@@ -103,6 +103,6 @@ impl TrafficHistory {
     }
 
     fn ring(&self) -> MutexGuard<'_, Vec<(u64, Sample)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

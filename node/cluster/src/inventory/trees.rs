@@ -1,8 +1,8 @@
 //! A cache of the digest trees whose roots were sent to peers, which may request the leaves next.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::digest::leaves::{Digest, Tree};
 use trellis_spec::layout::Partition;
 
@@ -37,6 +37,6 @@ impl SentTrees {
     }
 
     fn trees(&self) -> MutexGuard<'_, VecDeque<(Partition, Digest, Tree)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

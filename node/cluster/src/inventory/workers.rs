@@ -3,11 +3,11 @@
 //! Workers report their progress here, and are not affected by it. The state is not persisted.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trellis_env::Env;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::layout::Partition;
 
 use crate::common::amount::Amount;
@@ -369,7 +369,7 @@ impl Workers {
 
     fn table(&self) -> MutexGuard<'_, BTreeMap<Worker, Work>> {
         // Every field is valid on its own, so a panic leaves the table consistent.
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 }
 

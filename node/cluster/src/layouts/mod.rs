@@ -34,7 +34,7 @@ use trellis_spec::trace::{ElectorStep, LayoutsKnown, LayoutsStep, Record, Replac
 use trellis_storage::{Batch, CORRUPT_VALUE, Change, Position, Rows, RowsError, SpaceClass};
 
 use crate::changes::{Changes, Signal};
-use crate::sync::{Mutex, MutexGuard, PoisonError, RwLock};
+use crate::sync::{Mutex, MutexGuard, RwLock};
 use crate::trace::Recorder;
 use crate::wire::{DecodeError, decode, encode};
 use dates::{Dates, retired};
@@ -253,7 +253,7 @@ impl Layouts {
 
     /// The current snapshot.
     pub fn now(&self) -> Arc<LayoutSnapshot> {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().clone()
     }
 
     /// A snapshot taken between changes, so that it includes every change that has been traced.
@@ -310,7 +310,7 @@ impl Layouts {
             overruled: Some(overruled),
             ..LayoutSnapshot::clone(&self.now())
         };
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(snapshot);
+        *self.current.write() = Arc::new(snapshot);
     }
 
     /// Raises a partition's oldest active layout to that in the view of a peer or of an admitted request.
@@ -405,14 +405,14 @@ impl Layouts {
                 written_at,
             }));
         }
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(snapshot);
+        *self.current.write() = Arc::new(snapshot);
         self.changes.changed();
         Ok(())
     }
 
     fn lock(&self) -> MutexGuard<'_, ()> {
         // The mutex guards no data.
-        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writing.lock()
     }
 }
 

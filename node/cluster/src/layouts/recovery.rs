@@ -4,13 +4,14 @@
 //! Until its buckets are reconciled, a node deletes no data. An *audit* then searches its objects for lost blocks.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::layout_record;
 use trellis_env::tags::table::LAYOUTS;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::layout::{Decree, LayoutVersion, Partition};
 use trellis_spec::recovery::{Recovery, damaged_partitions, last_force, last_metadata_loss};
 use trellis_storage::{Change, SpaceClass};
@@ -180,7 +181,7 @@ impl RecoveryState {
         if snapshot.decree == Decree::default() {
             return None;
         }
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.newest < snapshot.newest() {
             let knowledge = &snapshot.peer.knowledge;
             state.newest = snapshot.newest();

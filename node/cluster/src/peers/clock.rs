@@ -4,7 +4,7 @@
 //! the rules.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use trellis_env::Env;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table;
 use trellis_link::PeerId;
+use trellis_locks::Mutex;
 use trellis_spec::date::{Calendar, Dates, Now, Reading, Record, Trust};
 use trellis_storage::{Change, Position, Rows, RowsError, SpaceClass};
 
@@ -62,7 +63,7 @@ impl CheckedClock {
 
     /// Runs `call` on the calendar. The clocks are read under the lock, so that the calendar receives them in order.
     fn with_calendar<T>(&self, call: impl FnOnce(&mut Calendar<PeerId>, Now) -> T) -> T {
-        let mut calendar = self.calendar.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calendar = self.calendar.lock();
         call(&mut calendar, now(&self.env))
     }
 

@@ -6,12 +6,13 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use trellis_env::secret_file::{self, SecretFileError};
+use trellis_locks::Mutex;
 use trellis_spec::incarnation::{History, Start};
 
-use super::logs::{PeerLogs, locked};
+use super::logs::{PeerLogsLock, locked};
 
 pub const FILE: &str = "start-history";
 const EXPECTED: &str = "a list of this node's starts; delete the file, unless the node was rejected as an older copy, in \
@@ -53,11 +54,11 @@ impl StoredHistory {
 }
 
 /// Persists the history, and returns whether it is durable. Blocks the thread.
-pub fn save(logs: &Mutex<PeerLogs>) -> bool {
+pub fn save(logs: &PeerLogsLock) -> bool {
     let Some(file) = locked(logs).history.file.clone() else {
         return true;
     };
-    let file = locked(&file);
+    let file = file.lock();
     let history = locked(logs).history.history.clone();
     match secret_file::write_public(&file, &format(&history)) {
         Ok(()) => {
@@ -73,7 +74,7 @@ pub fn save(logs: &Mutex<PeerLogs>) -> bool {
 }
 
 /// Persists the history on another thread, if it has changed.
-pub(super) async fn save_in_background(logs: &Arc<Mutex<PeerLogs>>) {
+pub(super) async fn save_in_background(logs: &Arc<PeerLogsLock>) {
     let is_unsaved = locked(logs).history.is_unsaved;
     if is_unsaved {
         let logs = logs.clone();

@@ -8,13 +8,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trellis_env::Env;
 use trellis_env::secret_file::{self, SecretFileError};
 use trellis_link::PeerId;
+use trellis_locks::MutexGuard;
 use trellis_spec::incarnation::{Position, updated_position};
 
 use super::history::{self, StoredHistory};
@@ -178,7 +179,7 @@ pub fn parse_line(line: &str) -> Option<(PeerId, Position)> {
 }
 
 /// Periodically persists changes, until the record is dropped.
-pub(crate) async fn persist_periodically(logs: Weak<Mutex<PeerLogs>>, env: Env, interval: Duration) {
+pub(crate) async fn persist_periodically(logs: Weak<PeerLogsLock>, env: Env, interval: Duration) {
     while let Some(logs) = logs.upgrade() {
         let to_save = locked(&logs).take_unsaved();
         if let Some((file, text)) = to_save {
@@ -196,7 +197,7 @@ pub(crate) async fn persist_periodically(logs: Weak<Mutex<PeerLogs>>, env: Env, 
 }
 
 /// Persists the record of a duplicate immediately, because this process will soon be stopped.
-pub(super) async fn persist_duplicate(logs: Arc<Mutex<PeerLogs>>) {
+pub(super) async fn persist_duplicate(logs: Arc<PeerLogsLock>) {
     let to_save = locked(&logs).take_unsaved_duplicate();
     if let Some((file, text)) = to_save {
         let write = move || secret_file::write_public(&file, &text);
@@ -210,6 +211,11 @@ pub(super) async fn persist_duplicate(logs: Arc<Mutex<PeerLogs>>) {
     }
 }
 
-pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+/// The lock of the [`PeerLogs`].
+#[expect(clippy::disallowed_types, reason = "`IncarnationState` was released with this type")]
+pub type PeerLogsLock = std::sync::Mutex<PeerLogs>;
+
+/// Locks the logs, even if an earlier holder has panicked.
+pub fn locked(logs: &PeerLogsLock) -> MutexGuard<'_, PeerLogs> {
+    logs.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }

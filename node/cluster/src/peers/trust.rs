@@ -18,7 +18,7 @@ pub mod rotation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -27,10 +27,11 @@ use trellis_env::Env;
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_env::tags::message::GREETING;
 use trellis_link::{Lane, Message, Network, PeerId};
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::date::Trust;
 
 use super::clock::CheckedClock;
-use super::logs::{Greeting, PeerLogs, locked};
+use super::logs::{Greeting, PeerLogs, PeerLogsLock, locked};
 use super::refusal::Refusal;
 use crate::changes::Signal;
 use crate::common::limits::Limits;
@@ -61,7 +62,7 @@ pub struct IncarnationState {
     /// The peers that must accept it.
     pub peers: Vec<PeerId>,
     /// The recorded commit positions of its peers.
-    pub peer_logs: Arc<Mutex<PeerLogs>>,
+    pub peer_logs: Arc<PeerLogsLock>,
 }
 
 /// Tracks whether the peers trust this node, and whether they confirm its clock.
@@ -71,7 +72,7 @@ pub struct PeerTrust {
     /// Whether this incarnation is the last one in the history of starts.
     is_tracked: bool,
     opened_at: u64,
-    peer_logs: Arc<Mutex<PeerLogs>>,
+    peer_logs: Arc<PeerLogsLock>,
     clock: Arc<CheckedClock>,
     state: Mutex<TrustState>,
     /// Signals an acceptance, a rejection, or a change of the peers that must accept this node.
@@ -359,7 +360,7 @@ impl PeerTrust {
 
     fn state(&self) -> MutexGuard<'_, TrustState> {
         // A panic leaves the state consistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn peer_logs(&self) -> MutexGuard<'_, PeerLogs> {

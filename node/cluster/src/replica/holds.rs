@@ -1,12 +1,12 @@
 //! Delays the writes of keys that a read [holds](trellis_spec::hold).
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use trellis_env::Env;
 use trellis_env::seeded::NodeRules;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::hold::{self, Admission, HoldId, Holds, Ticket};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::row::RowKey;
@@ -108,7 +108,7 @@ impl HeldKeys {
     /// The state without expired holds, and the monotonic time in milliseconds.
     fn lock(&self) -> (MutexGuard<'_, State>, u64) {
         let now_ms = u64::try_from(self.env.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.holds.expire(now_ms);
         (state, now_ms)
     }

@@ -5,7 +5,6 @@
 //! range of layout versions that are active for a partition, and a *place* is a partition with its replicas under one
 //! view.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::{self, FuturesUnordered};
@@ -13,6 +12,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
+use trellis_locks::Mutex;
 use trellis_spec::layout::LayoutVersion;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
@@ -201,7 +201,7 @@ impl<'a> ShardClient<'a> {
             let pending_reply = coordinator.calls.transfer(node, Lane::Bulk, timeout, pending_reply);
             calls.push(async move {
                 let reply = pending_reply.await.map_or(CallReply::Failed, |(reply, _)| reply);
-                replied.lock().unwrap_or_else(PoisonError::into_inner).push(node);
+                replied.lock().push(node);
                 (node, reply)
             });
         }
@@ -220,7 +220,7 @@ impl<'a> ShardClient<'a> {
         let contact = &coordinator.replica.repairs().contact;
         let absent = contact.unreachable(|node| members.contains(&node) && !responses.contains_key(&node));
         let is_copying = |node: NodeId| {
-            let replied = replied.lock().unwrap_or_else(PoisonError::into_inner);
+            let replied = replied.lock();
             matches!(request, Request::Copy(_)) && !replied.contains(&node)
         };
         let timer = coordinator.straggler_timer(place);

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use crate::sync::{Condvar, Mutex, MutexGuard};
 
 /// The writer is woken early once this many bytes are buffered.
 pub(super) const WAKE_BYTES: usize = 64 << 10;
@@ -76,10 +76,9 @@ impl Queue {
     /// becomes the new buffer.
     pub(super) fn take_after(&self, timeout: Duration, spare: Vec<u8>) -> Drained {
         let is_below_threshold = |buffer: &mut Buffer| buffer.frames.len() < WAKE_BYTES && !buffer.is_ended;
-        let result = self
+        let mut buffer = self
             .wakeup
             .wait_timeout_while(self.buffer(), timeout, is_below_threshold);
-        let (mut buffer, _) = result.unwrap_or_else(PoisonError::into_inner);
         drain(&mut buffer, spare)
     }
 
@@ -104,7 +103,7 @@ impl Queue {
 
     fn buffer(&self) -> MutexGuard<'_, Buffer> {
         // A panic cannot leave the buffer inconsistent.
-        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.buffer.lock()
     }
 }
 

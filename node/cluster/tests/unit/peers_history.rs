@@ -1,9 +1,7 @@
 //! Tests of `peers::history`.
 
-use std::sync::Mutex;
-
 use trellis_cluster::peers::history::{FILE, save};
-use trellis_cluster::peers::logs::{PeerLogs, locked};
+use trellis_cluster::peers::logs::{PeerLogs, PeerLogsLock, locked};
 use trellis_env::secret_file::SecretFileError;
 use trellis_spec::incarnation::{History, Start};
 
@@ -11,7 +9,7 @@ use trellis_spec::incarnation::{History, Start};
 fn history_survives_a_failed_save_and_a_restart() {
     let temp_dir = tempfile::tempdir().unwrap();
     let (peers, obstacle) = (temp_dir.path().join("peers"), temp_dir.path().join("start-history.new"));
-    let logs = Mutex::new(PeerLogs::load(peers.clone()).unwrap());
+    let logs = PeerLogsLock::new(PeerLogs::load(peers.clone()).unwrap());
     let start = Start {
         nonce: 0xab,
         number: 2,

@@ -6,7 +6,7 @@
 //! both know of the missing connection. Nothing is sent while all peers are connected.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -180,7 +180,7 @@ impl Membership {
     #[doc(hidden)]
     pub fn missing_connections(&self) -> BTreeSet<MissingConnection> {
         let me = self.own_contact().name.key;
-        self.connectivity().missing(me, self.env.clock.monotonic())
+        self.connectivity.lock().missing(me, self.env.clock.monotonic())
     }
 
     /// Keeps [`Membership::missing_connections`] up to date.
@@ -190,12 +190,12 @@ impl Membership {
         let (mut sent, mut sent_at) = (Vec::new(), Duration::ZERO);
         loop {
             let (directions, now) = (mesh.directions(), self.env.clock.monotonic());
-            self.connectivity().observe(&directions, now);
-            let unreachable = self.connectivity().unreachable(now);
+            self.connectivity.lock().observe(&directions, now);
+            let unreachable = self.connectivity.lock().unreachable(now);
             let peers: Vec<PeerId> = unreachable.iter().map(|query| query.peer).collect();
             if peers != sent || !peers.is_empty() && now >= sent_at + QUERY_INTERVAL {
                 let running = self.query(&mesh, witnesses(me, &directions), &unreachable).await;
-                self.connectivity().reports.insert(me, (running, now));
+                self.connectivity.lock().reports.insert(me, (running, now));
                 (sent, sent_at) = (peers, now);
             }
             self.env.clock.sleep(CHECK_INTERVAL).await;
@@ -222,16 +222,13 @@ impl Membership {
     pub(super) fn serve_connectivity(&self, from: PeerId, message: &Message) -> Option<Message> {
         let unreachable: Vec<UnreachablePeer> = decode(message.head.strip_prefix(&[CONNECTIVITY])?).ok()?;
         let running = self
-            .connectivity()
+            .connectivity
+            .lock()
             .confirm(from, &unreachable, self.env.clock.monotonic());
         Some(Message {
             head: encode(&running),
             body: Bytes::new(),
         })
-    }
-
-    fn connectivity(&self) -> MutexGuard<'_, Connectivity> {
-        self.connectivity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -28,6 +28,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
+use trellis_locks::Mutex;
 
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{decode, encode};
@@ -139,7 +140,7 @@ impl Membership {
 
     /// The peers to dial, with their candidate addresses.
     pub fn peers(&self) -> Vec<(PeerId, Vec<String>)> {
-        let known = self.book().known_peers();
+        let known = self.book.lock().known_peers();
         known
             .into_iter()
             .map(|(peer, (_, addresses))| (peer, addresses))
@@ -148,7 +149,7 @@ impl Membership {
 
     /// All known peers.
     pub fn known_peers(&self) -> Vec<KnownPeer> {
-        let book = self.book();
+        let book = self.book.lock();
         let known = book
             .known_peers()
             .into_iter()
@@ -163,17 +164,17 @@ impl Membership {
     /// The time since a peer was last seen or, failing that, since this process learned of it. `None` if the peer is
     /// not tracked.
     pub fn time_since_seen(&self, peer: PeerId) -> Option<Duration> {
-        self.book().time_since_seen(peer, self.env.clock.monotonic())
+        self.book.lock().time_since_seen(peer, self.env.clock.monotonic())
     }
 
     /// This node's own entry.
     pub fn own_contact(&self) -> Contact {
-        self.book().own_contact().clone()
+        self.book.lock().own_contact().clone()
     }
 
     /// The entry of another process with this node's key, if one was detected recently.
     pub fn duplicate(&self) -> Option<Contact> {
-        let duplicate = self.duplicate.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let duplicate = self.duplicate.lock().clone();
         let (duplicate, detected_at) = duplicate?;
         let is_recent = self.env.clock.monotonic().saturating_sub(detected_at) < DUPLICATE_TTL;
         is_recent.then_some(duplicate)
@@ -181,7 +182,7 @@ impl Membership {
 
     /// Adds an address that an operator has specified. It is persisted, and dialed immediately.
     pub fn introduce(&self, hint: Hint) -> Result<(), IntroduceError> {
-        self.book().introduce(hint)?;
+        self.book.lock().introduce(hint)?;
         self.changed.notify_one();
         Ok(())
     }
@@ -190,7 +191,7 @@ impl Membership {
     /// follow when they return. If the forgotten node is running, it soon rejoins. Returns `false` if it was already
     /// forgotten.
     pub async fn forget(&self, name: NodeName) -> Result<bool, ForgetError> {
-        let was_known = self.book().add_tombstone(name)?;
+        let was_known = self.book.lock().add_tombstone(name)?;
         if was_known {
             self.persist().await;
             self.changed.notify_one();
@@ -200,7 +201,7 @@ impl Membership {
 
     /// The nodes that were forgotten and have not rejoined.
     pub fn forgotten(&self) -> Vec<NodeName> {
-        self.book().tombstoned().collect()
+        self.book.lock().tombstoned().collect()
     }
 
     /// A service that handles address gossip, and passes all other requests to `inner`.
@@ -226,7 +227,7 @@ impl Membership {
         let (mut applied_revision, mut recipients) = (None, Recipients::default());
         let (mut rounds, mut connections) = (Rounds::default(), 0);
         loop {
-            let peers: Vec<PeerId> = self.book().peers().iter().copied().collect();
+            let peers: Vec<PeerId> = self.book.lock().peers().iter().copied().collect();
             let (is_large, number) = (fanout::is_large(peers.len()), self.own_contact().number);
             // A new connection may come from a new address.
             let opened_connections: u64 = mesh.status().iter().map(|peer| peer.control.connections).sum();
@@ -251,8 +252,8 @@ impl Membership {
                     None => {}
                 }
             }
-            self.book().expire_unseen(&is_needed, self.env.clock.monotonic());
-            let revision = self.book().revision();
+            self.book.lock().expire_unseen(&is_needed, self.env.clock.monotonic());
+            let revision = self.book.lock().revision();
             if applied_revision != Some(revision) {
                 mesh.set_peers(self.peers());
                 let names: Vec<NodeName> = self.known_peers().into_iter().map(|known| known.name).collect();
@@ -273,7 +274,7 @@ impl Membership {
     }
 
     fn respond(&self, from: PeerId, request: ContactsRequest) -> ContactsReply {
-        let mut book = self.book();
+        let mut book = self.book.lock();
         let before = book.revision();
         if request.own_contact.name.key == from {
             book.record_seen(from, self.env.clock.monotonic());
@@ -292,12 +293,12 @@ impl Membership {
     }
 
     fn merge_reply(&self, peer: PeerId, reply: ContactsReply) {
-        let mut book = self.book();
+        let mut book = self.book.lock();
         book.record_seen(peer, self.env.clock.monotonic());
         reply.contacts.into_iter().for_each(|contact| book.merge(contact));
         if let Some(duplicate) = book.take_duplicate() {
             let now = self.env.clock.monotonic();
-            *self.duplicate.lock().unwrap_or_else(PoisonError::into_inner) = Some((duplicate, now));
+            *self.duplicate.lock() = Some((duplicate, now));
         }
         if book.take_own_tombstone() {
             tracing::warn!(
@@ -313,7 +314,7 @@ impl Membership {
     /// Publishes the address at which a peer observes this node. Only a change in that peer's observation counts, so
     /// that peers which observe different addresses do not make the entry alternate between them.
     fn adopt_observation(&self, book: &mut AddressBook, peer: PeerId, seen_at: IpAddr) {
-        let mut observations = self.observations.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut observations = self.observations.lock();
         if observations.insert(peer, seen_at) == Some(seen_at) || seen_at.is_ipv6() && self.listen.is_ipv4() {
             return;
         }
@@ -336,7 +337,7 @@ impl Membership {
     /// for that, because most peers exchange no gossip with this node for a long time. In a large cluster, a peer that
     /// only has an incoming connection is also recorded as seen.
     fn record_connected_as_seen(&self, mesh: &Mesh, mut peers: Vec<PeerId>, is_large: bool) -> Vec<PeerId> {
-        let (mut book, now) = (self.book(), self.env.clock.monotonic());
+        let (mut book, now) = (self.book.lock(), self.env.clock.monotonic());
         peers.retain(|peer| {
             let is_connected = mesh.round_trip(*peer).is_some();
             if is_connected || (is_large && mesh.source_address(*peer).is_some()) {
@@ -353,7 +354,7 @@ impl Membership {
         mesh: &Mesh,
         peers: Vec<PeerId>,
     ) -> FuturesUnordered<Boxed<'static, (PeerId, Option<ContactsReply>)>> {
-        let book = self.book();
+        let book = self.book.lock();
         let request = ContactsRequest {
             own_contact: book.own_contact().clone(),
             digest: book.digest(),
@@ -377,7 +378,7 @@ impl Membership {
 
     async fn persist(&self) {
         let _guard = self.write_lock.lock().await;
-        let (file, stored) = (self.file.clone(), self.book().to_stored());
+        let (file, stored) = (self.file.clone(), self.book.lock().to_stored());
         let write = move || {
             let text = serde_json::to_string_pretty(&stored).map_err(std::io::Error::from);
             text.map_err(secret_file::io_error(&file))
@@ -387,10 +388,6 @@ impl Membership {
         if !matches!(saved, Ok(Ok(()))) {
             tracing::warn!(?saved, "cannot persist peer addresses");
         }
-    }
-
-    fn book(&self) -> MutexGuard<'_, AddressBook> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use trellis_locks::Mutex;
 
 use trellis_env::secret_file;
 use trellis_env::tags::message::SETTINGS;
@@ -47,7 +48,7 @@ impl Membership {
         self.settings.own.get_or_init(|| {
             // A missing or corrupt file is rewritten when the peers connect.
             let stored = std::fs::read(self.listeners_file()).unwrap_or_default();
-            *lock(&self.settings.listeners) = serde_json::from_slice(&stored).unwrap_or_default();
+            *self.settings.listeners.lock() = serde_json::from_slice(&stored).unwrap_or_default();
             let summary = settings.summary();
             (settings, Report { summary, listeners })
         });
@@ -62,7 +63,7 @@ impl Membership {
     #[doc(hidden)]
     pub fn setting_differences(&self, is_connected: impl Fn(PeerId) -> bool) -> Vec<Difference<PeerId>> {
         let me = self.own_contact().name.key;
-        let summaries = lock(&self.settings.summaries);
+        let summaries = self.settings.summaries.lock();
         let peers = summaries.iter().filter(|(peer, _)| is_connected(**peer));
         let mut nodes: Vec<(PeerId, &Summary)> = peers.map(|(peer, summary)| (*peer, summary)).collect();
         nodes.extend(self.settings.own.get().map(|(_, report)| (me, &report.summary)));
@@ -75,7 +76,7 @@ impl Membership {
     pub fn listen_addresses(&self, node: PeerId) -> Option<ListenAddresses> {
         match node == self.own_contact().name.key {
             true => self.settings.own.get().map(|(_, report)| report.listeners.clone()),
-            false => lock(&self.settings.listeners).get(&node.to_string()).cloned(),
+            false => self.settings.listeners.lock().get(&node.to_string()).cloned(),
         }
     }
 
@@ -84,7 +85,7 @@ impl Membership {
     pub async fn exchange_settings(self: Arc<Self>, mesh: Arc<Mesh>) {
         // For each peer, the number of the connection over which the last exchange succeeded.
         let mut exchanged: BTreeMap<PeerId, u64> = BTreeMap::new();
-        let mut stored = lock(&self.settings.listeners).clone();
+        let mut stored = self.settings.listeners.lock().clone();
         loop {
             let mut due: Vec<(PeerId, u64)> = Vec::new();
             let find_due = |peers: &[PeerStatus]| {
@@ -118,7 +119,7 @@ impl Membership {
     async fn exchange_with(&self, mesh: &Mesh, peer: PeerId) -> bool {
         if mesh.version(peer) < SINCE_SETTINGS {
             // The peer may have been rolled back.
-            lock(&self.settings.summaries).remove(&peer);
+            self.settings.summaries.lock().remove(&peer);
             return true;
         }
         let call = mesh.call_since(SINCE_SETTINGS, peer, Lane::Control, self.own_report());
@@ -149,14 +150,14 @@ impl Membership {
     fn record_report(&self, peer: PeerId, message: &Message) {
         let json = message.head.strip_prefix(&[SETTINGS]).unwrap_or_default();
         if let Ok(Report { summary, listeners }) = serde_json::from_slice(json) {
-            lock(&self.settings.summaries).insert(peer, summary);
-            lock(&self.settings.listeners).insert(peer.to_string(), listeners);
+            self.settings.summaries.lock().insert(peer, summary);
+            self.settings.listeners.lock().insert(peer.to_string(), listeners);
         }
     }
 
     /// Writes the listen addresses of all nodes that have not been forgotten, unless they equal `stored`.
     async fn persist_listeners(&self, stored: &mut BTreeMap<String, ListenAddresses>) {
-        let mut current = lock(&self.settings.listeners).clone();
+        let mut current = self.settings.listeners.lock().clone();
         for forgotten in self.forgotten() {
             current.remove(&forgotten.key.to_string());
         }
@@ -174,8 +175,4 @@ impl Membership {
     fn listeners_file(&self) -> PathBuf {
         self.file.with_file_name(FILE)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

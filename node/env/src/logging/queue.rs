@@ -5,8 +5,10 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use trellis_locks::{Condvar, Mutex};
 
 /// Ordinary lines are dropped while the queue holds this much. Important lines can use twice as much.
 const QUEUE_MAX_BYTES: usize = 2 << 20;
@@ -66,7 +68,7 @@ impl LineQueue {
             Priority::Ordinary => QUEUE_MAX_BYTES,
             Priority::Important => 2 * QUEUE_MAX_BYTES,
         };
-        let mut state = self.0.state();
+        let mut state = self.0.state.lock();
         if state.queued_bytes - state.written_bytes >= limit_bytes as u64 {
             state.dropped_lines += 1;
             return false;
@@ -88,16 +90,15 @@ impl LineQueue {
 
     /// The number of lines that have been dropped.
     pub fn dropped_lines(&self) -> u64 {
-        self.0.state().dropped_lines
+        self.0.state.lock().dropped_lines
     }
 
     fn flush_with_timeout(&self, timeout: Duration) -> bool {
-        let mut state = self.0.state();
+        let mut state = self.0.state.lock();
         let end = state.queued_bytes;
         while state.written_bytes < end && !state.is_stalled {
             let position = state.written_bytes;
-            let result = (self.0.written).wait_timeout_while(state, timeout, |state| state.written_bytes == position);
-            state = result.unwrap_or_else(PoisonError::into_inner).0;
+            state = (self.0.written).wait_timeout_while(state, timeout, |state| state.written_bytes == position);
             state.is_stalled = state.written_bytes == position;
         }
         state.written_bytes >= end
@@ -110,7 +111,7 @@ impl Shared {
         loop {
             let (text, line_count) = self.next_lines();
             let is_written = output.write_all(&text).and_then(|()| output.flush()).is_ok();
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.dropped_lines += if is_written { 0 } else { line_count };
             let (dropped_lines, has_caught_up) = (state.dropped_lines, is_written && state.lines.is_empty());
             (state.written_bytes, state.is_stalled) = (state.written_bytes + text.len() as u64, false);
@@ -125,18 +126,16 @@ impl Shared {
 
     /// Waits for lines, and returns the text of one write with its number of lines.
     fn next_lines(&self) -> (Vec<u8>, u64) {
-        let result = self.queued.wait_while(self.state(), |state| state.lines.is_empty());
-        let lines = &mut result.unwrap_or_else(PoisonError::into_inner).lines;
+        let mut state = self
+            .queued
+            .wait_while(self.state.lock(), |state| state.lines.is_empty());
+        let lines = &mut state.lines;
         let (mut text, mut line_count) = (lines.pop_front().unwrap_or_default(), 1);
         while (lines.front()).is_some_and(|line| text.len() + line.len() <= WRITE_MAX_BYTES) {
             text.append(&mut lines.pop_front().unwrap_or_default());
             line_count += 1;
         }
         (text, line_count)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

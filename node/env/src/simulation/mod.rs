@@ -14,11 +14,12 @@ pub mod tasks;
 use std::future::Future;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use trellis_locks::Mutex;
 
 pub use node::{Crashed, SimulatedNode};
 
@@ -177,7 +178,7 @@ impl Simulation {
     }
 
     fn state<T>(&self, step: impl FnOnce(&mut RunState) -> T) -> T {
-        step(&mut self.world.state.lock().expect("no step panics while it holds the lock"))
+        step(&mut self.world.state.lock())
     }
 }
 

@@ -1,8 +1,10 @@
 //! One simulated node: its clock, and its tasks, which are all cancelled when it crashes.
 
 use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use trellis_locks::Mutex;
 
 use super::Simulation;
 use super::tasks::Tasks;
@@ -94,19 +96,19 @@ impl SimulatedNode {
 
     /// Moves the wall clock by `by_us` microseconds at once.
     pub fn jump_clock(&self, by_us: i64) {
-        self.clock.skew.lock().expect("the lock is not poisoned").offset_us += by_us;
+        self.clock.skew.lock().offset_us += by_us;
     }
 
     /// Sets the clocks as if the machine had just been suspended for `suspend`.
     pub fn resume_after(&self, suspend: Duration) {
         self.jump_clock(i64::try_from(suspend.as_micros()).expect("no suspend lasts for 300000 years"));
-        self.clock.skew.lock().expect("the lock is not poisoned").suspended += suspend;
+        self.clock.skew.lock().suspended += suspend;
     }
 
     /// Makes the wall clock gain `ppm` microseconds per second, or lose them if `ppm` is negative.
     pub fn set_clock_drift(&self, ppm: i64) {
         let now = self.clock.now_us();
-        let mut skew = self.clock.skew.lock().expect("the lock is not poisoned");
+        let mut skew = self.clock.skew.lock();
         skew.offset_us = skew.offset_at(now);
         skew.since_us = now;
         skew.drift_ppm = ppm;
@@ -143,7 +145,7 @@ impl SkewedClock {
 impl Clock for SkewedClock {
     fn wall_us(&self) -> u64 {
         let now = self.now_us();
-        let offset = self.skew.lock().expect("the lock is not poisoned").offset_at(now);
+        let offset = self.skew.lock().offset_at(now);
         u64::try_from(EPOCH_US + now + offset).unwrap_or(0)
     }
 
@@ -152,7 +154,7 @@ impl Clock for SkewedClock {
     }
 
     fn monotonic_with_suspend(&self) -> Duration {
-        self.monotonic() + self.skew.lock().expect("the lock is not poisoned").suspended
+        self.monotonic() + self.skew.lock().suspended
     }
 
     fn sleep(&self, duration: Duration) -> Boxed<'static, ()> {
@@ -188,7 +190,7 @@ mod tests {
                 runs.spawn(async move {
                     let work = async move {
                         env.clock.sleep(Duration::from_millis(env.random_u64() % 5)).await;
-                        order.lock().unwrap().push(number);
+                        order.lock().push(number);
                     };
                     node.run(work).await
                 });
@@ -196,7 +198,7 @@ mod tests {
             while let Some(result) = runs.join_next().await {
                 result.unwrap().unwrap();
             }
-            let order = order.lock().unwrap().clone();
+            let order = order.lock().clone();
             (order, simulation.digest())
         })
     }

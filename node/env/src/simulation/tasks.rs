@@ -3,10 +3,11 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::task::JoinSet;
+use trellis_locks::Mutex;
 
 use super::Simulation;
 use crate::{Boxed, Spawn};
@@ -87,7 +88,7 @@ impl Tasks {
     }
 
     fn incarnation<T>(&self, step: impl FnOnce(&mut Incarnation) -> T) -> T {
-        step(&mut self.incarnation.lock().expect("no step panics while it holds the lock"))
+        step(&mut self.incarnation.lock())
     }
 }
 

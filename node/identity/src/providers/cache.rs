@@ -5,11 +5,12 @@
 //! down. It is written only if its content has changed or a request has used a newer copy, so an idle node writes
 //! nothing.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedMutexGuard, oneshot};
+use trellis_locks::Mutex;
 use trellis_s3api::error::StoreError;
 
 use super::discovery::{Discovery, Published};
@@ -59,11 +60,7 @@ struct Attempts {
     error: Option<String>,
 }
 
-impl ProviderState {
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+impl ProviderState {}
 
 impl Identity {
     /// Fetches from all providers once an hour, until the node stops.
@@ -117,7 +114,7 @@ impl Identity {
         if self.latest_within(&state, LIFETIME).is_none()
             && let Some(stored) = self.stored_fetch(provider).await?
         {
-            *state.memory() = Memory {
+            *state.memory.lock() = Memory {
                 latest: Some(Arc::new(stored)),
                 is_stored: true,
             };
@@ -146,7 +143,7 @@ impl Identity {
 
     /// The newest copy that this node has or can read from the cluster.
     pub(super) async fn newest_fetch(&self, provider: &Provider) -> Result<Option<Fetch>, StoreError> {
-        let in_memory = self.state_of(provider).memory().latest.as_deref().cloned();
+        let in_memory = self.state_of(provider).memory.lock().latest.as_deref().cloned();
         let copies = self.stored_fetch(provider).await?.into_iter().chain(in_memory);
         Ok(copies.max_by_key(|fetch| fetch.fetched_ms))
     }
@@ -168,7 +165,7 @@ impl Identity {
 
     /// A copy from the future, which a wrong clock produces, ages like one from the past.
     fn latest_within(&self, state: &ProviderState, max_age: Duration) -> Option<Arc<Fetch>> {
-        let latest = state.memory().latest.clone();
+        let latest = state.memory.lock().latest.clone();
         latest.filter(|fetch| Duration::from_millis(self.now_ms().abs_diff(fetch.fetched_ms)) < max_age)
     }
 
@@ -217,7 +214,7 @@ impl Identity {
             published,
         });
         attempts.error = None;
-        *state.memory() = Memory {
+        *state.memory.lock() = Memory {
             latest: Some(fetch.clone()),
             is_stored: false,
         };
@@ -236,7 +233,7 @@ impl Identity {
 
     /// Renews the copy in the cluster in the background, once for each fetch.
     fn store_after_use(&self, provider: &Provider, state: &ProviderState) {
-        let mut memory = state.memory();
+        let mut memory = state.memory.lock();
         let was_stored = std::mem::replace(&mut memory.is_stored, true);
         if let Some(fetch) = memory.latest.clone().filter(|_| !was_stored) {
             let (this, name) = (self.clone(), provider.name.clone());

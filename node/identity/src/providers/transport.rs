@@ -1,6 +1,6 @@
 //! HTTP requests to providers.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +9,7 @@ use hyper::header::{HeaderValue, USER_AGENT};
 use hyper::{Request, StatusCode};
 use trellis_env::http::{Authorities, HttpClient, HttpError};
 use trellis_env::{Boxed, Env, blocking};
+use trellis_locks::Mutex;
 
 use super::ProviderSettings;
 
@@ -72,7 +73,7 @@ struct HttpTransport {
 
 impl HttpTransport {
     fn client(&self) -> Result<Arc<HttpClient>, HttpError> {
-        let slot = || self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        let slot = || self.client.lock();
         if let Some(client) = slot().clone() {
             return Ok(client);
         }

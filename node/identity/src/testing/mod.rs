@@ -2,7 +2,7 @@
 
 pub mod fuzzing;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use base64_simd::URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};
 use trellis_env::Boxed;
+use trellis_locks::{Mutex, MutexGuard};
 
 use crate::{Connector, Fetched, ProviderSettings, Transport};
 
@@ -108,7 +109,7 @@ impl SimulatedProvider {
 
     /// Locks its state.
     pub fn state(&self) -> MutexGuard<'_, SimulatedState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// A connector that sends all requests to this provider.

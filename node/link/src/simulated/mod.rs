@@ -12,12 +12,13 @@ mod keychains;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use trellis_env::Boxed;
 use trellis_env::simulation::{SimulatedNode, Simulation};
+use trellis_locks::Mutex;
 
 use crate::mesh::check_size;
 use crate::{Keychain, Lane, LinkError, Message, Network, PeerId, Progress, Service, Traffic};
@@ -192,7 +193,7 @@ impl SimulatedNetwork {
     }
 
     fn state<T>(&self, step: impl FnOnce(&mut State) -> T) -> T {
-        step(&mut self.state.lock().expect("the lock is not poisoned"))
+        step(&mut self.state.lock())
     }
 
     fn version_of(&self, node: PeerId) -> u16 {

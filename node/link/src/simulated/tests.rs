@@ -19,7 +19,7 @@ struct RequestLog {
 
 impl RequestLog {
     fn served(&self) -> Vec<u64> {
-        self.served.lock().unwrap().clone()
+        self.served.lock().clone()
     }
 }
 
@@ -27,7 +27,6 @@ impl Service for Arc<RequestLog> {
     fn serve(&self, _from: PeerId, message: Message) -> Boxed<'static, Message> {
         self.served
             .lock()
-            .unwrap()
             .push(u64::from_le_bytes(message.head.as_ref().try_into().unwrap()));
         Box::pin(async { message })
     }

@@ -273,12 +273,12 @@ async fn service_panic_fails_only_its_own_call() {
 async fn close_waits_for_pending_replies() {
     with_timeout(async {
         let (started, start_signal) = oneshot::channel();
-        let started = std::sync::Mutex::new(Some(started));
+        let started = trellis_locks::Mutex::new(Some(started));
         let gate = Arc::new(Semaphore::new(0));
         let service_gate = Arc::clone(&gate);
         let service = move |_, message| {
             let gate = Arc::clone(&service_gate);
-            if let Some(started) = started.lock().unwrap().take() {
+            if let Some(started) = started.lock().take() {
                 started.send(()).unwrap();
             }
             async move {

@@ -3,11 +3,12 @@
 mod delete;
 
 use std::collections::HashSet;
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, OnceLock};
 
 use futures_util::future::try_join;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use trellis_locks::Mutex;
 
 use crate::bucket::Version;
 use crate::error::{Error, Result};
@@ -17,7 +18,6 @@ use crate::listing::{Entry, KeyVersions, NULL_VERSION};
 use crate::loss::Loss;
 use crate::object::{Comparison, Signature, fixed_differences};
 use crate::plan::{Plan, Policy, plan};
-use crate::session::lock;
 use crate::transfer::Outcome;
 
 /// The number of times that a key may change during its mirror without any progress in between.
@@ -78,7 +78,7 @@ impl Job {
             is_fresh: false,
         });
         let result = key_job.run(lists).await;
-        let finished = lock(&key_job.finished).len();
+        let finished = key_job.finished.lock().len();
         self.session.progress().done += key_job.listed.saturating_sub(finished) as u64;
         if let Some(detail) = key_job.unlisted.get() {
             key_job.lose(Loss::UnlistedKeys, (*detail).to_owned());
@@ -106,7 +106,7 @@ impl KeyJob<'_> {
             let Err(error) = attempt.await else {
                 return Ok(());
             };
-            let now_finished = lock(&self.finished).len();
+            let now_finished = self.finished.lock().len();
             if now_finished > finished {
                 (retries, changes, finished) = (0, 0, now_finished);
             }
@@ -155,11 +155,13 @@ impl KeyJob<'_> {
     }
 
     fn is_finished(&self, entry: &Entry) -> bool {
-        lock(&self.finished).contains(&(entry.version.clone(), entry.modified_ms))
+        self.finished
+            .lock()
+            .contains(&(entry.version.clone(), entry.modified_ms))
     }
 
     fn finish(&self, entry: &Entry) {
-        let mut finished = lock(&self.finished);
+        let mut finished = self.finished.lock();
         if finished.insert((entry.version.clone(), entry.modified_ms)) && finished.len() <= self.listed {
             self.job.session.progress().done += 1;
         }

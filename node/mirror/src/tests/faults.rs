@@ -1,12 +1,13 @@
 //! Runs with interruptions, lost responses and corrupt data.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use hyper::Method;
 use trellis_env::{Boxed, Clock, Env};
+use trellis_locks::Mutex;
 
 use super::support::{Fault, Store, complete, is_write, losses, mirror, options, with};
 use super::{KMS, MIB, assert_settled, stores};
@@ -204,11 +205,11 @@ impl Clock for SleepClock {
     }
 
     fn monotonic(&self) -> Duration {
-        *self.0.lock().unwrap()
+        *self.0.lock()
     }
 
     fn sleep(&self, duration: Duration) -> Boxed<'static, ()> {
-        *self.0.lock().unwrap() += duration;
+        *self.0.lock() += duration;
         Box::pin(std::future::ready(()))
     }
 }

@@ -23,7 +23,6 @@ use crate::ledger::Subject;
 use crate::listing::{Entry, NULL_VERSION};
 use crate::loss::Loss;
 use crate::object::{Comparison, Description, Encryption, Signature, Stage, fixed_differences};
-use crate::session::lock;
 pub(crate) use multipart::Upload;
 use request::{Fallback, WriteRequest};
 use stream::Digests;
@@ -261,7 +260,9 @@ impl Transfer<'_> {
                 request.attributes.encryption.describe(),
                 "the destination ignores the request for encryption",
             );
-            lock(&job.rejections).insert((Loss::Encryption, value), cause.to_owned());
+            job.rejections
+                .lock()
+                .insert((Loss::Encryption, value), cause.to_owned());
         }
 
         // The shape of the original request, because a reduced one is a loss however the destination treats it.
@@ -274,7 +275,7 @@ impl Transfer<'_> {
         let shape = shape.filter(|shape| is_routine && request.shape().as_ref() == Some(shape));
         if shape
             .as_ref()
-            .is_some_and(|shape| lock(&job.confirmed_shapes).contains(shape))
+            .is_some_and(|shape| job.confirmed_shapes.lock().contains(shape))
         {
             job.record_initial_attributes(self.version, self.original, Stage::Confirmation);
         } else {
@@ -302,7 +303,7 @@ impl Transfer<'_> {
             for (loss, detail) in differences {
                 job.lose(loss, Some(key), detail);
             }
-            let mut shapes = lock(&job.confirmed_shapes);
+            let mut shapes = job.confirmed_shapes.lock();
             if is_faithful && shapes.len() < SHAPES_MAX {
                 shapes.extend(shape);
             }

@@ -16,7 +16,6 @@ use crate::client::{Call, bare_etag, header};
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::object::{Encryption, StoredChecksum};
-use crate::session::lock;
 use crate::xml::Element;
 
 pub(super) const PARTS_MAX: u64 = 10_000;
@@ -84,7 +83,7 @@ impl Job {
             key: key.to_owned(),
             id: document.get("UploadId").ok_or_else(|| reply.malformed())?.to_owned(),
         };
-        lock(&self.uploads).insert(upload.clone());
+        self.uploads.lock().insert(upload.clone());
 
         let list = destination
             .call("ListMultipartUploads", Method::GET)
@@ -149,7 +148,7 @@ impl Job {
             .destination
             .call_upload("AbortMultipartUpload", Method::DELETE, upload);
         let _ = self.destination.client.send_with_retries(call, 1).await;
-        lock(&self.uploads).remove(upload);
+        self.uploads.lock().remove(upload);
     }
 }
 
@@ -208,7 +207,7 @@ impl Transfer<'_> {
                 is_labelled = job.put_label(&upload, label, algorithm).await?;
             }
             if is_labelled {
-                lock(&job.uploads).remove(&upload);
+                job.uploads.lock().remove(&upload);
             }
             let parts = self.upload_parts(request, &upload, &sizes, checksum, &stored).await?;
             if request.checks_source {
@@ -218,7 +217,7 @@ impl Transfer<'_> {
         };
         let result = result.await;
         match result {
-            Ok(_) => drop(lock(&job.uploads).take(&upload)),
+            Ok(_) => drop(job.uploads.lock().take(&upload)),
             Err(Error::Unavailable(_)) if is_labelled => {}
             Err(_) => job.abort_upload(&upload).await,
         }

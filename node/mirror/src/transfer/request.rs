@@ -8,7 +8,6 @@ use crate::job::Job;
 use crate::listing::Entry;
 use crate::loss::Loss;
 use crate::object::{Attributes, Description, Encryption, Signature, encode_tags, lock_headers};
-use crate::session::lock;
 
 /// Words in the code or the message of an error, and the attribute that they concern. Stores share no codes for this.
 const CAUSES: [(Loss, &[&str]); 7] = [
@@ -177,7 +176,7 @@ impl WriteRequest {
                 let is_server_side = loss == Loss::Encryption && self.attributes.encryption.customer_key().is_none();
                 let cause = match is_server_side && !job.can_encrypt {
                     true => Some(format!("the destination does not support {value}")),
-                    false => lock(&job.rejections).get(&(loss, value)).cloned(),
+                    false => job.rejections.lock().get(&(loss, value)).cloned(),
                 };
                 let Some(cause) = cause else { break };
                 if let Fallback::Skip(loss) = self.reduce(job, loss) {
@@ -216,7 +215,7 @@ impl WriteRequest {
             if !matches!(fallback, Fallback::Fail) {
                 // A checksum may be rejected only for multipart uploads, or only for this object.
                 let is_general = loss != Loss::Checksums || rejection.operation == "PutObject";
-                lock(&job.rejections).extend(
+                job.rejections.lock().extend(
                     value
                         .filter(|_| is_general)
                         .map(|value| ((loss, value), error.to_string())),

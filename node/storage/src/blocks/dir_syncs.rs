@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::fault::StorageFault;
 use crate::files::Files;
-use crate::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use crate::sync::{Condvar, Mutex};
 
 /// Serialises the syncs of each directory. After one sync has failed, all later ones fail.
 #[derive(Default)]
@@ -27,15 +27,15 @@ struct State {
 
 impl DirSyncs {
     pub(super) fn sync(&self, files: &dyn Files, dir: &Path) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         while !state.running.insert(dir.to_owned()) {
-            state = self.sync_finished.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.sync_finished.wait(state);
         }
         drop(state);
         // A directory that was removed externally does not indicate a disk failure.
         let is_failure = |error: &io::Error| error.kind() != io::ErrorKind::NotFound;
         let failure = files.sync_dir(dir).err().filter(is_failure);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.running.remove(dir);
         // If the directory could not be opened, no sync was attempted, so a retry is safe.
         if let Some(error) = failure
@@ -51,9 +51,5 @@ impl DirSyncs {
             .map(io::Error::other)
             .or(failure)
             .map_or(Ok(()), Err)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

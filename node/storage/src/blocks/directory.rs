@@ -23,9 +23,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use trellis_locks::{Mutex, MutexGuard};
 
 use super::dir_syncs::DirSyncs;
 use super::hashing::hash_block;
@@ -75,7 +76,8 @@ pub(crate) struct BlockDir {
     /// The blocks that failed to read since the last successful read. This is a set because repeated failures of one
     /// block do not indicate a failed disk.
     failed_reads: Mutex<BTreeSet<BlockName>>,
-    /// See [`BlockDir::pending_repair`].
+    /// The blocks whose files exist but could not be read or quarantined at the last attempt. They are not reported as
+    /// present, or repair would never replace them.
     pending_repair: Mutex<BTreeSet<BlockName>>,
     /// See [`BlockDir::unsynced`].
     unsynced: Mutex<BTreeSet<BlockName>>,
@@ -146,23 +148,13 @@ impl BlockDir {
 
     /// The number of distinct blocks that failed to read since the last successful read.
     pub(crate) fn consecutive_read_failures(&self) -> usize {
-        self.failed_reads().len()
-    }
-
-    fn failed_reads(&self) -> MutexGuard<'_, BTreeSet<BlockName>> {
-        self.failed_reads.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The blocks whose files exist but could not be read or quarantined at the last attempt. They are not reported as
-    /// present, or repair would never replace them.
-    fn pending_repair(&self) -> MutexGuard<'_, BTreeSet<BlockName>> {
-        self.pending_repair.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failed_reads.lock().len()
     }
 
     /// The blocks whose files may be visible although their directory entries are not durable. They are reported as
     /// absent until a sync succeeds.
     fn unsynced(&self) -> MutexGuard<'_, BTreeSet<BlockName>> {
-        self.unsynced.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unsynced.lock()
     }
 
     /// Stores a block that has already been verified.
@@ -184,7 +176,7 @@ impl BlockDir {
         self.write(block)?;
         self.sync_new(block.name())?;
         self.unsynced().remove(&block.name());
-        self.pending_repair().remove(&block.name());
+        self.pending_repair.lock().remove(&block.name());
         Ok(())
     }
 
@@ -262,19 +254,19 @@ impl BlockDir {
             Ok(Some(_)) => self.record_read(name),
             Err(error @ BlocksError::Unreadable(_)) if error.fault() == Some(StorageFault::NoDescriptors) => {}
             Err(BlocksError::Unreadable(_)) => {
-                self.failed_reads().insert(name);
-                self.pending_repair().insert(name);
+                self.failed_reads.lock().insert(name);
+                self.pending_repair.lock().insert(name);
             }
-            Err(BlocksError::Closed(_)) => _ = self.pending_repair().insert(name),
-            Ok(None) | Err(_) => _ = self.pending_repair().remove(&name),
+            Err(BlocksError::Closed(_)) => _ = self.pending_repair.lock().insert(name),
+            Ok(None) | Err(_) => _ = self.pending_repair.lock().remove(&name),
         }
         result
     }
 
     fn record_read(&self, name: BlockName) {
         self.recent.record_read(name);
-        self.failed_reads().clear();
-        self.pending_repair().remove(&name);
+        self.failed_reads.lock().clear();
+        self.pending_repair.lock().remove(&name);
     }
 
     fn load(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
@@ -321,7 +313,7 @@ impl BlockDir {
     }
 
     pub(crate) fn size(&self, name: BlockName) -> Result<Option<u64>, BlocksError> {
-        if self.pending_repair().contains(&name) {
+        if self.pending_repair.lock().contains(&name) {
             return Err(BlocksError::Unreadable(
                 "an earlier read of the block failed".to_owned(),
             ));
@@ -334,7 +326,7 @@ impl BlockDir {
                 Ok(None) => {}
                 Ok(size) => return Ok(size),
                 Err(error) => {
-                    self.failed_reads().insert(name);
+                    self.failed_reads.lock().insert(name);
                     return Err(read_error(error));
                 }
             }

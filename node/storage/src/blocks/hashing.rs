@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::{Builder, JoinHandle, available_parallelism};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use blake2b_simd::many::{HashManyJob, MAX_DEGREE, hash_many};
 use blake2b_simd::{Hash, Params};
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use trellis_locks::{Condvar, Mutex};
 
 use super::{Block, BlockName, Urgency};
 
@@ -77,7 +78,7 @@ impl BlockHasher {
     /// Queues `data` for hashing.
     pub(crate) fn hash(&self, data: Bytes, urgency: Urgency) -> oneshot::Receiver<Block> {
         let (result, receiver) = oneshot::channel();
-        self.shared.queue().blocks.push_back(Job { data, urgency, result });
+        self.shared.queue.lock().blocks.push_back(Job { data, urgency, result });
         self.shared.changed.notify_all();
         receiver
     }
@@ -85,7 +86,7 @@ impl BlockHasher {
 
 impl Drop for BlockHasher {
     fn drop(&mut self) {
-        self.shared.queue().is_closed = true;
+        self.shared.queue.lock().is_closed = true;
         self.shared.changed.notify_all();
         for thread in self.threads.drain(..) {
             // Hashing does not panic.
@@ -95,20 +96,14 @@ impl Drop for BlockHasher {
 }
 
 impl Shared {
-    fn queue(&self) -> MutexGuard<'_, HashQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits for a batch and hashes it. Returns `false` once the queue is closed.
     fn hash_next_batch(&self) -> bool {
-        let guard = self
+        let queue = self
             .changed
-            .wait_while(self.queue(), |queue| queue.blocks.is_empty() && !queue.is_closed);
-        let queue = guard.unwrap_or_else(PoisonError::into_inner);
-        let guard = self
+            .wait_while(self.queue.lock(), |queue| queue.blocks.is_empty() && !queue.is_closed);
+        let mut queue = self
             .changed
             .wait_timeout_while(queue, BATCH_DELAY, |queue| queue.may_wait());
-        let (mut queue, _) = guard.unwrap_or_else(PoisonError::into_inner);
         let count = queue.blocks.len().min(MAX_DEGREE);
         let jobs: Vec<Job> = queue.blocks.drain(..count).collect();
         let is_open = !queue.is_closed;

@@ -3,7 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
+
+use trellis_locks::Mutex;
 
 use crate::data_dir::{self, format_of};
 use crate::rows::RowsError;
@@ -29,7 +30,7 @@ impl DirFormat {
 
     /// Durably raises the format, unless it is already that high. This blocks.
     pub(super) fn raise(&self, format: u32) -> Result<(), RowsError> {
-        let dir = self.dir.lock().unwrap_or_else(PoisonError::into_inner);
+        let dir = self.dir.lock();
         if self.get() < format {
             data_dir::enter_format(&dir, format).map_err(|error| {
                 RowsError::Closed(format!("cannot record the new format of {}: {error}", dir.display()))

@@ -6,11 +6,12 @@ mod sled_index;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use trellis_locks::Mutex;
 
 use trellis_env::{Boxed, Random, blocking};
 
@@ -83,7 +84,7 @@ impl DiskRows {
             }
         });
         let thread = thread.map_err(OpenError::io(dir))?;
-        self.threads.lock().unwrap_or_else(PoisonError::into_inner).push(thread);
+        self.threads.lock().push(thread);
         Ok(())
     }
 
@@ -151,7 +152,7 @@ impl DiskRows {
     }
 
     fn join(&self) {
-        let threads = std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
+        let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
             // The thread caught its own panic.
             let _ = thread.join();

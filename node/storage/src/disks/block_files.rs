@@ -3,11 +3,12 @@
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_locks::{Condvar, Mutex};
 
 use trellis_env::{Boxed, Random};
 
@@ -215,7 +216,7 @@ pub struct DiskWatch {
 
 impl Drop for DiskWatch {
     fn drop(&mut self) {
-        *self.stop.requested() = true;
+        *self.stop.requested.lock() = true;
         self.stop.changed.notify_all();
         if let Some(thread) = self.thread.take() {
             // A panic of the thread has already been logged.
@@ -231,15 +232,11 @@ struct StopSignal {
 }
 
 impl StopSignal {
-    fn requested(&self) -> MutexGuard<'_, bool> {
-        self.requested.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits up to `time`, and returns whether a stop was requested.
     fn wait(&self, time: Duration) -> bool {
         let guard = self
             .changed
-            .wait_timeout_while(self.requested(), time, |requested| !*requested);
-        *guard.unwrap_or_else(PoisonError::into_inner).0
+            .wait_timeout_while(self.requested.lock(), time, |requested| !*requested);
+        *guard
     }
 }

@@ -11,10 +11,11 @@
 //! it belongs to this node; see [`super::claim`].
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
+use trellis_locks::Mutex;
 
 use super::block_files::BlockSetup;
 use super::claim::{ClaimedDir, LOST_AND_FOUND, Location, read_marker};
@@ -142,7 +143,7 @@ impl Disk {
 
     /// The block directory, unless the disk is offline.
     pub(super) fn dir(&self) -> Option<Arc<BlockDir>> {
-        match &*self.state() {
+        match &*self.state.lock() {
             State::InUse(dir) => Some(dir.clone()),
             State::Offline(_) => None,
         }
@@ -164,7 +165,7 @@ impl Disk {
     }
 
     pub(super) fn dir_state(&self) -> FolderState {
-        match &*self.state() {
+        match &*self.state.lock() {
             State::InUse(dir) => match dir.closed_reason() {
                 Some(reason) => FolderState::ReadOnly(reason),
                 None => FolderState::InUse,
@@ -182,7 +183,7 @@ impl Disk {
 
     /// Checks whether the disk went offline or returned. Only one thread calls this, and no lock is held during I/O.
     pub(super) fn poll(&self) -> PollOutcome {
-        let before = self.state().clone();
+        let before = self.state.lock().clone();
         let after = match &before {
             State::InUse(dir) => self.detect_outage(dir).map(State::Offline),
             State::Offline(outage) => self.try_reopen(outage),
@@ -199,7 +200,7 @@ impl Disk {
             (&before, &after),
             (State::InUse(_), State::Offline(_)) | (State::Offline(_), State::InUse(_))
         );
-        *self.state() = after;
+        *self.state.lock() = after;
         if is_change {
             PollOutcome::Changed
         } else {
@@ -336,10 +337,6 @@ impl Disk {
             true => Err(MountError::Missing(DETACHED_REASON.to_owned())),
             false => Ok(()),
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

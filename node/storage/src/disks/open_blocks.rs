@@ -4,9 +4,9 @@
 //! Every read is still checked.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::process::{Resource, getrlimit};
+use trellis_locks::Mutex;
 
 use crate::blocks::{BlockName, CachedBlock};
 
@@ -31,13 +31,13 @@ impl OpenBlocks {
 
     /// Returns the block if it is open, unless its file was removed.
     pub(super) fn get(&self, name: BlockName) -> Option<CachedBlock> {
-        let block = self.blocks().get(&name).cloned();
+        let block = self.blocks.lock().get(&name).cloned();
         block.filter(|block| !block.is_removed())
     }
 
     /// Keeps a block open if there is space.
     pub(super) fn insert(&self, name: BlockName, block: &CachedBlock) {
-        let mut blocks = self.blocks();
+        let mut blocks = self.blocks.lock();
         if (blocks.len() as u64) < self.capacity {
             blocks.entry(name).or_insert_with(|| block.clone());
         }
@@ -46,12 +46,8 @@ impl OpenBlocks {
     /// Closes all files, because a removed file occupies space while it is open. Closing may block, so the lock is
     /// released first.
     pub(super) fn close(&self) {
-        let closed = std::mem::take(&mut *self.blocks());
+        let closed = std::mem::take(&mut *self.blocks.lock());
         drop(closed);
-    }
-
-    fn blocks(&self) -> MutexGuard<'_, BTreeMap<BlockName, CachedBlock>> {
-        self.blocks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,11 +6,12 @@
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, Builder, JoinHandle, Scope};
 
 use tokio::sync::{Semaphore, oneshot};
+use trellis_locks::Mutex;
 
 /// The queue length per thread. When the queue is full, callers wait before submitting a job.
 const WAITING_PER_THREAD: usize = 8;
@@ -103,26 +104,22 @@ impl Workers {
             self.become_busy(scope);
             // A panic drops the job's result channel, which reports the failure to the caller.
             let _ = catch_unwind(AssertUnwindSafe(job));
-            self.counts().idle += 1;
+            self.counts.lock().idle += 1;
         }
     }
 
     fn next_job(&self) -> Option<Job> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner).recv().ok()
+        self.queue.lock().recv().ok()
     }
 
     /// Starts a thread if no idle one is left. If that fails, the next job retries.
     fn become_busy<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) {
-        let mut counts = self.counts();
+        let mut counts = self.counts.lock();
         counts.idle -= 1;
         if counts.idle == 0 && counts.unstarted > 0 && self.builder().spawn_scoped(scope, || self.work(scope)).is_ok() {
             counts.idle += 1;
             counts.unstarted -= 1;
         }
-    }
-
-    fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

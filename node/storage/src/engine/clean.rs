@@ -16,13 +16,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Engine, Position, RowsError, SpaceClass, State, Step, Table, WriteAdmission, locked};
+use super::{Engine, Position, RowsError, SpaceClass, State, Step, Table, WriteAdmission};
 use crate::fault::StorageFault;
 use crate::index::{Index, IndexError};
 use crate::log::format::{self, GROUP_HEADER_BYTES, GroupHeader, GroupKind};
 use crate::log::{RecordLocation, Segment, is_bad_sector};
 use crate::rows::{Batch, Change};
-use crate::sync::PoisonError;
 
 /// The maximum bytes that one step copies and reads. A step may exceed them by one group.
 pub(super) const COPY_BYTES: usize = 256 << 10;
@@ -73,16 +72,16 @@ impl Engine {
 
     /// Performs a bounded amount of index merging and log cleaning, without waiting for other steps.
     pub(crate) fn clean_step(&self) -> Step {
-        if locked(&self.table).state != State::Open {
+        if self.table.lock().state != State::Open {
             return Step::Idle;
         }
-        let mut cleaning = locked(&self.cleaning);
+        let mut cleaning = self.cleaning.lock();
         let Ok(has_merged) = self.with_index(Index::merge_step) else {
             return Step::Idle;
         };
         // Merge first on a nearly full disk: copies add garbage to the index, which could use up the space before they
         // free any.
-        let must_defer_copies = has_merged && locked(&self.table).admission != WriteAdmission::Everything;
+        let must_defer_copies = has_merged && self.table.lock().admission != WriteAdmission::Everything;
         let next = match cleaning.clone() {
             Cleaning::Idle => Ok(self.choose_segment()),
             Cleaning::Copying(copying) if must_defer_copies && copying.segment.live() > 0 => Ok(None),
@@ -118,7 +117,7 @@ impl Engine {
         let total: u64 = segments.iter().map(|segment| segment.used()).sum();
         let live: u64 = segments.iter().map(|segment| segment.live()).sum();
         let (indexed, admission) = {
-            let table = locked(&self.table);
+            let table = self.table.lock();
             (table.dirty.indexed(), table.admission)
         };
         let wasted = total.saturating_sub(live);
@@ -147,7 +146,7 @@ impl Engine {
     /// Reads the next groups, and appends their live rows. Does nothing until earlier copies are indexed, so that
     /// client writes never queue behind more than one batch of copies.
     fn copy(&self, mut copying: Copying) -> Result<Option<Cleaning>, RowsError> {
-        if locked(&self.table).dirty.indexed() < copying.copied {
+        if self.table.lock().dirty.indexed() < copying.copied {
             return Ok(None);
         }
         if let Some(from) = &copying.sweep_key {
@@ -192,7 +191,7 @@ impl Engine {
         if sweep_key.is_some() {
             return Ok(Cleaning::Copying(Copying { sweep_key, ..copying }));
         }
-        let barrier = locked(&self.table).dirty.visible();
+        let barrier = self.table.lock().dirty.visible();
         Ok(Cleaning::Copied {
             segment: copying.segment,
             barrier,
@@ -271,7 +270,7 @@ impl Engine {
 
     /// Removes the segment once everything up to the barrier is indexed (and hence durable).
     fn remove_segment(&self, segment: Arc<Segment>, barrier: Position) -> Result<Option<Cleaning>, RowsError> {
-        if locked(&self.table).dirty.indexed() < barrier {
+        if self.table.lock().dirty.indexed() < barrier {
             return Ok(None);
         }
         let number = segment.header.segment;
@@ -290,15 +289,15 @@ impl Engine {
     /// Waits until the indexed position or the index's merge budget (how much it may merge to speed up scans) differs
     /// from `last_progress`. Returns whether there may be more to do.
     fn await_cleaner_work(&self, last_progress: (Position, u64)) -> bool {
-        let mut table = locked(&self.table);
+        let mut table = self.table.lock();
         while table.state == State::Open && (table.dirty.indexed(), self.index.merge_budget()) == last_progress {
-            table = self.to_clean.wait(table).unwrap_or_else(PoisonError::into_inner);
+            table = self.to_clean.wait(table);
         }
         table.state == State::Open
     }
 
     /// The position up to which all batches are in the index.
     fn indexed(&self) -> Position {
-        locked(&self.table).dirty.indexed()
+        self.table.lock().dirty.indexed()
     }
 }

@@ -8,13 +8,12 @@ use std::io;
 use bytes::Bytes;
 
 use super::gather::GATHER_MAX;
-use super::{AppendedRow, Engine, Position, State, Step, Table, locked};
+use super::{AppendedRow, Engine, Position, State, Step, Table};
 use crate::dirty::Group;
 use crate::fault::StorageFault;
 use crate::index::{Checkpoint, Index, IndexError, Previous};
 use crate::log::{AppendError, Log, RecordLocation};
 use crate::rows::RowsError;
-use crate::sync::PoisonError;
 
 /// The maximum bytes of keys and values in a group. This amortises the disk's latency without delaying the next group
 /// much.
@@ -51,7 +50,7 @@ impl Engine {
 
     /// Dequeues the next group, if any. The caller must write it before any other group.
     pub(crate) fn next_group(&self) -> Option<Group> {
-        let mut table = locked(&self.table);
+        let mut table = self.table.lock();
         if matches!(table.state, State::Closed(_)) {
             return None;
         }
@@ -63,7 +62,7 @@ impl Engine {
         let Some(&(last, _)) = group.last() else {
             return Step::Idle;
         };
-        let appended = locked(&self.tail).append(&self.log, &group);
+        let appended = self.tail.lock().append(&self.log, &group);
         match appended {
             Ok(appended_rows) => {
                 if self.check_log_exists().is_ok() {
@@ -97,7 +96,7 @@ impl Engine {
 
     /// Puts the group back until it can be written.
     fn stall(&self, group: Group, error: &io::Error) -> Step {
-        let mut table = locked(&self.table);
+        let mut table = self.table.lock();
         if table.state != State::Open {
             drop(table);
             self.fail(format!("a commit could not be written: {error}"));
@@ -114,11 +113,11 @@ impl Engine {
     /// follows.
     fn seal_when_idle(&self) {
         let is_idle = {
-            let table = locked(&self.table);
+            let table = self.table.lock();
             table.dirty.is_idle() && !matches!(table.state, State::Closed(_))
         };
         if is_idle
-            && let Err(error) = locked(&self.tail).seal(&self.log)
+            && let Err(error) = self.tail.lock().seal(&self.log)
             && StorageFault::temporary(&error).is_none()
         {
             self.fail(error);
@@ -127,7 +126,7 @@ impl Engine {
 
     fn record_durable(&self, last: Position, batches: usize, appended_rows: Vec<AppendedRow>) {
         let free = self.free_bytes();
-        let mut table = locked(&self.table);
+        let mut table = self.table.lock();
         let Table { dirty, gather, .. } = &mut *table;
         dirty.mark_durable(last);
         gather.record_sync(batches, dirty);
@@ -144,7 +143,7 @@ impl Engine {
 
     /// Moves durable rows from the table to the index.
     pub(crate) fn index_step(&self) -> Step {
-        let Some((last_position, rows)) = locked(&self.table).take_rows_to_index() else {
+        let Some((last_position, rows)) = self.table.lock().take_rows_to_index() else {
             return Step::Idle;
         };
         if let Err(error) = self
@@ -154,7 +153,7 @@ impl Engine {
             self.fail(error);
             return Step::Idle;
         }
-        locked(&self.table).dirty.mark_indexed(last_position, rows.keys());
+        self.table.lock().dirty.mark_indexed(last_position, rows.keys());
         self.capacity_changed.notify_all();
         self.memory_freed.notify_waiters();
         self.to_clean.notify_one();
@@ -193,7 +192,7 @@ impl Engine {
             let chunk = rows.by_ref().take(INDEX_CHUNK_ROWS);
             let chunk = chunk.map(|(key, row)| Ok((key, row, self.index.previous(key)?)));
             let chunk = chunk.collect::<Result<Vec<_>, IndexError>>()?;
-            let _scan_guard = self.scan_lock.write().unwrap_or_else(PoisonError::into_inner);
+            let _scan_guard = self.scan_lock.write();
             for (key, row, previous) in chunk {
                 update_entry(&self.index, &self.log, key, previous, row.as_ref());
             }
@@ -203,14 +202,13 @@ impl Engine {
 
     /// Waits for batches to write. Returns `false` if there will be no more.
     fn await_batches(&self) -> bool {
-        let mut table = locked(&self.table);
+        let mut table = self.table.lock();
         while table.state == State::Open && table.dirty.is_idle() {
-            table = self.to_write.wait(table).unwrap_or_else(PoisonError::into_inner);
+            table = self.to_write.wait(table);
         }
         let needs_more_batches =
             |table: &mut Table| table.state == State::Open && !table.gather.is_enough(&table.dirty);
-        let guard = self.to_write.wait_timeout_while(table, GATHER_MAX, needs_more_batches);
-        let (mut table, _) = guard.unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.to_write.wait_timeout_while(table, GATHER_MAX, needs_more_batches);
         let Table { dirty, gather, .. } = &mut *table;
         gather.record_wait(dirty);
         match table.state {
@@ -222,7 +220,7 @@ impl Engine {
 
     /// Waits for durable groups to index. Returns `false` if there will be no more.
     fn await_durable_groups(&self) -> bool {
-        let mut table = locked(&self.table);
+        let mut table = self.table.lock();
         while table.to_index.is_empty() {
             let is_finished = match table.state {
                 State::Open => false,
@@ -232,7 +230,7 @@ impl Engine {
             if is_finished {
                 return false;
             }
-            table = self.to_index.wait(table).unwrap_or_else(PoisonError::into_inner);
+            table = self.to_index.wait(table);
         }
         !matches!(table.state, State::Closed(_))
     }

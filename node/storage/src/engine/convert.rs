@@ -9,12 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::clean::{COPY_BYTES, READ_BYTES};
-use super::{Engine, Position, RowsError, State, Step, Table, WriteAdmission, locked};
+use super::{Engine, Position, RowsError, State, Step, Table, WriteAdmission};
 use crate::index::SMALL_VALUE_MAX_BYTES;
 use crate::log::format::{self, GROUP_HEADER_BYTES, GroupHeader, GroupKind, SEGMENT_HEADER_BYTES};
 use crate::log::{RecordLocation, Segment};
 use crate::rows::Change;
-use crate::sync::PoisonError;
 
 /// The progress within one segment. The default is the start of the conversion.
 #[derive(Default)]
@@ -114,7 +113,7 @@ impl Engine {
         let is_open = |table: &mut Table| table.state == State::Open;
         let table = self
             .capacity_changed
-            .wait_timeout_while(locked(&self.table), duration, is_open);
-        drop(table.unwrap_or_else(PoisonError::into_inner));
+            .wait_timeout_while(self.table.lock(), duration, is_open);
+        drop(table);
     }
 }

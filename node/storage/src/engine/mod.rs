@@ -39,7 +39,7 @@ use crate::index::{Entry, Index, IndexError, IndexSizes, METADATA_MAX_BYTES, SMA
 use crate::log::{AppendedRow, Log, LogRead, Tail, reserve_step};
 use crate::progress::Progress;
 use crate::rows::{CORRUPT_VALUE, Position, RowsError, SpaceClass, Versioned, WriteAdmission};
-use crate::sync::{Condvar, Mutex, Notify, PoisonError, RwLock};
+use crate::sync::{Condvar, Mutex, Notify, RwLock};
 use clean::Cleaning;
 pub(crate) use convert::Conversion;
 pub use open::{CheckCoverage, IndexStart, OpenReport, check_row_store};
@@ -47,7 +47,7 @@ pub(crate) use open::{INDEX_DIR, LOG_DIR, closed_at};
 pub(crate) use replay::index_entries;
 pub use table::BATCH_MAX_BYTES;
 pub(crate) use table::Step;
-use table::{State, Table, locked};
+use table::{State, Table};
 
 /// A small `min_free_bytes` does not reduce the segment size below this, because each segment needs a file descriptor.
 const SHORT_SEGMENT_BYTES: u64 = 8 << 20;
@@ -264,14 +264,14 @@ impl Engine {
 
     /// A consistent snapshot of a range. No row may move from the table to the index between the two reads.
     fn snapshot(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Row)>>, RowsError> {
-        let scan_guard = self.scan_lock.read().unwrap_or_else(PoisonError::into_inner);
+        let scan_guard = self.scan_lock.read();
         let dirty = self.open_table()?.dirty.range(from, to, limit);
         let budget = self.index.merge_budget();
         let indexed = self.with_index(|index| index.range(from, to, limit.saturating_add(dirty.len())))?;
         drop(scan_guard);
         if self.index.merge_budget() != budget {
             // Hold the lock, so that the notification cannot fall between the cleaner's check and its wait.
-            let _table = locked(&self.table);
+            let _table = self.table.lock();
             self.to_clean.notify_one();
         }
         let indexed = indexed

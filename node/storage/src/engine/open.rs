@@ -15,7 +15,7 @@ use trellis_env::Random;
 use super::clean::Cleaning;
 use super::gather::Gather;
 use super::replay::replay;
-use super::{Engine, RowsConfig, State, Table, locked};
+use super::{Engine, RowsConfig, State, Table};
 use crate::data_dir::OpenError;
 use crate::dirty::Dirty;
 use crate::files::{Files, ReadOnlyFiles, force_dir_sync, read_file, replace_file};
@@ -168,7 +168,7 @@ impl Engine {
             progress: Progress::new(last),
         };
         let free = engine.log.files.free_bytes(dir).map_err(io)?;
-        engine.update_admission(&mut locked(&engine.table), free);
+        engine.update_admission(&mut engine.table.lock(), free);
         // Reading a row adds it to the list of corrupt keys if it is still corrupt.
         recovered.corrupt.iter().for_each(|key| drop(engine.get(key)));
         Ok((engine, report))
@@ -178,13 +178,13 @@ impl Engine {
     /// finished.
     pub(crate) fn finish_close(&self) -> Result<(), RowsError> {
         let last = {
-            let table = locked(&self.table);
+            let table = self.table.lock();
             if let State::Closed(reason) = &table.state {
                 return Err(RowsError::Closed(reason.to_string()));
             }
             table.dirty.indexed()
         };
-        locked(&self.tail).sync_seal().map_err(|error| self.fail(error))?;
+        self.tail.lock().sync_seal().map_err(|error| self.fail(error))?;
         let checkpoint = self.checkpoint_at(last);
         let record = ShutdownRecord {
             last: last.0,

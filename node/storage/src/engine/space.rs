@@ -13,9 +13,9 @@
 
 use std::time::Duration;
 
-use super::{Engine, RowsError, SpaceClass, State, Table, WriteAdmission, locked};
+use super::{Engine, RowsError, SpaceClass, State, Table, WriteAdmission};
 use crate::fault::StorageFault;
-use crate::sync::{MutexGuard, PoisonError};
+use crate::sync::MutexGuard;
 
 /// The interval at which a stalled writer retries.
 const STALL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -23,7 +23,7 @@ const STALL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 impl Engine {
     /// Which writes the store currently accepts.
     pub(crate) fn admission(&self) -> WriteAdmission {
-        let mut table = locked(&self.table);
+        let mut table = self.table.lock();
         // If the free space cannot be determined, keep the restriction.
         if let (WriteAdmission::Upkeep | WriteAdmission::Nothing, Ok(free)) = (table.admission, self.free_bytes()) {
             self.update_admission(&mut table, free);
@@ -33,13 +33,13 @@ impl Engine {
 
     /// Whether a batch is waiting for the disk, other than for free space or for the end of a fault.
     pub(crate) fn is_commit_pending(&self) -> bool {
-        let table = locked(&self.table);
+        let table = self.table.lock();
         table.state == State::Open && !table.is_stalled && table.dirty.visible() > self.durable_so_far()
     }
 
     /// Why commits are stalled, unless the disk is full.
     pub(crate) fn fault(&self) -> Option<StorageFault> {
-        locked(&self.table).fault
+        self.table.lock().fault
     }
 
     /// Records and logs the start or the end of a fault.
@@ -119,13 +119,9 @@ impl Engine {
 
     /// Waits for the retry interval, or until the store closes.
     pub(super) fn await_space(&self) {
-        let table = locked(&self.table);
+        let table = self.table.lock();
         if table.state == State::Open {
-            drop(
-                self.capacity_changed
-                    .wait_timeout(table, STALL_RETRY_INTERVAL)
-                    .unwrap_or_else(PoisonError::into_inner),
-            );
+            drop(self.capacity_changed.wait_timeout(table, STALL_RETRY_INTERVAL));
         }
     }
 }

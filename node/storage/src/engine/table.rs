@@ -16,7 +16,7 @@ use crate::cold;
 use crate::dirty::{Dirty, content_bytes};
 use crate::fault::StorageFault;
 use crate::rows::{Batch, SHUTTING_DOWN};
-use crate::sync::{Mutex, MutexGuard, PoisonError};
+use crate::sync::MutexGuard;
 
 /// The maximum bytes of keys and values in a batch.
 pub const BATCH_MAX_BYTES: usize = 8 << 20;
@@ -57,11 +57,6 @@ pub(super) struct Table {
     pub(super) fault: Option<StorageFault>,
 }
 
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Poisoning can be ignored: a panic closes the store (see `DiskRows`), and the next caller finds that in the table.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Engine {
     pub(crate) fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
         self.apply_within(batch, SpaceClass::New)
@@ -73,7 +68,7 @@ impl Engine {
         let mut table = self.open_table()?;
         self.check_space(&mut table, class)?;
         while table.dirty.unindexed_bytes() > UNINDEXED_HARD_MAX_BYTES {
-            table = blocking::run(|| self.capacity_changed.wait(table)).unwrap_or_else(PoisonError::into_inner);
+            table = blocking::run(|| self.capacity_changed.wait(table));
             table.check()?;
         }
         let is_first = table.dirty.is_idle();
@@ -115,7 +110,7 @@ impl Engine {
     /// Closes the store permanently, and returns the error that all requests now receive.
     pub(crate) fn fail(&self, reason: impl Display) -> RowsError {
         let reason: Arc<str> = format!("{}: {reason}", self.dir.display()).into();
-        let mut table = locked(&self.table);
+        let mut table = self.table.lock();
         if let State::Closed(first_reason) = &table.state {
             return RowsError::Closed(first_reason.to_string());
         }
@@ -126,12 +121,12 @@ impl Engine {
 
     /// Stops the store as a crash would: changes that are not durable are lost.
     pub(crate) fn abandon(&self) {
-        self.set_closed(&mut locked(&self.table), SHUTTING_DOWN.into());
+        self.set_closed(&mut self.table.lock(), SHUTTING_DOWN.into());
     }
 
     /// Rejects new batches from now on. Applied batches are still written and indexed.
     pub(crate) fn begin_close(&self) {
-        let mut table = locked(&self.table);
+        let mut table = self.table.lock();
         if table.state == State::Open {
             table.state = State::Closing;
         }
@@ -156,7 +151,7 @@ impl Engine {
 
     /// Locks the table. Fails unless the store is open.
     pub(super) fn open_table(&self) -> Result<MutexGuard<'_, Table>, RowsError> {
-        let table = locked(&self.table);
+        let table = self.table.lock();
         table.check()?;
         Ok(table)
     }

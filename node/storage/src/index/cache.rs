@@ -3,7 +3,7 @@
 //! Each page belongs to one small set, in which it replaces the least recently used page. With a single possible
 //! position per page, pages would evict each other long before the cache was full, and every miss decompresses a page.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use trellis_locks::{Mutex, MutexGuard};
 
 use super::page::Page;
 
@@ -53,7 +53,7 @@ impl Cache {
 
     fn set(&self, (_, checksum, _): PageId) -> Option<MutexGuard<'_, Set>> {
         let set = &self.sets[(checksum as usize).checked_rem(self.sets.len())?];
-        Some(set.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(set.lock())
     }
 }
 

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -136,11 +136,11 @@ impl Index {
 
     /// The log segments with rows whose entries may lack their metadata.
     pub(crate) fn unconverted(&self) -> Range<u64> {
-        self.unconverted.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.unconverted.lock().clone()
     }
 
     pub(super) fn set_unconverted(&self, segments: Range<u64>) {
-        *self.unconverted.lock().unwrap_or_else(PoisonError::into_inner) = segments;
+        *self.unconverted.lock() = segments;
     }
 
     /// Records that the segments before `next` are converted. On a full disk, a later manifest persists that.

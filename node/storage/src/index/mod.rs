@@ -31,7 +31,7 @@ use bytes::Bytes;
 
 use crate::files::{Files, is_temporary};
 use crate::log::RecordLocation;
-use crate::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use crate::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use cache::Cache;
 use entry::Slot;
 pub(crate) use entry::{Entry, METADATA_MAX_BYTES, SMALL_VALUE_MAX_BYTES};
@@ -268,15 +268,15 @@ impl Index {
     }
 
     fn layers(&self) -> RwLockReadGuard<'_, Layers> {
-        self.layers.read().unwrap_or_else(PoisonError::into_inner)
+        self.layers.read()
     }
 
     fn layers_mut(&self) -> RwLockWriteGuard<'_, Layers> {
-        self.layers.write().unwrap_or_else(PoisonError::into_inner)
+        self.layers.write()
     }
 
     fn manifest(&self) -> MutexGuard<'_, Option<Checkpoint>> {
-        self.manifest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.manifest.lock()
     }
 }
 

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use trellis_locks::{Mutex, MutexGuard};
 
 use super::cursor::{MergingCursor, next_key};
 use super::entry::Slot;
@@ -59,7 +59,7 @@ impl Gaps {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, Vec<u8>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::format::{decode_small_file, encode_small_file};
 use super::recovery::Recovered;
 use crate::files::{FileHandle, Files, OpenFor, read_file, replace_file};
-use crate::sync::{Mutex, PoisonError};
+use crate::sync::Mutex;
 
 const EXTENT_FILE: &str = "segments";
 const EXTENT_FORMAT: u8 = 1;
@@ -117,7 +117,7 @@ impl ExtentFile {
 
     /// Changes the record without waiting for the disk.
     pub(crate) fn write(&self, change: impl FnOnce(&mut Extent)) -> io::Result<()> {
-        let mut recorded = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorded = self.recorded.lock();
         change(&mut recorded);
         self.file.write_at(0, &encode_small_file(EXTENT_FORMAT, &*recorded))
     }

@@ -24,7 +24,7 @@ use crate::cold::{self, Access};
 use crate::fault::StorageFault;
 use crate::files::{FileHandle, Files, OpenFor, is_temporary};
 use crate::rows::Change;
-use crate::sync::{AtomicU64, Ordering, PoisonError, RwLock};
+use crate::sync::{AtomicU64, Ordering, RwLock};
 use extent::ExtentFile;
 use format::{GROUP_HEADER_BYTES, GroupHeader, RowRecord, SEGMENT_HEADER_BYTES, SegmentHeader};
 pub(crate) use tail::{Tail, reserve_step};
@@ -209,27 +209,18 @@ impl Log {
     }
 
     pub(crate) fn segment(&self, segment: u64) -> Option<Arc<Segment>> {
-        self.segments
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&segment)
-            .cloned()
+        self.segments.read().get(&segment).cloned()
     }
 
     /// All segments, oldest first.
     pub(crate) fn segments(&self) -> Vec<Arc<Segment>> {
-        self.segments
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .values()
-            .cloned()
-            .collect()
+        self.segments.read().values().cloned().collect()
     }
 
     /// Whether the last segment was removed externally.
     pub(crate) fn is_removed(&self) -> bool {
         let last = || {
-            let segments = self.segments.read().unwrap_or_else(PoisonError::into_inner);
+            let segments = self.segments.read();
             segments.last_key_value().map(|(segment, _)| *segment)
         };
         let last_segment = last();
@@ -263,10 +254,7 @@ impl Log {
             removed => removed?,
         }
         self.files.sync_dir(&self.dir)?;
-        self.segments
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&segment);
+        self.segments.write().remove(&segment);
         Ok(())
     }
 
@@ -309,10 +297,7 @@ impl Log {
             end,
             live: AtomicU64::new(0),
         });
-        self.segments
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(header.segment, segment.clone());
+        self.segments.write().insert(header.segment, segment.clone());
         Ok(segment)
     }
 }

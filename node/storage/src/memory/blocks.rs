@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_locks::{Mutex, MutexGuard};
 
 use trellis_env::{Boxed, Env};
 
@@ -136,7 +137,7 @@ impl MemoryBlockDisk {
     }
 
     fn contents(&self) -> MutexGuard<'_, Contents> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

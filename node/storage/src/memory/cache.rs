@@ -1,10 +1,10 @@
 //! A simulated page cache that does not hold all data.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use fastrand::Rng;
+use trellis_locks::Mutex;
 
 use trellis_env::Env;
 
@@ -37,18 +37,17 @@ pub(super) struct PageCache {
 
 impl PageCache {
     pub(super) fn set_cold(&self, cache: Option<ColdCache>) {
-        *self.cold.lock().unwrap_or_else(PoisonError::into_inner) =
-            cache.map(|cache| (cache, Rng::with_seed(cache.seed)));
+        *self.cold.lock() = cache.map(|cache| (cache, Rng::with_seed(cache.seed)));
     }
 
     pub(super) fn settings(&self) -> Option<ColdCache> {
-        let cold = self.cold.lock().unwrap_or_else(PoisonError::into_inner);
+        let cold = self.cold.lock();
         cold.as_ref().map(|(cache, _)| *cache)
     }
 
     /// Draws whether a read finds its data.
     pub(super) fn is_hit(&self) -> bool {
-        let mut cold = self.cold.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cold = self.cold.lock();
         cold.as_mut()
             .is_none_or(|(cache, random)| random.u8(..100) >= cache.miss_percent)
     }
@@ -75,7 +74,7 @@ impl PageCache {
             self.loads.fetch_add(1, Ordering::Relaxed);
             let now = env.clock.monotonic();
             let finish = {
-                let mut busy_until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut busy_until = self.busy_until.lock();
                 *busy_until = now.max(*busy_until) + cache.seek * reads;
                 *busy_until
             };

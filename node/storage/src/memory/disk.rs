@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use fastrand::Rng;
+use trellis_locks::{Mutex, MutexGuard};
 
 use trellis_env::Random;
 
@@ -305,7 +306,7 @@ impl MemoryDisk {
     }
 
     fn contents(&self) -> MutexGuard<'_, Contents> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -318,7 +319,7 @@ impl Default for MemoryDisk {
 impl Contents {
     fn stop_process(&mut self) {
         if let Some(process) = self.process.take() {
-            *process.writing() = None;
+            *process.writing.lock() = None;
             process.engine.abandon();
         }
     }
@@ -346,22 +347,18 @@ impl Process {
     pub(super) fn start_write(&self) -> bool {
         let group = self.engine.next_group();
         let has_group = group.is_some();
-        *self.writing() = group;
+        *self.writing.lock() = group;
         has_group
     }
 
     /// Writes and syncs the dequeued group. Returns the batches that became durable.
     fn finish_write(&self) -> (Step, Vec<Arc<Batch>>) {
-        let Some(group) = self.writing().take() else {
+        let Some(group) = self.writing.lock().take() else {
             return (Step::Idle, Vec::new());
         };
         let step = self.engine.write(group.clone());
         let durable = self.engine.durable_so_far();
         let written = group.into_iter().filter(|(position, _)| *position <= durable);
         (step, written.map(|(_, batch)| batch).collect())
-    }
-
-    fn writing(&self) -> MutexGuard<'_, Option<Group>> {
-        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -12,10 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use fastrand::Rng;
+use trellis_locks::{Mutex, MutexGuard};
 
 use super::cache::PageCache;
 use super::power_loss::{EntryChange, Loss, Step, surviving_steps, sync_outcomes};
@@ -246,7 +247,7 @@ impl SimDisk {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

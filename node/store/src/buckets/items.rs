@@ -4,13 +4,14 @@
 //! [gates](trellis_spec::gate) to close when it is deleted, and item shards to query for its usage.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use trellis_cluster::{ClusterError, GATE_OP, RecoveryState, SINCE_ITEMS, Target, has_items};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
+use trellis_locks::RwLock;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_spec::gate::{Gate, admits_change};
@@ -48,13 +49,13 @@ impl MarkedBuckets {
     /// Records that a bucket is marked, if its row shows that. A quorum must have returned the row.
     pub(super) fn observe(&self, row: &Row) {
         if let Some(bucket) = row.bucket().filter(|_| has_items(row)) {
-            let mut ids = self.ids.write().unwrap_or_else(PoisonError::into_inner);
+            let mut ids = self.ids.write();
             ids.insert(bucket.id, self.recovery.metadata_lost());
         }
     }
 
     pub(super) fn contains(&self, id: BucketId) -> bool {
-        let ids = self.ids.read().unwrap_or_else(PoisonError::into_inner);
+        let ids = self.ids.read();
         ids.get(&id).is_some_and(|cached| self.recovery.trusts_cache(*cached))
     }
 }

@@ -5,11 +5,12 @@
 //! quorum; it can lose or roll back rows. A rule that was removed can then reappear, and would delete objects.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
+use trellis_locks::Mutex;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::{Setting, Settings, SettingsChange};
@@ -58,13 +59,13 @@ impl Buckets {
     pub async fn confirm_lifecycle(&self, bucket: &BucketInfo, rules: String) -> Result<(), StoreError> {
         let change = SettingsChange::from([(Setting::Lifecycle, Some(rules))]);
         self.set_if(bucket, &change, &change).await?;
-        self.paused().remove(&bucket.name);
+        self.paused_lifecycles.lock().remove(&bucket.name);
         Ok(())
     }
 
     /// The buckets whose rules were recently found to be paused.
     pub fn paused_lifecycles(&self) -> Vec<BucketName> {
-        self.paused().iter().cloned().collect()
+        self.paused_lifecycles.lock().iter().cloned().collect()
     }
 
     /// Keeps [`Self::paused_lifecycles`] up to date until the node stops.
@@ -80,7 +81,7 @@ impl Buckets {
                     if paused.is_empty() {
                         interval = INTERVAL;
                     }
-                    *self.paused() = paused;
+                    *self.paused_lifecycles.lock() = paused;
                 }
                 Err(error) => tracing::debug!(%error, "cannot search for paused lifecycle rules; retrying"),
             }
@@ -130,9 +131,5 @@ impl Buckets {
 
     fn allows_rules(&self, confirmation: LifecycleConfirmation) -> bool {
         confirmation.allows_rules::<NodeRules>(self.coordinator.recovery.metadata_lost())
-    }
-
-    fn paused(&self) -> MutexGuard<'_, BTreeSet<BucketName>> {
-        self.paused_lifecycles.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,11 +2,11 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use trellis_cluster::stale_system_table;
 use trellis_env::boxed;
+use trellis_locks::Mutex;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::settings::Settings;
 use trellis_spec::row::BucketState;
@@ -39,7 +39,7 @@ fn limit_ms(settings: &Settings) -> Option<u64> {
 impl OfflineBuckets {
     /// Records the result of looking up a bucket.
     pub(super) fn record(&self, name: &BucketName, settings: Option<&Settings>) {
-        let mut limits_ms = self.limits_ms.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut limits_ms = self.limits_ms.lock();
         match settings.and_then(limit_ms) {
             Some(limit_ms) => limits_ms.insert(name.to_string(), limit_ms),
             None => limits_ms.remove(name.as_str()),
@@ -66,12 +66,7 @@ impl Buckets {
     }
 
     fn offline_candidates(&self) -> Vec<BucketName> {
-        let mut limits_ms = self
-            .offline
-            .limits_ms
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let mut limits_ms = self.offline.limits_ms.lock().clone();
         let rows = stale_system_table(&self.coordinator.replica, b"b").into_iter();
         let active_rows = rows
             .filter_map(|(_, row)| BucketRow::read(&row))

@@ -5,11 +5,11 @@
 //! the next count.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use trellis_cluster::Span;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::bucket::{BucketId, BucketInfo};
 use trellis_s3api::error::StoreError;
 use trellis_spec::listing::ReplyFilter;
@@ -60,7 +60,7 @@ impl PendingParts {
     }
 
     fn counts(&self) -> MutexGuard<'_, BTreeMap<BucketId, Count>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

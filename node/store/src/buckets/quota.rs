@@ -10,10 +10,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use trellis_cluster::{Coordinator, Target};
+use trellis_locks::Mutex;
 use trellis_s3api::bucket::{BucketId, BucketInfo};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
@@ -106,7 +107,7 @@ impl Quotas {
     }
 
     fn writes_to(&self, bucket: BucketId) -> Arc<BucketWrites> {
-        let mut buckets = self.writes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.writes.lock();
         if let Some(writes) = buckets.get(&bucket).and_then(Weak::upgrade) {
             return writes;
         }

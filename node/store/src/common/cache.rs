@@ -8,11 +8,12 @@
 //! waits for the lookup, which takes one or two possibly long round trips.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_cluster::Coordinator;
 use trellis_env::Clock;
+use trellis_locks::Mutex;
 use trellis_s3api::reads::offline;
 
 /// A map whose entries expire after a fixed TTL.
@@ -56,7 +57,7 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
     }
 
     pub(crate) fn get(&self, key: &K) -> Lookup<V> {
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         let Some(entry) = entries.get_mut(key) else {
             return Lookup::Miss;
         };
@@ -73,13 +74,13 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
 
     /// The last cached value, even if it has expired.
     pub fn last(&self, key: &K) -> Option<V> {
-        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.entries.lock();
         entries.get(key).map(|entry| entry.value.clone())
     }
 
     /// Applies `read` to the last value, and returns the result with the value's age.
     pub(crate) fn peek<T>(&self, key: &K, read: impl FnOnce(&V) -> T) -> Option<(T, Duration)> {
-        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.entries.lock();
         let entry = entries.get(key)?;
         Some((read(&entry.value), self.now().saturating_sub(entry.read_at)))
     }
@@ -98,7 +99,7 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
             return;
         }
         let now = self.now();
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         if entries.len() >= ENTRIES_MAX {
             entries.retain(|_, entry| now.saturating_sub(entry.read_at) < self.ttl);
         }
@@ -115,11 +116,11 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
 
     /// Removes all entries whose value matches the predicate.
     pub(crate) fn remove_where(&self, mut is_match: impl FnMut(&V) -> bool) {
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         entries.retain(|_, entry| !is_match(&entry.value));
     }
 
     pub fn remove(&self, key: &K) {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner).remove(key);
+        self.entries.lock().remove(key);
     }
 }

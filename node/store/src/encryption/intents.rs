@@ -8,7 +8,7 @@
 //! [entry](crate::entries) with a random name, a *slot*. A process overwrites a slot once the write in it is decided,
 //! so it has about as many slots as concurrent writes.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::Target;
 use trellis_cluster::deleted_with_bucket;
 use trellis_env::seeded::NodeRules;
+use trellis_locks::Mutex;
 use trellis_s3api::encryption::{DEFAULT_KEY, Seal};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
@@ -75,7 +76,7 @@ impl Permit {
 
     fn end(self, end: WriteEnd) {
         if let Some((slot, free_slots)) = self.slot.filter(|_| may_reuse_intent::<NodeRules>(end)) {
-            free_slots.lock().unwrap_or_else(PoisonError::into_inner).push(slot);
+            free_slots.lock().push(slot);
         }
     }
 }
@@ -109,7 +110,7 @@ impl EncryptionKeys {
     }
 
     async fn admit_intent(&self, intent: Intent, headers: &Headers) -> Result<Permit, StoreError> {
-        let free_slot = self.free_slots.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let free_slot = self.free_slots.lock().pop();
         let slot = free_slot.unwrap_or_else(|| hex(&self.coordinator.env.random_id()));
         let target = Target::of(Address::entry(KIND, &slot));
         let permit = Permit {

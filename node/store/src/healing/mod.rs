@@ -2,13 +2,14 @@
 
 mod worker;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::health::healing::connected_members;
 use trellis_cluster::{Coordinator, read_stale};
 use trellis_link::Keychain;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::error::StoreError;
 use trellis_spec::healing::{Pending, Sample};
 use trellis_spec::register::OpId;
@@ -174,6 +175,6 @@ impl Healer {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // Every field is valid on its own, so a panic leaves the state consistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

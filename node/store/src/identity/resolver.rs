@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use futures_util::future::try_join_all;
 use trellis_cluster::Coordinator;
 use trellis_env::boxed;
+use trellis_locks::Mutex;
 use trellis_s3api::access::identity::{Attached, Identity, IdentityPolicy};
 use trellis_s3api::error::StoreError;
 use trellis_spec::row::Blob;
@@ -168,7 +169,7 @@ impl Resolver {
     }
 
     fn parse(&self, text: &str) -> Option<Arc<IdentityPolicy>> {
-        let parsed = || self.parsed.lock().unwrap_or_else(PoisonError::into_inner);
+        let parsed = || self.parsed.lock();
         if let Some(policy) = parsed().get(text).and_then(Weak::upgrade) {
             return Some(policy);
         }

@@ -3,7 +3,7 @@
 //! New data uses the current [generation](trellis_spec::secret) of the secret. Existing data is never encrypted again,
 //! so the generation that decrypts a key also shows whether a revoked node may know it.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use blake2::Blake2bMac;
 use blake2::digest::consts::U32;
@@ -11,6 +11,7 @@ use blake2::digest::{KeyInit, Mac};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use trellis_env::Random;
 use trellis_link::{ClusterSecret, Keychain};
+use trellis_locks::RwLock;
 use trellis_s3api::encryption::{EtagKey, SecretKey};
 use trellis_s3api::object::hex;
 use trellis_spec::row::Blob;
@@ -102,12 +103,12 @@ impl SecretWrapping {
     /// its first connection.
     pub(crate) fn generations(&self) -> Generations {
         let count = self.keychain.generation() as usize + 1;
-        let cached = self.generations.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let cached = self.generations.read().clone();
         if cached.len() == count {
             return cached;
         }
         let derived = derive_all(&self.keychain);
-        *self.generations.write().unwrap_or_else(PoisonError::into_inner) = derived.clone();
+        *self.generations.write() = derived.clone();
         derived
     }
 

@@ -4,12 +4,13 @@
 //! [has expired](trellis_spec::upload::IdlePeriods) is aborted in the same way as by a client, with a compare-and-swap on
 //! its row.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_cluster::{Amount, Coordinator, Swapped, Worker};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
+use trellis_locks::Mutex;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
@@ -62,7 +63,7 @@ pub(crate) struct UploadExpiry {
 impl UploadExpiry {
     /// The result of this node's last scan; `None` before the first one has finished.
     pub(crate) fn unfinished_uploads(&self) -> Option<UnfinishedUploads> {
-        *self.unfinished.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.unfinished.lock()
     }
 
     /// Scans uploads and aborts idle ones until the node stops.
@@ -89,7 +90,7 @@ impl UploadExpiry {
             match result {
                 Ok(mut totals) => {
                     (totals.seen_ms, empty_at) = (self.coordinator.now_ms(), last_commit.filter(|_| totals.count == 0));
-                    *self.unfinished.lock().unwrap_or_else(PoisonError::into_inner) = Some(totals);
+                    *self.unfinished.lock() = Some(totals);
                 }
                 Err(error) => {
                     tracing::warn!(%error, "scan of incomplete multipart uploads failed; retrying in the next run");

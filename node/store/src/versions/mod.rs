@@ -14,10 +14,11 @@ pub(crate) mod reservation;
 mod retention;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use trellis_cluster::{ClusterError, Coordinator, KeyCommand, KeyOptions, KeyOutcome, KeyResult, KeyTarget};
 use trellis_env::seeded::NodeRules;
+use trellis_locks::Mutex;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
@@ -222,12 +223,12 @@ impl Versions {
     pub(crate) async fn reconcile_later(self: &Arc<Self>, bucket: &BucketInfo, key: &ObjectKey) {
         let Ok(state) = self.state(bucket).await else { return };
         let target = target(bucket, key, state);
-        if self.reconciling().len() >= BACKGROUND_KEYS_MAX {
+        if self.reconciling.lock().len() >= BACKGROUND_KEYS_MAX {
             let options = KeyOptions::default();
             self.coordinator.run_key(&target, KeyCommand::Reconcile, options).await;
             return;
         }
-        let is_running = *(self.reconciling().entry(target.key.clone()))
+        let is_running = *(self.reconciling.lock().entry(target.key.clone()))
             .and_modify(|has_changed| *has_changed = true)
             .or_insert(false);
         if is_running {
@@ -238,7 +239,7 @@ impl Versions {
             loop {
                 let options = KeyOptions::default();
                 this.coordinator.run_key(&target, KeyCommand::Reconcile, options).await;
-                let mut reconciling = this.reconciling();
+                let mut reconciling = this.reconciling.lock();
                 if reconciling.remove(&target.key) != Some(true) {
                     return;
                 }
@@ -249,10 +250,6 @@ impl Versions {
             .env
             .spawner
             .spawn("reconcile a key", Box::pin(reconcile));
-    }
-
-    fn reconciling(&self) -> MutexGuard<'_, BTreeMap<VersionedKey, bool>> {
-        self.reconciling.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

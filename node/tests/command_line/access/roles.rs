@@ -2,10 +2,11 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 use trellis_identity::testing::Issuer;
+use trellis_locks::Mutex;
 
 use super::Node;
 use super::client::{Caller, Response};
@@ -245,7 +246,7 @@ fn node_limits_what_it_reads_from_a_provider() {
             let lines = BufReader::new(&stream).lines().map(Result::unwrap);
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
             let (status, body) = match head.contains(&"authorization: Bearer hunter2".to_owned()) {
-                true => server_reply.lock().unwrap().clone(),
+                true => server_reply.lock().clone(),
                 false => (403, String::new()),
             };
             let length = body.len();
@@ -274,13 +275,13 @@ fn node_limits_what_it_reads_from_a_provider() {
         (200, "<html>".to_owned(), "not JSON"),
         (200, " ".repeat(300 << 10), "larger than"),
     ] {
-        *reply.lock().unwrap() = (status, body);
+        *reply.lock() = (status, body);
         let (code, explanation) = node.outcome("provider test k8s");
         assert!(code == Some(1) && explanation.contains(problem), "{explanation}");
     }
     // One document serves as both the discovery document and the key set.
     let document = json!({ "issuer": url, "jwks_uri": format!("{url}/keys"), "keys": issuer.key_set()["keys"] });
-    *reply.lock().unwrap() = (200, document.to_string());
+    *reply.lock() = (200, document.to_string());
     assert!(node.run("provider test k8s").contains("key-1"));
     session_of(&node.assume_with_token("pod", &token));
     for output in [

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 use trellis_identity::testing::Issuer;
+use trellis_locks::Mutex;
 
 use super::Node;
 use super::client::{Caller, Response, base64};
@@ -40,7 +41,7 @@ fn serve(stream: &TcpStream, script: &Mutex<Script>) {
     let mut body = reader.take(length.map_or(0, |length| length.parse().unwrap()));
     body.read_to_string(&mut request).unwrap();
     let path = request.split(' ').nth(1).unwrap_or_default().to_owned();
-    let mut script = script.lock().unwrap();
+    let mut script = script.lock();
     script.requests.insert(path.clone(), request);
     if let Some((status, body)) = script.responses.get(&path) {
         let (mut stream, length) = (stream, body.len());
@@ -138,13 +139,13 @@ impl Fixture {
     }
 
     fn respond(&self, path: &str, status: u16, body: &Value) {
-        let mut script = self.script.lock().unwrap();
+        let mut script = self.script.lock();
         script.responses.insert(path.to_owned(), (status, body.to_string()));
     }
 
     /// The request for this path that the provider has received since the last call, if any.
     fn take_request(&self, path: &str) -> Option<String> {
-        self.script.lock().unwrap().requests.remove(path)
+        self.script.lock().requests.remove(path)
     }
 
     fn id_token(&self, changes: &Value) -> String {
@@ -342,7 +343,7 @@ fn invalid_sign_ins_fail_with_their_reason_until_they_are_throttled() {
         assert_fails(&fixture.post(&json!({})), expected_status, reason);
     }
 
-    fixture.script.lock().unwrap().responses.clear();
+    fixture.script.lock().responses.clear();
     assert_fails(&fixture.post(&json!({})), 502, "sign in with an access key");
     // The bound allows for a window that ends during the loop.
     assert!((0..50).any(|_| fixture.post(&json!({})).status == 429));

@@ -8,7 +8,7 @@
 use std::convert::Infallible;
 use std::future::{pending, poll_fn, ready};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 
 use futures_util::FutureExt as _;
@@ -20,6 +20,7 @@ use hyper::service::Service;
 use hyper::{Request, Response, Version};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use trellis_locks::Mutex;
 
 use super::{K2v, Progress};
 use crate::front::protocol::HEADERS_MAX;
@@ -132,7 +133,7 @@ impl Session {
             poll_fn(|cx| match serving.as_mut().poll(cx) {
                 Poll::Ready(()) => Poll::Ready(None),
                 // The library's buffer must not hold a part of the previous response.
-                Poll::Pending => match lock(&parked).take_if(|_| !activity.is_blocked()) {
+                Poll::Pending => match parked.lock().take_if(|_| !activity.is_blocked()) {
                     Some(parked) => Poll::Ready(Some(parked)),
                     None => Poll::Pending,
                 },
@@ -152,7 +153,7 @@ impl Service<Request<Incoming>> for Session {
     type Future = BoxFuture<'static, Result<OpenResponse, Infallible>>;
 
     fn call(&self, mut request: Request<Incoming>) -> Self::Future {
-        if let Some(response) = lock(&self.resumed).take() {
+        if let Some(response) = self.resumed.lock().take() {
             return Box::pin(ready(Ok(*response)));
         }
         let client = self.handler.config().proxies.client(self.peer, request.headers());
@@ -166,7 +167,7 @@ impl Service<Request<Incoming>> for Session {
                 Progress::Waiting(response) => {
                     let response =
                         Box::pin(response.map(move |response| prepare_response(response, version, &activity, open)));
-                    *lock(&parked) = Some(Parked { response, placeholder });
+                    *parked.lock() = Some(Parked { response, placeholder });
                     pending().await
                 }
             }
@@ -184,8 +185,4 @@ fn placeholder(request: &Request<Incoming>) -> &'static str {
     } else {
         "GET / HTTP/1.1\r\n\r\n"
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,13 +4,14 @@
 //! The polls of one key in one bucket share a task, which repeats their lookups in the store.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::rt::Executor as _;
 use hyper_util::rt::TokioExecutor;
 use tokio::sync::watch;
 use tokio::time::sleep;
+use trellis_locks::{Mutex, MutexGuard};
 
 use super::Backend;
 use crate::access::identity::Identity;
@@ -64,7 +65,7 @@ pub(super) struct Revocation {
 
 impl Grants {
     fn lock(&self) -> MutexGuard<'_, Channels> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -18,8 +18,8 @@ use std::fmt;
 use std::future::Future;
 use std::hash::BuildHasher as _;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hyper::body::Incoming;
@@ -29,6 +29,7 @@ use hyper::header::{
 };
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
+use trellis_locks::Mutex;
 
 use super::serve::{RequestHandler, ResponseFuture, serve};
 use super::{S3Server, cors, host};
@@ -243,7 +244,7 @@ impl WebsiteServer {
     /// The bucket's website configuration, from the cache if its settings have not changed.
     async fn website(&self, bucket: &BucketInfo) -> Result<Arc<Website>, S3Error> {
         let settings = self.server.store.settings(bucket).await?;
-        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || self.cache.lock();
         if let Some((cached_settings, website)) = cache().get(&bucket.id)
             && Arc::ptr_eq(cached_settings, &settings)
         {

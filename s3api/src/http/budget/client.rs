@@ -4,10 +4,11 @@
 //! spends on disks or peers does not count.
 
 use std::cmp::Reverse;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use trellis_locks::Mutex;
 
 use crate::http::connection::activity::Activity;
 use crate::http::connection::now;
@@ -60,14 +61,14 @@ impl Client {
 
     /// Records that the server waits for the client to read or send a chunk.
     pub(crate) fn start_transfer(&self) {
-        let mut progress = self.progress();
+        let mut progress = self.progress.lock();
         progress.pending_chunks += 1;
         progress.waiting_since.get_or_insert_with(now);
     }
 
     /// Records that a chunk of this size was transferred.
     pub(super) fn finish_transfer(&self, bytes: usize) {
-        let (now, mut progress) = (now(), self.progress());
+        let (now, mut progress) = (now(), self.progress.lock());
         let credit = Duration::from_micros(bytes as u64 * 1_000_000 / MIN_BYTES_PER_S);
         let lag = progress.lag + progress.waiting_time(now).unwrap_or_default();
         progress.lag = lag.saturating_sub(credit).min(LAG_MAX);
@@ -78,12 +79,12 @@ impl Client {
 
     /// The client's lag, or zero if the server is not waiting for it.
     pub(crate) fn lag(&self, now: Instant) -> Duration {
-        self.progress().current_lag(now)
+        self.progress.lock().current_lag(now)
     }
 
     /// The client's rank. It is slow or stalled only while the server is waiting for it.
     pub(super) fn rank(&self, now: Instant) -> Rank {
-        let progress = self.progress();
+        let progress = self.progress.lock();
         let waiting_time = progress.waiting_time(now);
         Rank {
             is_stalled: waiting_time.is_some_and(|time| time >= STALLED_AFTER),
@@ -94,16 +95,12 @@ impl Client {
 
     /// Closes the client's connection. That is the only way to free the buffers of the HTTP library.
     pub(super) fn evict(&self) {
-        self.progress().is_evicted = true;
+        self.progress.lock().is_evicted = true;
         self.connection.evict();
     }
 
     pub(super) fn is_evicted(&self) -> bool {
-        self.progress().is_evicted
-    }
-
-    fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock().is_evicted
     }
 }
 

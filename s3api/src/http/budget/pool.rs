@@ -8,11 +8,12 @@
 //!   switch. A busy client therefore never takes the last bytes, and the request of another usually does not wait at all.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
+use trellis_locks::{Mutex, MutexGuard};
 
 use super::account::{Account, LEVELS, Ledger};
 use super::client::Client;
@@ -211,7 +212,7 @@ impl Pool {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

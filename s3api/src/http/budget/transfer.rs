@@ -3,7 +3,7 @@
 //! The HTTP library keeps a chunk until the socket has accepted it, even after it has dropped the rest of the body. Each
 //! chunk therefore shares the reservation of its response, and dropping it reports the client's progress.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_core::Stream;
@@ -11,6 +11,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::Response;
 use hyper::body::{Body as _, Frame};
+use trellis_locks::Mutex;
 
 use super::account::{Account, Requester};
 use super::client::Client;
@@ -64,7 +65,7 @@ tokio::task_local! {
 /// How many of the next `wanted_bytes` of a download the store may read at once: all, unless memory is scarce.
 pub fn read_size(wanted_bytes: usize) -> usize {
     let permitted = DOWNLOAD.try_with(|transfer| {
-        let mut reservation = transfer.reservation.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reservation = transfer.reservation.lock();
         for (max_bytes, spare_eighths) in READ_SIZES {
             let bytes = wanted_bytes.min(max_bytes);
             let needed_bytes = bytes + LIBRARY_BYTES;

@@ -6,7 +6,7 @@
 //! connection.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use hyper::header::CONTENT_LENGTH;
 use hyper::{Response, Version};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{Instant, sleep_until};
+use trellis_locks::Mutex;
 
 use super::arrivals::FIRST_REQUEST_WAIT;
 use super::footprint::{Footprint, RequestSize};
@@ -133,17 +134,17 @@ impl Activity {
 
     /// Keeps a slot until the first request has been read, or the client has failed to send it promptly.
     pub(super) fn hold_until_first_request(&self, slot: OwnedSemaphorePermit) {
-        self.state().arrival = Some(slot);
+        self.0.state.lock().arrival = Some(slot);
     }
 
     /// Attributes the memory of the connection to this account.
     pub(crate) fn record_account(&self, account: Account) {
-        self.state().account = account;
+        self.0.state.lock().account = account;
     }
 
     /// Records a transfer, whose lag counts as that of the connection until the client is dropped.
     pub(crate) fn record_transfer(&self, client: &Arc<Client>) {
-        let transfers = &mut self.state().transfers;
+        let transfers = &mut self.0.state.lock().transfers;
         transfers.retain(|transfer| transfer.strong_count() > 0);
         transfers.push(Arc::downgrade(client));
     }
@@ -181,7 +182,7 @@ impl Activity {
 
     /// Whether the last write is still waiting for the client to read.
     pub(crate) fn is_blocked(&self) -> bool {
-        self.state().blocked
+        self.0.state.lock().blocked
     }
 
     /// Records the start of a request.
@@ -195,7 +196,7 @@ impl Activity {
 
     /// Whether a request is in progress.
     pub(crate) fn has_open_request(&self) -> bool {
-        self.state().requests > 0
+        self.0.state.lock().requests > 0
     }
 
     /// Records that a response was sent before its request was completely received.
@@ -205,20 +206,20 @@ impl Activity {
 
     /// Whether the client may still be sending when the connection ends.
     pub(crate) fn may_be_sending(&self) -> bool {
-        self.state().may_be_sending()
+        self.0.state.lock().may_be_sending()
     }
 
     /// Completes when the connection has timed out.
     pub(crate) async fn timed_out(&self) {
         let Limits { headers, idle } = self.0.limits;
         // The connection's own task frees the slot, so that it stays occupied while the server is too busy to read.
-        if self.state().arrival.is_some() {
-            let accepted_at = self.state().idle_since;
+        if self.0.state.lock().arrival.is_some() {
+            let accepted_at = self.0.state.lock().idle_since;
             sleep_until(accepted_at + FIRST_REQUEST_WAIT.min(headers).min(idle)).await;
-            self.state().arrival = None;
+            self.0.state.lock().arrival = None;
         }
         loop {
-            let (now, deadline) = (now(), self.state().deadline(self.0.limits));
+            let (now, deadline) = (now(), self.0.state.lock().deadline(self.0.limits));
             if deadline <= now {
                 return;
             }
@@ -229,12 +230,12 @@ impl Activity {
 
     /// The connection's priority for eviction, or `None` if it must not be evicted.
     pub(crate) fn eviction_priority(&self) -> Option<EvictionPriority> {
-        self.state().eviction_priority(now())
+        self.0.state.lock().eviction_priority(now())
     }
 
     /// How the connection uses its memory, or `None` if it has been evicted.
     pub(super) fn usage(&self, now: Instant) -> Option<Usage> {
-        let state = self.state();
+        let state = self.0.state.lock();
         (!state.evicted).then(|| state.usage(now))
     }
 
@@ -246,7 +247,7 @@ impl Activity {
 
     /// Whether the connection was evicted while its client was not reading a response.
     pub(super) fn has_abandoned_response(&self) -> bool {
-        let state = self.state();
+        let state = self.0.state.lock();
         state.evicted && state.blocked
     }
 
@@ -257,33 +258,33 @@ impl Activity {
 
     /// Starts a graceful shutdown: from now on, each HTTP/1 response announces that the connection will close.
     pub(crate) fn close_gracefully(&self) {
-        self.state().closing = true;
+        self.0.state.lock().closing = true;
     }
 
     /// Whether a response in this version must have `Connection: close`. HTTP/2 uses a GOAWAY frame instead.
     pub(crate) fn must_announce_close(&self, version: Version) -> bool {
-        version < Version::HTTP_2 && self.state().closing
+        version < Version::HTTP_2 && self.0.state.lock().closing
     }
 
     /// Whether the client is known to use HTTP/2.
     pub(crate) fn is_http2(&self) -> bool {
-        self.state().is_http2()
+        self.0.state.lock().is_http2()
     }
 
     /// Whether the connection is only sending a large response body.
     pub(crate) fn is_downloading(&self) -> bool {
-        self.state().downloading
+        self.0.state.lock().downloading
     }
 
     /// Whether the connection is receiving a large request body over HTTP/1, which has no flow control of its own.
     pub(super) fn is_uploading(&self) -> bool {
-        let state = self.state();
+        let state = self.0.state.lock();
         !state.is_http2() && state.footprint.expects_large_body()
     }
 
     /// Changes the state in a way that can affect the connection's memory.
     fn update(&self, change: impl FnOnce(&mut State)) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         change(&mut state);
         let new = state.current_charge();
         let old = std::mem::replace(&mut state.charge, new);
@@ -292,10 +293,6 @@ impl Activity {
         if has_excess {
             self.0.memory.close_excess();
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -314,7 +311,7 @@ impl Shared {
 impl Drop for Shared {
     fn drop(&mut self) {
         self.memory.unregister(self.id());
-        let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.get_mut();
         self.memory.replace(state.charge, Charge::default());
     }
 }
@@ -430,7 +427,7 @@ impl OpenRequest {
     pub(crate) fn attach_to<B>(self, response: Response<B>) -> Response<OpenBody<B>> {
         let length = response.headers().get(CONTENT_LENGTH);
         if length.and_then(|length| length.to_str().ok()?.parse().ok()) > Some(DOWNLOAD_BYTES) {
-            let mut state = self.0.state();
+            let mut state = self.0.0.state.lock();
             state.downloading = !state.is_http2();
         } else {
             record_small_request();

@@ -13,11 +13,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::warn;
+use trellis_locks::Mutex;
 
 use super::activity::{Activity, WeakActivity};
 use super::now;
@@ -109,11 +109,11 @@ impl ConnectionMemory {
     }
 
     pub(super) fn register(&self, id: usize, connection: WeakActivity) {
-        self.registry().connections.insert(id, connection);
+        self.registry.lock().connections.insert(id, connection);
     }
 
     pub(super) fn unregister(&self, id: usize) {
-        self.registry().connections.remove(&id);
+        self.registry.lock().connections.remove(&id);
     }
 
     /// Replaces the charge of a connection. Returns whether it has grown beyond the limit, in which case the caller must
@@ -128,7 +128,7 @@ impl ConnectionMemory {
 
     /// Closes connections until a sixteenth of the memory is free, so that they are not sorted for every request.
     pub(super) fn close_excess(&self) {
-        let (now, mut registry) = (now(), self.registry());
+        let (now, mut registry) = (now(), self.registry.lock());
         if registry.warned_at.is_none_or(|last| now >= last + WARNING_INTERVAL) {
             registry.warned_at = Some(now);
             warn!("memory for connections exhausted; closing idle and slow connections first");
@@ -148,10 +148,6 @@ impl ConnectionMemory {
         candidates.sort_by_cached_key(|(_, usage)| Reverse(usage.expendability(&ledger)));
         let has_excess = || self.total_bytes.load(Ordering::Relaxed) > self.limit_bytes - self.limit_bytes / 16;
         (candidates.iter().take_while(|_| has_excess())).for_each(|(connection, _)| connection.evict());
-    }
-
-    fn registry(&self) -> MutexGuard<'_, Registry> {
-        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -261,6 +257,6 @@ mod tests {
         drop(request);
         assert_eq!(bytes(), [152, 0]);
         drop(connection);
-        assert!(bytes() == [0, 0] && memory.registry().connections.is_empty());
+        assert!(bytes() == [0, 0] && memory.registry.lock().connections.is_empty());
     }
 }

@@ -4,10 +4,10 @@
 //! a CPU once on each node that it passes. Yielding slows downloads, especially on a busy machine, so it stops when no
 //! small requests arrive.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use trellis_locks::{Mutex, MutexGuard};
 
 use super::now;
 
@@ -44,7 +44,7 @@ impl LastRequest {
     }
 
     fn time(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,13 +5,14 @@
 
 use std::ops::RangeInclusive;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_core::Stream;
 use hyper::header::{CONTENT_LENGTH, ETAG, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, REFERER, USER_AGENT};
 use hyper::{StatusCode, Uri};
+use trellis_locks::Mutex;
 
 use crate::auth::Payload;
 use crate::auth::form::{authenticate, missing};

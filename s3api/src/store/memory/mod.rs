@@ -11,11 +11,12 @@ mod state;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::{RwLock, RwLockWriteGuard, watch};
+use trellis_locks::{Mutex, MutexGuard};
 
 use super::ObjectReader;
 use crate::access::identity::Identity;
@@ -145,7 +146,7 @@ impl MemoryStore {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

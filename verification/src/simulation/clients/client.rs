@@ -1,8 +1,9 @@
 //! The ordinary client of the fault phase (see [`crate::simulation`]), which sends a random mix of requests.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use trellis_locks::Mutex;
 
 use super::session::{ObjectPath, Session, Size, WaitMode};
 use crate::history::{Condition, Outcome};
@@ -99,7 +100,7 @@ impl Client {
     pub(crate) async fn get(&self, node: usize, path: &ObjectPath) -> Outcome {
         let outcome = self.session.get(node, path).await;
         if let Outcome::Found { value } = &outcome {
-            let mut last_etags = self.last_etags.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last_etags = self.last_etags.lock();
             last_etags.insert(path.name(), value.clone());
         }
         outcome
@@ -116,7 +117,7 @@ impl Client {
 
     /// `If-Match` with the last ETag that was read, or `If-None-Match: *` if none was.
     pub(super) fn if_unchanged(&self, path: &ObjectPath) -> Condition {
-        let last_etags = self.last_etags.lock().unwrap_or_else(PoisonError::into_inner);
+        let last_etags = self.last_etags.lock();
         last_etags
             .get(&path.name())
             .map_or(Condition::Absent, |value| Condition::Is(value.clone()))

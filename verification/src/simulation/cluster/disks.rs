@@ -1,6 +1,6 @@
 //! The state of their disks that simulated nodes report to their peers. Only automatic re-replication depends on it.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use trellis_node::cluster::{DiskProbe, DiskReport, DiskState};
 
@@ -11,7 +11,7 @@ impl SimulatedCluster {
     /// Makes a node report this disk from now on.
     pub(crate) fn report_disk(&self, index: usize, disk: DiskReport) {
         let reports = &self.slots[index].disk_reports;
-        *reports.lock().unwrap_or_else(PoisonError::into_inner) = vec![disk];
+        *reports.lock() = vec![disk];
     }
 
     pub(crate) fn report_empty_disk(&self, index: usize) {
@@ -21,7 +21,7 @@ impl SimulatedCluster {
     pub(super) fn disk_probe(&self, index: usize) -> DiskProbe {
         let reports = self.slots[index].disk_reports.clone();
         Arc::new(move || {
-            let disks = reports.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let disks = reports.lock().clone();
             Box::pin(std::future::ready(disks))
         })
     }

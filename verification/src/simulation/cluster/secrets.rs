@@ -1,8 +1,9 @@
 //! The keychains of simulated nodes, which hold the generations of the cluster secret, and the start of a stolen machine.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use trellis_locks::Mutex;
 use trellis_node::cluster::ReplicaService;
 use trellis_node::env::{Boxed, Env};
 use trellis_node::link::{ClusterSecret, PeerId};
@@ -52,7 +53,7 @@ impl SecretFiles {
     }
 
     fn load(&self) -> Option<KeychainState> {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.stored.lock().clone()
     }
 
     fn history(&self) -> History {
@@ -66,7 +67,7 @@ impl KeychainStore for SimulatedFile {
         let (env, stored) = (self.0.clone(), self.1.stored.clone());
         Box::pin(async move {
             env.clock.sleep(SAVE_TIME).await;
-            *stored.lock().unwrap_or_else(PoisonError::into_inner) = Some(KeychainState::clone(&state));
+            *stored.lock() = Some(KeychainState::clone(&state));
             env.clock.sleep(SAVE_TIME).await;
             Ok(())
         })

@@ -10,11 +10,12 @@
 pub(super) mod subject;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use trellis_locks::Mutex;
 use trellis_model::worlds::rows::{ReplySummary, RequestSummary};
 use trellis_node::cluster::encode;
 use trellis_node::env::Boxed;
@@ -92,13 +93,13 @@ impl Interceptor {
 
     /// Starts to hold the messages that concern `subject`.
     pub(crate) fn begin(&self, subject: Subject) {
-        self.state().subject = Some(subject);
+        self.state.lock().subject = Some(subject);
     }
 
     /// Releases all held messages, and stops holding new ones.
     pub(crate) fn end(&self) {
         let messages = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             (state.subject, state.is_over) = (None, true);
             std::mem::take(&mut state.messages)
         };
@@ -110,18 +111,18 @@ impl Interceptor {
 
     /// Whether the interceptor has stopped holding messages.
     pub(crate) fn is_over(&self) -> bool {
-        self.state().is_over
+        self.state.lock().is_over
     }
 
     /// The last block reference that a node sent.
     pub(crate) fn reference(&self, from: usize) -> Option<BlockReference> {
-        self.state().references.get(&from).cloned()
+        self.state.lock().references.get(&from).cloned()
     }
 
     /// Fails a sync's requests that were sent under a view older than `view`. The messages stay in flight, but the sync
     /// receives a failure immediately.
     pub(crate) fn fail_outdated_requests(&self, syncing_node: usize, view: View) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let sync_messages = state
             .messages
             .values_mut()
@@ -162,7 +163,7 @@ impl Interceptor {
     }
 
     fn find(&self, age: MessageAge, is_match: impl Fn(&HeldMessage) -> bool) -> Option<u64> {
-        let state = self.state();
+        let state = self.state.lock();
         let mut found = state
             .messages
             .iter()
@@ -176,7 +177,7 @@ impl Interceptor {
 
     /// Describes the held requests of a node.
     pub(crate) fn describe_requests(&self, from: usize) -> String {
-        let state = self.state();
+        let state = self.state.lock();
         let is_pending =
             |message: &&HeldMessage| message.path.0 == from && message.reply.is_none() && message.release.is_some();
         let pending = state.messages.values().filter(is_pending);
@@ -194,14 +195,15 @@ impl Interceptor {
     /// request.
     pub(crate) async fn deliver(&self, mut id: u64) -> Option<(u64, ReplySummary)> {
         let (path, request) = self
-            .state()
+            .state
+            .lock()
             .messages
             .get(&id)
             .map(|message| (message.path, message.request))?;
         self.release(id);
         let mut waited = Duration::ZERO;
         while waited < REPLY_TIMEOUT {
-            let reply = self.state().messages.get(&id).map(|message| message.reply);
+            let reply = self.state.lock().messages.get(&id).map(|message| message.reply);
             // A request of an earlier round may still be held.
             let resent = self
                 .request(path, request, MessageAge::Newest)
@@ -223,7 +225,8 @@ impl Interceptor {
     /// Releases a held message.
     pub(crate) fn release(&self, id: u64) {
         let release = self
-            .state()
+            .state
+            .lock()
             .messages
             .get_mut(&id)
             .and_then(|message| message.release.take());
@@ -232,7 +235,7 @@ impl Interceptor {
     }
 
     fn intercept(&self, message: &Message) -> Option<CallReply> {
-        self.state().subject.as_ref()?.intercept(message)
+        self.state.lock().subject.as_ref()?.intercept(message)
     }
 
     /// Holds a request, and returns its ID and the signal of its release. Returns `None` if it does not concern the
@@ -243,7 +246,7 @@ impl Interceptor {
         message: &Message,
         responder: &Responder,
     ) -> Option<(u64, oneshot::Receiver<()>)> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(reference) = reference(message) {
             state.references.insert(path.0, reference);
         }
@@ -266,7 +269,7 @@ impl Interceptor {
 
     /// Holds the reply to a request, and returns the signal of its release.
     fn hold_reply(&self, id: u64, outcome: &Result<Message, LinkError>) -> Option<oneshot::Receiver<()>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let request = state.messages.get(&id)?.request;
         let subject = state.subject.as_ref()?;
         // The caller resends a request that was not delivered, or whose layout the replica does not know yet.
@@ -282,10 +285,6 @@ impl Interceptor {
         let (release, released) = oneshot::channel();
         (held_message.reply, held_message.release) = (Some(reply), Some(release));
         Some(released)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -303,7 +302,7 @@ fn response(outcome: &CallReply) -> Message {
 
 /// Sends a reply to the caller, unless it has already received one.
 fn respond(responder: &Responder, result: Result<Message, LinkError>) {
-    let responder = responder.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let responder = responder.lock().take();
     // The caller may have crashed.
     let _ = responder.map(|responder| responder.send(result));
 }
@@ -357,7 +356,7 @@ impl Network for InterceptedNetwork {
     }
 
     fn version(&self, _to: PeerId) -> u16 {
-        match self.interceptor.state().subject {
+        match self.interceptor.state.lock().subject {
             Some(_) => VERSION_WITHOUT_ITEMS,
             None => VERSION,
         }

@@ -9,10 +9,11 @@ pub(super) mod outage;
 mod requests;
 mod search;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_node::testing::simulation::SimulatedNode;
 use trellis_s3api::bucket::BucketInfo;
 
@@ -103,6 +104,6 @@ impl Workload {
     }
 
     fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 }

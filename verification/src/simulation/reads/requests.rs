@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_locks::Mutex;
 use trellis_node::store::ClusterStore;
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
@@ -73,7 +73,7 @@ impl Requester {
 
     /// The ETag that the client last saw under a key.
     pub(super) fn last_value(&self, path: &ObjectPath) -> Option<String> {
-        self.last_responses().get(&path.name())?.value.clone()
+        self.last_responses.lock().get(&path.name())?.value.clone()
     }
 
     pub(super) async fn put(
@@ -150,7 +150,7 @@ impl Requester {
     pub(super) async fn read(&self, node: usize, bucket: &Bucket, path: &ObjectPath, read: Read) -> Outcome {
         let (call, previous) = (
             self.world().journal.now(),
-            self.last_responses().get(&path.name()).cloned(),
+            self.last_responses.lock().get(&path.name()).cloned(),
         );
         let guarantee = match read {
             Read::Linearizable => Guarantee::Linearizable,
@@ -335,7 +335,8 @@ impl Requester {
         let journal = &self.world().journal;
         let index = journal.record(self.session.number, call, action, outcome.clone());
         if let (Some(token), Outcome::Done | Outcome::Found { .. } | Outcome::NotFound) = (token, outcome) {
-            self.last_responses()
+            self.last_responses
+                .lock()
                 .insert(path.name(), LastResponse { index, token, value });
         }
         index
@@ -343,10 +344,6 @@ impl Requester {
 
     fn world(&self) -> &World {
         &self.session.world
-    }
-
-    fn last_responses(&self) -> MutexGuard<'_, BTreeMap<String, LastResponse>> {
-        self.last_responses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use trellis_locks::Mutex;
 use trellis_node::store::assembly::GcRound;
 
 use crate::history::Condition;
@@ -53,7 +54,7 @@ impl Counters {
 
     /// Counts several occurrences of an event.
     pub fn add(&self, event: &'static str, count: usize) {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         *counts.entry(event).or_default() += count as u64;
     }
 
@@ -71,7 +72,7 @@ impl Counters {
 
     /// All counts, by event name.
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 

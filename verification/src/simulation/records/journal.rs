@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_locks::Mutex;
 use trellis_node::testing::simulation::Simulation;
 use trellis_s3api::bucket::{BucketId, BucketInfo};
 use trellis_spec::shard::ShardMap;
@@ -87,41 +88,41 @@ impl Journal {
     /// Nanoseconds since the start of the run. Every call returns a greater value, so the order of events is preserved.
     pub(crate) fn now(&self) -> u64 {
         let now = u64::try_from(self.simulation.now().as_nanos()).unwrap_or(u64::MAX);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.last_timestamp = now.max(state.last_timestamp + 1);
         state.last_timestamp
     }
 
     /// Like [`Self::now`], plus the time by which all clocks have been advanced.
     pub(crate) fn advanced_now(&self) -> u64 {
-        self.now() + nanos(self.state().clock_offset)
+        self.now() + nanos(self.state.lock().clock_offset)
     }
 
     /// Records that all clocks are advanced by `step`, and returns their total offset.
     pub(crate) fn add_clock_offset(&self, step: Duration) -> Duration {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.clock_offset += step;
         state.clock_offset
     }
 
     /// Records that a feature had an effect in a bucket.
     pub(crate) fn record_use(&self, feature: Feature, bucket: &BucketInfo) {
-        self.state().effects.insert((feature, Some(bucket.id)));
+        self.state.lock().effects.insert((feature, Some(bucket.id)));
     }
 
     /// Records that a feature had an effect on the cluster.
     pub(crate) fn record_fault(&self, feature: Feature) {
-        self.state().effects.insert((feature, None));
+        self.state.lock().effects.insert((feature, None));
     }
 
     /// The pairs of features that have had an effect on the same data.
     pub(crate) fn pairs(&self) -> Pairs {
-        Pairs::exercised(&self.state().effects)
+        Pairs::exercised(&self.state.lock().effects)
     }
 
     /// A number that no other body has.
     pub(crate) fn next_body_number(&self) -> u64 {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.body_count += 1;
         state.body_count
     }
@@ -129,7 +130,7 @@ impl Journal {
     /// Records an operation that started at `call` and has just finished. Returns its index in the history.
     pub(crate) fn record(&self, client: u32, call: u64, action: Action, outcome: Outcome) -> usize {
         let response_time = Some(self.now());
-        let history = &mut self.state().history;
+        let history = &mut self.state.lock().history;
         history.push(Operation {
             client,
             call,
@@ -152,42 +153,46 @@ impl Journal {
 
     fn add_failure(&self, key: Option<String>, description: String) {
         let time = self.simulation.now();
-        self.state().failures.push(FailedCheck { time, key, description });
+        self.state.lock().failures.push(FailedCheck { time, key, description });
     }
 
     pub(crate) fn failures(&self) -> Vec<FailedCheck> {
-        self.state().failures.clone()
+        self.state.lock().failures.clone()
     }
 
     /// Records an injected fault, or another change to the cluster.
     pub(crate) fn log_fault(&self, description: String) {
         let time = self.simulation.now();
-        self.state().faults.push(InjectedFault { time, description });
+        self.state.lock().faults.push(InjectedFault { time, description });
     }
 
     /// Records the body that has this ETag.
     pub(crate) fn add_body(&self, etag: &str, body: &Bytes) {
-        self.state().bodies.insert(etag.to_owned(), body.clone());
+        self.state.lock().bodies.insert(etag.to_owned(), body.clone());
     }
 
     /// The body that was recorded for an ETag.
     pub(crate) fn body(&self, etag: &str) -> Option<Bytes> {
-        self.state().bodies.get(etag).cloned()
+        self.state.lock().bodies.get(etag).cloned()
     }
 
     /// Records a bucket that a client created or found.
     pub(crate) fn add_bucket(&self, bucket: &BucketInfo) {
-        self.state().buckets.insert(bucket.id, bucket.clone());
+        self.state.lock().buckets.insert(bucket.id, bucket.clone());
     }
 
     /// Removes a bucket from the record.
     pub(crate) fn remove_bucket(&self, bucket: &BucketInfo) {
-        self.state().buckets.remove(&bucket.id);
+        self.state.lock().buckets.remove(&bucket.id);
     }
 
     /// Records a bucket's shard map, and returns the previous one.
     pub(crate) fn replace_shard_map(&self, map: &ShardMap) -> ShardMap {
-        let previous = self.state().shard_maps.insert(BucketId(map.bucket().0), map.clone());
+        let previous = self
+            .state
+            .lock()
+            .shard_maps
+            .insert(BucketId(map.bucket().0), map.clone());
         previous.unwrap_or_else(|| ShardMap::single(map.bucket()))
     }
 
@@ -200,12 +205,12 @@ impl Journal {
 
     /// Every bucket that a client created or found.
     pub(crate) fn buckets(&self) -> Vec<BucketInfo> {
-        self.state().buckets.values().cloned().collect()
+        self.state.lock().buckets.values().cloned().collect()
     }
 
     /// Every key that a request named explicitly.
     pub(crate) fn keys(&self) -> Vec<String> {
-        let state = self.state();
+        let state = self.state.lock();
         let named_keys = state.history.iter().filter_map(|operation| match &operation.action {
             Action::Get { key, .. } | Action::Put { key, .. } | Action::Delete { key, .. } => Some(key.clone()),
             Action::List { .. } => None,
@@ -218,27 +223,23 @@ impl Journal {
 
     /// The time of the latest entry, which is the best estimate of when an aborted run ended.
     pub(crate) fn latest(&self) -> Duration {
-        let state = self.state();
+        let state = self.state.lock();
         let last_fault = state.faults.last().map_or(Duration::ZERO, |fault| fault.time);
         last_fault.max(Duration::from_nanos(state.last_timestamp))
     }
 
     pub(crate) fn faults(&self) -> Vec<InjectedFault> {
-        self.state().faults.clone()
+        self.state.lock().faults.clone()
     }
 
     /// Removes and returns the history and the descriptions of the failed checks.
     pub(crate) fn take(&self) -> (Vec<Operation>, Vec<String>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let failures = std::mem::take(&mut state.failures);
         (
             std::mem::take(&mut state.history),
             failures.iter().map(FailedCheck::to_string).collect(),
         )
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

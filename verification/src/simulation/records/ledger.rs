@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::layout::LayoutVersion;
 use trellis_spec::row::{RowKey, VersionId};
 use trellis_spec::stamp::Stamp;
@@ -94,6 +95,6 @@ impl Ledger {
     }
 
     fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

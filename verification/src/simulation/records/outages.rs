@@ -2,9 +2,9 @@
 //! a node serve an *offline read*, which is a read from its own replica without a quorum.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::layout::{Knowledge, LayoutVersion};
 use trellis_spec::quorum::{NodeId, majority};
 
@@ -64,7 +64,7 @@ impl Outages {
     }
 
     fn ends(&self) -> MutexGuard<'_, BTreeMap<Impairment, Duration>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

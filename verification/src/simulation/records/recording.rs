@@ -2,8 +2,9 @@
 //!
 //! An *incarnation* is one run of a node, from its start until it crashes or stops.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use trellis_locks::Mutex;
 use trellis_model::trace::TraceFile;
 use trellis_node::trace::Recorder;
 use trellis_spec::quorum::NodeId;
@@ -34,7 +35,7 @@ impl Recording {
 
     /// Creates the recorder for the next incarnation of a node.
     pub(crate) fn begin(&self, node: NodeId) -> Option<Arc<Recorder>> {
-        let mut incarnations = self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut incarnations = self.0.as_ref()?.lock();
         let number = 1 + incarnations
             .iter()
             .filter(|incarnation| incarnation.node == node)
@@ -52,7 +53,7 @@ impl Recording {
     /// Takes the recorded traces, named as the files in a trace directory would be.
     pub(crate) fn take(&self) -> Vec<TraceFile> {
         let Some(incarnations) = &self.0 else { return Vec::new() };
-        let incarnations = incarnations.lock().unwrap_or_else(PoisonError::into_inner);
+        let incarnations = incarnations.lock();
         let trace_file = |incarnation: &Incarnation| {
             let name = format!("{:016x}-{:010}.trace", incarnation.node.0, incarnation.number);
             TraceFile::new(

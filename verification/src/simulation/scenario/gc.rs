@@ -6,8 +6,9 @@
 //! data, a node runs a collection round with its clock set far ahead. Each node applies its usual safety checks.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_node::cluster::Collector;
 use trellis_spec::block::{Dead, Finding};
 use trellis_spec::row::{BlockReference, VersionId};
@@ -102,5 +103,5 @@ impl Inquiry {
 }
 
 fn lock_proofs(proofs: &Proofs) -> MutexGuard<'_, BTreeMap<VersionId, Dead>> {
-    proofs.lock().unwrap_or_else(PoisonError::into_inner)
+    proofs.lock()
 }

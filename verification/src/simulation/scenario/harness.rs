@@ -2,10 +2,11 @@
 //! operation.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_locks::Mutex;
 use trellis_model::operations::coordinator::Outcome as ModelOutcome;
 use trellis_model::operations::script::{Kind, ScriptOp};
 use trellis_model::operations::value::{Condition as Guard, OpIndex};
@@ -180,10 +181,7 @@ impl Harness {
         let (received, client_request) = (self.received.clone(), self.client_request(index));
         let request = async move {
             let outcome = client.send(client_request).await;
-            received
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(index, outcome);
+            received.lock().insert(index, outcome);
         };
         self.client_host.env().spawner.spawn("client", Box::pin(request));
     }
@@ -194,7 +192,7 @@ impl Harness {
         let (collector, node) = (self.operations.len() - 1, self.coordinator_of(op));
         let blocks = self.blocks.as_mut().ok_or("there is no collector")?;
         blocks.prepare_inquiry(node)?;
-        self.outcomes().remove(&collector);
+        self.received.lock().remove(&collector);
         self.progress[collector] = Progress::Waiting;
         self.start(OpIndex(u8::try_from(collector).unwrap_or(u8::MAX)));
         Ok(())
@@ -249,11 +247,7 @@ impl Harness {
 
     /// The outcome that an operation's client has received, if any.
     pub(crate) fn received(&self, op: OpIndex) -> Option<Outcome> {
-        self.outcomes().get(&usize::from(op.0)).cloned()
-    }
-
-    fn outcomes(&self) -> MutexGuard<'_, BTreeMap<usize, Outcome>> {
-        self.received.lock().unwrap_or_else(PoisonError::into_inner)
+        self.received.lock().get(&usize::from(op.0)).cloned()
     }
 
     /// Compares a client's outcome with the model's. If the model's operation gives up because it has reached the
@@ -311,7 +305,7 @@ impl Harness {
 
     /// An operation whose client has received an outcome that the model's client has not.
     pub(super) fn unexpected_outcome(&self) -> Option<(OpIndex, Outcome)> {
-        let received = self.outcomes();
+        let received = self.received.lock();
         let unexpected = |(op, _): &(&usize, &Outcome)| self.progress[**op] != Progress::Matched;
         let (op, outcome) = received.iter().find(unexpected)?;
         Some((OpIndex(u8::try_from(*op).ok()?), outcome.clone()))
@@ -344,11 +338,11 @@ impl Harness {
             .filter(|progress| **progress != Progress::Waiting)
             .count();
         let mut waited = Duration::ZERO;
-        while self.outcomes().len() < started && waited < FINISH_TIMEOUT {
+        while self.received.lock().len() < started && waited < FINISH_TIMEOUT {
             self.world.sim.sleep(POLL_INTERVAL).await;
             waited += POLL_INTERVAL;
         }
-        if self.outcomes().len() < started {
+        if self.received.lock().len() < started {
             self.world
                 .journal
                 .fail("a client has no response after all messages were released".to_owned());

@@ -1,10 +1,9 @@
 //! The *balancers*: the nodes' background workers that plan and drive the moves of key ranges between
 //! [shards](trellis_spec::shard).
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, abortable};
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_node::env::{Boxed, Env};
 
 /// The workers that have been started; `None` if nodes start without one.
@@ -31,6 +30,6 @@ impl Balancers {
     }
 
     fn handles(&self) -> MutexGuard<'_, Option<Vec<AbortHandle>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -1,9 +1,10 @@
 //! The histories of all keys, and the versioning state that clients can rely on.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use trellis_locks::Mutex;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::settings::versioning::Versioning;
 
@@ -59,23 +60,23 @@ impl Log {
             .journal
             .log_fault(format!("versioning of {name}: {versioning:?}"));
         match versioning {
-            Some(versioning) => self.state().versioning.insert(name, (versioning, now)),
-            None => self.state().versioning.remove(&name),
+            Some(versioning) => self.state.lock().versioning.insert(name, (versioning, now)),
+            None => self.state.lock().versioning.remove(&name),
         };
     }
 
     /// The state of a bucket, if it has not changed since `start`.
     pub(super) fn versioning_since(&self, bucket: &BucketInfo, start: u64) -> Option<Versioning> {
-        let (versioning, since) = *self.state().versioning.get(bucket.name.as_str())?;
+        let (versioning, since) = *self.state.lock().versioning.get(bucket.name.as_str())?;
         (since < start).then_some(versioning)
     }
 
     pub(super) fn set_object_lock(&self, bucket: &BucketInfo) {
-        self.state().object_lock.insert(bucket.name.to_string());
+        self.state.lock().object_lock.insert(bucket.name.to_string());
     }
 
     pub(super) fn has_object_lock(&self, bucket: &BucketInfo) -> bool {
-        self.state().object_lock.contains(bucket.name.as_str())
+        self.state.lock().object_lock.contains(bucket.name.as_str())
     }
 
     pub(super) fn record(&self, path: &ObjectPath, span: Span, action: Action, outcome: Outcome) {
@@ -86,19 +87,19 @@ impl Log {
         } else if outcome == Outcome::Locked {
             self.world.journal.record_use(Feature::Locks, &path.bucket);
         }
-        let (name, mut state) = (format!("{}/{}", path.bucket.name, path.key), self.state());
+        let (name, mut state) = (format!("{}/{}", path.bucket.name, path.key), self.state.lock());
         let (_, operations) = state.keys.entry(name).or_insert_with(|| (path.clone(), Vec::new()));
         operations.push(Operation { span, action, outcome });
     }
 
     /// The keys that have a history.
     pub(super) fn paths(&self) -> Vec<ObjectPath> {
-        self.state().keys.values().map(|(path, _)| path.clone()).collect()
+        self.state.lock().keys.values().map(|(path, _)| path.clone()).collect()
     }
 
     /// The versions of a key in its last `limit` responses that named any, latest first.
     pub(super) fn recent_versions(&self, path: &ObjectPath, limit: usize) -> Vec<(Id, Option<Content>)> {
-        let state = self.state();
+        let state = self.state.lock();
         let key = state.keys.get(&format!("{}/{}", path.bucket.name, path.key));
         let responses = key.into_iter().flat_map(|(_, operations)| operations).rev();
         let sightings = responses
@@ -110,7 +111,7 @@ impl Log {
 
     /// The acknowledged versions of a key that no client has tried to delete.
     pub(super) fn undeleted_versions(&self, path: &ObjectPath) -> BTreeSet<Id> {
-        let (state, mut versions) = (self.state(), BTreeSet::new());
+        let (state, mut versions) = (self.state.lock(), BTreeSet::new());
         let key = state.keys.get(&format!("{}/{}", path.bucket.name, path.key));
         let operations = || key.into_iter().flat_map(|(_, operations)| operations);
         for operation in operations() {
@@ -125,7 +126,7 @@ impl Log {
 
     /// Describes the first violation of each key.
     pub(super) fn violations(&self, reporter: &Reporter<'_>) -> Vec<String> {
-        let keys = std::mem::take(&mut self.state().keys);
+        let keys = std::mem::take(&mut self.state.lock().keys);
         let describe = |(name, (path, operations)): (String, (ObjectPath, Vec<Operation>))| {
             let params = &self.world.params;
             let is_expiring = params.has(Feature::Lifecycle) && path.key.starts_with(EXPIRING);
@@ -148,10 +149,6 @@ impl Log {
             ))
         };
         keys.into_iter().filter_map(describe).collect()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,8 +1,9 @@
 //! The requests that the clients of a [scenario](super) send.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use trellis_locks::Mutex;
 use trellis_model::operations::script::Kind;
 use trellis_model::operations::value::{Condition as Guard, OpIndex};
 use trellis_model::worlds::blocks::Program;
@@ -25,13 +26,13 @@ pub(super) struct Candidates(Arc<Mutex<Vec<(u64, OpIndex)>>>);
 
 impl Candidates {
     fn record_election(&self, version: u64, op: OpIndex) {
-        let mut elected = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut elected = self.0.lock();
         elected.push((version, op));
     }
 
     /// Describes two proposals that were elected under the same version, if there are any.
     pub(super) fn contradiction(&self) -> Option<String> {
-        let mut elected = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut elected = self.0.lock().clone();
         elected.sort_unstable();
         let pair = elected.windows(2).find(|pair| pair[0].0 == pair[1].0)?;
         Some(format!(

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::files::{FileHandle, Files, OpenFor};
-use crate::sync::{Condvar, Mutex, MutexGuard};
+use crate::sync::{Condvar, Mutex};
 
 /// A handle to the disk. Clones share the same contents.
 #[derive(Clone, Default)]
@@ -41,19 +41,19 @@ struct Handle {
 impl Disk {
     /// Makes one sync fail after `syncs` more have succeeded.
     pub(crate) fn break_after(&self, syncs: usize) {
-        self.contents().syncs_left = Some(syncs);
+        self.0.contents.lock().syncs_left = Some(syncs);
     }
 
     /// Whether some file would contain these bytes after a power cut.
     pub(crate) fn has_durable(&self, bytes: &[u8]) -> bool {
-        let contents = self.contents();
+        let contents = self.0.contents.lock();
         let mut files = contents.synced_names.values().map(|file| &contents.files[*file].synced);
         files.any(|synced| synced.windows(bytes.len()).any(|window| window == bytes))
     }
 
     /// A copy of the disk with only the contents that would survive a power cut.
     pub(crate) fn after_power_cut(&self) -> Disk {
-        let contents = self.contents();
+        let contents = self.0.contents.lock();
         let synced_file = |file: &File| File {
             data: file.synced.clone(),
             synced: file.synced.clone(),
@@ -71,19 +71,15 @@ impl Disk {
     }
 
     pub(crate) fn exists(&self, path: &str) -> bool {
-        self.contents().names.contains_key(Path::new(path))
+        self.0.contents.lock().names.contains_key(Path::new(path))
     }
 
     /// Waits until a file is removed.
     pub(crate) fn await_removal(&self, path: &str) {
-        let mut contents = self.contents();
+        let mut contents = self.0.contents.lock();
         while contents.names.contains_key(Path::new(path)) {
-            contents = self.0.removed.wait(contents).unwrap();
+            contents = self.0.removed.wait(contents);
         }
-    }
-
-    fn contents(&self) -> MutexGuard<'_, Contents> {
-        self.0.contents.lock().unwrap()
     }
 }
 
@@ -108,14 +104,14 @@ impl Files for Disk {
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        let contents = self.contents();
+        let contents = self.0.contents.lock();
         let children = contents.names.keys().filter(|path| path.parent() == Some(directory));
         let names = children.filter_map(|path| path.file_name());
         Ok(names.map(|name| name.to_string_lossy().into_owned()).collect())
     }
 
     fn open(&self, path: &Path, mode: OpenFor) -> io::Result<Arc<dyn FileHandle>> {
-        let mut contents = self.contents();
+        let mut contents = self.0.contents.lock();
         if mode == OpenFor::Create {
             let file = contents.files.len();
             contents.files.push(File::default());
@@ -127,26 +123,26 @@ impl Files for Disk {
     }
 
     fn size(&self, path: &Path) -> io::Result<Option<u64>> {
-        let contents = self.contents();
+        let contents = self.0.contents.lock();
         let file = contents.names.get(path);
         Ok(file.map(|file| contents.files[*file].data.len() as u64))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut contents = self.contents();
+        let mut contents = self.0.contents.lock();
         let file = contents.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         contents.names.insert(to.to_owned(), file);
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let removed = self.contents().names.remove(path);
+        let removed = self.0.contents.lock().names.remove(path);
         self.0.removed.notify_all();
         removed.map(drop).ok_or(io::ErrorKind::NotFound.into())
     }
 
     fn sync_dir(&self, _: &Path) -> io::Result<()> {
-        let mut contents = self.contents();
+        let mut contents = self.0.contents.lock();
         contents.sync(|contents| contents.synced_names.clone_from(&contents.names))
     }
 
@@ -157,7 +153,7 @@ impl Files for Disk {
 
 impl Handle {
     fn with_file<T>(&self, work: impl FnOnce(&mut File) -> T) -> T {
-        work(&mut self.disk.contents().files[self.file])
+        work(&mut self.disk.0.contents.lock().files[self.file])
     }
 }
 
@@ -201,7 +197,7 @@ impl FileHandle for Handle {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let mut contents = self.disk.contents();
+        let mut contents = self.disk.0.contents.lock();
         contents.sync(|contents| {
             let file = &mut contents.files[self.file];
             file.synced.clone_from(&file.data);

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join;
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::in_use;
 use trellis_link::{PeerId, PeerStatus};
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::secret::NodeKey;
 
 use super::AdminContext;
@@ -98,7 +98,7 @@ impl AdminContext {
 
     fn expected_peers(&self) -> MutexGuard<'_, ExpectedPeers> {
         let peers = &self.inner.revocation.peers;
-        peers.lock().unwrap_or_else(PoisonError::into_inner)
+        peers.lock()
     }
 
     /// A warning for each former member that has connected again.

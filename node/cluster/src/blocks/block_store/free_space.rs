@@ -6,7 +6,7 @@ use trellis_spec::peer::CallReply;
 use trellis_storage::{BlockName, WriteAdmission};
 
 use super::{BlockStore, LOOKUP_BLOCKS, LocalCopy};
-use crate::sync::{Mutex, MutexGuard, PoisonError};
+use crate::sync::{Mutex, MutexGuard};
 
 impl BlockStore {
     /// Whether the row store rejects new data, or a block was recently rejected for lack of space and none has been
@@ -66,6 +66,6 @@ impl SpaceTracker {
     }
 
     fn full_at(&self) -> MutexGuard<'_, Option<Duration>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

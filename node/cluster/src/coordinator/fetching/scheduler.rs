@@ -6,12 +6,13 @@
 //! does not wait for the prefetched blocks of the others.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use trellis_env::Env;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::quorum::NodeId;
 
 use super::sources::Source;
@@ -136,7 +137,7 @@ impl Scheduler {
             position: if self.is_short(bytes) {
                 0
             } else {
-                self.state().next_number()
+                self.0.state.lock().next_number()
             },
         }
     }
@@ -147,13 +148,13 @@ impl Scheduler {
 
     /// The expected size of a block that a sync fetches. A reference does not record the size.
     pub(crate) fn expected_block_bytes(&self) -> u64 {
-        self.state().synced_block_bytes
+        self.0.state.lock().synced_block_bytes
     }
 
     /// Records the size of a block that a sync has fetched. The estimate rises faster than it falls, because a low one
     /// lets too many requests into a window.
     pub(crate) fn record_block_bytes(&self, bytes: u64) {
-        let average = &mut self.state().synced_block_bytes;
+        let average = &mut self.0.state.lock().synced_block_bytes;
         let weight = if bytes > *average { 2 } else { 8 };
         *average = (*average * (weight - 1) + bytes).div_ceil(weight);
     }
@@ -161,13 +162,13 @@ impl Scheduler {
     /// The measured rate of a source, which is at least 1.
     pub(super) fn bytes_per_s(&self, node: NodeId) -> Option<u64> {
         let now = self.now();
-        self.state().loads.get(&node)?.bytes_per_s(now)
+        self.0.state.lock().loads.get(&node)?.bytes_per_s(now)
     }
 
     /// Queues a request for any one of these sources.
     pub(super) fn enqueue(&self, demand: &Demand, sources: Vec<Source>) -> Queued {
         let (sender, grant) = oneshot::channel();
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         let number = state.next_number();
         if demand.download.last_served.load(Ordering::Relaxed) == 0 {
             demand.download.last_served.store(number, Ordering::Relaxed);
@@ -255,10 +256,6 @@ impl Scheduler {
     fn now(&self) -> Duration {
         self.0.env.clock.monotonic()
     }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl State {
@@ -295,7 +292,7 @@ impl Queued {
 
 impl Drop for Queued {
     fn drop(&mut self) {
-        self.scheduler.state().waiters.remove(&self.number);
+        self.scheduler.0.state.lock().waiters.remove(&self.number);
     }
 }
 
@@ -303,7 +300,7 @@ impl Slot {
     /// Releases the slot after a reply with `bytes` of data.
     pub(super) fn finish(self, bytes: u64) {
         if bytes > self.scheduler.0.block_bytes / SAMPLE_MIN_FRACTION {
-            let (now, mut state) = (self.scheduler.now(), self.scheduler.state());
+            let (now, mut state) = (self.scheduler.now(), self.scheduler.0.state.lock());
             let load = state.loads.entry(self.node).or_default();
             load.sample(bytes, self.granted_at, now);
         }
@@ -312,7 +309,7 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut state = self.scheduler.state();
+        let mut state = self.scheduler.0.state.lock();
         let load = state.loads.entry(self.node).or_default();
         load.bytes -= self.bytes;
         load.window_bytes -= self.window_bytes;

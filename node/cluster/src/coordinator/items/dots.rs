@@ -6,10 +6,10 @@
 //! sequence, which does not appear in any vector until one of them succeeds.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use trellis_env::Env;
 use trellis_env::seeded::NodeRules;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::causal::{Dot, DotIssuer};
 use trellis_spec::layout::Partition;
 use trellis_spec::row::RowKey;
@@ -66,6 +66,6 @@ impl Dots {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Partition, Issuers>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -4,13 +4,14 @@
 //! have fired. The replica's *nonce* changes if it has lost the session.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use trellis_env::tags::message::WATCHES;
 use trellis_link::{Message, SINCE_ITEM_CALLS};
+use trellis_locks::Mutex;
 use trellis_spec::quorum::NodeId;
 
 use crate::coordinator::quorum::calls::Calls;
@@ -72,7 +73,7 @@ impl Subscription {
     }
 
     fn with_session(&self, work: impl FnOnce(&mut Session)) {
-        let mut sessions = locked(&self.sessions);
+        let mut sessions = self.sessions.lock();
         if let Some(session) = (sessions.get_mut(&self.node)).filter(|session| session.id == self.id.session) {
             work(session);
         }
@@ -100,7 +101,7 @@ impl Listeners {
 
     /// Allocates a watch on a replica.
     pub(super) fn subscribe(&self, node: NodeId) -> Subscription {
-        let (env, mut sessions) = (&self.calls.env, locked(&self.sessions));
+        let (env, mut sessions) = (&self.calls.env, self.sessions.lock());
         let is_new = !sessions.contains_key(&node);
         let session = sessions.entry(node).or_insert_with(|| Session {
             id: env.random_u64(),
@@ -143,7 +144,7 @@ impl Listeners {
     }
 
     fn next_request(&self, node: NodeId) -> Option<Listen> {
-        let mut sessions = locked(&self.sessions);
+        let mut sessions = self.sessions.lock();
         let session = sessions.get_mut(&node)?;
         if session.waiting.is_empty() && session.finished.is_empty() {
             sessions.remove(&node);
@@ -171,7 +172,7 @@ impl Listeners {
     }
 
     fn on_response(&self, node: NodeId, response: Option<Fired>) {
-        let mut sessions = locked(&self.sessions);
+        let mut sessions = self.sessions.lock();
         let Some(session) = sessions.get_mut(&node) else { return };
         // Polls must stop counting a replica that has gone offline, and must register with one that is back.
         if std::mem::replace(&mut session.is_offline, response.is_none()) != response.is_none() {
@@ -187,8 +188,4 @@ impl Listeners {
         }
         session.finished.append(&mut watches);
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,9 +3,10 @@
 //! That replica is the *source* of a *chain*: the other replicas fetch the block from it, which is called a *relay*.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use trellis_link::SINCE_RELAYS;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::quorum::NodeId;
 
 use crate::coordinator::quorum::calls::Calls;
@@ -93,7 +94,7 @@ impl Loads {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Load>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,13 +3,14 @@
 //! A connection sends its blocks in order. If every upload queued all that it has read, a new one would wait for
 //! minutes. Blocks wait here instead, where the uploads are served round-robin.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use trellis_env::Env;
 use trellis_link::RateEstimate;
+use trellis_locks::Mutex;
 
 /// The admitted blocks take about this many seconds to send. That covers full router queues and a slow disk.
 const ADMITTED_SECONDS: u64 = 2;
@@ -66,7 +67,7 @@ impl Pacer {
     }
 
     fn try_admit(&self, bytes: usize) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let budget = state
             .rate
             .bytes_per_second()
@@ -83,10 +84,6 @@ impl Pacer {
         }
         has_capacity
     }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Admission {
@@ -97,7 +94,7 @@ impl Admission {
     /// Releases the share, and records whether the block was delivered. Further calls have no effect.
     pub(super) fn finish(&mut self, now: Duration, is_delivered: bool) {
         let Some(paced) = self.0.take() else { return };
-        let mut state = paced.pacer.state();
+        let mut state = paced.pacer.state.lock();
         state.is_failing = !is_delivered;
         if is_delivered {
             state.rate.record(paced.bytes, paced.admitted_at, now);
@@ -107,7 +104,7 @@ impl Admission {
 
 impl Drop for PacedBlock {
     fn drop(&mut self) {
-        let mut state = self.pacer.state();
+        let mut state = self.pacer.state.lock();
         state.blocks -= 1;
         state.bytes -= self.bytes;
         drop(state);

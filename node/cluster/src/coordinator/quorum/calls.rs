@@ -8,7 +8,7 @@
 //! a peer: control for small messages, and bulk for data.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use trellis_env::tags::message::HOLD;
 use trellis_env::{Boxed, Env};
 use trellis_link::{Lane, LinkError, Message, Network, PeerId, SINCE_CONDITION, SINCE_HOLDS, SINCE_PARTS_OF_BLOCKS};
+use trellis_locks::RwLock;
 use trellis_s3api::budget;
 use trellis_spec::hold::HoldId;
 use trellis_spec::layout::{Partition, Refusal, View};
@@ -256,12 +257,12 @@ impl Calls {
     /// Sets the nodes that receive layouts even if no layout includes them. A node thereby learns of layouts before it
     /// has a role, and after all nodes of its first layout have left.
     pub fn set_known_nodes(&self, nodes: impl Iterator<Item = (NodeId, PeerId)>) {
-        let mut known_nodes = self.known_nodes.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known_nodes = self.known_nodes.write();
         *known_nodes = nodes.collect();
     }
 
     pub fn known_nodes(&self) -> Vec<NodeId> {
-        let known_nodes = self.known_nodes.read().unwrap_or_else(PoisonError::into_inner);
+        let known_nodes = self.known_nodes.read();
         known_nodes.keys().copied().collect()
     }
 
@@ -314,7 +315,7 @@ impl Calls {
         if let Some(member) = layouts.find_map(|layout| layout.member(node)) {
             return Some(PeerId(member.key));
         }
-        let known_nodes = self.known_nodes.read().unwrap_or_else(PoisonError::into_inner);
+        let known_nodes = self.known_nodes.read();
         known_nodes.get(&node).copied()
     }
 }

@@ -6,12 +6,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use trellis_env::tags::message::RELEASE;
 use trellis_link::SINCE_HOLDS;
+use trellis_locks::Mutex;
 use trellis_spec::hold::{Escalation, HoldId, Retry};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::stamp::Stamp;
@@ -51,7 +52,7 @@ pub(in crate::coordinator) struct NextTry {
 impl Holder {
     /// Records that a request to `node` carries the hold, and returns its ID.
     pub(in crate::coordinator) fn enlist(&self, node: NodeId) -> HoldId {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner).insert(node);
+        self.nodes.lock().insert(node);
         self.id
     }
 }
@@ -144,7 +145,7 @@ impl Drop for Hold<'_> {
     fn drop(&mut self) {
         let Some(holder) = self.holder.get() else { return };
         let (coordinator, id) = (self.coordinator, holder.id);
-        let mut nodes = std::mem::take(&mut *holder.nodes.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut nodes = std::mem::take(&mut *holder.nodes.lock());
         if nodes.remove(&coordinator.me()) {
             coordinator.replica.held_keys.release(id);
         }

@@ -7,12 +7,12 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use trellis_env::Boxed;
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_link::Lane;
+use trellis_locks::Mutex;
 use trellis_spec::quorum::NodeId;
 
 use super::calls::Calls;
@@ -34,12 +34,12 @@ pub(super) struct DeferredBytes(Mutex<BTreeMap<(NodeId, Lane), u64>>);
 
 impl DeferredBytes {
     pub(super) fn add(&self, node: NodeId, lane: Lane, request_bytes: usize) {
-        let mut totals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut totals = self.0.lock();
         *totals.entry((node, lane)).or_default() += request_bytes as u64 + CALL_OVERHEAD_BYTES;
     }
 
     fn total(&self, node: NodeId, lane: Lane) -> u64 {
-        let totals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let totals = self.0.lock();
         totals.get(&(node, lane)).copied().unwrap_or_default()
     }
 }

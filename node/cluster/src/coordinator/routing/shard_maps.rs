@@ -2,9 +2,10 @@
 //! Only a forced layout that may have rolled back the rows of buckets invalidates it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use trellis_env::boxed;
+use trellis_locks::RwLock;
 use trellis_spec::layout::LayoutVersion;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, BucketId, Row};
@@ -36,7 +37,7 @@ impl ShardMaps {
 
     /// The map of a bucket; `None` if it is not known to have been split.
     pub fn get(&self, bucket: BucketId) -> Option<Arc<ShardMap>> {
-        let maps = self.maps.read().unwrap_or_else(PoisonError::into_inner);
+        let maps = self.maps.read();
         let (map, cached_at) = maps.get(&bucket)?;
         self.recovery.trusts_cache(*cached_at).then(|| map.clone())
     }
@@ -48,14 +49,14 @@ impl ShardMaps {
 
     /// The bucket whose cached map names a shard.
     pub(crate) fn bucket_of(&self, shard: ShardId) -> Option<BucketId> {
-        let maps = self.maps.read().unwrap_or_else(PoisonError::into_inner);
+        let maps = self.maps.read();
         Some(maps.values().find(|(map, _)| map.gates().contains(&shard))?.0.bucket())
     }
 
     /// Records a bucket's row that a quorum holds.
     pub fn observe(&self, row: &Row) {
         let Some(map) = shard_map_in(row) else { return };
-        let mut maps = self.maps.write().unwrap_or_else(PoisonError::into_inner);
+        let mut maps = self.maps.write();
         let old = maps.get(&map.bucket());
         if old.is_none_or(|(old, cached_at)| old.version() < map.version() || !self.recovery.trusts_cache(*cached_at)) {
             maps.insert(map.bucket(), (Arc::new(map), self.recovery.metadata_lost()));

@@ -5,14 +5,13 @@
 //! they greet it in return, which reads its clock and its load. Between idle nodes a greeting repeats the previous one,
 //! so they are greeted rarely.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use trellis_locks::Mutex;
 use trellis_spec::date::Trust;
 
 use super::{CLIENT_ACTIVITY_WINDOW, EventTime, PeerTrust, as_us};
-use crate::peers::logs::locked;
 
 /// The number of intervals for which a node stays active.
 const ACTIVE_INTERVALS: u32 = 3;
@@ -39,7 +38,7 @@ impl PeerTrust {
     pub(super) fn observe_clock(&self) -> u64 {
         let wall_us = self.env.clock.wall_us();
         let offset_us = i128::from(wall_us) - i128::from(as_us(self.env.clock.monotonic()));
-        let mut last_offset_us = locked(&self.activity.clock_offset_us);
+        let mut last_offset_us = self.activity.clock_offset_us.lock();
         if offset_us.abs_diff(*last_offset_us) > CLOCK_NOISE_US {
             *last_offset_us = offset_us;
             self.record_activity();

@@ -14,7 +14,7 @@ use trellis_link::fanout::{is_large, rotation_rounds, until_tick};
 use trellis_link::{Network, PeerId, SINCE_QUIET_PEERS};
 
 use super::PeerTrust;
-use crate::peers::logs::{locked, persist_periodically};
+use crate::peers::logs::persist_periodically;
 
 /// The delay before a failed greeting is retried.
 pub const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -88,7 +88,7 @@ impl PeerTrust {
     /// Starts to greet these peers as well.
     pub fn add_peers(self: &Arc<Self>, peers: impl IntoIterator<Item = PeerId>) {
         let Some(greeter) = self.greeter.get() else { return };
-        let mut greeted = locked(&self.greeted);
+        let mut greeted = self.greeted.lock();
         for peer in peers {
             let position = u32::try_from(greeted.len()).unwrap_or(u32::MAX);
             if let Entry::Vacant(entry) = greeted.entry(peer) {
@@ -107,7 +107,7 @@ impl PeerTrust {
             return;
         }
         drop(state);
-        let greeted = locked(&self.greeted);
+        let greeted = self.greeted.lock();
         if let Some(prompts) = greeted.get(&peer).filter(|_| is_large(greeted.len())) {
             prompts.now.notify_one();
         }
@@ -115,7 +115,7 @@ impl PeerTrust {
 
     /// Greets a peer at its next turn, even if this node is idle.
     pub(super) fn greet_soon(&self, peer: PeerId) {
-        if let Some(prompts) = locked(&self.greeted).get(&peer) {
+        if let Some(prompts) = self.greeted.lock().get(&peer) {
             prompts.soon.notify_one();
         }
     }
@@ -123,7 +123,7 @@ impl PeerTrust {
     /// By how much the interval between two greetings of one peer exceeds that of a small cluster.
     pub(super) fn rotation_delay(&self) -> Duration {
         let interval = self.greeter.get().map_or(Duration::ZERO, |greeter| greeter.interval);
-        interval * (rotation_rounds(locked(&self.greeted).len()) - 1)
+        interval * (rotation_rounds(self.greeted.lock().len()) - 1)
     }
 }
 
@@ -160,7 +160,7 @@ async fn greet_peer(trust: Weak<PeerTrust>, greeter: Greeter, peer: PeerId, posi
     // The start of the last successful greeting.
     let (mut greeted_at, mut is_prompted) = (Duration::ZERO, true);
     while let (Some(trust), Some(network)) = (trust.upgrade(), greeter.network.upgrade()) {
-        let (clock, peers) = (trust.env.clock.clone(), locked(&trust.greeted).len());
+        let (clock, peers) = (trust.env.clock.clone(), trust.greeted.lock().len());
         let (now, commits) = (clock.monotonic(), (greeter.commits)());
         let is_active = trust.was_active_since(greeted_at, commits, greeter.interval);
         let is_accepted = |trust: &PeerTrust| trust.state().accepted_by.contains(&peer);

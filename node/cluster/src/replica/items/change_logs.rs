@@ -5,9 +5,9 @@
 //! became its replica. Callers hold the lock of their partition.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use trellis_env::seeded::NodeRules;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::causal::{Batch, ChangeLog, Marker, VersionVector};
 use trellis_spec::layout::Partition;
 use trellis_spec::row::{Blob, RowKey};
@@ -103,7 +103,7 @@ impl ChangeLogs {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

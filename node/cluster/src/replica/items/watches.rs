@@ -6,12 +6,13 @@
 //! which the coordinator notices that a restart or an expiry has discarded its watches.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use trellis_env::Env;
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::layout::{Partition, View};
 use trellis_spec::row::RowKey;
 use trellis_storage::Position;
@@ -125,7 +126,7 @@ impl Watches {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -12,9 +12,10 @@
 //! that is derived from a clock, and also serves as a Paxos ballot.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use trellis_env::seeded::NodeRules;
+use trellis_locks::Mutex;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
 use trellis_spec::register::Fetch;
@@ -48,7 +49,7 @@ pub(crate) struct PullGuard {
 impl ActivePulls {
     /// Registers a sync that starts to pull.
     pub(crate) fn begin(&self, partition: Partition) -> PullGuard {
-        *locked(&self.0).entry(partition).or_default() += 1;
+        *self.0.lock().entry(partition).or_default() += 1;
         PullGuard {
             partition,
             counts: self.0.clone(),
@@ -56,7 +57,7 @@ impl ActivePulls {
     }
 
     fn of(&self, partition: Partition) -> SyncActivity {
-        match locked(&self.0).contains_key(&partition) {
+        match self.0.lock().contains_key(&partition) {
             true => SyncActivity::Pulling,
             false => SyncActivity::Quiet,
         }
@@ -65,17 +66,12 @@ impl ActivePulls {
 
 impl Drop for PullGuard {
     fn drop(&mut self) {
-        let mut counts = locked(&self.counts);
+        let mut counts = self.counts.lock();
         if let Some(count) = counts.get_mut(&self.partition) {
             *count -= 1;
         }
         counts.retain(|_, count| *count > 0);
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic cannot leave the map inconsistent, because each update changes a single number.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl RowReplica<'_> {

@@ -11,9 +11,9 @@ mod removal;
 pub mod sizes;
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 use trellis_env::seeded::NodeRules;
+use trellis_locks::Mutex;
 use trellis_spec::register::{Accepted, Content, Fetch};
 use trellis_spec::replica::Operation;
 use trellis_spec::row::Row;

@@ -3,8 +3,6 @@
 //! A *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
 //! A partition's *epoch* is the layout in which this node last became its replica.
 
-use std::sync::PoisonError;
-
 use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::DISAGREEMENTS;
@@ -21,7 +19,7 @@ const BATCH_ROWS: usize = 128;
 impl ShardReplica<'_> {
     /// Whether no departed row is left. None can appear later, because the fence keeps them out.
     pub fn is_clean(&self, epoch: PartitionEpoch, fence: &Fence) -> bool {
-        let clean = self.replica.shards.clean.lock().unwrap_or_else(PoisonError::into_inner);
+        let clean = self.replica.shards.clean.lock();
         fence.removable_keys::<NodeRules>().is_none() || clean.get(&(epoch, fence.shard)) == Some(&fence.version)
     }
 
@@ -57,7 +55,7 @@ impl ShardReplica<'_> {
             self.replica.cells.rows.apply_within(batch, SpaceClass::Upkeep)?;
             throttle().await;
         }
-        let mut clean = self.replica.shards.clean.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clean = self.replica.shards.clean.lock();
         clean.insert((epoch, fence.shard), fence.version);
         Ok(())
     }

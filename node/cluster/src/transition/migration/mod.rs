@@ -24,12 +24,13 @@ mod sharded;
 mod unavailable;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use trellis_env::seeded::NodeRules;
 use trellis_env::{Boxed, boxed};
+use trellis_locks::Mutex;
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::LeafSet;
 use trellis_spec::layout::{
@@ -48,7 +49,6 @@ use crate::inventory::copy_counter::CopyCounter;
 use crate::inventory::lost::LostBlocks;
 use crate::inventory::workers::{Worker, Workers};
 use crate::layouts::{LayoutSnapshot, LayoutsError};
-use crate::peers::logs::locked;
 use crate::replica::fencing::ReplicaError;
 use rate_limiter::RateLimiter;
 use scope::{Everything, Purpose, RemainingLeaves, Scope, SuspectLeaves};
@@ -314,7 +314,7 @@ impl Migrator {
     }
 
     async fn lock(&self, partition: Partition) -> tokio::sync::OwnedMutexGuard<()> {
-        let lock = locked(&self.partition_locks).entry(partition).or_default().clone();
+        let lock = self.partition_locks.lock().entry(partition).or_default().clone();
         lock.lock_owned().await
     }
 

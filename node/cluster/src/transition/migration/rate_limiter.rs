@@ -8,15 +8,14 @@
 //! and rest for as long as its [share of disk time](crate::inventory::disk_share) requires.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use trellis_locks::Mutex;
 use trellis_spec::quorum::NodeId;
 
 use crate::bandwidth::ReadKind;
 use crate::common::amount::Amount;
 use crate::coordinator::Coordinator;
-use crate::peers::logs::locked;
 
 /// The rate limiter that all syncs of a node share.
 #[derive(Debug, Default)]
@@ -50,13 +49,13 @@ impl RateLimiter {
         }
         let rest = coordinator.report_reads(source, kind, REPORT_READS).await;
         let rested_at = coordinator.env.clock.monotonic().saturating_add(rest);
-        let mut next = locked(&self.next);
+        let mut next = self.next.lock();
         (next.row, next.block) = (next.row.max(rested_at), next.block.max(rested_at));
     }
 
     /// Counts a read, and returns whether it is the last one of a report.
     fn completes_report(&self, source: NodeId, kind: ReadKind) -> bool {
-        let mut unreported_reads = locked(&self.unreported_reads);
+        let mut unreported_reads = self.unreported_reads.lock();
         let reads = unreported_reads.entry((source, kind)).or_default();
         *reads = (*reads + 1) % REPORT_READS;
         *reads == 0
@@ -70,7 +69,7 @@ impl RateLimiter {
         }
         let bytes_per_s = coordinator.limits.sync_busy_bytes_per_s.max(1);
         let cost = Duration::from_nanos(1_000_000_000_u64.saturating_mul(copied.bytes) / bytes_per_s);
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next.lock();
         next.reserve(copied, cost, now)
     }
 

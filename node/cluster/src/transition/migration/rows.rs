@@ -9,13 +9,14 @@
 //! A *place* is a partition with its replicas in the active layouts. A *stamp* is a unique version number that is
 //! derived from a clock, and also serves as a Paxos ballot.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use trellis_env::Boxed;
 use trellis_link::Lane;
+use trellis_locks::Mutex;
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::layout::{GatedRow, Sync, SyncInput, SyncStep};
 use trellis_spec::peer::{Call, CallReply};
@@ -136,7 +137,7 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     /// Charges the pages that have arrived to the limit on background traffic.
     async fn pace_pages(&self, pages: &PageSizes) {
-        let pages = std::mem::take(&mut *pages.lock().unwrap_or_else(PoisonError::into_inner));
+        let pages = std::mem::take(&mut *pages.lock());
         for (node, bytes) in pages {
             self.coordinator.pace_background(node, bytes).await;
         }
@@ -231,17 +232,14 @@ impl<S: Scope> PartitionSync<'_, S> {
                 return Box::pin(async move {
                     let reply = pending_reply.await;
                     let bytes = encode(&reply.2).len() as u64;
-                    page_sizes
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .push((node, bytes));
+                    page_sizes.lock().push((node, bytes));
                     reply
                 });
             }
             // A missing row is copied directly if the other replicas agree on it. This node's own reply would force the
             // row to be settled, so it is delayed, and matters only if too few others reply.
             let is_pending = move |other: NodeId| {
-                let page_sizes = page_sizes.lock().unwrap_or_else(PoisonError::into_inner);
+                let page_sizes = page_sizes.lock();
                 page_sizes.iter().all(|(node, _)| *node != other)
             };
             let timer = self.coordinator.straggler_timer(&self.place);

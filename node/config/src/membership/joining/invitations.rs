@@ -4,10 +4,11 @@
 //! The [parent module](super) describes invitations.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use trellis_locks::Mutex;
 
 use trellis_cluster::Layouts;
 use trellis_cluster::folder::NodeName;
@@ -104,7 +105,7 @@ impl Invitations {
     fn record_invitation(&self, address: String, machines: u32, valid_s: u64) -> Result<Invitation, SecretFileError> {
         let secret = self.env.random_id();
         let now_ms = self.now_ms();
-        let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut issued = self.issued.lock();
         issued.retain(|issued| issued.until_ms > now_ms && issued.left > 0);
         let excess = (issued.len() + 1).saturating_sub(INVITATIONS_MAX);
         issued.drain(..excess);
@@ -145,7 +146,7 @@ impl Invitations {
         let initial_layout = self
             .initial_layout()
             .ok_or_else(|| "the inviting node is still starting; retry in a moment".to_owned())?;
-        let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut issued = self.issued.lock();
         // The comparison is of digests, so its timing reveals nothing about the secret.
         let invitation = issued.iter_mut().find(|issued| issued.digest == digest);
         let (cluster_secret, generation) = self.cluster_secret();

@@ -5,10 +5,11 @@
 //! is not in memory after all, or fails its checksum, the caller falls back to an ordinary read.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use trellis_locks::{Mutex, MutexGuard};
 
 use super::checksum_cache::KnownBlock;
 use super::chunks::{CHECKSUM_BYTES, CHUNK_BYTES, checksums};
@@ -119,7 +120,7 @@ impl Buffers {
     }
 
     fn free(&self) -> MutexGuard<'_, Vec<Vec<u8>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

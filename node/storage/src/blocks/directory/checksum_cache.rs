@@ -4,7 +4,9 @@
 //! Network threads therefore use only these copies. A block's checksums never change, so nothing invalidates them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use trellis_locks::{Mutex, MutexGuard};
 
 use super::BlockName;
 use crate::residency::Residency;
@@ -58,7 +60,7 @@ impl ChecksumCache {
     }
 
     fn generations(&self) -> MutexGuard<'_, [Generation; 2]> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,7 +5,8 @@
 //! is read.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use trellis_locks::{Mutex, MutexGuard};
 
 use super::BlockName;
 
@@ -39,7 +40,7 @@ impl RecentBlocks {
     }
 
     fn unread(&self) -> MutexGuard<'_, VecDeque<BlockName>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

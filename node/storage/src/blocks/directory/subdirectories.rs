@@ -6,7 +6,6 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use super::{BlockDir, BlockName, BlocksError, INCOMING_DIR, LEAVES, QUARANTINE_DIR, SCRATCH_FILE};
@@ -32,7 +31,7 @@ impl BlockDir {
         if is_ready()? {
             return Ok(());
         }
-        let _guard = self.creating_dirs.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.creating_dirs.lock();
         if is_ready()? {
             return Ok(());
         }

@@ -4,8 +4,9 @@
 //! can end a session is checked for each request.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::access::identity::{self, Attached, Identity, IdentityPolicy};
 use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_s3api::session::{Fingerprint, Rejection, Session};
@@ -79,7 +80,7 @@ impl OpenedToken {
 
     /// The identity of the session, given the present identity of its parent and the present policies of its groups.
     pub(super) fn identity(&self, parent: Arc<Identity>, groups: Vec<Attached>) -> Arc<Identity> {
-        let mut identities = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut identities = self.identities.lock();
         if let Some((last_parent, identity)) = &*identities
             && Arc::ptr_eq(last_parent, &parent)
             && let Some(session) = &identity.session
@@ -129,7 +130,7 @@ impl TokenCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -42,12 +42,13 @@ mod transitions;
 mod usage;
 mod web_identity;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{Coordinator, Limits, PeerLogs, PeerTrust, ReplicaService, decode};
+use trellis_cluster::peers::logs::PeerLogsLock;
+use trellis_cluster::{Coordinator, Limits, PeerTrust, ReplicaService, decode};
 use trellis_env::Boxed;
 use trellis_env::simulation::{SimulatedNode, Simulation};
 use trellis_link::simulated::{Faults, SimulatedNetwork};
@@ -87,7 +88,7 @@ struct World {
 #[derive(Clone, Default)]
 struct DurableState {
     /// How far each peer's commit log was last seen to extend, which reveals a peer that was restored from a copy.
-    peer_logs: Arc<Mutex<PeerLogs>>,
+    peer_logs: Arc<PeerLogsLock>,
     rows: MemoryDisk,
     blocks: MemoryBlockDisk,
 }

@@ -1,8 +1,9 @@
 //! A node that is restored from a snapshot, restarted, and reached by peers that have or have not seen its newer state.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use trellis_cluster::peers::logs::locked;
 use trellis_link::{PeerId, SINCE_RECALL};
 
 use super::{Cluster, DurableState, SETTLE_TIME, Simulation, start_node};
@@ -26,7 +27,7 @@ impl Cluster {
         cluster.nodes[ABSENT].process.crash();
         let durable = &cluster.nodes[RESTORED].durable;
         let snapshot = DurableState {
-            peer_logs: Arc::new(Mutex::new(durable.peer_logs.lock().unwrap().clone())),
+            peer_logs: Arc::new(locked(&durable.peer_logs).clone().into()),
             rows: durable.rows.copy(),
             blocks: durable.blocks.clone(),
         };

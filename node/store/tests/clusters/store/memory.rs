@@ -1,12 +1,13 @@
 //! How far an upload reads ahead of the blocks that have been stored.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use trellis_cluster::Limits;
 use trellis_env::simulation::Simulation;
 use trellis_link::simulated::{Faults, SimulatedNetwork};
+use trellis_locks::Mutex;
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::store::{ObjectStore, PutObject};
@@ -37,7 +38,7 @@ fn blocks_read_ahead(memory_blocks: usize) -> usize {
         let times = Arc::new(Mutex::new(Vec::new()));
         let read_times = times.clone();
         let blocks = stream::iter(0..BLOCKS).map(move |number| {
-            read_times.lock().unwrap().push(simulation.now());
+            read_times.lock().push(simulation.now());
             Ok(Bytes::from(vec![number; BLOCK_BYTES]))
         });
         let size = u64::from(BLOCKS) * BLOCK_BYTES as u64;
@@ -45,7 +46,7 @@ fn blocks_read_ahead(memory_blocks: usize) -> usize {
         let request = store.put_object(&origin, &bucket, &key, PutObject::default(), body);
         assert_eq!(request.await.unwrap().size, size);
 
-        let times = times.lock().unwrap();
+        let times = times.lock();
         times.iter().filter(|time| **time == times[0]).count()
     })
 }

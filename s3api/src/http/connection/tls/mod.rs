@@ -11,7 +11,7 @@ pub use files::{CertificateFiles, UnusableCertificate};
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::client::verify_server_name;
@@ -27,6 +27,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::{debug, info, warn};
+use trellis_locks::Mutex;
 
 use crate::http::clock::WallTime;
 use files::Fingerprint;
@@ -127,14 +128,14 @@ impl Certificates {
 
     /// Why the current files cannot be loaded, if the latest reload failed.
     pub fn reload_failure(&self) -> Option<String> {
-        self.reports().failure.clone()
+        self.0.reports.lock().failure.clone()
     }
 
     /// Reads the files now and logs the result. If they are unusable, the previous certificates remain in use. Blocks.
     pub fn reload(&self) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         state.last_polled = fingerprints(&self.0.files);
-        self.reports().failure = None;
+        self.0.reports.lock().failure = None;
         self.replace_keys(&mut state);
     }
 
@@ -153,7 +154,7 @@ impl Certificates {
     /// Reloads changed files once they are the same in two consecutive checks, because a pair is not replaced
     /// atomically.
     fn reload_if_changed(&self) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         let current = fingerprints(&self.0.files);
         let is_stable = current == state.last_polled;
         state.last_polled.clone_from(&current);
@@ -165,7 +166,7 @@ impl Certificates {
 
     fn replace_keys(&self, state: &mut WatchState) {
         state.loaded.clone_from(&state.last_polled);
-        let (result, mut reports) = (read_all(&self.0.files), self.reports());
+        let (result, mut reports) = (read_all(&self.0.files), self.0.reports.lock());
         match result {
             Ok(keys) => {
                 self.0.keys.set(keys);
@@ -185,7 +186,7 @@ impl Certificates {
     /// Logs a warning for each certificate that is expiring or invalid, once per change of its validity.
     fn log_warnings(&self, now: WallTime) {
         let keys = self.0.keys.get();
-        let mut reports = self.reports();
+        let mut reports = self.0.reports.lock();
         for ((files, key), reported) in self.0.files.iter().zip(keys.iter()).zip(&mut reports.validities) {
             let validity = validity::at_time(key, now);
             if let Some(warning) = validity.warning(files).filter(|_| validity != *reported) {
@@ -193,14 +194,6 @@ impl Certificates {
             }
             *reported = validity;
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, WatchState> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn reports(&self) -> MutexGuard<'_, Reports> {
-        self.0.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Performs the TLS handshake. Returns `None` if it fails, which affects only this client.
@@ -247,11 +240,11 @@ async fn reject_plain_http(mut stream: TcpStream) -> std::io::Result<()> {
 
 impl Keys {
     fn get(&self) -> Arc<Vec<Arc<CertifiedKey>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     fn set(&self, keys: Vec<Arc<CertifiedKey>>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(keys);
+        *self.0.lock() = Arc::new(keys);
     }
 
     /// Selects among the certificates whose signature scheme the client supports: the one for `name`, or else the
