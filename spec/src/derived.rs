@@ -20,10 +20,10 @@ pub fn gate<R: Rules>(state: &BucketState, open: Gate) -> Gate {
     }
 }
 
-/// Chooses the replacement for a gate or for the *fence* of a [shard](crate::shard), which holds its version of the
-/// shard map. `derived` must reflect a state of the bucket's row that was read after the corruption was found, so it is
-/// no older than the lost row. The `copy` on another replica can be older. If both have the same ballot, the copy is
-/// preferred, because that keeps the replicas' digests equal.
+/// Chooses the replacement for a gate or for the [fence](crate::shard::Fence) of a shard. `derived` must reflect a
+/// state of the bucket's row that was read after the corruption was found, so it is no older than the lost row. The
+/// `copy` on another replica can be older. If both have the same ballot, the copy is preferred, because that keeps the
+/// replicas' digests equal.
 pub fn newest<V, R: Rules>(derived: Accepted<V>, copy: Option<Accepted<V>>) -> Accepted<V> {
     let copy = copy.filter(|copy| copy.ballot >= derived.ballot || R::lacks(Flaw::OlderCopyRestored));
     copy.unwrap_or(derived)

@@ -5,8 +5,7 @@
 //! rules take this choice as a type parameter. The node fixes it to [`Sound`], for which every check is the constant
 //! `false`, so no defect is compiled into the binary.
 //!
-//! The guards use the terms of their protocols, which `docs/concepts/glossary.md` and the [crate's
-//! modules](crate#protocols) define.
+//! The guards use the terms of their [protocols](crate#protocols).
 
 macro_rules! flaws {
     ($($(#[doc = $guard:literal])+ $flaw:ident,)+) => {

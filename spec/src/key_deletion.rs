@@ -6,7 +6,7 @@
 //!
 //! - A writer durably records an *intent*, which names the row and the last stamp under which it will propose. It then
 //!   reads the key linearizably, and proposes only if the key is active.
-//! - A deletion marks the key as being deleted, and then lists the intents. It *fences* each one by
+//! - A deletion marks the key as being deleted, and then lists the intents. It fences each one by
 //!   [settling](crate::register::Settle) the row above that last stamp ([`Inquiry`](crate::block::Inquiry)). Only then
 //!   does it erase the key.
 //!

@@ -4,6 +4,8 @@
 //! row's partition. This crate specifies those protocols. It reads no clock, draws no random numbers and performs no
 //! I/O: time, identifiers and messages are inputs. The model checker and the node run exactly this code.
 //!
+//! `docs/concepts/glossary.md` defines the terms of this crate, such as view, gate and fence.
+//!
 //! The crate has three kinds of component:
 //!
 //! - A *rule* is a pure function that a replica applies to a row ([`register::Cell::serve`]). The *step*
@@ -11,8 +13,8 @@
 //! - An *attempt* is one operation in flight on its coordinator ([`register::Write`], [`register::Read`],
 //!   [`register::Conditional`]). It consumes events and returns the next action, which a *driver* in the node or the
 //!   model performs.
-//! - *Knowledge* is a node's durable information about layouts ([`layout::Knowledge`]). It only grows, and its *view*
-//!   of a partition ([`layout::View`]) accompanies every request.
+//! - *Knowledge* is a node's durable information about layouts ([`layout::Knowledge`]). It only grows, and its
+//!   [view](layout::View) of a partition accompanies every request.
 //!
 //! # Protocols
 //!

@@ -4,8 +4,7 @@
 //! A request identifies a partition and carries the sender's [`View`] of the layouts. The [replica's
 //! step](crate::replica) checks that view, and applies [`serve_row`] as its last stage.
 //!
-//! A *gate* is a replica's record of whether a bucket is being deleted, and whether it has versioning. A *fence* is its
-//! record of a shard's key range and of the version of the shard map. The *head* of a row omits its inline body.
+//! The *head* of a row omits its inline body.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -1,5 +1,4 @@
-//! The effect on an operation's outcome of the [gates](super) that its replies reported. A gate is a replica's record
-//! of whether a bucket is being deleted (*closed*), and whether it has versioning.
+//! The effect on an operation's outcome of the [gates](super) that its replies reported.
 //!
 //! A register attempt does not see gates, so its driver [combines](Gate::combined) them, and applies the result here.
 

@@ -1,8 +1,7 @@
 //! The *ledger*: a replica's record of its *confirmed* rows, which are known to be on a majority, and of its own
 //! staleness. The [parent module](super) explains both.
 //!
-//! A *comparison* is one run of [anti-entropy](crate::digest::comparison) on the partition. A [`Fence`] records the
-//! version of a shard's key range.
+//! A *comparison* is one run of [anti-entropy](crate::digest::comparison) on the partition.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::mem;

@@ -1,8 +1,7 @@
 //! The [replica's step](super) for a settled value from a sync, a repair or the mover of a [shard](crate::shard).
 //!
 //! A *settled* value is one that a quorum holds with no promise above it. The *mover* is the node that copies a key
-//! range to another shard, and a *fence* holds a shard's version of the shard map. A versioned key has a *mark* while
-//! its current row disagrees with its version rows.
+//! range to another shard.
 
 use super::loaded::LoadedKey;
 use super::outcome::{Change, Changes, CopyOutcome, Rejection, Reply, Served, Transaction};

@@ -1,9 +1,9 @@
 //! The replica's step: one pure function, [`serve`], for every request about a row or an object key (model-checked as
 //! claim `replica-step`, and by every claim about rows, versions, shards and local reads).
 //!
-//! A *gate* records whether a bucket is being deleted or has versioning, and a *fence* records a shard's version of the
-//! shard map. A request's *header* carries the sender's copies of both. The protocols define their rules separately.
-//! The step applies them in this order, and stops at the first that interrupts the request:
+//! A request's *header* carries the sender's copies of the [gate](crate::gate) and the [fence](crate::shard::Fence).
+//! The protocols define their rules separately. The step applies them in this order, and stops at the first that
+//! interrupts the request:
 //!
 //! | Stage | Rule | Interruption |
 //! |---|---|---|

@@ -1,7 +1,6 @@
 //! The result of the [replica's step](super).
 //!
-//! A *gate* records whether a bucket is being deleted or has versioning, and a *fence* records a shard's version of the
-//! shard map. A *settled* value is one that a quorum holds with no promise above it.
+//! A *settled* value is one that a quorum holds with no promise above it.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

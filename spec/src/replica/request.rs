@@ -1,8 +1,7 @@
 //! The input of the [replica's step](super).
 //!
-//! A *fence* records a shard's version of the shard map, and a *gate* records whether a bucket is being deleted or has
-//! versioning. A request's *header* carries the sender's copies of both. A *mover* is a node that copies a key range to
-//! another shard.
+//! A request's *header* carries the sender's copies of the [fence](crate::shard::Fence) and the [gate](crate::gate). A
+//! *mover* is a node that copies a key range to another shard.
 
 use serde::{Deserialize, Serialize};
 

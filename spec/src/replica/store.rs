@@ -1,8 +1,7 @@
 //! The state that the [replica's step](super) reads.
 //!
-//! A *fence* records a shard's version of the shard map, and a *gate* records whether a bucket is being deleted or has
-//! versioning. A *stamped row* holds a version other than the null version. The *ledger* records the rows that the
-//! replica may serve without a quorum.
+//! A *stamped row* holds a version other than the null version. The *ledger* records the rows that the replica may
+//! serve without a quorum.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;

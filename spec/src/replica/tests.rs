@@ -142,8 +142,8 @@ fn deletion(time: u64) -> register::Request<Row> {
     })
 }
 
-/// The result of a request that carries this *fence*, a shard's version of the shard map. The replica has version 5 for
-/// `SHARD`, and version 7 for `OTHER_SHARD`.
+/// The result of a request that carries this fence version. The replica has version 5 for `SHARD`, and version 7 for
+/// `OTHER_SHARD`.
 fn enter(carried: Option<Fence>) -> Outcome<Row, Object> {
     let mut replica = Replica {
         fences: alloc::vec![fence(SHARD, 5), fence(OTHER_SHARD, 7)],

@@ -38,7 +38,7 @@ pub struct Shard {
     pub id: ShardId,
     /// The shard's first key.
     pub start: RowKey,
-    /// The version of the shard's *fence*, the row with which its replicas reject older maps.
+    /// The version of the shard's [fence](crate::shard::Fence).
     pub version: u64,
     /// When the move that created it started, in milliseconds since the Unix epoch.
     pub created_ms: u64,

@@ -1,7 +1,6 @@
 //! The stages in which a range of keys moves between [shards](super), and the changes of the shard map that enter them.
 //!
-//! A *fence* is the row with which a shard's replicas reject older maps, and to *fence* a shard is to store a new one
-//! on a quorum. A row is *settled* if a quorum holds its value with no promise above it.
+//! A row is *settled* if a quorum holds its value with no promise above it.
 
 use alloc::vec::Vec;
 

@@ -1,8 +1,8 @@
 //! Rebuilding a shard map after a forced layout has rolled back the bucket's row ([`crate::recovery`]).
 //!
-//! A fence is a shard's own record of its key range and map version. The surviving [fences](Fence) can stem from
-//! different maps, and do not show which moves were in progress. The rebuild therefore does not depend on finding the
-//! true owner of a key. It selects an owner, and gives it the rows of all other shards.
+//! The surviving [fences](Fence) can stem from different maps, and do not show which moves were in progress. The
+//! rebuild therefore does not depend on finding the true owner of a key. It selects an owner, and gives it the rows of
+//! all other shards.
 //!
 //! 1. [Freeze](ShardMap::frozen) every shard, so that no request under any map changes its rows.
 //! 2. A shard *claims* the keys from its start to its end. Of two overlapping claims, the newer one wins. Unclaimed

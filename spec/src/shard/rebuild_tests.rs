@@ -1,7 +1,6 @@
 //! Tests of [rebuilding](super::rebuild) a shard map from the fences that survive a forced layout.
 //!
-//! A *fence* is a shard's own record of its key range and map version, and a *frozen* fence rejects all clients. A
-//! *move* transfers a key range from one shard to another.
+//! A *frozen* fence rejects all clients. A *move* transfers a key range from one shard to another.
 
 use alloc::vec;
 use alloc::vec::Vec;

@@ -2,9 +2,6 @@
 //!
 //! The replicas of one partition cannot settle such a row among themselves, because another shard may serve it. It is
 //! settled through the shard map instead, like a client's request, and the chosen value is then copied.
-//!
-//! To *settle* a row is to have its newest value accepted again under a new ballot. A *fence* is the row with which a
-//! shard's replicas reject requests under an older map.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;

@@ -5,8 +5,8 @@
 //! quorum](super::joint_quorum) of both shards, which also voids the promises of the source's earlier coordinators in
 //! the destination.
 //!
-//! The *mover* is the node that copies the range. Its *fence* is its version of the shard map; a replica that has
-//! stored the fence rejects older maps.
+//! The *mover* is the node that copies the range. A replica that has stored the mover's [fence](crate::shard::Fence)
+//! rejects older maps.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

@@ -1,8 +1,8 @@
 //! Property tests for the algebraic laws of joins, merges and rows: results must not depend on the order or the
 //! repetition of inputs. A single recorded trace cannot show this.
 //!
-//! The modules of `trellis_spec` define the types under test, and `docs/concepts/glossary.md` defines *layout*, *view*
-//! and *stamp*.
+//! The modules of `trellis_spec` define the types under test, and `docs/concepts/glossary.md` defines terms such as
+//! layout, view and stamp.
 
 mod healing;
 mod secrets;
