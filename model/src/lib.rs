@@ -6,6 +6,8 @@
 //!   checked, and the [mutants](claim::Mutant) that it must detect.
 //! - A [`trace`] records the protocol steps of a running node, so that they can be replayed against the same code.
 //! - The [`workbench`] compares other replication protocols with those of Trellis.
+//!
+//! `docs/concepts/glossary.md` defines the terms of this crate, such as view, gate and fence.
 
 /// Keeps moved modules available at their released paths.
 macro_rules! moved {

@@ -1,7 +1,7 @@
 //! C12: bucket deletion with concurrent writes.
 //!
-//! A deletion first closes the bucket's *gate*, a row that makes replicas reject writes. A *suspect* is a row on which
-//! no majority agrees. [`crate::operations::script`] explains the scripts.
+//! A deletion first closes the bucket's gate. A *suspect* is a row on which no majority agrees.
+//! [`crate::operations::script`] explains the scripts.
 
 use stateright::Property;
 

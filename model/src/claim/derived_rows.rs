@@ -1,7 +1,6 @@
 //! `derived-rows`: the replacement for a corrupt row is at least as restrictive as the row was.
 //!
-//! A script names the kind of row; `docs/concepts/glossary.md` defines *gate*, *fence*, *ceiling*, *purge watermark*
-//! and *reference*.
+//! A script names the kind of row.
 
 use trellis_spec::flaw::Flaw;
 

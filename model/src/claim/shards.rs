@@ -2,8 +2,8 @@
 //!
 //! Every size checks all claims that apply to its kind of bucket, and is listed under the claim that it exercises most.
 //! A mutant's seed is that of a walk that detects it, so the search normally ends with the first walk.
-//! [`crate::worlds::shards`] explains the scripts, and defines *map*, *fence*, *mover* and the *joint* stage. X and Y
-//! are the first two shards, and `X2` is node 2 of X.
+//! [`crate::worlds::shards`] explains the scripts, and defines *map*, *mover* and the *joint* stage. X and Y are the
+//! first two shards, and `X2` is node 2 of X.
 
 use trellis_spec::flaw::Flaw;
 

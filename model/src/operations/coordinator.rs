@@ -3,8 +3,6 @@
 //! An *attempt* is a state machine of the register protocol. An operation on one row is one attempt. A listing and a
 //! bucket deletion are sequences of attempts. Between two attempts, they take the same steps in the same order as the
 //! node's driver.
-//!
-//! `docs/concepts/glossary.md` defines *stamp*, *view*, *sync*, *gate* and *purge watermark*.
 
 use std::any::Any;
 use std::fmt::Debug;

@@ -1,7 +1,7 @@
 //! The driver of a bucket deletion. [`Deletion`] chooses each step, and register attempts execute it.
 //!
-//! A deletion sets the bucket's state to `Deleting`, closes the *gate* (a row that makes replicas reject writes), lists
-//! the bucket, and then records whether it was empty. See `docs/design/listing.md`.
+//! A deletion sets the bucket's state to `Deleting`, closes the gate, lists the bucket, and then records whether it was
+//! empty. See `docs/design/listing.md`.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;

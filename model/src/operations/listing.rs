@@ -66,8 +66,7 @@ pub enum PagesMove {
     All(BTreeMap<Key, Accepted<RowValue>>),
     /// The scan of a bucket deletion found an object.
     Live,
-    /// A suspect is live and cannot be repaired, because a deletion of the bucket has blocked writes (closed its
-    /// *gate*).
+    /// A suspect is live and cannot be repaired, because a deletion of the bucket has closed its gate.
     Gated,
     /// Another deletion took over.
     Overtaken,

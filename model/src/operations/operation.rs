@@ -30,8 +30,7 @@ pub struct OperationSpec {
     pub body: Body,
     /// How an unconditional write reacts to a newer stamp.
     pub mode: WriteMode,
-    /// The number of objects. After their rows come the *gate*, a row that blocks writes during a bucket deletion, and
-    /// the bucket's row.
+    /// The number of objects. After their rows come the gate and the bucket's row.
     pub keys: u8,
     /// How a bucket deletion treats rows on which no majority agrees.
     pub suspects: Suspects,

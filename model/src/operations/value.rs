@@ -2,8 +2,6 @@
 //!
 //! Every write creates a distinct value, identified by its operation, so that a history shows which write a read
 //! returned.
-//!
-//! A bucket's *gate* is a row that makes replicas reject writes while the bucket is being deleted.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -1,6 +1,6 @@
 //! Counts the records that a replay has checked.
 //!
-//! [`crate::trace`] defines *attempt*, *sync*, *elector* and *epoch fencing*.
+//! [`crate::trace`] defines *attempt* and *elector*.
 
 use std::fmt::{self, Display, Formatter};
 

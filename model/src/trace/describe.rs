@@ -1,8 +1,7 @@
 //! Human-readable descriptions of records.
 //!
-//! A trace record refers to each row value by a short identifier, its *name*. A *stamp* is a version number that also
-//! serves as a ballot, and a *view* is a range of active layouts. A node's *tenure* is the range of layouts in which it
-//! holds a partition.
+//! A trace record refers to each row value by a short identifier, its *name*. A node's *tenure* is the range of layouts
+//! in which it holds a partition.
 
 use std::fmt::Debug;
 

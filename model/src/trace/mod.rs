@@ -15,11 +15,9 @@
 //! These terms recur in this module:
 //!
 //! - A *driver* is the node's code that performs the I/O for a state machine, such as an *attempt* on one row.
-//! - A *view* is a partition's range of active layouts. *Epoch fencing* rejects requests under an older view.
-//! - A *sync* copies a partition to a node that has *entered* it in a new layout, by *pulling* its rows.
+//! - A node that has *entered* a partition in a new layout syncs by *pulling* its rows.
 //! - An *elector* is a Paxos acceptor in the election of a layout.
-//! - A *gate* is a row that makes replicas reject writes, for example while a bucket is being deleted.
-//! - A *floor* is a purge watermark, and a *life* is one run of a node's process.
+//! - A *life* is one run of a node's process.
 
 mod counts;
 mod describe;

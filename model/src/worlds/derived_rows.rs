@@ -1,8 +1,6 @@
 //! One replica loses a row that consensus cannot repair, and replaces it by the rules of [`trellis_spec::derived`].
 //!
 //! The script names the row. Each world runs the events that change the row, in any order, and loses it at any moment.
-//!
-//! `docs/concepts/glossary.md` defines *gate*, *fence*, *ceiling*, *purge watermark* and *reference*.
 
 use serde::{Deserialize, Serialize};
 use stateright::{Model, Property};

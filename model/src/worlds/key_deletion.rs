@@ -6,7 +6,7 @@
 //! Lock is never released. The scan for locked versions is one step, because no lock can appear once the pending writes
 //! are blocked.
 //!
-//! A writer records an *intent* before it uses the key. The deletion *fences* each intent by settling its row, so that
+//! A writer records an *intent* before it uses the key. The deletion fences each intent by settling its row, so that
 //! the write can no longer take effect. See `docs/design/key-deletion.md`.
 
 use serde::{Deserialize, Serialize};

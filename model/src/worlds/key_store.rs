@@ -1,7 +1,4 @@
 //! The state of one object key on a modelled replica, as the [replica's step](trellis_spec::replica) reads it.
-//!
-//! `docs/concepts/glossary.md` defines *gate*, *fence*, *ceiling* and *purge watermark* (`floor`). A replica keeps a
-//! *mark* for a key whose current row disagrees with its version rows.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -38,8 +35,7 @@ pub(crate) const fn lenient_clock(due_ms: u64) -> Clock {
     }
 }
 
-/// The inputs of *epoch fencing* (the rejection of requests under an outdated layout) for a request under `view`. In a
-/// world, no two layouts have the same version.
+/// The inputs of epoch fencing for a request under `view`. In a world, no two layouts have the same version.
 pub(crate) fn fencing(state: FencingState, view: View, needs_floor: bool) -> Fencing {
     Fencing {
         partition: PARTITION,

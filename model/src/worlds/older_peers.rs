@@ -3,8 +3,6 @@
 //! Each of three replicas receives, serves and replies to the older peer's requests in separate steps, and any step can
 //! be delayed indefinitely. The older peer consults only what its version knows, and the writer's rounds are those of
 //! claims C12 and V6.
-//!
-//! A *gate* is a row that makes a replica reject writes while its bucket is being deleted.
 
 use serde::{Deserialize, Serialize};
 use stateright::{Model, Property};

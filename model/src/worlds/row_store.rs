@@ -1,7 +1,5 @@
 //! One row of a modelled replica, as the [replica's step](trellis_spec::replica) reads it. The row belongs to no shard
 //! and to no versioned key.
-//!
-//! `docs/concepts/glossary.md` defines *gate*, *ceiling* and *purge watermark* (`floor`).
 
 use std::borrow::Cow;
 

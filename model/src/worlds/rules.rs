@@ -3,8 +3,7 @@
 //! `spec` takes the choice as a type parameter. [`Protocol`] hides that parameter, so that worlds, checkers and claims
 //! are compiled only once.
 //!
-//! A [`Flaw`] names the guard that a mutant lacks. `docs/concepts/glossary.md` defines *view*, *sync* and *purge
-//! watermark* (`floor`).
+//! A [`Flaw`] names the guard that a mutant lacks.
 
 use std::cell::Cell;
 use std::marker::PhantomData;

@@ -1,7 +1,6 @@
 //! Valid and forged traces of epoch fencing and of changes to the layout state.
 //!
-//! *Epoch fencing* rejects a request whose *view*, the range of layouts that its sender considers active, is outdated;
-//! see `docs/design/layouts.md`.
+//! `docs/design/layouts.md` describes epoch fencing.
 //!
 //! In the records, `shown` is the input of epoch fencing, `asked` the request's view, `footing` the node's fencing
 //! state and `said` its decision. `told` is a layout update, `news` its effect, and `heard` the received announcements

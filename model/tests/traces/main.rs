@@ -1,7 +1,7 @@
 //! Tests of trace replay. Valid traces must pass, and a trace with one forged detail must fail at that record.
 //!
-//! A *trace* records the inputs and outputs of a node's protocol code; see `docs/development/verification/traces.md`.
-//! `docs/concepts/glossary.md` defines layouts, views, stamps, syncs and gates.
+//! `docs/development/verification/traces.md` describes traces, and `docs/concepts/glossary.md` defines terms such as
+//! view, stamp and gate.
 //!
 //! In the records, a `Told` event is an input to a state machine together with its output.
 

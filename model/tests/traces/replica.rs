@@ -1,6 +1,6 @@
 //! Valid and forged traces of the replica's step, for a versioned key in a shard.
 //!
-//! `docs/design/replica-step.md` describes the step, and `docs/concepts/glossary.md` defines gates and fences.
+//! `docs/design/replica-step.md` describes the step.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

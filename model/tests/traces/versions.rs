@@ -15,7 +15,7 @@ impl Rules for ResendsWriteBacks {
     }
 }
 
-/// A read whose view (its range of active layouts) changes while it writes the value back to the replicas.
+/// A read whose view changes while it writes the value back to the replicas.
 fn interrupted_read<R: Rules>() -> Entry {
     let view = knowledge().view(Partition(5));
     let sets = knowledge().replica_sets::<Sound>(Partition(5), view);

@@ -1,6 +1,5 @@
 //! The part of C13 that concerns buckets: their *reconciliation*, which repairs their metadata after a forced layout
-//! has rolled partitions back. [`crate::worlds::recovery`] explains the scripts, and defines *shard*, *move*, *fence*
-//! and *gate*.
+//! has rolled partitions back. [`crate::worlds::recovery`] explains the scripts, and defines *move*.
 
 use trellis_spec::flaw::Flaw;
 

@@ -1,7 +1,7 @@
 //! C7 and C7r: which nodes hold an acknowledged value during and after a transition.
 //!
-//! The scripts and titles are as in [C6](super::c6_transition). A node *syncs* by *pulling* the rows from the older
-//! layout, and a *view* is its range of active layouts. [`crate::worlds::rows::search::invariant`] defines I2 to I6.
+//! The scripts and titles are as in [C6](super::c6_transition). A node syncs by *pulling* the rows from the older
+//! layout. [`crate::worlds::rows::search::invariant`] defines I2 to I6.
 
 use trellis_spec::flaw::Flaw;
 

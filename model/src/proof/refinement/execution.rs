@@ -3,8 +3,7 @@
 //! These methods only choose parameters. Whether a step is legal is decided by the guards in the `.sys` file.
 //!
 //! The methods are named after the actions of `verification/proof/trellis.sys`, which
-//! `docs/development/verification/proof.md` explains. A *round* is one broadcast of a coordinator, under one *view* (a
-//! range of active layouts). A *sync* copies a partition's rows to a node for a new layout.
+//! `docs/development/verification/proof.md` explains. A *round* is one broadcast of a coordinator, under one view.
 
 use std::fmt;
 use std::rc::Rc;

@@ -46,7 +46,7 @@ pub(super) struct Instance {
     pub(super) rounds: Vec<Rc<Round>>,
 }
 
-/// One broadcast of a coordinator under one view (a range of active layouts).
+/// One broadcast of a coordinator under one view.
 #[derive(Clone)]
 pub(super) struct Round {
     pub(super) purpose: Purpose,

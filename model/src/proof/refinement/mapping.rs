@@ -3,7 +3,7 @@
 //! The steps are derived from what the code did: the replies that it sent, the changes to the nodes, the requests that
 //! followed, and the results that clients received. Rejections, lost messages and timeouts map to no step.
 //!
-//! [`rows`](crate::worlds::rows) defines *column*, *view*, *seat*, *sync*, *pull* and *floor*.
+//! [`rows`](crate::worlds::rows) defines *column*, *seat* and *pull*.
 
 use std::sync::Arc;
 

@@ -1,6 +1,4 @@
 //! Replays bucket deletions, and checks that each input is the result of the preceding step.
-//!
-//! [`trace`](crate::trace) defines *gate* and *view*.
 
 use trellis_spec::gate::{
     Deletion, DeletionDecision, DeletionOutcome, DeletionStep, Emptiness, GateOutcome, SwapOutcome,

@@ -3,7 +3,7 @@
 //! The replay also checks the driver: each replica was queried exactly once before the first reply, replied at most
 //! once, and returned rows in order and within the requested range.
 //!
-//! [`trace`](crate::trace) defines *driver* and *gate*.
+//! [`trace`](crate::trace) defines *driver*.
 
 use std::collections::BTreeSet;
 

@@ -10,7 +10,7 @@
 //!
 //! Whether the watermark and the rows were stored is checked by later steps on those rows.
 //!
-//! [`trace`](crate::trace) defines *sync*, *pull*, *driver*, *gate* and *floor*.
+//! [`trace`](crate::trace) defines *pull* and *driver*.
 
 use std::collections::BTreeSet;
 

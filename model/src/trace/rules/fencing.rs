@@ -1,5 +1,4 @@
-//! Replays *epoch fencing* on replicas: the rule that rejects a request whose *view* (its range of active layouts) is
-//! outdated.
+//! Replays epoch fencing on replicas.
 //!
 //! A record contains all inputs of the rule, so it can be replayed without any other record. If the node's layout state
 //! at that time is known, the replay also checks that the inputs match that state.

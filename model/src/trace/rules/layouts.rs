@@ -3,7 +3,7 @@
 //! The record of a replica's step identifies the latest layout change at the time when its request was admitted. The
 //! step may be recorded after further changes, so some older snapshots are kept.
 //!
-//! [`trace`](crate::trace) defines *view*, *sync* and *entered*.
+//! [`trace`](crate::trace) defines *entered*.
 
 use trellis_spec::flaw::Sound;
 use trellis_spec::layout::{

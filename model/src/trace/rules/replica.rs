@@ -1,8 +1,7 @@
 //! Replays the [replica's step](trellis_spec::replica) on the state that its record says it loaded, and checks that
 //! this state is what earlier steps left.
 //!
-//! [`trace`](crate::trace) defines *driver*, *gate*, *floor* and *entered*. A *fence* is a row that holds a shard's key
-//! range and its version of the shard map.
+//! [`trace`](crate::trace) defines *driver* and *entered*.
 
 use std::borrow::Cow;
 use std::slice;

@@ -1,6 +1,6 @@
 //! Descriptions of the input and the outcome of the [replica's step](trellis_spec::replica).
 //!
-//! A key is *marked* if its current row disagrees with its version rows. A *fence* is a shard's version of the map.
+//! A key is *marked* if its current row disagrees with its version rows.
 
 use trellis_spec::register::Cell;
 use trellis_spec::replica::{Adoption, Interruption, Outcome, Rejection, Reply, RowRef};

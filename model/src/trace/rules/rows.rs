@@ -4,8 +4,7 @@
 //! purge, is recorded too. After a crash, it may receive an older row, as described for [`History`]. If the row was
 //! purged, the purge watermark (floor) that the step receives must cover its tombstone.
 //!
-//! [`trace`](crate::trace) defines *sync*, *gate* and *entered*. A *fence* is a row that holds a shard's key range and
-//! its version of the shard map.
+//! [`trace`](crate::trace) defines *entered*.
 
 use std::collections::BTreeMap;
 

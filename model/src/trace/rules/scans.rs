@@ -1,7 +1,7 @@
 //! Checks the pages that replicas returned. Their rows must be in order and within the requested range, must be
 //! reported as the rule specifies, and must match earlier steps ([`Rows::check_page`]).
 //!
-//! [`trace`](crate::trace) defines *pull*, *gate* and *floor*.
+//! [`trace`](crate::trace) defines *pull*.
 
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::peer::scanned_rows;

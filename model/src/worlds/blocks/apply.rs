@@ -1,7 +1,6 @@
 //! The steps of clients and of the collector.
 //!
-//! [`blocks`](crate::worlds::blocks) defines *process*, *collector*, *reference*, *mark* and *view*. An *inquiry* is
-//! the collector's check of whether a version can ever be current again.
+//! [`blocks`](crate::worlds::blocks) defines *process*, *collector* and *mark*.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,8 +4,7 @@
 //! The deletion is [`Deletion`](trellis_spec::gate::Deletion) from `spec`. The bucket has one key, so a page of its
 //! listing is the object's row. Uploads are not listed, because they are deleted with the bucket.
 //!
-//! A *gate* is a row that makes replicas reject writes during the deletion. The [parent module](super) describes the
-//! collector.
+//! The [parent module](super) describes the collector.
 
 use std::sync::Arc;
 

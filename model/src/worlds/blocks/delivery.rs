@@ -1,6 +1,6 @@
 //! The delivery of a request to a node, and of the node's reply to the process.
 //!
-//! [`blocks`](crate::worlds::blocks) defines *process* and *view*.
+//! [`blocks`](crate::worlds::blocks) defines *process*.
 
 use std::sync::Arc;
 

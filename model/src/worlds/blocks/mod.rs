@@ -4,9 +4,8 @@
 //! runs *inquiries*, which determine whether a version is *dead*, meaning that it can never be current again. Nodes
 //! drop the references of dead versions, and delete unreferenced data. Rows and blocks follow the rules of `spec`.
 //!
-//! A *process* is a client or the collector, and `pid` is its index. A *reference* records that a version uses the
-//! block. A node that drops its last reference leaves a *mark*, which allows it to delete the data. A *view* is the
-//! range of active layouts. See `docs/design/blocks.md`.
+//! A *process* is a client or the collector, and `pid` is its index. A node that drops its last reference leaves a
+//! *mark*, which allows it to delete the data. See `docs/design/blocks.md`.
 //!
 //! As in [`super::rows`], a node serves a request and the sender receives the reply in one step. A request that is
 //! unserved at the end of its round can arrive at any later time. A coordinator that stalls or crashes is one that

@@ -1,6 +1,6 @@
 //! The steps of nodes: serving requests, dropping references and deleting data.
 //!
-//! [`blocks`](crate::worlds::blocks) defines *dead*, *reference*, *mark* and *view*.
+//! [`blocks`](crate::worlds::blocks) defines *mark*.
 
 use std::sync::Arc;
 

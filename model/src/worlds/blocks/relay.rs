@@ -4,7 +4,7 @@
 //! request stays open and can be served at any time, which covers the fallback after a failed or stalled fetch. One
 //! relay is in progress at a time, and it continues after its coordinator has stopped waiting for the reply.
 //!
-//! [`blocks`](crate::worlds::blocks) defines *process* and *view*.
+//! [`blocks`](crate::worlds::blocks) defines *process*.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! The state of a block world.
 //!
-//! [`blocks`](crate::worlds::blocks) defines *process*, *collector*, *reference*, *mark* and *view*.
+//! [`blocks`](crate::worlds::blocks) defines *process*, *collector* and *mark*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub enum Key {
     Object,
     /// The object's multipart upload.
     Upload,
-    /// The *gate*: a row that blocks writes to the object and the upload while the bucket is being deleted.
+    /// The gate, which guards both the object and the upload.
     Gate,
     /// The bucket.
     Bucket,

@@ -3,8 +3,8 @@
 //! Only the new owner learns of the layout spontaneously. The others learn of it from requests and pulls, which hides
 //! no behaviour.
 //!
-//! A node of the new layout *syncs* by *pulling* the references from the old one, and then fetches the data. A *view*
-//! is the range of active layouts, from `lo` to `hi`. See `docs/design/blocks.md`.
+//! A node of the new layout syncs by *pulling* the references from the old one, and then fetches the data. See
+//! `docs/design/blocks.md`.
 
 use std::collections::BTreeMap;
 

@@ -81,8 +81,7 @@ pub struct Setup {
     pub only: Option<Guarantee>,
 }
 
-/// The progress of the layout transition, as far as one node knows. Each stage has its own *view*: a range of active
-/// layouts.
+/// The progress of the layout transition, as far as one node knows. Each stage has its own view.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Stage {
     #[default]

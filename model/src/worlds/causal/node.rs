@@ -1,4 +1,4 @@
-//! The replicas' driver: *epoch fencing* (the rejection of requests from an older stage), storage, syncs and faults.
+//! The replicas' driver: epoch fencing between the stages of the transition, storage, syncs and faults.
 //!
 //! [`causal`](crate::worlds::causal) defines *item*, *dot*, *marker*, *vector*, *stage* and *sync*.
 

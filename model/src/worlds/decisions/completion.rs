@@ -3,9 +3,9 @@
 //! A completion writes either the object's row or, with versioning, a version that its attempt log records. Each is one
 //! row with a ballot here; claims C10 and V6 check the inquiries on them. A request can stall between any two steps.
 //!
-//! A completion first *claims* the upload, by recording itself in the upload's row. An *inquiry* examines one row that
-//! the completion can write. It either finds the object, or *fences* the completion by raising the row's ballot above
-//! the completion's deadline. The object is then *dead* in that row. `Completion::asked` is a digest of the parts.
+//! A completion first *claims* the upload, by recording itself in the upload's row. An inquiry examines one row that
+//! the completion can write. It either finds the object, or fences the completion by raising the row's ballot above the
+//! completion's deadline. The object is then dead in that row. `Completion::asked` is a digest of the parts.
 //!
 //! | Letter | Actor |
 //! |---|---|

@@ -1,7 +1,7 @@
 //! The deletion of a bucket, while clients give it its first version or K2V item ([`trellis_spec::gate::Contents`]).
 //!
-//! A *gate* is a row that blocks writes to a partition during the deletion. A gate and the rows that it guards are
-//! atomic here; claims C12 and K6 check them on replicas. Items are in two partitions.
+//! A partition's gate and the rows that it guards are atomic here; claims C12 and K6 check them on replicas. Items are
+//! in two partitions.
 //!
 //! | Letter | Actor |
 //! |---|---|

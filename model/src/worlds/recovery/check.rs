@@ -1,6 +1,6 @@
 //! What must hold in every state, and what must be reachable.
 //!
-//! [`recovery`](crate::worlds::recovery) defines *force*, *shard*, *map*, *fence* and *gate*.
+//! [`recovery`](crate::worlds::recovery) defines *force* and *map*.
 
 use trellis_spec::row::BucketState;
 use trellis_spec::shard::ShardMap;

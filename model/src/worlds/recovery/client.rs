@@ -1,6 +1,6 @@
 //! The operations of clients and of the block collector. A step that returns `None` waits.
 //!
-//! [`recovery`](crate::worlds::recovery) defines *shard*, *map* and *gate*.
+//! [`recovery`](crate::worlds::recovery) defines *map*.
 
 use trellis_spec::gate::{Deletion, DeletionDecision, DeletionStep, Emptiness, Gate, GateOutcome, SwapOutcome};
 use trellis_spec::recovery::{Recovery, must_check_null_lock, must_search_versions};

@@ -1,7 +1,7 @@
 //! The participants and steps of the world, for transcripts and diagrams.
 //!
 //! Partitions are atomic here, so a step is drawn as one request to each partition that it changes.
-//! [`recovery`](crate::worlds::recovery) defines *shard*, *map*, *fence* and *gate*.
+//! [`recovery`](crate::worlds::recovery) defines *map*.
 
 use trellis_spec::row::RowKey;
 use trellis_spec::shard::{KeySpan, ShardId};

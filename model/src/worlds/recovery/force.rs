@@ -1,6 +1,6 @@
 //! The loss of nodes, and the forced layout that follows.
 //!
-//! [`recovery`](crate::worlds::recovery) defines *shard*, *map*, *fence*, *gate*, *header* and *mover*.
+//! [`recovery`](crate::worlds::recovery) defines *map*, *header* and *mover*.
 //!
 //! An *owner* is a shard that served the object key.
 

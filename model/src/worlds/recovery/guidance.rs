@@ -1,6 +1,6 @@
 //! The agents and the situations of the [recovery world](super), for [guided walks](crate::search::guided).
 //!
-//! [`recovery`](crate::worlds::recovery) defines *force*, *shard*, *map*, *fence*, *gate* and *mover*.
+//! [`recovery`](crate::worlds::recovery) defines *force*, *map* and *mover*.
 
 use std::mem::discriminant;
 

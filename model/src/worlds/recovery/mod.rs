@@ -6,8 +6,7 @@
 //! sizes of C13 allow. The world follows one object key, which can be on either side of every boundary, and one K2V
 //! item. The shard map, the fences, the gates and the reconciliation are those of `spec`.
 //!
-//! A bucket's index is divided into *shards*, which its *map* lists. Each shard stores a *fence* (its range and a
-//! version of the map) and a *gate* (whether the bucket is versioned or being deleted), and a request's *header*
+//! A bucket's *map* lists the shards of its index. Each shard stores a fence and a gate, and a request's *header*
 //! carries both. The *mover* transfers a range between shards, after which the source's rows have *departed*. See
 //! `docs/design/sharding.md` and `docs/design/forced-layouts.md`.
 //!

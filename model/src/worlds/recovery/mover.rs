@@ -1,6 +1,6 @@
 //! The background work of the first node: moving ranges, removing departed rows, and purging tombstones.
 //!
-//! [`recovery`](crate::worlds::recovery) defines *shard*, *map*, *fence*, *header*, *mover* and *departed*.
+//! [`recovery`](crate::worlds::recovery) defines *map*, *header*, *mover* and *departed*.
 
 use std::sync::Arc;
 

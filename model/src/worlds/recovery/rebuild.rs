@@ -2,7 +2,7 @@
 //!
 //! A rebuild *freezes* each shard by raising its fence, and then merges their rows into the shards of a new map.
 //!
-//! [`recovery`](crate::worlds::recovery) defines *shard*, *map*, *fence* and *header*.
+//! [`recovery`](crate::worlds::recovery) defines *map* and *header*.
 
 use std::sync::Arc;
 

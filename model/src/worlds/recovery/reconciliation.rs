@@ -1,7 +1,7 @@
 //! The reconciliation that each node runs after a forced layout: it surveys the shards, repairs the bucket's row, and
 //! restores the fences.
 //!
-//! [`recovery`](crate::worlds::recovery) defines *shard*, *map*, *fence*, *gate* and *header*.
+//! [`recovery`](crate::worlds::recovery) defines *map* and *header*.
 
 use std::sync::Arc;
 

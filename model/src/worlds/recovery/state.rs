@@ -1,6 +1,6 @@
 //! The partitions and nodes of the world, and the routing of requests.
 //!
-//! [`recovery`](crate::worlds::recovery) defines *shard*, *map*, *fence*, *gate*, *header* and *mover*.
+//! [`recovery`](crate::worlds::recovery) defines *map*, *header* and *mover*.
 
 use std::sync::Arc;
 

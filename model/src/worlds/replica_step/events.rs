@@ -28,7 +28,7 @@ const ENABLED: GateState = GateState {
 /// Something that happens to the replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// A versioned request, with the bucket's versioning state (*gate*) as its sender knows it.
+    /// A versioned request, with the bucket's gate as its sender knows it.
     Key(GateState, version::Request<RowValue>),
     /// A request for a single row.
     Row(RowId, Request<Value>),

@@ -1,6 +1,6 @@
 //! The options of a row world.
 //!
-//! [`rows`](crate::worlds::rows) defines *stamp*, *sync*, *pull* and *view*.
+//! [`rows`](crate::worlds::rows) defines *pull*.
 
 /// The order of the coordinators' clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

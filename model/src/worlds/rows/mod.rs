@@ -8,12 +8,8 @@
 //! | Column | The state of one replica, together with the messages between it and the coordinators. |
 //! | Slot | The state of one operation's current request at one replica. |
 //! | Late request | A request of a finished round, which can still arrive. |
-//! | Stamp | A unique, totally ordered version number, which also serves as a Paxos ballot. |
-//! | View | The oldest active layout (`lo`) and the newest known one (`hi`). Every request carries one. |
 //! | Seat | A replica's [`LayoutState`]: its view, and its progress in the partition. |
-//! | Sync | The process in which a replica of a new layout (a *new owner*) *pulls* the rows of the partition. |
-//! | Floor | A replica's purge watermark, above which it has purged no tombstone. |
-//! | Gate | A row that makes replicas reject writes while the bucket is being deleted. |
+//! | New owner | A replica of a new layout, which *pulls* the rows of the partition during its sync. |
 //!
 //! Four reductions keep the state spaces small:
 //!

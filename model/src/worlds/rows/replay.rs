@@ -4,7 +4,7 @@
 //! position in the model's state. A [`ReplayPlan`] instead gives, for each step, the node's name, the operation, the
 //! request, the reply, and the outcomes that clients receive.
 //!
-//! [`rows`](crate::worlds::rows) defines *column*, *view*, *seat* and *sync*.
+//! [`rows`](crate::worlds::rows) defines *column* and *seat*.
 
 use std::collections::BTreeMap;
 

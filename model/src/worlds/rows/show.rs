@@ -1,6 +1,6 @@
 //! Describes the states and steps of a row world as text.
 //!
-//! [`rows`](crate::worlds::rows) defines *column*, *slot*, *seat*, *view*, *floor* and *late request*.
+//! [`rows`](crate::worlds::rows) defines *column*, *slot*, *seat* and *late request*.
 
 use std::fmt;
 

@@ -1,6 +1,6 @@
 //! The state of a row world.
 //!
-//! [`rows`](crate::worlds::rows) defines *column*, *slot*, *view*, *seat*, *floor* and *sync*.
+//! [`rows`](crate::worlds::rows) defines *column*, *slot* and *seat*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};

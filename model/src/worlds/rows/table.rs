@@ -1,6 +1,6 @@
 //! A state as a table, with one line per node and one column per row, followed by the messages and operations.
 //!
-//! [`rows`](crate::worlds::rows) defines *view*, *seat*, *floor* and *late request*.
+//! [`rows`](crate::worlds::rows) defines *seat* and *late request*.
 
 use trellis_spec::stamp::Stamp;
 

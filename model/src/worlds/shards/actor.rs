@@ -1,6 +1,6 @@
 //! What all actors share: a cached map and views, routing, and rounds of requests.
 //!
-//! [`shards`](crate::worlds::shards) defines *actor*, *map*, *header*, *view* and *joint*.
+//! [`shards`](crate::worlds::shards) defines *actor*, *map*, *header* and *joint*.
 
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 //! A state is checked against every read that could follow it: under any map that a quorum does not reject, and with
 //! any quorum. Scripts therefore need no final read.
 //!
-//! [`shards`](crate::worlds::shards) defines *map*, *gate*, *view* and *joint*.
+//! [`shards`](crate::worlds::shards) defines *map* and *joint*.
 
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Accepted, WriteMode};

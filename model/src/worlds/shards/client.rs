@@ -1,6 +1,6 @@
 //! The operations of clients and of the block collector, and their history.
 //!
-//! [`shards`](crate::worlds::shards) defines *actor*, *map* and *gate*.
+//! [`shards`](crate::worlds::shards) defines *actor* and *map*.
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
 //! The participants and messages of the world, for transcripts and diagrams.
 //!
-//! The shards are X, Y and Z, and `X1` is node 1 of X. [`shards`](crate::worlds::shards) defines *actor*, *map*,
-//! *fence*, *gate* and *floor*.
+//! The shards are X, Y and Z, and `X1` is node 1 of X. [`shards`](crate::worlds::shards) defines *actor* and *map*.
 
 use stateright::Model;
 

@@ -1,6 +1,6 @@
 //! Listings, which continue from shard to shard, and the deletion of the bucket.
 //!
-//! [`shards`](crate::worlds::shards) defines *shard*, *map* and *gate*.
+//! [`shards`](crate::worlds::shards) defines *map*.
 //!
 //! A *suspect* is a row on which no quorum agrees, so it is read again.
 

@@ -1,10 +1,9 @@
 //! Two keys whose range moves between shards, with the rules of [`trellis_spec::shard`] and the protocols that run on
 //! them.
 //!
-//! The bucket's *map* lists its shards. Each replica stores a *fence* (its shard's range and a version of the map), a
-//! *gate* (whether the bucket is versioned or being deleted) and a *floor* (its purge watermark), and a request's
-//! *header* carries all three. A *mover* transfers a range in *stages*; in the *joint* stage, a request needs quorums
-//! in both shards. A *view* is the range of active layouts. See `docs/design/sharding.md`.
+//! The bucket's *map* lists its shards. Each replica stores a fence, a gate and a purge watermark (`floor`), and a
+//! request's *header* carries all three. A *mover* transfers a range in *stages*; in the *joint* stage, a request needs
+//! quorums in both shards. See `docs/design/sharding.md`.
 //!
 //! Clients, movers, repairs and purges are *actors*, which send one round of requests at a time. As in
 //! [`versions`](super::versions), a replica serves a request and the actor receives the response in one step. The

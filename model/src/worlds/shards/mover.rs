@@ -1,7 +1,7 @@
 //! The node that drives one stage of a *move*, which transfers a key range to another shard. It stops when a replica
 //! rejects its map.
 //!
-//! [`shards`](crate::worlds::shards) defines *map*, *stage*, *fence*, *floor* and *view*.
+//! [`shards`](crate::worlds::shards) defines *map* and *stage*.
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 //!
 //! The *prelude* is the part of the script before `:`, and the *opening* is [`Setup::opening`](super::Setup::opening).
 //!
-//! [`shards`](crate::worlds::shards) defines *actor*, *map*, *gate*, *floor* and *ledger*.
+//! [`shards`](crate::worlds::shards) defines *actor*, *map* and *ledger*.
 
 use std::sync::Arc;
 

@@ -1,8 +1,6 @@
 //! The purge of one tombstone, under the fence and the view of the replica that started it.
 //!
 //! Every replica first reports the tombstone's ballot, and then purges it.
-//!
-//! [`shards`](crate::worlds::shards) defines *fence* and *view*.
 
 use trellis_spec::shard::{Fence, Header};
 use trellis_spec::stamp::Stamp;

@@ -4,7 +4,7 @@
 //! A node stores the rows of a page in any order, so the fence and the gate are stored after the object row of their
 //! page. A sync whose view is rejected stops, and can start again.
 //!
-//! [`shards`](crate::worlds::shards) defines *map*, *fence*, *gate*, *floor*, *header* and *view*.
+//! [`shards`](crate::worlds::shards) defines *map* and *header*.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! One replica of a shard, and the messages that it serves.
 //!
-//! [`shards`](crate::worlds::shards) defines *map*, *fence*, *gate*, *floor*, *header*, *view* and *ledger*.
+//! [`shards`](crate::worlds::shards) defines *map*, *header* and *ledger*.
 
 use std::sync::Arc;
 

@@ -1,6 +1,4 @@
 //! A replica's fence, gate and object rows as the rows of one partition, which is how a sync pulls and copies them.
-//!
-//! [`shards`](crate::worlds::shards) defines *fence*, *gate* and *floor*.
 
 use std::ops::Range;
 

@@ -1,6 +1,6 @@
 //! The state of the world, and its transitions.
 //!
-//! [`shards`](crate::worlds::shards) defines *actor*, *map*, *fence*, *gate*, *floor*, *view* and *ledger*.
+//! [`shards`](crate::worlds::shards) defines *actor*, *map* and *ledger*.
 
 use std::sync::Arc;
 

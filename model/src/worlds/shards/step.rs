@@ -1,6 +1,6 @@
 //! Runs the [replica's step](trellis_spec::replica) on a replica of a shard.
 //!
-//! [`shards`](crate::worlds::shards) defines *fence*, *gate*, *floor*, *header* and *view*.
+//! [`shards`](crate::worlds::shards) defines *header*.
 
 use std::borrow::Cow;
 

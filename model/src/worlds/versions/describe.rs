@@ -1,6 +1,6 @@
 //! The participants and messages of the world, for transcripts and diagrams.
 //!
-//! [`versions`](crate::worlds::versions) defines *current row*, *stamp*, *gate* and *floor*.
+//! [`versions`](crate::worlds::versions) defines *current row*.
 
 use trellis_spec::register::{self, Accepted, Cell, Reply};
 use trellis_spec::stamp::Stamp;

@@ -3,8 +3,6 @@
 //! A replica that has served a request under both layouts rejects those under only the first. The new owner *opens* before
 //! its first request: it makes a majority of the first layout do the same, and adopts their gate. Claim V7 depends on these
 //! rules. If the bucket is already versioned, they are omitted, which only allows more behaviours.
-//!
-//! [`versions`](crate::worlds::versions) defines *gate* and *view*.
 
 use std::sync::Arc;
 

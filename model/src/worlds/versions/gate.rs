@@ -1,8 +1,8 @@
 //! Enabling versioning: the gate of each replica, and coordinators that still treat the bucket as unversioned.
 //!
-//! A *gate* records the versioning state on a replica, which *adopts* a newer one from any request. The bucket is first
-//! unversioned, then suspended, and then enabled. Nothing waits for a cache to expire, and no gate is written except by
-//! adoption, so a coordinator can work from any of these states at any time.
+//! A replica *adopts* a newer gate from any request. The bucket is first unversioned, then suspended, and then enabled.
+//! Nothing waits for a cache to expire, and no gate is written except by adoption, so a coordinator can work from any
+//! of these states at any time.
 
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::machine::Machine;

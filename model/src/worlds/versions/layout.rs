@@ -3,8 +3,6 @@
 //! Claims C6 and C7 check the transition itself, so its steps are atomic here: all coordinators and replicas adopt a
 //! view at once, and D copies or *settles* (runs a Paxos round on) a row in one step. Operations run between these
 //! steps.
-//!
-//! [`versions`](crate::worlds::versions) defines *view* and *floor*.
 
 use std::sync::Arc;
 

@@ -1,9 +1,7 @@
 //! One versioned key on three replicas, with the replicas and coordinators of [`trellis_spec::version`].
 //!
 //! Each version has a *version row*, and the *current row* holds a copy of the newest one. A *legacy* object is one
-//! from before versioning. A replica's *gate* records whether the bucket is versioned, and its *floor* is its purge
-//! watermark. A *stamp* orders versions and ballots, and a *view* is the range of active layouts. See
-//! `docs/design/versioning.md`.
+//! from before versioning. See `docs/design/versioning.md`.
 //!
 //! A request can be lost, delayed beyond the end of its operation, or served with its response lost and then served
 //! again. A replica serves a request and the coordinator receives the response in one step: a response that arrives

@@ -1,6 +1,6 @@
 //! One replica of the key.
 //!
-//! [`versions`](crate::worlds::versions) defines *version row*, *current row*, *gate*, *floor* and *legacy*.
+//! [`versions`](crate::worlds::versions) defines *version row*, *current row* and *legacy*.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! The state of the world, and its transitions.
 //!
-//! [`versions`](crate::worlds::versions) defines *current row*, *stamp*, *gate*, *floor* and *view*.
+//! [`versions`](crate::worlds::versions) defines *current row*.
 
 use std::sync::Arc;
 

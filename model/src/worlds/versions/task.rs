@@ -1,6 +1,6 @@
 //! The state machines that coordinators run, behind the interface of an [`Operation`].
 //!
-//! [`versions`](crate::worlds::versions) defines *version row* and *gate*.
+//! [`versions`](crate::worlds::versions) defines *version row*.
 
 use trellis_spec::gate::Gate;
 use trellis_spec::machine::Machine;

@@ -8,8 +8,6 @@
 //! |---|---|
 //! | `I` | Read the index, with one partition key per page. |
 //! | `X` | Check that the bucket is empty. Each gate closes at any time, even after the check has started. |
-//!
-//! A *gate* is a row that makes a replica reject writes during the deletion.
 
 mod describe;
 

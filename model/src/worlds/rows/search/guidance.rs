@@ -1,6 +1,6 @@
 //! The agents and the situations of a row world, for [guided walks](crate::search::guided).
 //!
-//! [`rows`](crate::worlds::rows) defines *column*, *view*, *sync* and *gate*.
+//! [`rows`](crate::worlds::rows) defines *column*.
 
 use std::mem::discriminant;
 

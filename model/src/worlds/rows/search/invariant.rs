@@ -3,7 +3,7 @@
 //! A short history may not reveal a missing replica, because no read may happen to reach it. These invariants therefore
 //! inspect the rows directly.
 //!
-//! [`rows`](crate::worlds::rows) defines *column*, *seat*, *sync*, *floor* and *gate*.
+//! [`rows`](crate::worlds::rows) defines *column* and *seat*.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! The actions of a row world, and their effects on messages and coordinators.
 //!
-//! [`rows`](crate::worlds::rows) defines *column*, *slot*, *late request*, *view*, *seat*, *sync* and *floor*.
+//! [`rows`](crate::worlds::rows) defines *column*, *slot*, *late request* and *seat*.
 
 use std::sync::Arc;
 

@@ -1,6 +1,4 @@
 //! Clients: starting operations, recording their outcomes, and checking the history.
-//!
-//! [`rows`](crate::worlds::rows) defines *stamp*, *view*, *sync* and *gate*.
 
 use trellis_spec::layout::View;
 use trellis_spec::stamp::Stamp;

@@ -1,6 +1,6 @@
 //! The actions that are enabled in a state of a row world.
 //!
-//! [`rows`](crate::worlds::rows) defines *column*, *slot*, *late request*, *view*, *seat* and *sync*.
+//! [`rows`](crate::worlds::rows) defines *column*, *slot*, *late request* and *seat*.
 
 use std::sync::Arc;
 

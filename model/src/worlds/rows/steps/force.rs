@@ -5,7 +5,7 @@
 //! unknown: each may have taken effect, but not after an operation that started after its response. The newest value on
 //! any survivor must be kept.
 //!
-//! [`rows`](crate::worlds::rows) defines *column*, *view* and *sync*.
+//! [`rows`](crate::worlds::rows) defines *column*.
 
 use std::sync::Arc;
 

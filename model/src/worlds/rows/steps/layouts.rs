@@ -1,12 +1,11 @@
-//! Layout changes: the knowledge of nodes, *epoch fencing* (the rejection of requests under an older view), and the
-//! ghost state of the invariants.
+//! Layout changes: the knowledge of nodes, epoch fencing, and the ghost state of the invariants.
 //!
 //! The content of a layout travels with any request that refers to it: a replica that needs the layout receives it and
 //! serves the request in one step. Learning a layout without a request is also a step. Announcements of syncs are
 //! durable and stay true, so a node reads them directly from the announcing node. Receiving one late is equivalent to
 //! acting on it late.
 //!
-//! [`rows`](crate::worlds::rows) defines *column*, *view*, *seat*, *sync* and *floor*.
+//! [`rows`](crate::worlds::rows) defines *column* and *seat*.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

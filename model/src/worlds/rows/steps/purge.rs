@@ -6,7 +6,7 @@
 //! reply arrived. With a single layout, reporting is not an action: a replica counts as having reported every tombstone
 //! that it has ever held, which covers every delay between a report and the purge.
 //!
-//! [`rows`](crate::worlds::rows) defines *column*, *view*, *seat*, *sync* and *floor*.
+//! [`rows`](crate::worlds::rows) defines *column* and *seat*.
 
 use std::collections::BTreeMap;
 

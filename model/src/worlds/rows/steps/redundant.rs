@@ -2,7 +2,7 @@
 //!
 //! This reduction is part of the search in [strides](super::stride).
 //!
-//! [`rows`](crate::worlds::rows) defines *column*, *slot* and *gate*.
+//! [`rows`](crate::worlds::rows) defines *column* and *slot*.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Replicas, which serve requests with the [step](trellis_spec::replica) of `spec`, and the normalisation of states.
 //!
-//! [`rows`](crate::worlds::rows) defines *column*, *view*, *seat*, *floor*, *gate* and *sync*.
+//! [`rows`](crate::worlds::rows) defines *column* and *seat*.
 
 use std::sync::Arc;
 

@@ -17,7 +17,7 @@
 //! discarded ([`World::discard_redundant_replies`]). `model/tests/model/strides.rs` compares this search with a search
 //! in single steps, to check that it misses nothing.
 //!
-//! [`rows`](crate::worlds::rows) defines *column*, *view*, *seat* and *sync*.
+//! [`rows`](crate::worlds::rows) defines *column* and *seat*.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};

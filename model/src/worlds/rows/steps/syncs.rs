@@ -1,7 +1,7 @@
 //! The syncs of new owners. A sync is a coordinator that runs on the syncing node. It restarts when that node's view
 //! changes, and is lost when the node crashes.
 //!
-//! [`rows`](crate::worlds::rows) defines *sync*, *new owner*, *column*, *view* and *seat*.
+//! [`rows`](crate::worlds::rows) defines *new owner*, *column* and *seat*.
 
 use trellis_spec::layout::{GatedRow, Health, View};
 use trellis_spec::register::{Accepted, Audience, Content};

@@ -3,7 +3,7 @@
 //! A digest is divided into *leaves*. A finished comparison *renews* the replica's ledger, which records that the
 //! replica was up to date when the comparison started.
 //!
-//! [`shards`](crate::worlds::shards) defines *fence*, *gate* and *ledger*.
+//! [`shards`](crate::worlds::shards) defines *ledger*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

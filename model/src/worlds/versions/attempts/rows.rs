@@ -1,6 +1,6 @@
 //! The rows of the [attempts world](super), and operations that run on them in one step.
 //!
-//! [`versions`](crate::worlds::versions) defines *version row*, *current row*, *gate* and *stamp*.
+//! [`versions`](crate::worlds::versions) defines *version row* and *current row*.
 
 use trellis_spec::block::{Finding, Inquiry, RefersToBlocks};
 use trellis_spec::gate::{Gate, GateState};
