@@ -116,8 +116,7 @@ async fn compare_once(coordinator: &Coordinator, place: &Place, scope: DigestSco
     })
 }
 
-/// The newest fence of each shard on a quorum of the partition; `None` if too few replicas respond. A *fence* is the
-/// row that records a shard's key range and the version of its shard map.
+/// The newest fence of each shard on a quorum of the partition; `None` if too few replicas respond.
 pub(crate) async fn newest_fences(coordinator: &Coordinator, place: &Place) -> Option<Fences> {
     let scan = Call::Scan {
         from: b"f".to_vec(),

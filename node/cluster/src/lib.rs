@@ -7,7 +7,7 @@
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
 //!
-//! `docs/concepts/glossary.md` defines the terms of this crate, such as *view*, *stamp* and *gate*.
+//! `docs/concepts/glossary.md` defines the terms of this crate, such as view, stamp and gate.
 
 pub mod anti_entropy;
 pub mod bandwidth;

@@ -8,7 +8,7 @@
 //! restores them. Other lost rows are dropped, because no request can replace them.
 //!
 //! A *salvage* copies what is still readable into a new store, while the node is stopped. A row's *head* is the row
-//! without its inline body. `docs/concepts/glossary.md` defines gates, fences and references.
+//! without its inline body.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,10 +5,8 @@
 //! deleted bucket is replaced by a tombstone. Rows that cannot be repaired stay listed, and are reported until they
 //! are overwritten or deleted.
 //!
-//! To *settle* a row is to have a quorum accept its newest value again under a new ballot. A replica's *ceiling* is a
-//! durable upper bound on the ballots that it has promised or accepted in a partition. A *place* is a partition with
-//! its replicas in the active layouts. A partition's *epoch* is the layout in which this node last became its replica.
-//! A *fence* is the row that records a shard's key range (`docs/design/sharding.md`).
+//! A *place* is a partition with its replicas in the active layouts. A partition's *epoch* is the layout in which this
+//! node last became its replica.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -3,9 +3,7 @@
 //! Their ballots are those of the bucket's state, so they cannot be settled. Another replica's copy can be older than
 //! the lost one, but the bucket's row, read after the corruption was found, cannot.
 //!
-//! A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has versioning. A
-//! *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`). A
-//! *place* is a partition with its replicas in the active layouts.
+//! A *place* is a partition with its replicas in the active layouts.
 
 use std::time::Duration;
 

@@ -2,8 +2,7 @@
 //!
 //! It compares [fingerprints](crate::replica::changes) by the same rule as the roots of digest trees, so its result
 //! counts like that of a full comparison, also for local reads. Partitions in which any replica differs are left to a
-//! full comparison. A *view* is the range of layout versions that are active for a partition, and a *place* is a
-//! partition with its replicas under one view.
+//! full comparison. A *place* is a partition with its replicas under one view.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,9 +4,7 @@
 //! until it is done. It supplies what a pure state machine cannot: deadlines, backoff, fresh stamps and the choice of
 //! the nearest replica. A quorum counts only replies that were given under one view.
 //!
-//! A *view* is the range of layout versions that are active for a partition, and a *place* is a partition with its
-//! replicas under one view. A *stamp* is a unique version number that is derived from a clock, and also serves as a
-//! Paxos ballot.
+//! A *place* is a partition with its replicas under one view.
 
 pub mod background;
 pub mod blocks;

@@ -1,8 +1,7 @@
 //! Holds back deletions and writes until this node has [reconciled](trellis_spec::recovery) the buckets after a forced
 //! layout.
 //!
-//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`). A
-//! *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
+//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`).
 
 use std::time::Duration;
 

@@ -10,9 +10,7 @@
 //! the deletion or because it executed a purge request that others did not receive. A row that has only an old promise,
 //! or a tombstone below one, is settled, which creates a new tombstone.
 //!
-//! To *settle* a row is to have a quorum accept its newest value again under a new ballot. A *fence* is the row that
-//! records a shard's key range and the version of its shard map (`docs/design/sharding.md`). A *place* is a partition
-//! with its replicas in the active layouts.
+//! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

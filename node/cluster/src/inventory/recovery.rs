@@ -10,7 +10,7 @@ use trellis_locks::{Mutex, MutexGuard};
 /// A stage of the reconciliation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecoveryStage {
-    /// Reading the rows in which shards record their key ranges (*fences*) and the state of their bucket (*gates*).
+    /// Reading the fences and gates of shards.
     Survey,
     /// Reconciling the rows of buckets.
     Buckets,

@@ -4,7 +4,7 @@
 //! newest change is on disk. A crash therefore cannot undo a view under which the node has replied, as fencing
 //! requires.
 //!
-//! `docs/design/layouts.md` defines *view* and *announcement*, and `docs/design/forced-layouts.md` *decree*.
+//! `docs/design/layouts.md` defines *announcement*, and `docs/design/forced-layouts.md` defines *decree*.
 
 pub(crate) mod corrupt;
 pub(crate) mod dates;

@@ -1,7 +1,4 @@
 //! Requests that store and fetch blocks.
-//!
-//! A *reference* is the record, stored with a block, that an object version uses the block. A *view* is the range of
-//! layout versions that are active for a partition.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;

@@ -2,8 +2,6 @@
 //!
 //! A *fingerprint* combines the replies that a replica would give in a comparison of one partition of rows: the root of
 //! its digest tree, and the version vector of its K2V items. One request covers all partitions that two nodes share.
-//!
-//! A *view* is the range of layout versions that are active for a partition.
 
 use std::sync::atomic::Ordering;
 

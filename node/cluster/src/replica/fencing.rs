@@ -1,12 +1,10 @@
 //! Epoch fencing of a replica's rows and blocks (`docs/design/layouts.md`).
 //!
-//! A *view* is the range of layout versions that are active for a partition. The view of each request is compared with
-//! the replica's, and the side that is behind catches up. A node that has just entered a partition serves no rows until
-//! it has copied its purge watermark, its gates, which block writes to buckets that are being deleted, and its fences,
-//! which record the key ranges of shards.
+//! The [view](trellis_spec::layout::View) of each request is compared with the replica's, and the side that is behind
+//! catches up. A node that has just entered a partition serves no rows until it has copied its purge watermark, its
+//! gates and its fences.
 //!
-//! A partition's *epoch* is the layout in which this node last became its replica. A *fence* is the row that records a
-//! shard's key range and the version of its shard map (`docs/design/sharding.md`).
+//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_spec::layout::{Admitted, LayoutMark, LayoutVersion, Partition, Refusal, View, is_open};

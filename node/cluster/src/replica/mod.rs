@@ -4,9 +4,7 @@
 //! makes rows visible before they are on disk, and a reply about such a row would promise something that a crash can
 //! undo.
 //!
-//! A partition's *epoch* is the layout in which this node last became its replica. A *stamp* is a unique version number
-//! that is derived from a clock, and also serves as a Paxos ballot. A *gate* is the row that rejects writes while a
-//! bucket is being deleted, and records whether it has versioning.
+//! A partition's *epoch* is the layout in which this node last became its replica.
 
 mod background;
 pub mod blocks;

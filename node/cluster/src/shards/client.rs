@@ -1,9 +1,7 @@
 //! Sends the requests that plan and drive the move of a key range to the replicas of a shard.
 //!
-//! A *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
-//! A *cut* is a key at which a shard can be split, and a row has *departed* once its range has moved. A *view* is the
-//! range of layout versions that are active for a partition, and a *place* is a partition with its replicas under one
-//! view.
+//! A *cut* is a key at which a shard can be split, and a row has *departed* once its range has moved. A *place* is a
+//! partition with its replicas under one view.
 
 use std::time::Duration;
 
@@ -63,7 +61,7 @@ impl<'a> ShardClient<'a> {
         ShardClient { fences, ..self }
     }
 
-    /// The same client, whose requests carry the purge watermark and the bucket state (*gate*) of another map.
+    /// The same client, whose requests carry the purge watermark and the gate of another map.
     pub(super) fn with_map(self, map: &'a ShardMap) -> Self {
         ShardClient { map, ..self }
     }

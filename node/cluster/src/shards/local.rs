@@ -1,7 +1,6 @@
 //! The shards that this node stores: removal of their departed rows, and the buckets for which the node plans moves.
 //!
-//! A row has *departed* once its key range has moved to another shard. A *fence* is the row that records a shard's key
-//! range and the version of its shard map (`docs/design/sharding.md`). A partition's *epoch* is the layout in which
+//! A row has *departed* once its key range has moved to another shard. A partition's *epoch* is the layout in which
 //! this node last became its replica.
 
 use std::collections::BTreeSet;

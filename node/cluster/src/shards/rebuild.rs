@@ -1,7 +1,6 @@
 //! Drives the [rebuild](ShardMap::rebuilt) of a shard map that a forced layout has rolled back.
 //!
-//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`). A
-//! *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
+//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`).
 //! Shards are *frozen* during the rebuild: their fences reject all clients.
 
 use trellis_env::boxed;

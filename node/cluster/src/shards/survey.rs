@@ -1,8 +1,6 @@
 //! Reads the fences and gates that have survived a forced layout, from all partitions.
 //!
-//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`). A
-//! *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`). A
-//! *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has versioning.
+//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`).
 //!
 //! A *place* is a partition with its replicas in the active layouts.
 

@@ -1,4 +1,6 @@
 //! Unit tests. They are outside the library, so that the library is compiled only once.
+//!
+//! `docs/concepts/glossary.md` defines the terms of these tests, such as view, gate and fence.
 
 #![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
 

@@ -1,7 +1,6 @@
 //! The replica's step on the row store, which loads only some rows of a key.
 //!
-//! In a versioned bucket, each key has one row per version, and a *current row* with a copy of the newest one. A *gate*
-//! is the row that records whether a bucket has versioning, and a *fence* the row that records a shard's key range.
+//! In a versioned bucket, each key has one row per version, and a *current row* with a copy of the newest one.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! Fetches blocks for clients.
 //!
-//! A *view* is the range of layout versions that are active for a partition, and a *place* is a partition with its
-//! replicas under one view.
+//! A *place* is a partition with its replicas under one view.
 
 use std::ops::Range;
 use std::sync::Arc;

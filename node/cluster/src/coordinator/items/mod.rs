@@ -1,8 +1,6 @@
 //! Quorum operations on K2V items.
 //!
-//! Each write has a unique name, its *dot*, and a causality *token* lists the dots of the values that a read returned
-//! (`docs/design/k2v.md`). A *gate* is the row that rejects writes while a bucket is being deleted, and records whether
-//! it has versioning. A *place* is a partition with its replicas in the active layouts.
+//! `docs/design/k2v.md` describes the protocol. A *place* is a partition with its replicas in the active layouts.
 
 mod dots;
 mod driver;

@@ -4,8 +4,7 @@
 //! [`Stored`] proof, without which no row can refer to the block. `delivery` sends one block, `chain` chooses the
 //! replica that passes it on, and `pacing` limits the blocks that wait for a slow link.
 //!
-//! A *reference* is the record, stored with a block, that an object version uses the block. A *view* is the range of
-//! layout versions that are active for a partition, and a *place* is a partition with its replicas under one view.
+//! A *place* is a partition with its replicas under one view.
 
 mod chain;
 mod delivery;

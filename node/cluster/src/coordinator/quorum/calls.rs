@@ -4,8 +4,7 @@
 //! retries, for at most the request deadline. If the peer is ahead, it rejects the request, and this node catches up
 //! before it returns the rejection.
 //!
-//! A *view* is the range of layout versions that are active for a partition. A *lane* is one of the two connections to
-//! a peer: control for small messages, and bulk for data.
+//! A *lane* is one of the two connections to a peer: control for small messages, and bulk for data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

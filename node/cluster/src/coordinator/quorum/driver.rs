@@ -4,9 +4,7 @@
 //! The drivers of rows, versioned keys and K2V items translate between their state machines and a [`Quorum`].
 //!
 //! An *attempt* is one run of a protocol's state machine from `trellis-spec`. A *straggler* is a replica that replies
-//! later than the others. A *view* is the range of layout versions that are active for a partition, and a *place* is a
-//! partition with its replicas under one view. A *gate* is the row that rejects writes while a bucket is being deleted,
-//! and records whether it has versioning.
+//! later than the others. A *place* is a partition with its replicas under one view.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};

@@ -2,8 +2,7 @@
 //! replicas that missed a write.
 //!
 //! An *attempt* is one run of a protocol's state machine from `trellis-spec`. A *proposal* is a round that carries a
-//! value. A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has
-//! versioning.
+//! value.
 
 use std::collections::{BTreeMap, BTreeSet};
 

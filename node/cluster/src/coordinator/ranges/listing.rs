@@ -1,9 +1,7 @@
 //! Range reads over the rows of one placement, such as the objects of a bucket.
 //!
 //! A *suspect* is a row on which the replicas' pages differ, so that it must be read from a quorum
-//! (`docs/design/listing.md`). A *view* is the range of layout versions that are active for a partition, and a *place*
-//! is a partition with its replicas under one view. A *gate* is the row that rejects writes while a bucket is being
-//! deleted, and records whether it has versioning.
+//! (`docs/design/listing.md`). A *place* is a partition with its replicas under one view.
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;

@@ -1,7 +1,6 @@
 //! The rounds of a [search](trellis_spec::search).
 //!
-//! A *place* is a partition with its replicas in the active layouts. A *gate* is the row that rejects writes while a
-//! bucket is being deleted, and records whether it has versioning.
+//! A *place* is a partition with its replicas in the active layouts.
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;

@@ -4,8 +4,7 @@
 //! (`docs/design/listing.md`). In a versioned bucket, each key has one row per version, and a *current row* that points
 //! to the newest one (`docs/design/versioning.md`).
 //!
-//! A *place* is a partition with its replicas in the active layouts. A *gate* is the row that rejects writes while a
-//! bucket is being deleted, and records whether it has versioning.
+//! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,7 @@
 //! The location of rows and blocks under the current layouts.
 //!
 //! A [`Placement`] determines the partition of a row or block. A [`Place`] is that partition with its replicas under
-//! one *view*, which is the range of layout versions that are active for it. A *gate* is the row that rejects writes
-//! while a bucket is being deleted, and records whether it has versioning.
+//! one [view](trellis_spec::layout::View).
 
 use std::sync::Arc;
 

@@ -1,8 +1,7 @@
 //! Conditional writes of rows. A write that loses to a competing one retries after a backoff
 //! ([`crate::coordinator::quorum::retry`]).
 //!
-//! They are single-row Paxos (`docs/design/register.md`). A *gate* is the row that rejects writes while a bucket is
-//! being deleted, and records whether it has versioning. A *place* is a partition with its replicas in the active
+//! They are single-row Paxos (`docs/design/register.md`). A *place* is a partition with its replicas in the active
 //! layouts.
 
 use std::ops::ControlFlow;

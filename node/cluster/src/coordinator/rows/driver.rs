@@ -1,8 +1,6 @@
 //! Runs a state machine of [`trellis_spec::register`] against the replicas of a row.
 //!
-//! One run of such a state machine is an *attempt*. A *view* is the range of layout versions that are active for a
-//! partition, and a *place* is a partition with its replicas under one view. A *stamp* is a unique version number that
-//! is derived from a clock, and also serves as a Paxos ballot.
+//! One run of such a state machine is an *attempt*. A *place* is a partition with its replicas under one view.
 
 use std::ops::ControlFlow;
 

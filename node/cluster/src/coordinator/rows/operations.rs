@@ -1,8 +1,6 @@
 //! Reads and unconditional writes of rows, as the object store calls them.
 //!
-//! A *stamp* is a unique version number that is derived from a clock, and also serves as a Paxos ballot. A *gate* is
-//! the row that rejects writes while a bucket is being deleted, and records whether it has versioning. A *place* is a
-//! partition with its replicas in the active layouts.
+//! A *place* is a partition with its replicas in the active layouts.
 
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
 //! Operations on the rows that background workers find in this node's replicas.
 //!
 //! The *stored key* of such a row can contain the ID of a shard, where the *logical key* that requests use has that of
-//! the bucket. A *fence* is the row that records a shard's key range and the version of its shard map
-//! (`docs/design/sharding.md`). To *settle* a row is to have a quorum accept its newest value again under a new ballot.
+//! the bucket.
 //!
 //! A *place* is a partition with its replicas in the active layouts.
 

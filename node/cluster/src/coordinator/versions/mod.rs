@@ -1,9 +1,7 @@
 //! Drives an [`Operation`] of the versioning protocol on one key.
 //!
 //! In a versioned bucket, each key has one row per version, and a *current row* that points to the newest one
-//! (`docs/design/versioning.md`). A *gate* is the row that rejects writes while a bucket is being deleted, and records
-//! whether it has versioning. A *stamp* is a unique version number that is derived from a clock, and also serves as a
-//! Paxos ballot.
+//! (`docs/design/versioning.md`).
 //!
 //! A *place* is a partition with its replicas in the active layouts.
 

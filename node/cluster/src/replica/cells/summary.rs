@@ -4,8 +4,7 @@
 //! needed, without copying the rest, and only the summary is sent between nodes.
 //!
 //! A row's *head* is the row without its inline body. A *cell* is a replica's state for one row: its promise and its
-//! accepted value. A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has
-//! versioning.
+//! accepted value.
 
 use std::fmt;
 

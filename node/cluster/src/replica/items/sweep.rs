@@ -1,8 +1,7 @@
 //! The replica's part in the garbage collection of K2V items.
 //!
-//! A *dot* is the unique name of a write (`docs/design/k2v.md`). An item keeps an *early dot* if it learned that a
-//! write was replaced before that write arrived. *Pruning* removes those that are no longer needed. A *gate* is the row
-//! that rejects writes while a bucket is being deleted, and records whether it has versioning.
+//! An item keeps an *early dot* if it learned that a write was replaced before that write arrived
+//! (`docs/design/k2v.md`). *Pruning* removes those that are no longer needed.
 
 use std::time::Duration;
 

@@ -4,12 +4,9 @@
 //! A purge holds the partition's lock like any change of rows, so no request sees the tombstone gone together with the
 //! old watermark. A reader that does not hold the lock reads the watermark last.
 //!
-//! A floor is the stamp above which a replica has purged no tombstone of a partition (`docs/design/tombstones.md`). A
-//! *view* is the range of layout versions that are active for a partition. A *sync* copies a partition to a node that
-//! owns it in a new layout (`docs/design/layouts.md`).
+//! `docs/design/tombstones.md` describes purging, and `docs/design/layouts.md` describes syncs.
 //!
-//! A partition's *epoch* is the layout in which this node last became its replica. A *stamp* is a unique version number
-//! that is derived from a clock, and also serves as a Paxos ballot.
+//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! The replica's side of [local reads](trellis_spec::local): requests for reports, and the ledger that they rest on.
 //!
-//! The *ledger* is a replica's record of the rows that it may serve without a quorum (`docs/design/local-reads.md`). A
-//! *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
+//! The *ledger* is a replica's record of the rows that it may serve without a quorum (`docs/design/local-reads.md`).
 //!
 //! A partition's *epoch* is the layout in which this node last became its replica.
 

@@ -1,6 +1,4 @@
 //! The replica's side of the protocols on rows: registers, listings, searches, local reads, purges and syncs.
-//!
-//! A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has versioning.
 
 pub(crate) mod corrupt;
 pub(crate) mod floors;

@@ -3,11 +3,9 @@
 //! Keys are not ordered by digest leaf, so the rows of a leaf are found by scanning. A request for some leaves examines
 //! many more rows than it returns, to avoid one message per row.
 //!
-//! A *leaf* is one hash range of a partition's digest tree (`docs/design/anti-entropy.md`). A *view* is the range of
-//! layout versions that are active for a partition. A row is *settled* if a quorum has accepted its value. A
-//! partition's *epoch* is the layout in which this node last became its replica. The *floor*, or purge watermark, is
-//! the stamp above which a replica has purged no tombstone (`docs/design/tombstones.md`). A *cell* is a replica's state
-//! for one row: its promise and its accepted value.
+//! A *leaf* is one hash range of a partition's digest tree (`docs/design/anti-entropy.md`). A row is *settled* if a
+//! quorum has accepted its value. A partition's *epoch* is the layout in which this node last became its replica. A
+//! *cell* is a replica's state for one row: its promise and its accepted value.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,7 +1,4 @@
 //! Serves pages of rows for listings, and records pages in the trace.
-//!
-//! A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has versioning. A
-//! *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
 
 use trellis_spec::layout::{Admitted, Partition};
 use trellis_spec::listing::Scanned;

@@ -3,8 +3,6 @@
 //! The replica divides the range into *chunks* at keys that all replicas agree on, so that the coordinator can compare
 //! their results (`docs/design/search.md`). In a versioned bucket, each key has one row per version, and a *current
 //! row* that points to the newest one (`docs/design/versioning.md`).
-//!
-//! A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has versioning.
 
 use std::time::Duration;
 

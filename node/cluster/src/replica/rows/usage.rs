@@ -1,6 +1,4 @@
 //! Reports the usage of buckets on this replica to a coordinator.
-//!
-//! A *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
 
 use std::collections::BTreeMap;
 

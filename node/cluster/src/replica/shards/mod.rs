@@ -1,8 +1,8 @@
 //! The replica's side of [range shards](trellis_spec::shard): stores fences, and applies their rules to requests.
 //!
-//! A *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
-//! Each request carries its sender's fence in a shard *header*. A row has *departed* once its range has moved to
-//! another shard, which a *mover* node drives.
+//! Each request carries its sender's [fence](trellis_spec::shard::Fence) in a shard *header*
+//! (`docs/design/sharding.md`). A row has *departed* once its range has moved to another shard, which a *mover* node
+//! drives.
 //!
 //! A partition's *epoch* is the layout in which this node last became its replica.
 

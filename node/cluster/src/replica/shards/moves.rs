@@ -1,8 +1,6 @@
 //! Serves the requests of a *mover*: a node that plans or drives the move of a key range to another shard.
 //!
-//! A *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
-//! A partition's *epoch* is the layout in which this node last became its replica. The *floor*, or purge watermark, is
-//! the stamp above which a replica has purged no tombstone (`docs/design/tombstones.md`).
+//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use tokio::task::yield_now;
 use trellis_spec::layout::{LayoutVersion, Partition, Pulled};

@@ -1,6 +1,5 @@
 //! Removes the rows that have [departed](Fence::departed) from a shard, because their range has moved to another one.
 //!
-//! A *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
 //! A partition's *epoch* is the layout in which this node last became its replica.
 
 use trellis_env::Boxed;

@@ -1,10 +1,8 @@
 //! Runs the [replica's step](trellis_spec::replica) on the row store: locks the partition, calls the step, persists its
 //! result and traces it. The step makes every decision.
 //!
-//! A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has versioning. A
-//! *fence* is the row that records a shard's key range and the version of its shard map, and a request carries it in
-//! its *header* (`docs/design/sharding.md`). A partition's *epoch* is the layout in which this node last became its
-//! replica.
+//! A request carries its sender's fence in its *header* (`docs/design/sharding.md`). A partition's *epoch* is the
+//! layout in which this node last became its replica.
 
 mod stored;
 

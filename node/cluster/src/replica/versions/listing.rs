@@ -4,8 +4,7 @@
 //! (`docs/design/versioning.md`). A key has a disagreement *mark* while its current row may not point to its newest
 //! version.
 //!
-//! A partition's *epoch* is the layout in which this node last became its replica. A *gate* is the row that rejects
-//! writes while a bucket is being deleted, and records whether it has versioning.
+//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use std::collections::BTreeMap;
 

@@ -2,8 +2,7 @@
 //! and the repair of corrupt rows.
 //!
 //! In a versioned bucket, each key has one row per version, and a *current row* that points to the newest one
-//! (`docs/design/versioning.md`). A *gate* is the row that rejects writes while a bucket is being deleted, and records
-//! whether it has versioning.
+//! (`docs/design/versioning.md`).
 
 pub(crate) mod convert;
 pub(super) mod corrupt;

@@ -2,9 +2,6 @@
 //! and purge watermarks.
 //!
 //! These are pulled for all partitions at once, ahead of the much slower syncs of the rows.
-//!
-//! A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has versioning. A
-//! *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Drives the [sync of K2V items](trellis_spec::causal::sync), for a layout transition and for anti-entropy.
 //!
-//! The *sources* are the replicas that this node copies from. A *view* is the range of layout versions that are active
-//! for a partition. A *place* is a partition with its replicas in the active layouts.
+//! The *sources* are the replicas that this node copies from. A *place* is a partition with its replicas in the active
+//! layouts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,12 +2,9 @@
 //!
 //! Sources send only metadata. An inline body is fetched separately, and only if this node is missing the row.
 //!
-//! The *sources* are the replicas that this node copies from. To *settle* a row is to have a quorum accept its newest
-//! value again under a new ballot. A *gate* is the row that rejects writes while a bucket is being deleted, and records
-//! whether it has versioning.
+//! The *sources* are the replicas that this node copies from.
 //!
-//! A *place* is a partition with its replicas in the active layouts. A *stamp* is a unique version number that is
-//! derived from a clock, and also serves as a Paxos ballot.
+//! A *place* is a partition with its replicas in the active layouts.
 
 use std::sync::Arc;
 use std::time::Duration;

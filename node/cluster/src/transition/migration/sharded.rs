@@ -1,8 +1,6 @@
 //! Settles the rows of a sharded bucket during a sync or a repair, as its [`RepairRouter`] directs.
 //!
-//! To *settle* a row is to have a quorum accept its newest value again under a new ballot. A *fence* is the row that
-//! records a shard's key range and the version of its shard map (`docs/design/sharding.md`). A *place* is a partition
-//! with its replicas in the active layouts.
+//! A *place* is a partition with its replicas in the active layouts.
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::GatedRow;
