@@ -3,8 +3,7 @@
 //! The binary, the simulator and the cluster tests all use it, so a check or a worker that is added here runs in all of
 //! them. It is internal to the workspace, and not a stable API.
 //!
-//! A node's *replica* serves requests from its peers, and its *coordinator* runs quorum operations for its clients. The
-//! terms are defined in `docs/concepts/glossary.md`.
+//! A node's *replica* serves requests from its peers, and its *coordinator* runs quorum operations for its clients.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,9 +1,8 @@
 //! The object store on top of the cluster: implements the traits of `trellis-s3api` with rows and blocks.
 //!
-//! A *row* is a replicated metadata record, and a *block* is an immutable chunk of an object
-//! (`docs/concepts/glossary.md` defines these and other terms). A small object is stored inline in its row, in one
-//! round trip. A larger one is split into blocks, and its row is written only after a majority has stored each block
-//! with a reference to that row. Writing the row is the commit point.
+//! A small object is stored inline in its row, in one round trip. A larger one is split into blocks, and its row is
+//! written only after a majority has stored each block with a reference to that row. Writing the row is the commit
+//! point.
 //!
 //! [`ClusterStore`] only composes these components, each of which depends only on those listed before it:
 //!
@@ -25,6 +24,8 @@
 //! | `LifecycleWorker`, `UploadExpiry` | Expiring objects and uploads in the background. |
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//!
+//! `docs/concepts/glossary.md` defines the terms of this crate, such as row, block and gate.
 
 #[doc(hidden)]
 pub mod assembly;

@@ -1,7 +1,4 @@
 //! The gate of a bucket's index: setting it, and finding out why a request encountered a closed one.
-//!
-//! A [gate](trellis_spec::gate) is a row in each shard of a bucket that rejects writes while the bucket is being
-//! deleted, and that records whether the bucket has versioning.
 
 use std::time::Duration;
 

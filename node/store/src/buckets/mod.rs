@@ -2,8 +2,7 @@
 //!
 //! A bucket's row is stored by ID, and is visible to clients only while a name row points to it. After their creation,
 //! both change only by compare-and-swap. Lookups are cached for `limits.control_cache_ms`. A stale entry cannot hide a
-//! deletion, because the deletion closes the bucket's [gates](trellis_spec::gate), rows that make replicas reject
-//! writes.
+//! deletion, because the deletion closes the bucket's [gates](trellis_spec::gate).
 
 mod aliases;
 pub(crate) mod control;

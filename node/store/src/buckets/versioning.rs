@@ -1,7 +1,4 @@
 //! The versioning state of a bucket, as requests need it, and its changes ([`trellis_spec::gate`]).
-//!
-//! A [gate](trellis_spec::gate) is a row in each shard of a bucket that rejects writes while the bucket is being
-//! deleted, and that records whether the bucket has versioning.
 
 use std::time::Duration;
 

@@ -3,10 +3,6 @@
 //!
 //! A commit obtains a permit for its encryption key, records its event notification, proposes the row, and releases the
 //! event once the row is written. The write of the row is the moment at which the change takes effect.
-//!
-//! A [stamp](trellis_spec::stamp) is a unique timestamp that orders the writes to a row, and serves as its Paxos
-//! ballot. A [gate](trellis_spec::gate) is a row in each shard of a bucket that rejects writes while the bucket is
-//! being deleted, and that records whether the bucket has versioning.
 
 mod version;
 

@@ -2,7 +2,7 @@
 //!
 //! Each attempt to write the version has its own [stamp](trellis_spec::stamp), which becomes the version ID. The
 //! attempts are listed in an [attempt log](trellis_spec::version::attempts), a row that keeps the object's blocks from
-//! being collected. A bucket's [gate](trellis_spec::gate) rejects attempts while the bucket is being deleted.
+//! being collected.
 
 use futures_util::future::join_all;
 use trellis_cluster::{AttemptLogs, ClusterError, KeyCommand, KeyOptions, KeyOutcome, KeyTarget, LogUse};

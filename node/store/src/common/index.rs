@@ -3,10 +3,6 @@
 //! No other part of the store knows how the keys of index rows are encoded. Addresses name the bucket, and the
 //! coordinator routes them to its range shards. For a scan of this node's own rows, the index is created from the ID of
 //! a shard instead.
-//!
-//! A [gate](trellis_spec::gate) is a row in each shard of a bucket that rejects writes while the bucket is being
-//! deleted, and that records whether the bucket has versioning. A [shard](trellis_spec::shard) is a range of a bucket's
-//! keys whose rows are stored in one partition.
 
 use trellis_cluster::{Span, Target};
 use trellis_s3api::bucket::BucketInfo;

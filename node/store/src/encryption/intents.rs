@@ -2,7 +2,7 @@
 //! ([`trellis_spec::key_deletion`]).
 //!
 //! An *intent* records that a write with an encryption key may be in progress. Before a deletion erases the key, it
-//! *fences* each such write: it ensures that the write has already taken effect or never will.
+//! fences each such write.
 //!
 //! Only writes with a named key need an intent, because the default key cannot be deleted. An intent is stored in an
 //! [entry](crate::entries) with a random name, a *slot*. A process overwrites a slot once the write in it is decided,

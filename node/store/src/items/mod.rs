@@ -1,8 +1,6 @@
 //! The [`ItemStore`] of a cluster: K2V requests in terms of quorum operations on items.
 //!
-//! An *item* is a set of concurrent values ([`trellis_spec::causal`]). Each write has a unique *dot*, and a client's
-//! *causality token* lists the dots of the values that its write replaces. A bucket's [gates](trellis_spec::gate)
-//! reject writes while it is being deleted.
+//! An *item* is a set of concurrent values ([`trellis_spec::causal`]).
 
 mod polls;
 

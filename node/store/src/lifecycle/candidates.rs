@@ -70,7 +70,7 @@ pub(super) async fn scan(
         Cursor::Below(from, below, history) => (from, below, *history),
     };
 
-    // A scan of local rows does not check the bucket's state (its *gate*), so any value will do.
+    // A scan of local rows does not check the bucket's gate, so any value will do.
     let range = index.keys(GateState::default(), "", from, STEP_ROWS);
     let page = replica
         .versions()

@@ -48,8 +48,8 @@ pub(super) async fn record_damage(coordinator: &Coordinator) -> Result<(), Store
 }
 
 fn damaged_keys(layout: &Layout, forced: &Forced, map: &ShardMap) -> Vec<DamagedKeys> {
-    // The shard map may have been rebuilt from the [fences](trellis_spec::shard::Fence), the rows in which shards
-    // record their ranges. It then omits any shard that was lost together with its fence.
+    // The shard map may have been rebuilt from the [fences](trellis_spec::shard::Fence). It then omits any shard that
+    // was lost together with its fence.
     let may_hide_shards = map.version() > 0 && is_damaged(layout, forced, Placement::System);
     let mut ranges: Vec<DamagedKeys> = Vec::new();
     for (index, shard) in map.shards().iter().enumerate() {

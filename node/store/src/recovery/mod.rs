@@ -168,8 +168,8 @@ impl Reconciler {
     }
 
     /// The buckets that have a row, with or without a name, and those whose own row is lost but whose shards still have
-    /// their [fences](trellis_spec::shard::Fence), the rows that record their ranges. Deleted buckets are included only if
-    /// some partition may have lost the gates that reject writes to them.
+    /// their [fences](trellis_spec::shard::Fence). Deleted buckets are included only if some partition may have lost
+    /// the gates that reject writes to them.
     async fn bucket_ids(&self, survey: &Survey) -> Result<BTreeSet<BucketId>, StoreError> {
         let rows = system_table(&self.coordinator, b"b").await?;
         let buckets = rows.iter().filter_map(|(_, row)| row.bucket());

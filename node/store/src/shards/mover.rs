@@ -1,8 +1,7 @@
 //! Drives a move through its stages. The bucket's shard map records all progress that matters, so any node can take
 //! over at any time.
 //!
-//! A *move* transfers a range of keys from a source [shard](trellis_spec::shard) to a destination. To *fence* a shard
-//! is to make its replicas reject requests under an older shard map.
+//! A *move* transfers a range of keys from a source [shard](trellis_spec::shard) to a destination.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

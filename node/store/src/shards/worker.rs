@@ -73,8 +73,8 @@ impl Sharding {
                 let mut history = previous.remove(&bucket.id).unwrap_or_default();
                 match self.maintain(bucket, &mut history).await {
                     Ok(()) | Err(ShardError::Moving) => {}
-                    // An ID that was found by its size alone may belong to a shard instead of a bucket, if the row that
-                    // names the shard's bucket (its *fence*) has not arrived yet.
+                    // An ID that was found by its size alone may belong to a shard instead of a bucket, if the shard's
+                    // fence, which names its bucket, has not arrived yet.
                     Err(ShardError::Store(StoreError::NoSuchBucket)) => history.is_deleted = true,
                     Err(error) => {
                         let bucket = hex(&bucket.id.0);

@@ -2,7 +2,6 @@
 //!
 //! An upload's row is stored with the object rows of its bucket, and changes state only by compare-and-swap. Each write
 //! of a part is a separate immutable row in the upload's own partition. [`trellis_spec::upload`] makes the decisions.
-//! To *fence* an interrupted completion is to ensure that it has either taken effect or never will.
 
 pub mod assembly;
 pub(crate) mod complete;

@@ -3,8 +3,7 @@
 //! New versions are written by `Committer`, like all other objects.
 //!
 //! Each version has a row, and each key has a *current row* with a copy of its newest version; to *reconcile* a key is
-//! to bring that row up to date. A *legacy* object was written before versioning was enabled. A bucket's
-//! [gate](trellis_spec::gate) rejects requests while the bucket is being deleted.
+//! to bring that row up to date. A *legacy* object was written before versioning was enabled.
 
 pub mod convert;
 mod listing;

@@ -1,6 +1,6 @@
 //! Writes that race with the deletion of their bucket. A write that any client has seen is never reported as failed.
 //!
-//! A deletion closes the bucket's [gates](trellis_spec::gate), rows with which replicas reject further writes.
+//! A deletion closes the bucket's [gates](trellis_spec::gate).
 
 use std::ops::Bound;
 use std::time::Duration;

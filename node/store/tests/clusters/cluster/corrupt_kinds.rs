@@ -60,8 +60,8 @@ impl Cluster {
         Cluster::start_with_limits(simulation, nodes, nodes.into(), limits).await
     }
 
-    /// Nodes whose versioned bucket has rows of every kind except the *fences* that record the ranges of shards.
-    /// Splitting a bucket into shards needs more nodes than replicas.
+    /// Nodes whose versioned bucket has rows of every kind except fences. Splitting a bucket into shards needs more
+    /// nodes than replicas.
     async fn with_every_kind(simulation: &Simulation, nodes: u8) -> Self {
         let cluster = Cluster::with_short_deadlines(simulation, nodes).await;
         let (store, bucket, origin) = (&cluster.nodes[0].store, &cluster.bucket, &origin());
@@ -100,7 +100,7 @@ impl Cluster {
         cluster.insert_item(item_key()).await;
         store.create_key("key", false).await.unwrap();
         store.create_encryption_key("secret").await.unwrap();
-        // A failed bucket deletion leaves *gates*, the rows with which it had blocked writes of items.
+        // A failed bucket deletion leaves the gates of items behind.
         assert_eq!(
             store.delete_bucket(origin, bucket).await,
             Err(StoreError::BucketNotEmpty)

@@ -1,7 +1,7 @@
 //! Tests of simulated in-memory clusters, and their fixture.
 //!
 //! The first argument of most helpers is the index of the node that serves the request. The *owners* are the nodes to
-//! which a layout assigns partitions; other nodes are gateways. `docs/concepts/glossary.md` defines the other terms.
+//! which a layout assigns partitions; other nodes are gateways.
 //!
 //! This file tests corrupt, full and stale disks.
 

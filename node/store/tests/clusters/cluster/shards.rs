@@ -1,8 +1,6 @@
 //! Maintenance of a bucket with shards: repairs, purges, corrupt fences and layout changes.
 //!
-//! A [shard](trellis_spec::shard) is a range of a bucket's keys whose rows are stored in one partition. A *move*
-//! transfers a range to another shard. A [fence](trellis_spec::shard::Fence) is a row in each shard with which replicas
-//! reject requests under an outdated shard map.
+//! A *move* transfers a range of keys from one [shard](trellis_spec::shard) to another.
 
 use std::time::Duration;
 

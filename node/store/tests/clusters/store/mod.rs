@@ -1,7 +1,5 @@
 //! Tests of the object store on deterministic in-memory clusters: the conformance suite here, and one module for each
 //! feature.
-//!
-//! `docs/concepts/glossary.md` defines the terms.
 
 mod annotations;
 mod bodies_on_disk;

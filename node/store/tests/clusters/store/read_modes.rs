@@ -120,7 +120,7 @@ fn a_local_read_takes_no_round_trip_and_a_write_takes_one() {
             let cluster = Cluster::with_local_reads(simulation, bounded()).await;
             if versioning == Versioning::Enabled {
                 cluster.configure(versioning, None).await;
-                // The site's replica receives the bucket's *gate*, the row that records its versioning state.
+                // The site's replica receives the bucket's gate.
                 cluster.sleep(SETTLE_TIME).await;
             }
             assert_local(&cluster.read_at_site("old", Guarantee::Bounded).await, b"from before");

@@ -1,8 +1,7 @@
 //! Stale writes, write-backs and promises during a layout change.
 //!
 //! A new *owner* of a partition must first store its [gates](trellis_spec::gate) and
-//! [fences](trellis_spec::shard::Fence), the rows with which replicas reject writes to deleted or versioned buckets,
-//! and requests under an outdated shard map.
+//! [fences](trellis_spec::shard::Fence).
 
 use std::time::Duration;
 

@@ -2,10 +2,8 @@
 //!
 //! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
 //! quorum; it can lose or roll back rows. Afterwards, nodes [reconcile](trellis_spec::recovery) the row of each bucket
-//! with its surviving data. The *system partition* holds the rows of all buckets, bucket names and keys. A
-//! [fence](trellis_spec::shard::Fence) is a row in each shard with which replicas reject requests under an outdated
-//! shard map. An [attempt log](trellis_spec::version::attempts) is the row that keeps the blocks of a version from
-//! being collected.
+//! with its surviving data. An [attempt log](trellis_spec::version::attempts) is the row that keeps the blocks of a
+//! version from being collected.
 
 mod clocks;
 mod in_flight;

@@ -1,8 +1,7 @@
 //! Forced layouts in a cluster whose clocks were once skewed.
 //!
 //! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
-//! quorum; it can lose or roll back rows. A [gate](trellis_spec::gate) is a row in each shard of a bucket that rejects
-//! writes while the bucket is being deleted, and that records whether the bucket has versioning.
+//! quorum; it can lose or roll back rows.
 
 use trellis_cluster::Contention;
 use trellis_env::simulation::Simulation;

@@ -1,8 +1,7 @@
 //! Operations that start before a forced layout and continue after it.
 //!
 //! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
-//! quorum; it can lose or roll back rows. A [fence](trellis_spec::shard::Fence) is a row in each shard with which
-//! replicas reject requests under an outdated shard map.
+//! quorum; it can lose or roll back rows.
 
 use std::time::Duration;
 

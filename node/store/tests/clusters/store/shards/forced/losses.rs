@@ -60,8 +60,8 @@ fn losing_the_first_shard_collects_no_block_of_another_and_reports_the_real_loss
         for name in lost.iter().chain(&intact[..1]) {
             disaster.put(name, b"restored").await.unwrap();
         }
-        // A shard's restored *fence*, the row that records its range, keeps the blocks from being collected by nodes
-        // that have not read the shard map since they started.
+        // A shard's restored fence keeps the blocks from being collected by nodes that have not read the shard map
+        // since they started.
         disaster.survivors().into_iter().for_each(|node| disaster.restart(node));
         assert!(disaster.store().coordinator.allows_deletion());
         disaster.cluster.sleep(COLLECTION_TIME).await;
