@@ -4,6 +4,8 @@
 //! - [`cluster`] runs real processes, and injects faults while a [`workload`] runs.
 //! - [`simulation`] does the same with complete nodes in one thread, where a seed determines every random choice.
 //! - [`fuzz`] tests the parsers, and [`mod@bench`] measures performance.
+//!
+//! `docs/concepts/glossary.md` defines the terms of this crate, such as view, gate and fence.
 
 pub mod bench;
 pub mod clock;

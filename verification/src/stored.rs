@@ -2,7 +2,7 @@
 //! directly.
 //!
 //! The store is divided into *tables* by the first byte of a key. A node *enters* a partition with the layout that
-//! makes it a replica. docs/concepts/glossary.md defines *row*, *reference*, *purge watermark* and *dot*.
+//! makes it a replica.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};

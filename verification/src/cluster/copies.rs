@@ -3,8 +3,7 @@
 //! The directories are copied while every process is paused. They are read with the node's storage code, but with none
 //! of the code that assesses redundancy.
 //!
-//! A *row* is a metadata record, a *block* is a chunk of an object, and the *layout* assigns the *partitions* of both
-//! to nodes (docs/concepts/glossary.md). A [`Cell`] is one replica's Paxos state for one row.
+//! A [`Cell`] is one replica's Paxos state for one row.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,6 +1,4 @@
 //! Fuzz targets for parsers that are public, and therefore need no special entry point in their crate.
-//!
-//! docs/concepts/glossary.md defines *row*, *block*, *layout*, *partition*, *trace* and *scenario*.
 
 use std::collections::BTreeSet;
 

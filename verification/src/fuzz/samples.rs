@@ -1,7 +1,6 @@
 //! Valid inputs for the fuzz targets, generated with the encoders of the current version.
 //!
-//! Each function returns the samples for one target in [`TARGETS`](super::TARGETS). docs/concepts/glossary.md defines
-//! *row*, *layout*, *trace* and *scenario*.
+//! Each function returns the samples for one target in [`TARGETS`](super::TARGETS).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

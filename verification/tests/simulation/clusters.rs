@@ -1,8 +1,7 @@
 //! The ordinary workload on simulated nodes: runs that must pass, regression seeds, and injected bugs that must be
 //! detected.
 //!
-//! `trellis_verification::simulation` describes the runs and their profiles, and docs/concepts/glossary.md defines the
-//! terms in the events.
+//! `trellis_verification::simulation` describes the runs and their profiles.
 
 use std::collections::BTreeSet;
 

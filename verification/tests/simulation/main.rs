@@ -1,4 +1,6 @@
 //! Complete nodes in a deterministic simulation.
+//!
+//! `docs/concepts/glossary.md` defines the terms of these tests, such as view, gate and fence.
 
 #![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
 

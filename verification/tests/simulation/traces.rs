@@ -63,8 +63,7 @@ fn trace_replay_detects_bugs_between_a_node_and_its_disk() {
         let mismatch = divergence
             .unwrap_or_else(|| panic!("{sabotage} was not detected"))
             .wrong;
-        // The mismatch concerns a row (by itself or in a page), a gate (the row that blocks writes during a bucket's
-        // deletion), or the knowledge of layouts.
+        // The mismatch concerns a row (by itself or in a page), a gate, or the knowledge of layouts.
         let prefixes = ["on the row as it was", "that row, or newer", "the gate ", "as it was"];
         let concerns_disk = prefixes.iter().any(|prefix| mismatch.expected.starts_with(prefix));
         assert!(concerns_disk, "{sabotage}: {mismatch:?}");

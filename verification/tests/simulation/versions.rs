@@ -52,8 +52,8 @@ fn versioned_buckets_satisfy_their_claims_under_faults() {
     assert_eq!(missing(), None, "\n{counters}");
 }
 
-/// A regression seed. The request that enabled versioning failed before it wrote the gate, the row that records whether
-/// the bucket has versioning, and tombstones were purged before the next request.
+/// A regression seed. The request that enabled versioning failed before it wrote the gate, and tombstones were purged
+/// before the next request.
 #[test]
 fn a_replica_adopts_a_gate_that_is_older_than_its_purge_watermark() {
     let mut setup = Setup::versions(525, 4);

@@ -1,7 +1,6 @@
 //! A cluster of simulated nodes, which crash and restart on disks that outlive them.
 //!
-//! Methods identify a node by its index. Each node has one disk for *rows* (metadata records) and one for *blocks*
-//! (chunks of objects). docs/concepts/glossary.md defines *layout*, *sync*, *coordinator* and *scenario*.
+//! Methods identify a node by its index. Each node has one disk for rows and one for blocks.
 
 mod clocks;
 mod cold_disks;

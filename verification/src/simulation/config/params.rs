@@ -1,8 +1,6 @@
 //! The parameters of a run. They are drawn first, so that runs differ in their configuration as well as their schedule.
 //!
 //! The [`Pace`] gives the sizes and timings, and each [`Feature`] then adjusts those that it depends on.
-//!
-//! docs/concepts/glossary.md defines *row*, *block*, *partition*, *layout*, *shard* and *tombstone*.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

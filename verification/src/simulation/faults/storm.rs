@@ -9,8 +9,7 @@
 //! - If each direction of each link has its own delay, an acknowledged write reaches some replicas long before others,
 //!   and the replicas that reply first keep changing.
 //!
-//! A *view* is the range of layouts that a node considers active, and a *transition* is the move from one layout to the
-//! next (docs/design/layouts.md).
+//! A *transition* is the move from one layout to the next (docs/design/layouts.md).
 
 use std::time::Duration;
 

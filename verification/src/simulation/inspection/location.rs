@@ -1,8 +1,7 @@
 //! Finds the shard that stores a row, from the shard maps and fences on the simulated disks.
 //!
-//! A *shard* is a range of a bucket's keys, and the *shard map* lists them. A *fence* is a row in each shard that
-//! records its range. A *move* transfers a range to another shard. In its *joint stage*, requests go to both the source
-//! and the destination (docs/design/sharding.md).
+//! The *shard map* lists a bucket's shards. A *move* transfers a range of keys to another shard. In its *joint stage*,
+//! requests go to both the source and the destination (docs/design/sharding.md).
 
 use trellis_node::cluster::{LayoutSnapshot, decode, shard_map_in};
 use trellis_s3api::bucket::BucketInfo;

@@ -16,7 +16,6 @@
 //!
 //! The acknowledged values are in the [ledger](super::records::ledger). An *owner* of a partition is a node that is one
 //! of its replicas in a layout, and it *entered* the partition with the first layout of that period.
-//! docs/concepts/glossary.md defines *row*, *block*, *reference*, *layout* and *sync*.
 
 mod acknowledged;
 mod disks;

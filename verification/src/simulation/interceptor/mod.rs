@@ -4,8 +4,7 @@
 //! it arrives. Each message has its own task, so it outlives a crash of its sender. Other messages, such as those about
 //! bucket names, pass immediately.
 //!
-//! A [scenario](super::scenario) is a fixed sequence of steps from the model checker, and its [`Subject`] is the state
-//! that those steps concern. docs/concepts/glossary.md defines *view*, *sync* and *reference*.
+//! The [`Subject`] of a [scenario](super::scenario) is the state that its steps concern.
 
 pub(super) mod subject;
 

@@ -1,7 +1,6 @@
 //! Selects the messages that concern a scenario, and translates requests and replies into the model's terms.
 //!
-//! The model calls the kind of a request its `kind`. A *pull* is a request by which a new replica copies a partition,
-//! and a bucket's *gate* is the row that blocks writes while the bucket is being deleted (docs/concepts/glossary.md).
+//! The model calls the kind of a request its `kind`. A *pull* is a request by which a new replica copies a partition.
 
 use std::collections::BTreeMap;
 
@@ -41,8 +40,7 @@ pub(crate) struct Rows {
 }
 
 impl Subject {
-    /// Summarises a request and returns its view (the range of layouts that its sender considers active), if the
-    /// request concerns the subject.
+    /// Summarises a request and returns its view, if the request concerns the subject.
     pub(crate) fn request(&self, message: &Message) -> Option<(RequestSummary, View)> {
         match self {
             Subject::Rows(rows) => rows.request(message),

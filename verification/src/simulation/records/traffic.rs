@@ -1,7 +1,6 @@
 //! Counts the messages between nodes, so that a run can report which protocol paths it covered.
 //!
-//! A *relay* is a request that makes a replica fetch a block from another replica. docs/concepts/glossary.md defines
-//! *view*, *gate*, *fence*, *stamp* and *settle*.
+//! A *relay* is a request that makes a replica fetch a block from another replica.
 
 use std::sync::Arc;
 

@@ -1,7 +1,5 @@
-//! The layouts of a [scenario](super), and how nodes learn them. A *view* is the range of layouts that a node considers
-//! active. In a *sync*, a node copies a partition for a new layout, and then *announces* that it has finished. A
+//! The layouts of a [scenario](super), and how nodes learn them. A node *announces* that it has finished a sync. A
 //! *certificate* proves that enough nodes have synced to retire the older layouts (docs/design/layouts.md).
-//! docs/concepts/glossary.md defines *gate*, *settle* and *purge watermark*.
 //!
 //! In each layout, the partition with the scenario's rows has the same replicas as in the model. All other partitions,
 //! including those of bucket names and blocks, are always on one additional *auxiliary* node, so data that the model

@@ -17,9 +17,9 @@
 //! - No timer fires. Deadlines and intervals are hours long, unless an operation times out in the scenario. A minute
 //!   then passes, for all operations that time out in it.
 //! - A coordinator that gives up in the model crashes: its client gets no response, and its messages stay in flight.
-//! - Reads of a bucket's row and *gate* (the row that blocks writes during its deletion) are not held, because the
-//!   model's deletion already knows the bucket whereas a node must read it. The contents of these rows are not
-//!   compared. Scans of uploads, which the model does not have, are not held either.
+//! - Reads of a bucket's row and gate are not held, because the model's deletion already knows the bucket whereas a
+//!   node must read it. The contents of these rows are not compared. Scans of uploads, which the model does not have,
+//!   are not held either.
 //! - The replay diverges at a step that a node cannot be made to take: losing unflushed writes, choosing a ballot at a
 //!   given moment, reading rows for a new replica before adopting that replica's layouts, or purging a row that the
 //!   scenario does not name.

@@ -26,7 +26,7 @@ pub(super) struct Purger {
     world: World,
     partition: Partition,
     rows: BTreeMap<Key, RowKey>,
-    /// The replicas' reports for each row and *view*, the range of layouts that a node considers active.
+    /// The replicas' reports for each row and view.
     reports: BTreeMap<(View, Key), Reports>,
 }
 

@@ -1,7 +1,6 @@
 //! The checks after the faults: every move finishes, the rows that have moved are removed, and the usage is exact.
 //!
-//! A *move* transfers a range of keys between [shards](super), and a *fence* is the row in each shard that records its
-//! range (docs/design/sharding.md).
+//! A *move* transfers a range of keys between [shards](super) (docs/design/sharding.md).
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

@@ -23,8 +23,7 @@
 //! - A layout is forced with `trellis layout force`, or elected if the nodes report that no force is needed. Writes
 //!   that were acknowledged earlier are then treated as having unknown outcomes.
 //!
-//! In the model's [`ReplayPlan`], `deeds` are the operations and `beats` are the steps. docs/concepts/glossary.md
-//! defines *layout*, *role*, *sync* and *block*.
+//! In the model's [`ReplayPlan`], `deeds` are the operations and `beats` are the steps.
 
 mod clients;
 mod steps;
