@@ -12,6 +12,8 @@
 //! connects to it.
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//!
+//! `docs/concepts/glossary.md` defines the terms of this crate, such as layout, partition and sync.
 
 mod api;
 mod audit;

@@ -5,6 +5,8 @@
 //! determines the order of events, and a crash cancels all of a node's tasks.
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//!
+//! `docs/concepts/glossary.md` defines the terms of this crate, such as row, layout and stamp.
 
 pub mod advice;
 pub mod audit;

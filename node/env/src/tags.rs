@@ -2,8 +2,6 @@
 //!
 //! Tags are part of the wire protocol and of the stored format: never change or reuse one. The tags of each group are
 //! checked for uniqueness at compile time.
-//!
-//! `docs/concepts/glossary.md` defines *row*, *layout*, *stamp* and *purge watermark*.
 
 /// Declares a group of tags and asserts that their values are distinct.
 macro_rules! tags {

@@ -1,8 +1,7 @@
 //! The `trellis layout` commands: adding and removing nodes, changing replication settings, and forcing a layout.
 //!
 //! Changes are first *staged* on one node, and then applied. In the JSON output, a layout is `settled` once its
-//! migration has finished, and a *share* is one replica of one partition. `docs/concepts/glossary.md` defines the other
-//! terms.
+//! migration has finished, and a *share* is one replica of one partition.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixListener;

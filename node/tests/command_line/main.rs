@@ -1,4 +1,6 @@
 //! End-to-end tests that run the `trellis` binary in separate processes, as an operator would.
+//!
+//! `docs/concepts/glossary.md` defines the terms of these tests, such as layout, partition and role.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail like tests")]
 

@@ -1,7 +1,6 @@
 //! The request and response types of the layout routes.
 //!
-//! The doc comments of these types are also the descriptions in the OpenAPI document. `docs/concepts/glossary.md`
-//! defines *layout*, *partition*, *epoch* and *sync*.
+//! The doc comments of these types are also the descriptions in the OpenAPI document.
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::{Missing, WorkerReport};

@@ -187,8 +187,8 @@ impl Quorums {
         let mut sets: Vec<(ReplicaSets, usize)> = Vec::new();
         let newest_layout = knowledge.newest().into_iter();
         for (rows, blocks) in newest_layout.flat_map(|newest| newest.row_partitions().zip(newest.block_partitions())) {
-            // A view is the range of layouts that are active for a partition. The block partition can still need an
-            // older layout than the row partition, so use the range that covers both.
+            // The block partition can still need an older layout than the row partition, so use the view that covers
+            // both.
             let view = View {
                 lo: knowledge.view(rows).lo.min(knowledge.view(blocks).lo),
                 ..knowledge.view(rows)
