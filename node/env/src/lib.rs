@@ -41,7 +41,7 @@ use std::time::Duration;
 /// An optimised build compiles the body of an `async fn` again in every codegen unit that awaits it, together with all
 /// that it awaits in turn. A boxed function is compiled once, and an edit to it does not recompile its callers. Use it
 /// on the entry points of a component; it costs one allocation per call.
-pub use async_recursion::async_recursion as boxed;
+pub use trellis_boxed::boxed;
 
 /// A boxed future, as returned by the methods of trait objects.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

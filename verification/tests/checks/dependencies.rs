@@ -39,7 +39,7 @@ struct Rule {
 /// Any crate may depend on this one, unless its rule forbids that.
 const LOCKS: &str = "trellis-locks";
 
-const RULES: [Rule; 19] = [
+const RULES: [Rule; 20] = [
     Rule {
         package: "trellis-spec",
         internal: &[],
@@ -63,7 +63,7 @@ const RULES: [Rule; 19] = [
     },
     Rule {
         package: "trellis-env",
-        internal: &["trellis-spec", "trellis-units"],
+        internal: &["trellis-spec", "trellis-boxed", "trellis-units"],
         test_only: &[],
         external_only: None,
         forbidden: &["stateright"],
@@ -181,6 +181,13 @@ const RULES: [Rule; 19] = [
         internal: &[],
         test_only: &[],
         external_only: Some(&["libc", "memmap2", "rustix"]),
+        forbidden: &[],
+    },
+    Rule {
+        package: "trellis-boxed",
+        internal: &[],
+        test_only: &[],
+        external_only: Some(&["quote", "syn"]),
         forbidden: &[],
     },
     Rule {
