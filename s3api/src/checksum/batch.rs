@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use trellis_locks::{Condvar, Mutex, MutexGuard};
 
-use super::{Algorithm, Hasher, md5};
+use super::{Algorithm, Hasher};
 
 /// How much of one body is hashed before switching to the next, so that the data is still in the CPU cache for its
 /// other algorithms.
@@ -212,13 +212,13 @@ impl Bodies {
     }
 
     fn is_due(&self) -> bool {
-        let batch_size = self.expected.len().clamp(1, md5::LANES);
+        let batch_size = self.expected.len().clamp(1, trellis_md5::LANES);
         self.ready.len() >= batch_size || self.ready.iter().any(|body| self.queues[body].waker.is_some())
     }
 
     /// Takes the next batch: the first chunk of each ready body, up to the number of lanes.
     fn take_batch(&mut self) -> Vec<Job> {
-        let count = self.ready.len().min(md5::LANES);
+        let count = self.ready.len().min(trellis_md5::LANES);
         let job = |body| {
             let queue = self.queues.get_mut(&body).expect("a ready body is registered");
             Job {
@@ -276,7 +276,7 @@ fn hash(jobs: &mut [Job]) {
                 }
             }
         }
-        md5::update_all(streams.into_iter());
+        trellis_md5::update_all(streams);
     }
 }
 

@@ -1,16 +1,14 @@
 //! The checksums of S3: their values, text forms, incremental computation, and combination across parts.
 
 pub(crate) mod batch;
-mod md5;
 
 use std::hash::Hasher as _;
 
 use crc_fast::CrcAlgorithm;
 use serde::{Deserialize, Serialize};
 use sha1::Digest as _;
+use trellis_md5::Md5;
 use twox_hash::{XxHash3_64, XxHash3_128, XxHash64};
-
-use md5::Md5;
 
 /// A checksum algorithm of S3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -204,7 +202,7 @@ impl Algorithm {
             Algorithm::Sha1 => State::Sha1(sha1::Sha1::new()),
             Algorithm::Sha256 => State::Sha256(sha2::Sha256::new()),
             Algorithm::Sha512 => State::Sha512(sha2::Sha512::new()),
-            Algorithm::Md5 => State::Md5(Md5::new()),
+            Algorithm::Md5 => State::Md5(Md5::default()),
             Algorithm::Xxhash64 => State::Xxhash64(XxHash64::with_seed(0)),
             Algorithm::Xxhash3 => State::Xxhash3(XxHash3_64::new()),
             Algorithm::Xxhash128 => State::Xxhash128(XxHash3_128::new()),

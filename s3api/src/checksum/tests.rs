@@ -138,20 +138,20 @@ fn streams(max_count: usize) -> impl Strategy<Value = Vec<(Vec<u8>, usize)>> {
 }
 
 fn md5_of(bytes: &[u8]) -> [u8; 16] {
-    ::md5::Md5::digest(bytes).into()
+    md5::Md5::digest(bytes).into()
 }
 
 proptest! {
     #[test]
-    fn md5_is_the_same_for_single_and_batched_streams(streams in streams(2 * md5::LANES + 1)) {
-        let mut hashers = vec![Md5::new(); streams.len()];
+    fn md5_is_the_same_for_single_and_batched_streams(streams in streams(2 * trellis_md5::LANES + 1)) {
+        let mut hashers = vec![Md5::default(); streams.len()];
         let mut chunks: Vec<_> = streams.iter().map(|(bytes, step)| bytes.chunks(*step)).collect();
         while chunks.iter().any(|chunks| chunks.len() > 0) {
             let next = chunks.iter_mut().map(|chunks| chunks.next().unwrap_or_default());
-            md5::update_all(hashers.iter_mut().zip(next));
+            trellis_md5::update_all(hashers.iter_mut().zip(next).collect());
         }
         for ((bytes, step), hasher) in streams.iter().zip(hashers) {
-            let mut single = Md5::new();
+            let mut single = Md5::default();
             bytes.chunks(*step).for_each(|chunk| single.update(chunk));
             prop_assert_eq!([hasher.finish(), single.finish()], [md5_of(bytes); 2]);
         }

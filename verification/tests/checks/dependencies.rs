@@ -39,7 +39,7 @@ struct Rule {
 /// Any crate may depend on this one, unless its rule forbids that.
 const LOCKS: &str = "trellis-locks";
 
-const RULES: [Rule; 20] = [
+const RULES: [Rule; 21] = [
     Rule {
         package: "trellis-spec",
         internal: &[],
@@ -56,10 +56,17 @@ const RULES: [Rule; 20] = [
     },
     Rule {
         package: "trellis-s3api",
-        internal: &["trellis-units"],
+        internal: &["trellis-md5", "trellis-units"],
         test_only: &[],
         external_only: None,
         forbidden: &["sled", "stateright"],
+    },
+    Rule {
+        package: "trellis-md5",
+        internal: &[],
+        test_only: &[],
+        external_only: Some(&["fearless_simd"]),
+        forbidden: &[],
     },
     Rule {
         package: "trellis-env",

@@ -2,6 +2,9 @@
 //!
 //! Each step of MD5 depends on the previous one, so a single stream leaves most of a core idle. A vector instruction
 //! performs the same step for several streams at once: eight streams take little longer than two.
+//!
+//! This is a separate crate so that every profile can optimise it. A generic entry point would defeat that, because its
+//! caller would compile it. The crate is internal: its interface can change in any release.
 
 use std::array::from_fn;
 use std::hint::black_box;
@@ -11,7 +14,7 @@ use std::ops::{Add, BitAnd, BitOr, BitXor, Not};
 use fearless_simd::{Level, Simd, SimdBase, SimdCombine as _, SimdInto as _, dispatch, u32x4, u32x8};
 
 /// The maximum number of streams that are hashed in parallel.
-pub(super) const LANES: usize = 8;
+pub const LANES: usize = 8;
 const BLOCK_BYTES: usize = 64;
 
 type Block = [u8; BLOCK_BYTES];
@@ -30,31 +33,33 @@ macro_rules! unrolled {
 
 /// An incremental MD5 computation.
 #[derive(Clone)]
-pub(super) struct Md5 {
+pub struct Md5 {
     state: State,
     input_bytes: u64,
     /// The trailing input that does not fill a block yet.
     partial: Block,
 }
 
-impl Md5 {
-    pub(super) fn new() -> Md5 {
+impl Default for Md5 {
+    fn default() -> Md5 {
         Md5 {
             state: [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476],
             input_bytes: 0,
             partial: [0; BLOCK_BYTES],
         }
     }
+}
 
+impl Md5 {
     /// Hashes the next bytes.
-    pub(super) fn update(&mut self, bytes: &[u8]) {
+    pub fn update(&mut self, bytes: &[u8]) {
         let (blocks, rest) = self.complete_partial_block(bytes);
         compress(&mut self.state, blocks);
         self.buffer(rest);
     }
 
     /// Returns the MD5 of all input.
-    pub(super) fn finish(mut self) -> [u8; 16] {
+    pub fn finish(mut self) -> [u8; 16] {
         let bits = self.input_bytes.wrapping_mul(8).to_le_bytes();
         let zeros = (2 * BLOCK_BYTES - 1 - bits.len() - self.partial_bytes()) % BLOCK_BYTES;
         self.update(&[0x80]);
@@ -96,8 +101,9 @@ impl Md5 {
 }
 
 /// Hashes the next bytes of each stream.
-pub(super) fn update_all<'a>(streams: impl Iterator<Item = (&'a mut Md5, &'a [u8])>) {
+pub fn update_all(streams: Vec<(&mut Md5, &[u8])>) {
     let mut lanes: Vec<Lane<'_>> = streams
+        .into_iter()
         .map(|(md5, bytes)| {
             let (blocks, rest) = md5.complete_partial_block(bytes);
             Lane { md5, blocks, rest }
