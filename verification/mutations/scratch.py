@@ -60,6 +60,8 @@ def write(directory: Path, mutations: list[Mutation]) -> None:
 def build(directory: Path, arguments: list[str]) -> dict[str, Path]:
     """Builds tests with these arguments of `cargo test`, and returns the executables by the names of their targets."""
     environment = os.environ | {"CARGO_TARGET_DIR": str(directory / "target"), "RUSTFLAGS": "--cap-lints allow"}
+    # The tests of `spec` run once for each mutation, so they stay optimised.
+    environment["RUSTC_WORKSPACE_WRAPPER"] = ""
     command = ["cargo", "test", "--no-run", "--quiet", "--message-format", "json-render-diagnostics", *arguments]
     result = subprocess.run(command, cwd=directory, env=environment, stdout=subprocess.PIPE, text=True, check=False)
     if result.returncode != 0:

@@ -21,7 +21,7 @@ static EXAMPLE: LazyLock<PathBuf> = LazyLock::new(|| {
     let path = Path::new(env!("CARGO_BIN_EXE_trellis")).with_file_name("examples/notebook");
     if !path.exists() {
         let status = Command::new(env!("CARGO"))
-            .args(["build", "--example", "notebook"])
+            .args(["build", "--profile", "test", "--example", "notebook"])
             .status();
         assert!(status.unwrap().success());
     }

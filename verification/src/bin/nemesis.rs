@@ -379,10 +379,11 @@ fn seeded_binary() -> Result<PathBuf, Error> {
     let binary = std::env::current_exe()?.with_file_name("trellis-seeded");
     if let Some(cargo) = std::env::var_os("CARGO") {
         let mut build = Command::new(cargo);
-        build.arg("node-for-tests").current_dir(env!("CARGO_MANIFEST_DIR"));
-        if !cfg!(debug_assertions) {
-            build.args(["--release", "--features", "seeded-bugs"]);
-        }
+        let arguments = match cfg!(debug_assertions) {
+            true => "node-for-tests",
+            false => "build --release --locked -p trellis-verification --bin trellis-seeded --features seeded-bugs",
+        };
+        build.args(arguments.split(' ')).current_dir(env!("CARGO_MANIFEST_DIR"));
         if !build.status()?.success() {
             return Err("trellis-seeded could not be built".into());
         }
