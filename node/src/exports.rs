@@ -82,10 +82,10 @@ pub mod admin {
 
         pub mod copies {
             #[doc(hidden)]
-            pub use trellis_admin::status::copies::NodeMissingData as LackStatus;
+            pub use trellis_admin::status::redundancy::copies::NodeMissingData as LackStatus;
             #[doc(hidden)]
-            pub use trellis_admin::status::copies::PartitionKind as Holds;
-            pub use trellis_admin::status::copies::{
+            pub use trellis_admin::status::redundancy::copies::PartitionKind as Holds;
+            pub use trellis_admin::status::redundancy::copies::{
                 CopiesState, CopiesStatus, NodeCopies, NodeMissingData, PartitionCopies, PartitionKind, ReplicaCopies,
             };
         }

@@ -14,7 +14,7 @@ use trellis_env::audit::{Entry, Outcome, Via};
 use trellis_locks::Mutex;
 use trellis_s3api::front::{BucketChange, ChangeLog};
 
-use crate::api::tokens::without_token_secret;
+use crate::api::access::tokens::without_token_secret;
 use crate::status::context::AdminContext;
 
 /// The header in which the CLI reports the user who ran it with `sudo`.

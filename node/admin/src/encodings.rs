@@ -14,7 +14,7 @@ use trellis_strategies::{any_value, from_choices};
 
 use crate::layout::Transition;
 use crate::status::LayoutStatus;
-use crate::status::copies::CopiesStatus;
+use crate::status::redundancy::copies::CopiesStatus;
 use crate::{
     AdminError, BlockFolderStatus, BucketSummary, ForgetNode, ForgottenNode, HealthReport, KeySecret, NewBucket,
     NewKeyName, NewKeyRights, NewNode, NewRight, NodeStatus, Status, StorageStatus,

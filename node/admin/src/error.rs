@@ -4,7 +4,7 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_s3api::error::StoreError;
 use trellis_store::KeyError;
-use trellis_store::identity;
+use trellis_store::access::identity;
 
 /// The error of a failed request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

@@ -36,58 +36,59 @@ pub mod status;
 // The loom tests include some files of this crate, and supply their own `crate::sync`.
 use trellis_env::sync;
 
-pub use api::backups::{Backup, CompleteRun, check_backup_name};
-pub use api::bandwidth::{BandwidthChange, BandwidthReport, NodeBandwidth};
-pub use api::buckets::{BucketDetails, BucketReport, ListedBucket, NamedKey};
-pub use api::clock::ConfirmedDate;
-pub use api::cluster_secret::{
-    ClusterSecretReport, ExportedSecret, OutdatedCredential, PreviewRotation, RotateSecret, RotationPreview,
-};
-pub use api::configuration::{BucketConfiguration, BucketGrant};
-pub use api::discard::DiscardVersion;
-pub use api::documents::{BucketDocuments, ConfirmLifecycle, Documents};
-pub use api::export::ExportedCredentials;
-pub use api::exposure::Exposure;
-pub use api::forget::{ForgetNode, ForgottenNode};
-pub use api::healing::{NewHealingPeriod, NewHold};
-pub use api::import::{
+pub use api::access::export::ExportedCredentials;
+pub use api::access::import::{
     ImportCheck, ImportState, ImportedBucketKey, ImportedSecret, KeyExpiry, NewImportedKey, check_key_id,
     check_key_secret,
 };
-pub use api::items::{DeleteItems, DeletedItems, ItemCursor};
-pub use api::key_policies::{ADMIN_ACTION, AccessCheck, AccessDecision, AttachmentChange};
-pub use api::key_state::KeyDetails;
-pub use api::me::{Me, MyBucket, MyFolder, Profile};
-pub use api::permissions::KeyPermission;
-pub use api::policies::{GroupChange, GroupReport, NewPolicy, PolicyReport};
-pub use api::purge::{PurgePage, PurgeRequest, not_purgeable_message};
-pub use api::search::{SearchMatch, SearchRequest, SearchResults};
-pub use api::secrets::NewSecret;
-pub use api::server::{AdminServer, serve};
-pub use api::shards::{MergeShards, SplitShard};
-pub use api::tokens::{NewToken, Scope, TokenSecret, TokenSummary};
-pub use api::versioning::{
+pub use api::access::key_names::matching_keys;
+pub use api::access::key_policies::{ADMIN_ACTION, AccessCheck, AccessDecision, AttachmentChange};
+pub use api::access::key_state::KeyDetails;
+pub use api::access::me::{Me, MyBucket, MyFolder, Profile};
+pub use api::access::permissions::KeyPermission;
+pub use api::access::policies::{GroupChange, GroupReport, NewPolicy, PolicyReport};
+pub use api::access::tokens::{NewToken, Scope, TokenSecret, TokenSummary};
+pub use api::buckets::bucket_name;
+pub use api::buckets::configuration::{BucketConfiguration, BucketGrant};
+pub use api::buckets::discard::DiscardVersion;
+pub use api::buckets::documents::{BucketDocuments, ConfirmLifecycle, Documents};
+pub use api::buckets::exposure::Exposure;
+pub use api::buckets::exposure::public_access_blocked_message;
+pub use api::buckets::items::{DeleteItems, DeletedItems, ItemCursor};
+pub use api::buckets::purge::{PurgePage, PurgeRequest, not_purgeable_message};
+pub use api::buckets::search::{SearchMatch, SearchRequest, SearchResults};
+pub use api::buckets::shards::{MergeShards, SplitShard};
+pub use api::buckets::versioning::{
     BucketVersioning, DefaultRetention, NewVersioning, ObjectLock, RetentionMode, VersioningReport, VersioningStatus,
 };
-pub use api::{
-    buckets::bucket_name, check_key_name, exposure::public_access_blocked_message, key_names::matching_keys,
+pub use api::buckets::{BucketDetails, BucketReport, ListedBucket, NamedKey};
+pub use api::check_key_name;
+pub use api::operations::backups::{Backup, CompleteRun, check_backup_name};
+pub use api::operations::bandwidth::{BandwidthChange, BandwidthReport, NodeBandwidth};
+pub use api::operations::clock::ConfirmedDate;
+pub use api::operations::cluster_secret::{
+    ClusterSecretReport, ExportedSecret, OutdatedCredential, PreviewRotation, RotateSecret, RotationPreview,
 };
+pub use api::operations::forget::{ForgetNode, ForgottenNode};
+pub use api::operations::healing::{NewHealingPeriod, NewHold};
+pub use api::operations::secrets::NewSecret;
+pub use api::server::{AdminServer, serve};
 pub use client::{Client, ClientError};
 pub use error::AdminError;
 pub use port::AdminPages;
 pub use socket::{SOCKET_FILE, SocketError};
 pub use status::context::serving::ServingReport;
 pub use status::context::{AdminContext, MeasuredFolders, NodeComponents};
-pub use status::disks::{DiskMonitor, Disks};
-pub use status::healing::{HealingChange, HealingGuard, HealingReport, PendingHealing};
 pub use status::health::{Cause, HealthReport, RedundancyReport, RedundancyState};
-pub use status::links::{LinkStatus, StatusReport, Uplink};
-pub use status::mismatch::{ClusterSetting, SettingMismatch};
-pub use status::no_role::{NoRole, log_removal};
-pub use status::nodes::{describe_address_conflict, find_nodes, names};
+pub use status::local::no_role::{NoRole, log_removal};
+pub use status::local::warnings::log_warnings;
+pub use status::peers::links::{LinkStatus, StatusReport, Uplink};
+pub use status::peers::mismatch::{ClusterSetting, SettingMismatch};
+pub use status::peers::nodes::{describe_address_conflict, find_nodes, names};
+pub use status::redundancy::healing::{HealingChange, HealingGuard, HealingReport, PendingHealing};
+pub use status::storage::disks::{DiskMonitor, Disks};
 pub use status::uploads::UploadsStatus;
 pub use status::verdict::{Assessment, Problem, ProblemKind, Verdict};
-pub use status::warnings::log_warnings;
 pub use status::{
     BlockFolderStatus, BucketSummary, HealthState, HealthStatus, InvitationResponse, KeySecret, LayoutStatus, NewAlias,
     NewBucket, NewBucketKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NodeRole,

@@ -18,9 +18,9 @@ use trellis_s3api::session::Session;
 use trellis_s3api::store::ObjectStore;
 use trellis_store::KeySummary;
 
+use crate::api::access::me::{Me, Profile};
+use crate::api::access::tokens::{self, TokenSummary};
 use crate::api::actor::Actor;
-use crate::api::me::{Me, Profile};
-use crate::api::tokens::{self, TokenSummary};
 use crate::api::{ME_PATH, openapi, owners, response, route, to_json};
 use crate::audit::{PendingRequest, PortAudit};
 use crate::console;

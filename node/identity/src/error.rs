@@ -56,9 +56,9 @@ impl From<KeyError> for IdentityError {
     }
 }
 
-impl From<trellis_store::identity::IdentityError> for IdentityError {
-    fn from(error: trellis_store::identity::IdentityError) -> Self {
-        use trellis_store::identity::IdentityError as Cause;
+impl From<trellis_store::access::identity::IdentityError> for IdentityError {
+    fn from(error: trellis_store::access::identity::IdentityError) -> Self {
+        use trellis_store::access::identity::IdentityError as Cause;
         match error {
             Cause::NotFound(message) => IdentityError::NotFound(message),
             Cause::Invalid(message) => IdentityError::Invalid(message),

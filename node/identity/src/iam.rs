@@ -8,7 +8,7 @@ use trellis_env::audit::{Entry, Outcome, Via};
 use trellis_env::hex::hex;
 use trellis_s3api::access::identity::{AdminAccess, IdentityPolicy, authorize_admin};
 use trellis_s3api::front::query_protocol::{Parameters, QueryError, QueryRequest, QuerySigner, Xml, iso_time};
-use trellis_store::identity::Attachments;
+use trellis_store::access::identity::Attachments;
 
 use crate::jwt::quoted;
 use crate::{Identity, IdentityError, NewProvider, NewRole, Provider, ProviderSettings, arn};

@@ -11,7 +11,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::front::query_protocol::{QueryError, QueryRequest};
 use trellis_s3api::session::{DURATION_DEFAULT_S, DURATION_MAX_S, DURATION_MIN_S};
 use trellis_s3api::store::ObjectStore;
-use trellis_store::identity::{Attachments, Role as StoredRole};
+use trellis_store::access::identity::{Attachments, Role as StoredRole};
 use trellis_store::{KeyRights, KeySummary};
 
 use crate::jwt::quoted;

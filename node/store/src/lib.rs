@@ -27,33 +27,18 @@
 //!
 //! `docs/concepts/glossary.md` defines the terms of this crate, such as row, block and gate.
 
+pub mod access;
+pub(crate) mod api;
 #[doc(hidden)]
 pub mod assembly;
-pub mod body;
 pub mod buckets;
-mod commit;
 pub mod common;
+pub mod data;
 pub(crate) mod encryption;
-mod entries;
 mod events;
-mod former_names;
-pub mod healing;
-pub mod identity;
-mod items;
-pub mod keys;
-mod lifecycle;
-pub(crate) mod listing;
-mod management;
-pub mod object;
-mod recovery;
-pub mod restore;
-mod s3;
 #[cfg(feature = "schema")]
 pub mod schema;
-mod secret_rotation;
-pub mod shards;
-pub mod uploads;
-pub mod versions;
+pub mod workers;
 
 use std::sync::Arc;
 
@@ -66,44 +51,44 @@ use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_spec::layout::GatedRow;
 use trellis_spec::row::BucketId;
 
+use access::identity::resolver::Resolver;
+use access::keys::AccessKeys;
+use access::keys::sessions::SessionCaches;
 use buckets::Buckets;
 use buckets::quota::Quotas;
-use commit::Committer;
 use common::credentials::CredentialCache;
+use data::commit::Committer;
+use data::items::Items;
+use data::object::Objects;
+use data::object::envelope::Envelopes;
+use data::uploads::Uploads;
+use data::uploads::idle::UploadExpiry;
+use data::versions::Versions;
 use encryption::etags::EtagKeys;
 use encryption::keyring::EncryptionKeys;
 use events::Notifier;
-use healing::Healer;
-use identity::resolver::Resolver;
-use items::Items;
-use keys::AccessKeys;
-use keys::sessions::SessionCaches;
-use lifecycle::{LifecycleCounters, LifecycleWorker};
-use object::Objects;
-use object::envelope::Envelopes;
-use recovery::Reconciler;
-use shards::Sharding;
-use uploads::Uploads;
-use uploads::idle::UploadExpiry;
-use versions::Versions;
+use workers::healing::Healer;
+use workers::lifecycle::{LifecycleCounters, LifecycleWorker};
+use workers::recovery::Reconciler;
+use workers::shards::Sharding;
 
+pub use access::keys::Provenance;
+pub use access::keys::sessions::{IssueError, TemporaryCredentials};
+pub use access::keys::{Authority, ImportOutcome, KeyError, KeyReport, KeyRights, KeySummary, NewKey, SecretWrapping};
+pub use access::secret_rotation::{OutdatedKey, RotationError, decided_secrets};
+pub use api::entries::StoredEntry;
 pub use buckets::exposure::PublicObjects;
 pub use buckets::permissions::{RightChange, RightsError};
+pub use data::object::OpenObject;
+pub use data::restore::{RestoreExpiry, RestoreFailure, RestoreGroup, RestorePage, RestoreRequest, RestoreTotals};
+pub use data::uploads::idle::UnfinishedUploads;
+pub use data::versions::locked::LockedVersion;
 pub use encryption::keyring::{SecretError, SecretSummary};
 pub use encryption::secret_evidence::SecretEvidence;
-pub use entries::StoredEntry;
 pub use events::webhooks::WebhookProgress;
-pub use keys::Provenance;
-pub use keys::sessions::{IssueError, TemporaryCredentials};
-pub use keys::{Authority, ImportOutcome, KeyError, KeyReport, KeyRights, KeySummary, NewKey, SecretWrapping};
-pub use object::OpenObject;
-pub use restore::{RestoreExpiry, RestoreFailure, RestoreGroup, RestorePage, RestoreRequest, RestoreTotals};
-pub use secret_rotation::{OutdatedKey, RotationError, decided_secrets};
-pub use shards::ShardError;
-pub use shards::report::{BucketMove, MoveStage, ShardMove};
-pub use shards::report::{ShardReport, ShardSummary};
-pub use uploads::idle::UnfinishedUploads;
-pub use versions::locked::LockedVersion;
+pub use workers::shards::ShardError;
+pub use workers::shards::report::{BucketMove, MoveStage, ShardMove};
+pub use workers::shards::report::{ShardReport, ShardSummary};
 
 /// The object store of one node.
 #[derive(Clone)]

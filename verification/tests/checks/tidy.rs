@@ -8,7 +8,7 @@ const LINES_MAX: usize = 500;
 /// Files that are longer, each with the reason.
 const LONG_FILES: [(&str, &str); 3] = [
     (
-        "node/store/src/s3/mod.rs",
+        "node/store/src/api/s3/mod.rs",
         "it is one implementation of `ObjectStore`, which Rust requires in one block",
     ),
     (

@@ -3,7 +3,7 @@
 use trellis_s3api::bucket::BucketInfo;
 use trellis_store::{KeySummary, Provenance};
 
-use super::tokens::{Scope, TokenSummary};
+use super::access::tokens::{Scope, TokenSummary};
 
 /// The authenticated sender of an admin request.
 #[derive(Debug, Clone, PartialEq, Eq)]

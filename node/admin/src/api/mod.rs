@@ -3,41 +3,13 @@
 //! [`route`] does not authenticate. It is called only for the admin socket, for operator keys, and for tokens whose
 //! scope covers the request. All other access keys go through [`owners::route`].
 
+pub(crate) mod access;
 pub(crate) mod actor;
-pub(crate) mod backups;
-pub(crate) mod bandwidth;
-mod bucket_keys;
 pub(crate) mod buckets;
-pub(crate) mod clock;
-pub(crate) mod cluster_secret;
-pub(crate) mod configuration;
-mod consistency;
-pub(crate) mod discard;
-pub(crate) mod documents;
-pub(crate) mod export;
-pub(crate) mod exposure;
-mod federation;
-pub(crate) mod forget;
-pub(crate) mod healing;
-pub(crate) mod import;
-pub(crate) mod items;
-pub(crate) mod key_names;
-pub(crate) mod key_policies;
-pub(crate) mod key_state;
-pub(crate) mod me;
 pub(crate) mod openapi;
+pub(crate) mod operations;
 pub(crate) mod owners;
-pub(crate) mod permissions;
-pub(crate) mod policies;
-pub(crate) mod purge;
-pub(crate) mod search;
-pub(crate) mod secrets;
 pub(crate) mod server;
-pub(crate) mod shards;
-pub(crate) mod tokens;
-mod traffic;
-pub(crate) mod versioning;
-mod webhooks;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -56,14 +28,17 @@ use trellis_store::KeyRights;
 use crate::error::{AdminError, admin_error};
 use crate::layout;
 use crate::status::context::AdminContext;
-use crate::status::settings::listeners;
-use crate::status::workers::{cluster_workers, workers};
+use crate::status::local::workers::{cluster_workers, workers};
+use crate::status::peers::settings::listeners;
 use crate::status::{InvitationResponse, KeySecret, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode};
+use access::federation::reply;
+use access::import::{KeyExpiry, check_import, import, import_for_bucket, import_secret};
+use access::key_state::KeyState;
+use access::{bucket_keys, export, key_names, key_policies, key_state, permissions, policies, tokens};
 use actor::Actor;
-use federation::reply;
-use forget::forget;
-use import::{KeyExpiry, check_import, import, import_for_bucket, import_secret};
-use key_state::KeyState;
+use buckets::{configuration, consistency, discard, documents, exposure, items, purge, search, shards, versioning};
+use operations::forget::forget;
+use operations::{backups, bandwidth, clock, cluster_secret, healing, secrets, traffic, webhooks};
 
 const KEY_NAME_MAX_BYTES: usize = 256;
 /// The route that describes the caller. It is handled before the router, because it depends on the kind of caller.

@@ -6,9 +6,11 @@ use trellis_env::boxed;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_store::{KeySummary, RightChange};
 
+use super::access::bucket_keys;
+use super::access::key_state::KeyState;
 use super::actor::Actor;
-use super::key_state::KeyState;
-use super::{bucket_keys, buckets, configuration, consistency, exposure, parse_body, percent_decode, versioning};
+use super::buckets::{self, configuration, consistency, exposure, versioning};
+use super::{parse_body, percent_decode};
 use crate::error::{AdminError, admin_error};
 use crate::status::NewRight;
 use crate::status::context::AdminContext;

@@ -16,8 +16,8 @@ use trellis_env::Env;
 use trellis_env::audit::{Via, local_user};
 use trellis_s3api::portal::BODY_MAX_BYTES;
 
+use super::access::me::Me;
 use super::actor::Actor;
-use super::me::Me;
 use super::{ME_PATH, openapi, percent_decode, response, route, to_json};
 use crate::audit::{PendingRequest, SUDO_USER_HEADER};
 use crate::error::admin_error;

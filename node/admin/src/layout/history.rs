@@ -8,7 +8,7 @@ use trellis_spec::layout::{Layout, Partition};
 
 use super::force;
 use super::report::{NodeMigration, VersionReport};
-use crate::status::transition::{Progress, progress_of};
+use crate::status::redundancy::transition::{Progress, progress_of};
 
 /// Describes the known layouts, newest first.
 pub fn history_of(snapshot: &LayoutSnapshot) -> Vec<VersionReport> {

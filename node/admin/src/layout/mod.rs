@@ -30,13 +30,13 @@ use trellis_spec::layout::{Knowledge, Layout, Member};
 use crate::error::{AdminError, admin_error};
 use crate::plan::Planned;
 use crate::status::context::AdminContext;
-use crate::status::nodes::find_nodes;
-use crate::status::transition::{active_versions, roles};
+use crate::status::peers::nodes::find_nodes;
+use crate::status::redundancy::transition::{active_versions, roles};
 use messages::{explain_candidate_error, explain_capacity, join_short_ids};
 use preview::{plan_staged, planner};
 
 pub use crate::plan::{BucketLoss, CapacityCheck, CapacityShortfall, LossOutcome, Losses, MigrationSize, draft};
-pub use crate::status::transition::{LayoutState, Role, RoleReport, Stuck, Transition};
+pub use crate::status::redundancy::transition::{LayoutState, Role, RoleReport, Stuck, Transition};
 pub use force::{force, preview_force};
 pub use history::history_of;
 pub(crate) use messages::short_id;

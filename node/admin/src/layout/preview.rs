@@ -22,7 +22,7 @@ use crate::plan::{
     CapacityCheck, Draft, DraftError, PartitionSizes, Planned, Planner, RetainedNode, RetainedNodeReason,
 };
 use crate::status::context::AdminContext;
-use crate::status::transition::Role;
+use crate::status::redundancy::transition::Role;
 
 /// Creates a planner that uses the layouts that this node knows, and its connections to other nodes.
 pub(super) fn planner(context: &AdminContext) -> Planner<'_, impl Fn(&Member) -> bool + Sync> {

@@ -8,7 +8,7 @@ use trellis_config::Redundancy;
 
 use crate::plan::{CapacityCheck, Losses, MigrationSize};
 use crate::status::NodeStatus;
-use crate::status::transition::{LayoutState, Role, RoleReport, Stuck, Transition};
+use crate::status::redundancy::transition::{LayoutState, Role, RoleReport, Stuck, Transition};
 
 /// The current layout, the progress of its migration and the changes staged on this node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ use trellis_spec::quorum::NodeId;
 
 use super::messages::{join_short_ids, short_id};
 use super::report::{Change, NewRole, OfflinePolicy, StagedReport};
-use crate::status::transition::Role;
+use crate::status::redundancy::transition::Role;
 
 const NAME_MAX_BYTES: usize = 64;
 const TAGS_MAX: usize = 16;

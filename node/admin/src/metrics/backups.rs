@@ -4,7 +4,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 
 use super::gauges::Gauges;
 use crate::AdminContext;
-use crate::api::backups;
+use crate::api::operations::backups;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct BackupLabels {

@@ -31,17 +31,17 @@ use trellis_spec::quorum::NodeId;
 use trellis_storage::{BlockFiles, DiskRows, OpenReport, Rows};
 use trellis_store::ClusterStore;
 
-use super::clock::{clock_skew_message, write_outage};
-use super::descriptors;
 use super::health::{self, HealthReport, Quorums, UnavailablePartitions};
-use super::nodes::nodes;
-use super::storage::StorageMonitor;
-use super::survey::{self, Survey, Surveys};
-use super::transition::Stuck;
-use super::uploads::{self, UploadsStatus};
-use super::warnings::{
+use super::local::clock::{clock_skew_message, write_outage};
+use super::local::descriptors;
+use super::local::warnings::{
     HostMount, corrupt_rows, duplicate_node_warning, missing_objects, paused_lifecycles, rejected_node,
 };
+use super::peers::nodes::nodes;
+use super::redundancy::survey::{self, Survey, Surveys};
+use super::redundancy::transition::Stuck;
+use super::storage::StorageMonitor;
+use super::uploads::{self, UploadsStatus};
 use super::{HealthState, HealthStatus, NodeStatus};
 
 /// The components of a node that an [`AdminContext`] uses. Other crates construct it, so its fields must not change.
@@ -313,11 +313,11 @@ impl AdminContext {
             .map(|other| duplicate_node_warning(&other, &components.membership.own_contact()))
             .into_iter()
             .collect();
-        warnings.extend(super::connections::warnings(self));
-        warnings.extend(super::settings::warnings(self));
+        warnings.extend(super::peers::connections::warnings(self));
+        warnings.extend(super::peers::settings::warnings(self));
         warnings.extend(self.removed_node_warnings());
         let trust = components.coordinator.replica.dates().trust;
-        warnings.extend(super::clock::warning(trust, components.env.clock.wall_us()));
+        warnings.extend(super::local::clock::warning(trust, components.env.clock.wall_us()));
         warnings.extend(corrupt_rows(&components.coordinator.replica.repairs().corrupt.get()));
         warnings.extend(
             trellis_cluster::older_nodes(&components.coordinator)

@@ -15,7 +15,7 @@ use trellis_link::PeerId;
 use trellis_spec::layout::{Knowledge, LayoutVersion, View};
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 
-use super::survey::Survey;
+use super::redundancy::survey::Survey;
 
 /// The age beyond which a survey no longer counts as evidence of the current state.
 const SURVEY_MAX_AGE: Duration = Duration::from_secs(15);

@@ -4,29 +4,14 @@
 //! must not change. The submodules gather the data for the reports.
 
 mod bucket;
-pub(crate) mod clock;
-mod connections;
 pub(crate) mod context;
-pub mod copies;
-mod descriptors;
-pub(crate) mod disks;
-pub(crate) mod healing;
 pub(crate) mod health;
-pub(crate) mod links;
-pub(crate) mod mismatch;
-pub(crate) mod no_role;
-pub(crate) mod nodes;
-pub(crate) mod sampler;
-pub(crate) mod settings;
-pub(crate) mod stalls;
+pub(crate) mod local;
+pub(crate) mod peers;
+pub mod redundancy;
 pub(crate) mod storage;
-pub(crate) mod survey;
-pub(crate) mod transition;
 pub(crate) mod uploads;
 pub(crate) mod verdict;
-pub(crate) mod warnings;
-pub(crate) mod workers;
-mod writes;
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::events::WebhookStatus;
@@ -37,9 +22,10 @@ use trellis_storage::{FolderState, WriteAdmission};
 use trellis_store::{BucketMove, RightChange};
 
 pub use bucket::BucketSummary;
-use copies::CopiesStatus;
-use mismatch::{ClusterSetting, SettingMismatch};
-use no_role::NoRole;
+use local::no_role::NoRole;
+use peers::mismatch::{ClusterSetting, SettingMismatch};
+use redundancy::copies::CopiesStatus;
+use redundancy::transition;
 use uploads::UploadsStatus;
 use verdict::Assessment;
 pub use verdict::LegacyVerdict;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::{DiskReport, DiskState, Reason};
 use trellis_storage::{FolderState, WriteAdmission};
 
-use super::copies::NodeMissingData;
+use super::redundancy::copies::NodeMissingData;
 use super::{HealthState, LinkState, NodeRole, NodeStatus, Status};
 
 /// The length of a node ID as commands print it.

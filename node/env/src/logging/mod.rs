@@ -113,7 +113,7 @@ mod tests {
             debug!(target: "trellis_link::mesh", "dialled");
             debug!(target: "trellis_cluster::gc", "collected");
             debug!(target: "trellis_cluster::events::sender", "delivered");
-            info!(target: "trellis_store::keys", "trellis_store");
+            info!(target: "trellis_store::access::keys", "trellis_store");
         });
         fs::read_to_string(file.path()).unwrap()
     }

@@ -12,8 +12,13 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use super::LogFormat;
 
-/// Each real module path with its documented target. A submodule precedes its crate.
-const TARGETS: [(&str, &str); 13] = [
+/// Each real module path with its documented target. A submodule precedes its crate. A module that only groups others is
+/// not part of their targets.
+const TARGETS: [(&str, &str); 20] = [
+    ("trellis_admin::api::buckets", "trellis_node::admin::api"),
+    ("trellis_admin::api::operations", "trellis_node::admin::api"),
+    ("trellis_admin::status::local", "trellis_node::admin::status"),
+    ("trellis_admin::status::storage", "trellis_node::admin::status"),
     ("trellis_admin", "trellis_node::admin"),
     ("trellis_cluster::events", "trellis_node::events"),
     ("trellis_cluster::folder", "trellis_node::folder"),
@@ -26,6 +31,9 @@ const TARGETS: [(&str, &str); 13] = [
     ("trellis_identity", "trellis_node::identity"),
     ("trellis_link", "trellis_node::link"),
     ("trellis_storage", "trellis_node::storage"),
+    ("trellis_store::access", "trellis_node::store"),
+    ("trellis_store::data", "trellis_node::store"),
+    ("trellis_store::workers", "trellis_node::store"),
     ("trellis_store", "trellis_node::store"),
 ];
 

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use trellis_admin::{AttachmentChange, Client, ClientError, GroupChange, GroupReport, NewPolicy, PolicyReport};
 use trellis_s3api::access::identity::{IdentityPolicy, decode_text};
-use trellis_store::identity::{ATTACHED_MAX, Attachments, check_name};
+use trellis_store::access::identity::{ATTACHED_MAX, Attachments, check_name};
 use trellis_store::{KeyReport, KeySummary};
 
 use super::file::{DeclaredKey, DeclaredState, DocumentSource};

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use serde_json::json;
 use trellis_admin::{AttachmentChange, GroupChange, GroupReport, KeyDetails};
-use trellis_store::identity::check_name;
+use trellis_store::access::identity::check_name;
 
 use super::key::url_encode;
 use super::key_policies::{change_attachments, key_labels};

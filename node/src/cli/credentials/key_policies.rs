@@ -7,7 +7,7 @@ use clap::Args;
 use trellis_admin::{ADMIN_ACTION, AccessCheck, AccessDecision, AttachmentChange, Client, ClientError, KeyDetails};
 use trellis_s3api::access::identity::IdentityPolicy;
 use trellis_store::KeySummary;
-use trellis_store::identity::Attachments;
+use trellis_store::access::identity::Attachments;
 
 use super::key::url_encode;
 use super::policy::{print_warnings, read_policy};

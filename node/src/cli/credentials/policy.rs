@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use trellis_admin::{AttachmentChange, GroupChange, GroupReport, NewPolicy, PolicyReport};
 use trellis_s3api::access::identity::{IdentityPolicy, decode_text, from_minio};
-use trellis_store::identity::{Attachments, check_name};
+use trellis_store::access::identity::{Attachments, check_name};
 
 use super::key::url_encode;
 use super::key_policies::{change_attachments, key_labels};

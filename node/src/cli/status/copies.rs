@@ -3,7 +3,7 @@
 //! Each entry of `copies.lacks` is the data that one node is missing for one reason. Where a function takes `options`,
 //! they are the command-line options that select the queried node, and are appended to the commands that it suggests.
 
-use trellis_admin::status::copies::{CopiesState, CopiesStatus, NodeMissingData};
+use trellis_admin::status::redundancy::copies::{CopiesState, CopiesStatus, NodeMissingData};
 use trellis_admin::{ClusterSetting, LinkState, NodeRole, NodeStatus, Status};
 use trellis_cluster::{LostObjects, Missing, Reason};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use trellis_admin::layout::Transition;
-use trellis_admin::status::copies::CopiesState;
+use trellis_admin::status::redundancy::copies::CopiesState;
 use trellis_admin::{Client, ClientError, Status};
 use trellis_cluster::Amount;
 use trellis_env::Env;

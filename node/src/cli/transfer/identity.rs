@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use trellis_admin::{Client, ClientError, ExportedCredentials, GroupReport, PolicyReport};
 use trellis_identity::Role;
 use trellis_store::KeyReport;
-use trellis_store::identity::Attachments;
+use trellis_store::access::identity::Attachments;
 
 use super::description::{Description, Table, format_time};
 use super::principals;

@@ -6,7 +6,7 @@ use trellis_s3api::access::identity::IdentityPolicy;
 use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_s3api::front::query_protocol::parse_parameters;
 use trellis_s3api::session::{Session, Source, temporary_key};
-use trellis_store::keys::sessions::token::{SessionKeys, Token};
+use trellis_store::access::keys::sessions::token::{SessionKeys, Token};
 
 /// The format, the generation and the parent `K` of a token.
 const HEADER: &[u8] = b"\x01\x00\x01K";

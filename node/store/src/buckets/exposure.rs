@@ -8,8 +8,8 @@ use trellis_s3api::settings::exposure::{block_public_access, has_public_acl};
 use trellis_spec::row::Object;
 
 use super::Buckets;
-use crate::listing::version_rows::VersionRows;
-use crate::object::attributes;
+use crate::data::listing::version_rows::VersionRows;
+use crate::data::object::attributes;
 
 /// How long the objects of one bucket are searched. Commands wait 60 seconds for a response.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);

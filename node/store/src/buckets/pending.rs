@@ -16,8 +16,8 @@ use trellis_spec::listing::ReplyFilter;
 use trellis_spec::row::{UploadId, UploadState};
 
 use super::quota::Quotas;
-use crate::body::parts::{newest_part, stored_parts};
 use crate::common::index::BucketIndex;
+use crate::data::body::parts::{newest_part, stored_parts};
 use crate::read_failed;
 
 /// The number of uploads whose parts are listed concurrently.

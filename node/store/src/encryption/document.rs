@@ -8,7 +8,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::unhex;
 use trellis_spec::row::{Address, Blob, Row};
 
-use crate::keys::SecretWrapping;
+use crate::access::keys::SecretWrapping;
 
 /// The kind of the entries.
 pub(crate) const KIND: &str = "encryption-key";

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use trellis_s3api::object::Etag;
 
-use crate::keys::wrapping::{DerivedKeys, SecretWrapping, newest};
+use crate::access::keys::wrapping::{DerivedKeys, SecretWrapping, newest};
 
 const MARK: char = '~';
 

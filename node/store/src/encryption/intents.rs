@@ -5,7 +5,7 @@
 //! fences each such write.
 //!
 //! Only writes with a named key need an intent, because the default key cannot be deleted. An intent is stored in an
-//! [entry](crate::entries) with a random name, a *slot*. A process overwrites a slot once the write in it is decided,
+//! [entry](crate::api::entries) with a random name, a *slot*. A process overwrites a slot once the write in it is decided,
 //! so it has about as many slots as concurrent writes.
 
 use std::sync::Arc;
@@ -26,9 +26,10 @@ use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Address, Blob, Entry, Row, VersionedKey};
 
 use super::keyring::EncryptionKeys;
+use crate::api::entries;
 use crate::common::support::CoordinatorExt;
-use crate::object::attributes::Headers;
-use crate::{entries, read_failed};
+use crate::data::object::attributes::Headers;
+use crate::read_failed;
 
 /// The kind of the entries.
 const KIND: &str = "encryption-write";

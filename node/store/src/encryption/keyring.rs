@@ -1,4 +1,4 @@
-//! The cluster's object encryption keys, which released type names call *secrets*. Each is an [entry](crate::entries)
+//! The cluster's object encryption keys, which released type names call *secrets*. Each is an [entry](crate::api::entries)
 //! that holds all of its versions, wrapped under the cluster secret.
 //!
 //! A rotation adds a version for new objects; existing objects stay readable. The default key has no entry until it is
@@ -20,14 +20,14 @@ use trellis_spec::row::Blob;
 
 use super::document::{Document, KIND, Version, associated_data, decode_document, to_json, unwrap_version};
 use super::intents::FreeSlots;
+use crate::access::keys::wrapping::{Generations, SecretWrapping};
+use crate::api::entries;
+use crate::api::entries::StoredEntry;
 use crate::common::cache::{Cache, Lookup};
 use crate::common::support::{CoordinatorExt, require_format};
-use crate::entries;
-use crate::entries::StoredEntry;
-use crate::keys::wrapping::{Generations, SecretWrapping};
-use crate::object::attributes::Headers;
-use crate::versions::Versions;
-use crate::versions::locked::LockedVersion;
+use crate::data::object::attributes::Headers;
+use crate::data::versions::Versions;
+use crate::data::versions::locked::LockedVersion;
 
 const NAME_MAX_BYTES: usize = 64;
 /// The version number of a new key.

@@ -7,8 +7,8 @@ use trellis_s3api::error::StoreError;
 use trellis_spec::row::{Address, Row, RowKey};
 
 use super::document;
+use crate::access::keys::row::KeyRow;
 use crate::common::support::system_table;
-use crate::keys::row::KeyRow;
 use crate::{ClusterStore, SecretWrapping};
 
 /// How many stored keys a cluster secret decrypts.

@@ -25,9 +25,9 @@ use crate::buckets::Buckets;
 use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
 use crate::common::support::CoordinatorExt;
+use crate::data::object::attributes;
+use crate::data::versions::convert::client_id;
 use crate::encryption::etags::EtagKeys;
-use crate::object::attributes;
-use crate::versions::convert::client_id;
 
 /// After this time, a change whose coordinator has stopped either has taken effect or never will.
 const RESOLVE_AFTER: Duration = Duration::from_secs(10);

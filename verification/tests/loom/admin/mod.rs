@@ -1,7 +1,7 @@
 //! Redundancy surveys, in which a node queries all others for the state of their replicas. Concurrent callers share one
 //! survey.
 
-#[path = "../../../../node/admin/src/status/survey.rs"]
+#[path = "../../../../node/admin/src/status/redundancy/survey.rs"]
 mod survey;
 
 use std::sync::Arc;

@@ -9,25 +9,27 @@ use trellis_identity::{
     NewProvider, NewRole, ProviderChange, ProviderReport, Role, RoleChange, SignInChoice, SignInParameters,
     SignInRequest, SignInSession, TokenTest, TokenTestReport,
 };
-use trellis_store::identity::Attachments;
+use trellis_store::access::identity::Attachments;
 use trellis_store::{KeyReport, KeySummary, RestorePage, RestoreRequest, SecretSummary, ShardReport};
 
 use super::PATH;
 use crate::api::ME_PATH;
-use crate::api::backups::{Backup, CompleteRun};
-use crate::api::clock::ConfirmedDate;
-use crate::api::cluster_secret::{ClusterSecretReport, ExportedSecret, PreviewRotation, RotateSecret, RotationPreview};
-use crate::api::export::ExportedCredentials;
-use crate::api::import::{ImportedBucketKey, KeyExpiry};
-use crate::api::key_policies::{AccessCheck, AccessDecision, AttachmentChange};
-use crate::api::me::Profile;
-use crate::api::permissions::KeyPermission;
-use crate::api::policies::{GroupChange, GroupReport, NewPolicy, PolicyReport};
-use crate::api::search::{SearchRequest, SearchResults};
-use crate::api::traffic::Traffic;
+use crate::api::access::export::ExportedCredentials;
+use crate::api::access::import::{ImportedBucketKey, KeyExpiry};
+use crate::api::access::key_policies::{AccessCheck, AccessDecision, AttachmentChange};
+use crate::api::access::me::Profile;
+use crate::api::access::permissions::KeyPermission;
+use crate::api::access::policies::{GroupChange, GroupReport, NewPolicy, PolicyReport};
+use crate::api::buckets::search::{SearchRequest, SearchResults};
+use crate::api::operations::backups::{Backup, CompleteRun};
+use crate::api::operations::clock::ConfirmedDate;
+use crate::api::operations::cluster_secret::{
+    ClusterSecretReport, ExportedSecret, PreviewRotation, RotateSecret, RotationPreview,
+};
+use crate::api::operations::traffic::Traffic;
 use crate::layout::{Applied, Apply, Change, Force, ForceReport, History, LayoutReport, Preview, StagedReport};
 use crate::schemas::{Consistency, Quota, Rate};
-use crate::status::settings::NodeListeners;
+use crate::status::peers::settings::NodeListeners;
 use crate::{
     BandwidthChange, BandwidthReport, BucketDocuments, BucketReport, BucketSummary, ConfirmLifecycle, DiscardVersion,
     Documents, Exposure, ForgetNode, ForgottenNode, HealingReport, ImportCheck, ImportState, ImportedSecret,

@@ -7,7 +7,7 @@ use trellis_config::membership::discovery::was_discovered;
 use trellis_s3api::front::Health;
 
 use super::AdminContext;
-use crate::status::no_role::NoRole;
+use crate::status::local::no_role::NoRole;
 
 const NOT_READY_REASON: &str = "this node has the address of a node whose replicas have not been restored yet; run `trellis \
     status` for the next steps\n";

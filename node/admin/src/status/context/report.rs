@@ -11,11 +11,12 @@ use trellis_spec::layout::Knowledge;
 use trellis_storage::Inodes;
 
 use super::{AdminContext, health_status, member};
-use crate::status::mismatch::find_mismatch;
-use crate::status::transition::{Transition, transition};
+use crate::status::peers::mismatch::find_mismatch;
+use crate::status::redundancy::transition::{Transition, transition};
+use crate::status::redundancy::writes::write_outage;
+use crate::status::redundancy::{copies, survey};
 use crate::status::verdict::{Assessment, Outage};
-use crate::status::writes::write_outage;
-use crate::status::{LayoutStatus, LegacyVerdict, NodeDisks, Status, StorageStatus, copies, survey};
+use crate::status::{LayoutStatus, LegacyVerdict, NodeDisks, Status, StorageStatus};
 
 /// The number of objects with lost blocks that a status lists.
 const LOST_OBJECTS_SHOWN: usize = 5;

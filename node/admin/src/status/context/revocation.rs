@@ -14,7 +14,7 @@ use trellis_spec::secret::NodeKey;
 
 use super::AdminContext;
 use super::serving::missing_system_replicas;
-use crate::api::cluster_secret::{self, ClusterSecretReport, OutdatedCredential};
+use crate::api::operations::cluster_secret::{self, ClusterSecretReport, OutdatedCredential};
 use crate::status::NodeStatus;
 use crate::status::verdict::REVOKED;
 

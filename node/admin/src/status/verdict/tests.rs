@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use trellis_strategies::from_choices;
 
 use super::*;
-use crate::status::writes::write_outage;
+use crate::status::redundancy::writes::write_outage;
 
 fn missing() -> Value {
     let none = json!({"rows": 0, "blocks": 0, "bytes": 0});

@@ -30,8 +30,8 @@ use trellis_spec::usage::Usage;
 use trellis_spec::version::attempts::{Attempt, AttemptLog};
 use trellis_spec::version::lock::{Lock, Mode, Retention};
 use trellis_spec::version::{self, RowId, State, Version};
-use trellis_store::identity::{Attachments, Group};
-use trellis_store::keys::row::KeyRow;
+use trellis_store::access::identity::{Attachments, Group};
+use trellis_store::access::keys::row::KeyRow;
 
 const RECORDED_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clusters/cluster/on_disk.txt");
 const BUCKET: BucketId = BucketId([2; 16]);

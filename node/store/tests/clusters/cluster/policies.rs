@@ -14,7 +14,7 @@ use trellis_s3api::store::check::explain;
 use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, Blob};
-use trellis_store::identity::{Attachments, Group, IdentityError};
+use trellis_store::access::identity::{Attachments, Group, IdentityError};
 use trellis_store::{Authority, ClusterStore, KeyRights, NewKey, Provenance, RightChange};
 
 use super::{Cluster, SETTLE_TIME, Simulation};

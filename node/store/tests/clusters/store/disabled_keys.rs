@@ -10,7 +10,7 @@ use trellis_s3api::bucket::{AccessKey, BucketName};
 use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_spec::register::Fetch;
 use trellis_spec::row::Address;
-use trellis_store::keys::row::KeyRow;
+use trellis_store::access::keys::row::KeyRow;
 use trellis_store::{Authority, KeyRights, Provenance};
 
 use super::{ClusterStore, member, three_nodes};

@@ -27,10 +27,10 @@ use trellis_s3api::store::{CompleteUpload, NewUpload, ObjectReader, ObjectStore,
 use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Address, Blob, BlockName, Body, Manifest, PartRef, Row};
 use trellis_storage::Change;
-use trellis_store::body::parts::stored_parts;
 use trellis_store::common::ids::parse_upload_id;
 use trellis_store::common::index::BucketIndex;
 use trellis_store::common::support::CoordinatorExt;
+use trellis_store::data::body::parts::stored_parts;
 
 use super::collection::Cluster;
 use crate::fixtures::key;

@@ -18,7 +18,7 @@ use trellis_s3api::settings::Settings;
 use trellis_s3api::settings::consistency::{Consistency, ReadMode};
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::{ObjectReader, ObjectStore, PutObject};
-use trellis_store::identity::Attachments;
+use trellis_store::access::identity::Attachments;
 
 use super::collection::{Cluster, bytes};
 use crate::fixtures::key;

@@ -25,7 +25,7 @@ use trellis_spec::row::{Body as RowBody, Completion, Object, PageRef, UploadStat
 use trellis_spec::stamp::Stamp;
 use trellis_store::common::ids::parse_upload_id;
 use trellis_store::common::support::CoordinatorExt;
-use trellis_store::uploads::assembly::fingerprint;
+use trellis_store::data::uploads::assembly::fingerprint;
 
 use super::{ClusterStore, three_nodes, three_nodes_with};
 use crate::fixtures::{key, origin};

@@ -1,6 +1,6 @@
 //! Tests of `body::download`.
 
-use trellis_store::body::download::{overlapping, should_yield};
+use trellis_store::data::body::download::{overlapping, should_yield};
 
 #[test]
 fn download_yields_after_each_chunk_even_with_small_blocks() {

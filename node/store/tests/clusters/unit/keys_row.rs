@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use proptest::prelude::{prop_assert_eq, proptest};
 use trellis_s3api::bucket::Rate;
 use trellis_spec::row::{AccessKey, Blob};
-use trellis_store::identity::Attachments;
-use trellis_store::keys::Provenance;
-use trellis_store::keys::row::{ATTACHMENTS, EXPIRY, HIDDEN, KeyRow, OPERATOR, PROVENANCE, RATE, ROLE};
+use trellis_store::access::identity::Attachments;
+use trellis_store::access::keys::Provenance;
+use trellis_store::access::keys::row::{ATTACHMENTS, EXPIRY, HIDDEN, KeyRow, OPERATOR, PROVENANCE, RATE, ROLE};
 use trellis_strategies::any_value;
 
 proptest! {

@@ -2,7 +2,7 @@
 
 use proptest::prelude::{any, prop_assert_eq, proptest};
 use ring::rand::SystemRandom;
-use trellis_store::keys::wrapping::SecretWrapping;
+use trellis_store::access::keys::wrapping::SecretWrapping;
 use trellis_strategies::any_value;
 
 proptest! {

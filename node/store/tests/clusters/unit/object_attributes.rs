@@ -3,7 +3,7 @@
 use proptest::prelude::{prop_assert_eq, proptest};
 use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
 use trellis_s3api::object::Metadata;
-use trellis_store::object::attributes::{
+use trellis_store::data::object::attributes::{
     Headers, checksum, checksums, from_checksums, put_checksum, put_upload_checksum, to_headers, to_metadata,
     upload_checksum,
 };

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use trellis_s3api::object::Timestamp;
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::store::versions::VersionBound;
-use trellis_store::restore::cursor::Cursor;
+use trellis_store::data::restore::cursor::Cursor;
 
 #[test]
 fn cursors_round_trip_and_other_text_is_rejected() {

@@ -3,7 +3,7 @@
 use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_s3api::session::{Rejection, Session, Source, TOKEN_MAX_BYTES, temporary_key};
-use trellis_store::keys::sessions::token::{SessionKeys, Token, fingerprint};
+use trellis_store::access::keys::sessions::token::{SessionKeys, Token, fingerprint};
 
 /// The token of [`session`] in format 1, and the secret of its key. Every later version must accept them.
 const FORMAT_1: [&str; 2] = [

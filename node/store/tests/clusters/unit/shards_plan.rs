@@ -2,7 +2,9 @@
 
 use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::layout::{Member, initial};
-use trellis_store::shards::plan::{Balance, Plan, ShardLoad, TOLERANCE, is_fully_replicated, least_loaded, next_move};
+use trellis_store::workers::shards::plan::{
+    Balance, Plan, ShardLoad, TOLERANCE, is_fully_replicated, least_loaded, next_move,
+};
 
 const MIB: u64 = 1 << 20;
 

@@ -4,7 +4,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::version::VersionId as S3VersionId;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::VersionId;
-use trellis_store::versions::convert::{client_id, stored_id};
+use trellis_store::data::versions::convert::{client_id, stored_id};
 
 #[test]
 fn version_ids_have_exactly_one_spelling() {

@@ -1,0 +1,165 @@
+//! Permissions in a bucket, and access keys that are created for one bucket.
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use trellis_s3api::bucket::{AccessKey, BucketInfo, EVERYONE};
+use trellis_s3api::object::hex;
+use trellis_store::{KeyRights, KeySummary, RightChange};
+
+use super::key_names;
+use super::key_state::{self, KeyState};
+use crate::api::actor::Actor;
+use crate::api::buckets::{self, exposure};
+use crate::api::{check_key_name, percent_decode, to_json};
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
+use crate::status::{KeySecret, NewBucketKey, NewRight};
+
+/// Changes the permissions of a key, or of everyone.
+pub(crate) async fn change_permission(
+    context: &AdminContext,
+    actor: &Actor,
+    bucket: &BucketInfo,
+    request: &NewRight,
+) -> Result<Bytes, AdminError> {
+    if request.key == EVERYONE {
+        return exposure::change_permission(context, bucket, request.change).await;
+    }
+    let is_revocation = matches!(request.change, RightChange::DenyWrite | RightChange::DenyAll);
+    let id = match resolve_key(context, actor, bucket, &request.key).await {
+        Ok(key) => {
+            let stays_in_bucket = key.is_for_bucket(&hex(&bucket.id.0)) && request.change != RightChange::Own;
+            if !is_revocation && !stays_in_bucket {
+                key.require_independent()?;
+            }
+            key.id
+        }
+        // The permissions of a deleted key can be changed too.
+        Err(error) if error.status == StatusCode::NOT_FOUND && has_grant(bucket, &request.key) => request.key.clone(),
+        Err(error) => return Err(error),
+    };
+    let store = context.store();
+    let updated_bucket = store
+        .change_permission(&bucket.name, &AccessKey(id), request.change)
+        .await?;
+    Ok(to_json(&buckets::describe(context, &updated_bucket).await?))
+}
+
+/// Creates a key that can use this bucket and nothing else.
+pub(crate) async fn create(
+    context: &AdminContext,
+    actor: &Actor,
+    bucket: &BucketInfo,
+    request: NewBucketKey,
+) -> Result<Bytes, AdminError> {
+    check_key_name(&request.name)?;
+    let permissions = KeyRights {
+        creates_buckets: false,
+        operator: false,
+    };
+    let (store, provenance) = (context.store(), actor.provenance(Some(bucket)));
+    let key = store.create_key_from(&request.name, permissions, provenance).await?;
+    let change = match request.writes {
+        true => RightChange::AllowWrite,
+        false => RightChange::AllowRead,
+    };
+    if let Err(error) = store.change_permission(&bucket.name, &key.id, change).await {
+        // If the deletion fails too, the leftover key is harmless, because its secret is never shown.
+        let _ = store.delete_key(key.id.as_str()).await;
+        return Err(error.into());
+    }
+    Ok(to_json(&KeySecret {
+        id: key.id.0,
+        name: request.name,
+        secret: key.secret.0,
+    }))
+}
+
+/// Deletes a key that can use this bucket and nothing else.
+pub(crate) async fn delete(
+    context: &AdminContext,
+    actor: &Actor,
+    bucket: &BucketInfo,
+    id_or_name: &str,
+) -> Result<Bytes, AdminError> {
+    let (store, id) = (
+        context.store(),
+        confined_key(context, actor, bucket, id_or_name, "delete").await?,
+    );
+    store.delete_key(id.as_str()).await?;
+    store.change_permission(&bucket.name, &id, RightChange::DenyAll).await?;
+    Ok(to_json(&()))
+}
+
+/// Disables or enables a key that can use this bucket and nothing else. `segment` is its percent-encoded ID or name.
+pub(crate) async fn set_state(
+    context: &AdminContext,
+    actor: &Actor,
+    bucket: &BucketInfo,
+    segment: &str,
+    state: KeyState,
+) -> Result<Bytes, AdminError> {
+    let command = match state {
+        KeyState::Disabled => "disable",
+        KeyState::Enabled => "enable",
+    };
+    let id = confined_key(context, actor, bucket, &percent_decode(segment), command).await?;
+    key_state::set(context, actor, id.as_str(), state).await
+}
+
+/// The ID of a key that can use this bucket and nothing else. Only operators may name a key that was not created for this
+/// bucket. `command` is the subcommand of `trellis key` that an error suggests.
+async fn confined_key(
+    context: &AdminContext,
+    actor: &Actor,
+    bucket: &BucketInfo,
+    id_or_name: &str,
+    command: &str,
+) -> Result<AccessKey, AdminError> {
+    let (store, bucket_id) = (context.store(), hex(&bucket.id.0));
+    let mut keys = store.list_keys().await?;
+    keys.retain(|key| is_related(bucket, &bucket_id, key));
+    let key = key_names::find_for_owner(&keys, id_or_name, &bucket_id)?;
+    let conflict = |problem: &str| {
+        let message = format!(
+            "the access key {} {problem}; change its permission in this bucket instead (such as `deny-all`), or have an \
+             operator run `trellis key {command}`",
+            key.id
+        );
+        admin_error(StatusCode::CONFLICT, message)
+    };
+    if !actor.is_operator() && !key.is_for_bucket(&bucket_id) {
+        return Err(conflict("is not recorded as created for this bucket"));
+    }
+    let id = AccessKey(key.id.clone());
+    let buckets = store.buckets_of(&id).await?;
+    if key.operator || key.creates_buckets || buckets.iter().any(|other| other.id != bucket.id) {
+        return Err(conflict("has permissions beyond this bucket"));
+    }
+    Ok(id)
+}
+
+/// The key that a request about `bucket` refers to.
+async fn resolve_key(
+    context: &AdminContext,
+    actor: &Actor,
+    bucket: &BucketInfo,
+    id_or_name: &str,
+) -> Result<KeySummary, AdminError> {
+    let (mut keys, bucket_id) = (context.store().list_keys().await?, hex(&bucket.id.0));
+    if !matches!(actor, Actor::Owner(_)) {
+        return key_names::find(&keys, id_or_name, Some(&bucket_id)).cloned();
+    }
+    // An owner must not discover unrelated keys by guessing their names.
+    keys.retain(|key| key.id == id_or_name || is_related(bucket, &bucket_id, key));
+    key_names::find_for_owner(&keys, id_or_name, &bucket_id).cloned()
+}
+
+/// Whether the key was created for the bucket, or has a permission in it.
+fn is_related(bucket: &BucketInfo, bucket_id: &str, key: &KeySummary) -> bool {
+    key.is_for_bucket(bucket_id) || has_grant(bucket, &key.id)
+}
+
+fn has_grant(bucket: &BucketInfo, id: &str) -> bool {
+    bucket.grants.iter().any(|grant| grant.key.as_str() == id)
+}

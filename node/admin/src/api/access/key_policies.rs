@@ -1,0 +1,159 @@
+//! Routes for the policies of one access key or role, and for explaining its access decisions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use trellis_env::boxed;
+use trellis_identity::IdentityError;
+use trellis_s3api::access::identity::{AdminAccess, Context, authorize_admin};
+use trellis_s3api::bucket::AccessKey;
+use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::check::explain;
+use trellis_store::access::identity::Attachments;
+
+use super::key_names;
+use super::policies::edit_list;
+use crate::api::to_json;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
+
+/// The action with which a check refers to the admin API.
+pub const ADMIN_ACTION: &str = "admin:*";
+/// The action whose decision also depends on the trust policy of a role.
+const ASSUME_ROLE_ACTION: &str = "sts:AssumeRole";
+
+/// An atomic change to the policies of an access key or role. Anything that it omits stays unchanged.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct AttachmentChange {
+    /// The complete list of policies.
+    pub policies: Option<BTreeSet<String>>,
+    /// The policies to add.
+    pub attach: Vec<String>,
+    /// The policies to remove.
+    pub detach: Vec<String>,
+    /// The complete list of groups.
+    pub groups: Option<BTreeSet<String>>,
+    /// The groups to join.
+    pub join: Vec<String>,
+    /// The groups to leave.
+    pub leave: Vec<String>,
+    /// The documents of all policies that belong to this key alone, by name.
+    pub inline: Option<BTreeMap<String, String>>,
+    /// The ID or name of the access key whose policies this key inherits. An empty string ends the inheritance.
+    pub inherits_from: Option<String>,
+    /// The document of a policy that must also allow each request. An empty string removes it.
+    pub limit: Option<String>,
+}
+
+/// A request whose access decision is to be explained.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct AccessCheck {
+    /// An action such as `s3:GetObject` or `sts:AssumeRole`, or `admin:*` for operator access to the admin API.
+    pub action: String,
+    /// `BUCKET`, `BUCKET/KEY` or an ARN. `s3:ListAllMyBuckets` and `admin:*` need none.
+    #[serde(default)]
+    pub resource: String,
+    /// The values of condition keys, such as `aws:SourceIp`. By default, the request arrives now, over TLS.
+    #[serde(default)]
+    pub context: BTreeMap<String, String>,
+}
+
+/// An access decision.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AccessDecision {
+    /// Whether the request would be allowed.
+    pub allowed: bool,
+    /// The statement, grant or other rule that decides.
+    pub reason: String,
+}
+
+impl AttachmentChange {
+    /// Applies the change. `inherits_from` must be an ID.
+    pub fn apply(&self, attachments: &mut Attachments) {
+        let unless_empty = |text: &String| (!text.is_empty()).then(|| text.clone());
+        let Attachments {
+            mut policies,
+            mut groups,
+            inline,
+            inherits_from,
+            limit,
+        } = std::mem::take(attachments);
+        policies = self.policies.clone().unwrap_or(policies);
+        edit_list(&mut policies, &self.attach, &self.detach);
+        groups = self.groups.clone().unwrap_or(groups);
+        edit_list(&mut groups, &self.join, &self.leave);
+        *attachments = Attachments {
+            policies,
+            groups,
+            inline: self.inline.clone().unwrap_or(inline),
+            inherits_from: self.inherits_from.as_ref().map_or(inherits_from, unless_empty),
+            limit: self.limit.as_ref().map_or(limit, unless_empty),
+        };
+    }
+}
+
+pub(crate) async fn show(context: &AdminContext, id: &str) -> Result<Bytes, AdminError> {
+    Ok(to_json(&context.store().attachments(id).await?))
+}
+
+#[boxed]
+pub(crate) async fn change(context: &AdminContext, id: &str, request: AttachmentChange) -> Result<Bytes, AdminError> {
+    let (store, mut request) = (context.store(), request);
+    if let Some(parent) = request.inherits_from.as_mut().filter(|parent| !parent.is_empty()) {
+        let keys = store.list_keys().await?;
+        *parent = key_names::find(&keys, parent, None)?.id.clone();
+    }
+    let apply = |attachments: &mut Attachments| request.apply(attachments);
+    Ok(to_json(&store.change_attachments(id, &apply).await?))
+}
+
+#[boxed]
+pub(crate) async fn check(context: &AdminContext, id: &str, request: AccessCheck) -> Result<Bytes, AdminError> {
+    let key = AccessKey(id.to_owned());
+    if request.action.eq_ignore_ascii_case(ADMIN_ACTION) {
+        return Ok(to_json(&check_admin(context, &key).await?));
+    }
+    let values = request.context.into_iter().collect();
+    let facts = Context::of_request(None, true, context.now_ms()).overridden(Context { values });
+    let facts = facts.map_err(|problem| admin_error(StatusCode::BAD_REQUEST, problem))?;
+    if request.action.eq_ignore_ascii_case(ASSUME_ROLE_ACTION) {
+        let decision = |allowed, reason| to_json(&AccessDecision { allowed, reason });
+        match context
+            .identity()
+            .explain_assume_role(&key, &request.resource, &facts)
+            .await
+        {
+            Ok(None) => {}
+            Ok(Some(reason)) => return Ok(decision(true, reason)),
+            Err(IdentityError::Denied(reason)) => return Ok(decision(false, reason)),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let explanation = explain(context.store(), &key, &request.action, &request.resource, &facts).await?;
+    Ok(to_json(&AccessDecision {
+        allowed: explanation.is_allowed,
+        reason: explanation.reason,
+    }))
+}
+
+async fn check_admin(context: &AdminContext, key: &AccessKey) -> Result<AccessDecision, AdminError> {
+    let (summary, signer) = tokio::try_join!(context.store().key_uncached(key), context.store().session_parent(key))?;
+    let result = match summary.zip(signer) {
+        None => Err("the access key is disabled, suspended or expired".to_owned()),
+        Some((summary, _)) if !summary.operator => Err("the access key is not an operator".to_owned()),
+        Some((_, signer)) => authorize_admin(signer.identity.as_deref(), AdminAccess::Change, true),
+    };
+    Ok(AccessDecision {
+        allowed: result.is_ok(),
+        reason: result
+            .err()
+            .unwrap_or_else(|| "the access key is an operator".to_owned()),
+    })
+}

@@ -1,0 +1,91 @@
+//! Routes that describe, disable and enable one access key.
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use trellis_env::boxed;
+use trellis_store::access::identity::Attachments;
+use trellis_store::{Authority, KeyError, KeyReport};
+
+use super::permissions::{self, KeyPermission};
+use crate::api::actor::Actor;
+use crate::api::to_json;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
+
+/// An access key with everything that it can use or has created.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct KeyDetails {
+    #[serde(flatten)]
+    pub report: KeyReport,
+    /// The permissions of the key, ordered by bucket.
+    pub permissions: Vec<KeyPermission>,
+    /// The existing access keys that this key created.
+    pub created_keys: Vec<KeyReport>,
+    /// The names of the policies that belong to this key alone. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inline_policies: Vec<String>,
+    /// The document of the policy that must also allow each request of the key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<String>,
+}
+
+/// The state to which a request changes an access key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum KeyState {
+    Disabled,
+    Enabled,
+}
+
+#[boxed]
+pub(crate) async fn show(context: &AdminContext, id: &str) -> Result<Bytes, AdminError> {
+    let (mut keys, mut permissions) =
+        tokio::try_join!(context.store().list_effective_key_reports(), permissions::list(context))?;
+    let report = find(&keys, id)?;
+    permissions.retain(|permission| permission.key == id);
+    keys.retain(|other| other.key.created_by.as_deref() == Some(id));
+    let attachments = context.store().all_attachments().await?;
+    let attachments = attachments.into_iter().find(|(other, _)| other == id);
+    let Attachments { inline, limit, .. } = attachments.unwrap_or_default().1;
+    Ok(to_json(&KeyDetails {
+        inline_policies: inline.into_keys().collect(),
+        limit,
+        report,
+        permissions,
+        created_keys: keys,
+    }))
+}
+
+/// Disables or enables the key with this ID. A key cannot disable itself, so the last operator cannot lock all operators
+/// out of the console. The admin socket needs no key, and can disable any.
+#[boxed]
+pub(crate) async fn set(context: &AdminContext, actor: &Actor, id: &str, state: KeyState) -> Result<Bytes, AdminError> {
+    let store = context.store();
+    let is_signer = matches!(actor, Actor::Operator(signer) | Actor::Owner(signer) if signer == id);
+    let authority = match actor.is_operator() {
+        true => Authority::Operator,
+        false => Authority::Owner,
+    };
+    match state {
+        KeyState::Disabled if is_signer => {
+            let message = format!(
+                "the access key {id} cannot disable itself; use another operator key, or run `trellis key disable {id}` on a node"
+            );
+            return Err(admin_error(StatusCode::CONFLICT, message));
+        }
+        KeyState::Disabled => store.disable_key(id, authority).await?,
+        KeyState::Enabled => {
+            if !store.enable_key(id, authority).await? {
+                let message = format!("an operator has disabled the access key {id}; ask an operator to enable it");
+                return Err(admin_error(StatusCode::FORBIDDEN, message));
+            }
+        }
+    }
+    Ok(to_json(&find(&store.list_effective_key_reports().await?, id)?))
+}
+
+fn find(keys: &[KeyReport], id: &str) -> Result<KeyReport, KeyError> {
+    let report = keys.iter().find(|report| report.key.id == id);
+    report.cloned().ok_or_else(|| KeyError::NoSuchKey(id.to_owned()))
+}

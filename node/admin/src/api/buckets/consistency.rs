@@ -1,0 +1,31 @@
+//! The route that sets the read modes of a bucket, which determine whether reads need a quorum
+//! (`docs/use/read-modes.md`).
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::settings::consistency::Consistency;
+use trellis_s3api::store::{ObjectStore, Origin};
+
+use crate::api::buckets;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
+
+/// Replaces the entire read mode configuration.
+pub(crate) async fn set(
+    context: &AdminContext,
+    bucket: &BucketInfo,
+    consistency: Consistency,
+) -> Result<Bytes, AdminError> {
+    consistency
+        .check()
+        .map_err(|problem| admin_error(StatusCode::BAD_REQUEST, problem))?;
+    let store = context.store();
+    let origin = Origin {
+        caller: bucket.owner.clone(),
+        invocation: None,
+    };
+    let change = consistency.change(&*store.settings_uncached(bucket).await?);
+    store.change_settings(&origin, bucket, change).await?;
+    buckets::show(context, bucket).await
+}

@@ -1,0 +1,132 @@
+//! Making a bucket public or private. Each request either has that effect, or fails and names what prevents it.
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use trellis_s3api::bucket::{AccessKey, BucketInfo, EVERYONE};
+use trellis_s3api::settings::exposure::{PublicThrough, blocks_public_access, honors_public_acls, public_through};
+use trellis_store::{PublicObjects, RightChange};
+
+use crate::api::{buckets, to_json};
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
+
+/// Everything that makes a bucket or its objects public.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Exposure {
+    /// The settings of the bucket that make it public.
+    #[cfg_attr(test, schemars(with = "crate::schemas::PublicThrough"))]
+    pub public_through: Vec<PublicThrough>,
+    /// The key of the first object that is public through its own ACL.
+    pub public_object: Option<String>,
+    /// Whether the search for such an object timed out.
+    pub search_timed_out: bool,
+}
+
+impl Exposure {
+    /// A message that names everything which keeps the bucket public even without the read permission for everyone, and
+    /// the next step. `None` if there is nothing.
+    pub fn obstacles(&self, bucket: &str) -> Option<String> {
+        let settings = self.public_through.iter().filter_map(|cause| match cause {
+            PublicThrough::Permission => None,
+            PublicThrough::Policy => Some("its policy allows anonymous access (`aws s3api delete-bucket-policy`)"),
+            PublicThrough::Acl => Some("its ACL is public (`aws s3api put-bucket-acl --acl private`)"),
+            PublicThrough::Website => Some("its website is enabled (`aws s3api delete-bucket-website`)"),
+        });
+        let mut causes: Vec<String> = settings.map(str::to_owned).collect();
+        if let Some(key) = &self.public_object {
+            causes.push(format!(
+                "at least one object, {key:?}, has a public ACL (`aws s3api put-object-acl --acl private`, with \
+                 `--version-id` for a noncurrent version)"
+            ));
+        }
+        let block_command = format!("`trellis bucket deny {bucket} --everyone --block-public-access`");
+        match (causes.is_empty(), self.search_timed_out) {
+            (true, false) => None,
+            (true, true) => Some(format!(
+                "bucket {bucket} may still be public: it has too many objects to check all their ACLs. To override them, block \
+                 public access: {block_command}"
+            )),
+            (false, _) => Some(format!(
+                "bucket {bucket} is still public: {}. Remove each cause, or override them all by blocking public access: {block_command}",
+                causes.join("; ")
+            )),
+        }
+    }
+}
+
+/// The error for a bucket that is to become public while its public access block is on.
+pub fn public_access_blocked_message(bucket: &str) -> String {
+    format!(
+        "bucket {bucket} cannot be made public while its public access block is on; remove the block with \
+         `trellis bucket allow {bucket} --everyone --read --unblock-public-access` or `aws s3api delete-public-access-block`"
+    )
+}
+
+pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
+    Ok(to_json(&exposure(context, bucket).await?))
+}
+
+/// Grants or revokes the read permission for everyone. It is revoked even if the bucket stays public for another reason.
+pub(crate) async fn change_permission(
+    context: &AdminContext,
+    bucket: &BucketInfo,
+    change: RightChange,
+) -> Result<Bytes, AdminError> {
+    let (store, name) = (context.store(), bucket.name.as_str());
+    if change == RightChange::AllowRead && blocks_public_access(bucket, &*store.settings_uncached(bucket).await?) {
+        return Err(admin_error(StatusCode::CONFLICT, public_access_blocked_message(name)));
+    }
+    let everyone = AccessKey(EVERYONE.to_owned());
+    let updated_bucket = store.change_permission(&bucket.name, &everyone, change).await?;
+    if change == RightChange::DenyAll
+        && let Some(obstacles) = exposure(context, &updated_bucket).await?.obstacles(name)
+    {
+        let message = match bucket.is_public() {
+            true => format!("the read permission for everyone was revoked, but {obstacles}"),
+            false => obstacles,
+        };
+        return Err(admin_error(StatusCode::CONFLICT, message));
+    }
+    Ok(to_json(&buckets::describe(context, &updated_bucket).await?))
+}
+
+/// Turns all settings of the public access block on or off.
+pub(crate) async fn set_block(context: &AdminContext, bucket: &BucketInfo, blocks: bool) -> Result<Bytes, AdminError> {
+    context.store().block_public_access(bucket, blocks).await?;
+    Ok(to_json(&buckets::describe(context, bucket).await?))
+}
+
+async fn exposure(context: &AdminContext, bucket: &BucketInfo) -> Result<Exposure, AdminError> {
+    let store = context.store();
+    let settings = store.settings_uncached(bucket).await?;
+    let objects = match honors_public_acls(bucket, &settings) {
+        true => store.find_public_object(bucket).await?,
+        false => PublicObjects::None,
+    };
+    Ok(Exposure {
+        public_through: public_through(bucket, &settings),
+        search_timed_out: objects == PublicObjects::Unknown,
+        public_object: match objects {
+            PublicObjects::Found(key) => Some(key),
+            PublicObjects::None | PublicObjects::Unknown => None,
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bucket_with_unchecked_objects_is_not_reported_private() {
+        let mut exposure = Exposure {
+            public_through: vec![PublicThrough::Permission],
+            ..Exposure::default()
+        };
+        assert_eq!(exposure.obstacles("photos"), None);
+        exposure.search_timed_out = true;
+        assert!(exposure.obstacles("photos").unwrap().contains("too many objects"));
+    }
+}

@@ -1,0 +1,335 @@
+//! Routes that list, create, describe and delete buckets, and that manage their quotas and aliases.
+
+pub(crate) mod configuration;
+pub(crate) mod consistency;
+pub(crate) mod discard;
+pub(crate) mod documents;
+pub(crate) mod exposure;
+pub(crate) mod items;
+pub(crate) mod purge;
+pub(crate) mod search;
+pub(crate) mod shards;
+pub(crate) mod versioning;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use hyper::body::Bytes;
+use serde::{Deserialize, Serialize};
+use trellis_cluster::ObjectCounts;
+use trellis_s3api::bucket::{Access, AccessKey, BucketInfo, BucketName, EVERYONE, Grant};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::hex;
+use trellis_s3api::settings::access::{keys_in_policy, policy_warnings};
+use trellis_s3api::settings::consistency::ContentAddressing;
+use trellis_s3api::settings::exposure::{WebsiteScope, blocks_public_access, public_through, website_scope};
+use trellis_s3api::settings::quota::Quota;
+use trellis_s3api::settings::{Setting, Settings};
+use trellis_s3api::store::{ObjectStore, Origin};
+use trellis_store::{KeyReport, KeySummary, RightsError};
+
+use super::access::key_names;
+use super::buckets::versioning::BucketVersioning;
+use super::to_json;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
+use crate::status::{BucketSummary, NewAlias, NewBucket, RightSummary};
+
+/// The names of access keys, by ID.
+struct KeyNames(BTreeMap<String, String>);
+
+impl KeyNames {
+    fn new<'k>(keys: impl Iterator<Item = &'k KeySummary>) -> KeyNames {
+        KeyNames(keys.map(|key| (key.id.clone(), key.name.clone())).collect())
+    }
+
+    fn name_of(&self, id: &AccessKey) -> String {
+        self.0.get(id.as_str()).cloned().unwrap_or_default()
+    }
+}
+
+/// A bucket in a list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ListedBucket {
+    #[serde(flatten)]
+    pub summary: BucketSummary,
+    /// The objects of `usage`, by kind. Null while the replicas cannot report them.
+    #[serde(default)]
+    pub counts: Option<ObjectCounts>,
+}
+
+/// Lists the buckets that match the filter.
+pub(super) async fn list(context: &AdminContext, filter: impl Fn(&BucketInfo) -> bool) -> Result<Bytes, AdminError> {
+    let buckets = context.store().buckets_with_settings(filter).await?;
+    Ok(to_json(&describe_all(context, buckets).await?.0))
+}
+
+/// One bucket with its current settings and usage.
+pub(super) async fn describe(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketSummary, AdminError> {
+    Ok(details(context, bucket).await?.details.summary)
+}
+
+/// Adds aliases, usage and the names of keys to buckets.
+async fn describe_all(
+    context: &AdminContext,
+    buckets: Vec<(BucketInfo, Arc<Settings>)>,
+) -> Result<(Vec<ListedBucket>, Vec<KeyReport>), AdminError> {
+    let store = context.store();
+    let (keys, names, usage) = tokio::join!(
+        store.list_key_reports(),
+        store.names_of_buckets(),
+        store.usage_with_counts(&buckets)
+    );
+    let (keys, mut names) = (keys?, names?);
+    let key_names = KeyNames::new(keys.iter().map(|report| &report.key));
+    let describe = |(bucket, settings): (BucketInfo, Arc<Settings>)| {
+        let mut aliases = names.remove(&bucket.id.0).unwrap_or_default();
+        aliases.retain(|name| name != bucket.name.as_str());
+        let (usage, counts) = usage.get(&bucket.id).copied().unzip();
+        ListedBucket {
+            summary: BucketSummary {
+                aliases,
+                usage,
+                ..summary(bucket, &settings, &key_names)
+            },
+            counts: counts.flatten(),
+        }
+    };
+    Ok((buckets.into_iter().map(describe).collect(), keys))
+}
+
+/// A bucket with its permissions, usage and settings.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct BucketDetails {
+    /// The fields that bucket listings also contain.
+    #[serde(flatten)]
+    pub summary: BucketSummary,
+    /// The names of the configured settings, such as `policy`, `cors` and `lifecycle`.
+    pub settings: Vec<String>,
+    /// The access keys that the bucket policy names.
+    pub policy_keys: Vec<NamedKey>,
+    /// The objects that the website serves, or would serve if it were enabled.
+    #[serde(default)]
+    #[cfg_attr(test, schemars(with = "crate::schemas::WebsiteScope"))]
+    pub website_scope: WebsiteScope,
+}
+
+/// A bucket with its permissions, usage, settings, versioning state and Object Lock configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BucketDetails"))]
+pub struct BucketReport {
+    #[serde(flatten)]
+    pub details: BucketDetails,
+    #[serde(flatten)]
+    pub versioning: BucketVersioning,
+    /// Whether the bucket has several shards, or a move between shards is in progress.
+    #[serde(default)]
+    pub is_sharded: bool,
+    /// The URL at which this node serves the bucket's website while that is enabled. Null if the node serves no websites.
+    #[serde(default)]
+    pub website_url: Option<String>,
+    /// The statements of the policy that protect less than they appear to, such as a `Deny` without its version action.
+    #[serde(default)]
+    pub policy_warnings: Vec<String>,
+    /// The objects of `usage`, by kind. Null while the replicas cannot report them.
+    #[serde(default)]
+    pub counts: Option<ObjectCounts>,
+    /// The IDs of the access keys that were created for this bucket.
+    #[serde(default)]
+    pub bucket_keys: Vec<String>,
+    /// The IDs of the disabled access keys among the owner and the keys in `rights`.
+    #[serde(default)]
+    pub disabled_keys: Vec<String>,
+}
+
+/// The ID and name of an access key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct NamedKey {
+    /// The access key ID.
+    pub key: String,
+    /// The name of the access key. Empty if the key has no name or was deleted.
+    pub name: String,
+}
+
+pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
+    Ok(to_json(&details(context, bucket).await?))
+}
+
+async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketReport, AdminError> {
+    let settings = context.store().settings_uncached(bucket).await?;
+    let (mut listed, keys) = describe_all(context, vec![(bucket.clone(), settings.clone())]).await?;
+    let ListedBucket { summary, counts } = listed.pop().ok_or(StoreError::NoSuchBucket)?;
+    let key_ids = |is_match: &dyn Fn(&KeyReport) -> bool| -> Vec<String> {
+        let matches = keys.iter().filter(|report| is_match(report));
+        matches.map(|report| report.key.id.clone()).collect()
+    };
+    let has_permission = |id: &String| *id == summary.owner || summary.rights.iter().any(|right| right.key == *id);
+    let bucket_keys = key_ids(&|report| report.key.is_for_bucket(&summary.id));
+    let disabled_keys = key_ids(&|report| report.disabled && has_permission(&report.key.id));
+    let key_names = KeyNames::new(keys.iter().map(|report| &report.key));
+    let named_key = |key: AccessKey| NamedKey {
+        name: key_names.name_of(&key),
+        key: key.0,
+    };
+    let is_shown = |name: &&str| *name != Setting::PolicyKeys.name();
+    let details = BucketDetails {
+        settings: settings.names().filter(is_shown).map(str::to_owned).collect(),
+        policy_keys: keys_in_policy(bucket, &settings).into_iter().map(named_key).collect(),
+        website_scope: website_scope(bucket, &settings),
+        summary,
+    };
+    let versioning = BucketVersioning::of(&settings);
+    let map = context.store().cached_shard_map(bucket);
+    let is_sharded = map.shards().len() > 1 || map.current_move().is_some();
+    Ok(BucketReport {
+        details,
+        versioning,
+        is_sharded,
+        website_url: context.website_url(bucket.name.as_str()),
+        policy_warnings: policy_warnings(bucket, &settings),
+        counts,
+        bucket_keys,
+        disabled_keys,
+    })
+}
+
+pub(super) async fn create(context: &AdminContext, request: NewBucket) -> Result<Bytes, AdminError> {
+    let name = bucket_name(&request.name)?;
+    if request.allow_delete && !request.content_addressed {
+        let message = "`allow_delete` applies only with `\"content_addressed\": true`";
+        return Err(admin_error(StatusCode::BAD_REQUEST, message.to_owned()));
+    }
+    let keys = context.store().list_keys().await?;
+    let owner = key_names::find(&keys, &request.owner, None)?;
+    owner.require_independent()?;
+    let origin = Origin {
+        caller: AccessKey(owner.id.clone()),
+        invocation: None,
+    };
+    let store = context.store();
+    let (created, settings) = if request.content_addressed {
+        let addressing = ContentAddressing {
+            allow_delete: request.allow_delete,
+        };
+        let created = store.create_content_addressed_bucket(&origin, &name, addressing).await;
+        (created, addressing.settings())
+    } else {
+        (store.create_bucket(&origin, &name).await, Settings::default())
+    };
+    Ok(to_json(&summary(created?, &settings, &KeyNames::new(keys.iter()))))
+}
+
+pub(super) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
+    let bucket = require_bucket(context, &bucket_name(name)?).await?;
+    let origin = Origin {
+        caller: bucket.owner.clone(),
+        invocation: None,
+    };
+    let deleted = context.store().delete_bucket(&origin, &bucket).await;
+    if deleted == Err(StoreError::BucketNotEmpty)
+        && context.store().settings_uncached(&bucket).await?.forbids_deletion()
+    {
+        let message = format!(
+            "the bucket is not empty, and its content-addressed objects cannot be deleted individually; to delete the bucket \
+             with all its objects, run `trellis bucket delete {name} --purge`"
+        );
+        return Err(admin_error(StatusCode::CONFLICT, message));
+    }
+    deleted?;
+    Ok(to_json(&()))
+}
+
+/// Looks up the bucket that a path segment names.
+pub(super) async fn find(context: &AdminContext, name: &str) -> Result<BucketInfo, AdminError> {
+    require_bucket(context, &bucket_name(name)?).await
+}
+
+pub(super) async fn set_quota(context: &AdminContext, name: &str, quota: Quota) -> Result<Bytes, AdminError> {
+    let name = bucket_name(name)?;
+    let bucket = require_bucket(context, &name).await?;
+    context.store().set_quota(&bucket, &quota).await?;
+    show(context, &bucket).await
+}
+
+pub(super) async fn add_alias(context: &AdminContext, name: &str, request: NewAlias) -> Result<Bytes, AdminError> {
+    let bucket = require_bucket(context, &bucket_name(name)?).await?;
+    context
+        .store()
+        .add_alias(&bucket, &bucket_name(&request.alias)?)
+        .await?;
+    Ok(to_json(&request))
+}
+
+pub(super) async fn remove_alias(context: &AdminContext, name: &str, alias: &str) -> Result<Bytes, AdminError> {
+    let (bucket, alias) = (require_bucket(context, &bucket_name(name)?).await?, bucket_name(alias)?);
+    let removed = context.store().remove_alias(&bucket, &alias).await;
+    if matches!(removed, Err(StoreError::NoSuchBucket)) {
+        let message = format!(
+            "{alias} is not an alias of {}; run `trellis bucket list` to see its aliases",
+            bucket.name
+        );
+        return Err(admin_error(StatusCode::NOT_FOUND, message));
+    }
+    removed?;
+    Ok(to_json(&()))
+}
+
+async fn require_bucket(context: &AdminContext, name: &BucketName) -> Result<BucketInfo, AdminError> {
+    context.store().bucket_uncached(name).await?.ok_or_else(|| {
+        let message = format!("there is no bucket {name}; run `trellis bucket list` to see the existing buckets");
+        admin_error(StatusCode::NOT_FOUND, message)
+    })
+}
+
+/// Validates the name of a bucket or an alias.
+pub fn bucket_name(name: &str) -> Result<BucketName, AdminError> {
+    BucketName::parse(name).map_err(|_| {
+        let message = format!(
+            "{name:?} is not a valid bucket name: a bucket name has 3 to 63 characters of a-z, 0-9, dot and hyphen, starts and \
+             ends with a letter or digit, and has no adjacent dots. IP addresses and the prefixes and suffixes that S3 reserves \
+             are not allowed"
+        );
+        admin_error(StatusCode::BAD_REQUEST, message)
+    })
+}
+
+fn summary(info: BucketInfo, settings: &Settings, keys: &KeyNames) -> BucketSummary {
+    let key_name = |id: &AccessKey| keys.name_of(id);
+    let public_through = public_through(&info, settings);
+    let permission = |grant: &Grant| RightSummary {
+        key: grant.key.0.clone(),
+        name: key_name(&grant.key),
+        writes: matches!(grant.access, Access::Write | Access::ReadWrite | Access::Full),
+    };
+    let key_grants = info.grants.iter().filter(|grant| grant.key.as_str() != EVERYONE);
+    BucketSummary {
+        rights: key_grants.map(permission).collect(),
+        is_public: !public_through.is_empty(),
+        public_through,
+        blocks_public_access: blocks_public_access(&info, settings),
+        aliases: Vec::new(),
+        usage: None,
+        quota: Quota::from_settings(settings),
+        consistency: settings.consistency(),
+        content_addressing: settings.content_addressing(),
+        owner_name: key_name(&info.owner),
+        name: info.name.to_string(),
+        created_ms: info.created.ms(),
+        id: hex(&info.id.0),
+        owner: info.owner.0,
+    }
+}
+
+impl From<RightsError> for AdminError {
+    fn from(error: RightsError) -> Self {
+        match error {
+            RightsError::IsOwner(_) => admin_error(StatusCode::CONFLICT, error.to_string()),
+            RightsError::EverybodyReads => admin_error(StatusCode::BAD_REQUEST, error.to_string()),
+            RightsError::Store(error) => error.into(),
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! The routes that operate nodes and the cluster as a whole.
+
+pub(crate) mod backups;
+pub(crate) mod bandwidth;
+pub(crate) mod clock;
+pub(crate) mod cluster_secret;
+pub(crate) mod forget;
+pub(crate) mod healing;
+pub(crate) mod secrets;
+pub(crate) mod traffic;
+pub(crate) mod webhooks;

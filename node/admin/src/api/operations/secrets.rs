@@ -1,0 +1,53 @@
+//! The routes for encryption keys, which the API and the store call *secrets* (`docs/use/encryption.md`).
+
+use hyper::StatusCode;
+use hyper::body::Bytes;
+use serde::{Deserialize, Serialize};
+use trellis_store::SecretError;
+
+use crate::AdminContext;
+use crate::api::to_json;
+use crate::error::{AdminError, admin_error};
+
+/// A request to create an encryption key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewSecret {
+    /// The name by which S3 requests refer to the key.
+    #[cfg_attr(test, schemars(regex(pattern = "^[A-Za-z0-9._-]{1,64}$")))]
+    pub name: String,
+}
+
+pub(crate) async fn list(context: &AdminContext) -> Result<Bytes, AdminError> {
+    Ok(to_json(&context.store().list_encryption_keys().await?))
+}
+
+pub(crate) async fn create(context: &AdminContext, request: NewSecret) -> Result<Bytes, AdminError> {
+    Ok(to_json(&context.store().create_encryption_key(&request.name).await?))
+}
+
+pub(crate) async fn rotate(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
+    Ok(to_json(&context.store().rotate_encryption_key(name).await?))
+}
+
+pub(crate) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
+    context.store().delete_encryption_key(name).await?;
+    Ok(to_json(&()))
+}
+
+impl From<SecretError> for AdminError {
+    fn from(error: SecretError) -> Self {
+        let status = match error {
+            SecretError::BadName => StatusCode::BAD_REQUEST,
+            SecretError::NoSuchKey(_) => StatusCode::NOT_FOUND,
+            SecretError::Exists(_)
+            | SecretError::BeingDeleted(_)
+            | SecretError::IsDefault
+            | SecretError::Locked(..)
+            | SecretError::ChangedMeanwhile(_) => StatusCode::CONFLICT,
+            SecretError::Store(error) => return error.into(),
+        };
+        admin_error(status, error.to_string())
+    }
+}

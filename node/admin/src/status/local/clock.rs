@@ -1,0 +1,78 @@
+//! The warning about a clock that jumped, or that the other nodes do not confirm (`docs/design/dates.md`).
+
+use time::OffsetDateTime;
+use trellis_spec::date::{GRACE_US, Trust};
+
+const PAUSED: &str = "Lifecycle rules, the end of retention periods, upload expiry and garbage collection are paused";
+
+/// The date of a time in microseconds since the Unix epoch.
+pub(crate) fn utc_date(time_us: u64) -> String {
+    match OffsetDateTime::from_unix_timestamp((time_us / 1_000_000).cast_signed()) {
+        Ok(time) => time.date().to_string(),
+        Err(_) => "a date after the year 9999".to_owned(),
+    }
+}
+
+/// Describes the problem with a clock that shows `wall_us`. The health check reports a clock that most peers contradict.
+pub(crate) fn warning(trust: Trust, wall_us: u64) -> Option<String> {
+    match trust {
+        Trust::Confirmed | Trust::Retained | Trust::Unknown | Trust::Outvoted(_) => None,
+        Trust::Disputed => Some(
+            "the clock of this node differs from that of another node, and no majority confirms it. This node coordinates \
+             no writes and deletes nothing by date. Correct the wrong clock (`timedatectl` shows whether a clock is \
+             synchronised), or start the missing nodes"
+                .to_owned(),
+        ),
+        Trust::StartedBehind { expected_us } => Some(format!(
+            "the clock of this node shows {} (UTC), but the node has already recorded {}. It rejects writes, because new \
+             objects could expire early. If the clock is wrong, correct it. If it is right, run `trellis node \
+             confirm-date` with today's date",
+            utc_date(wall_us),
+            utc_date(expected_us)
+        )),
+        Trust::Jumped {
+            expected_us,
+            remaining_us,
+        } => {
+            let (shown, expected) = (utc_date(wall_us), utc_date(expected_us));
+            let (cause, wait_advice) = match remaining_us {
+                Some(remaining_us) => (
+                    "jumped forward, or the node was off for more than a day",
+                    format!(
+                        ", or wait: the pause lasts for {} hours of running time, of which {} remain",
+                        hours(GRACE_US),
+                        hours(remaining_us)
+                    ),
+                ),
+                None => ("jumped back", String::new()),
+            };
+            Some(format!(
+                "the clock of this node has {cause}: it shows {shown} (UTC), but {expected} was expected. {PAUSED}; reads \
+                 and writes continue. If the clock is wrong, correct it. If it is right, run `trellis node confirm-date` \
+                 with today's date{wait_advice}"
+            ))
+        }
+    }
+}
+
+/// Describes why a single node rejects writes, if its clock is the cause. The node still serves reads.
+pub(crate) fn write_outage(trust: Trust) -> Option<String> {
+    let message = "the clock of this node is behind its recorded date, so writes fail; see `trellis status`";
+    matches!(trust, Trust::StartedBehind { .. }).then(|| message.to_owned())
+}
+
+fn hours(span_us: u64) -> u64 {
+    span_us.div_ceil(3_600_000_000)
+}
+
+/// Describes a clock that is too far from those of most other nodes.
+pub(crate) fn clock_skew_message(ahead_us: i64) -> String {
+    let (ms, direction) = (
+        ahead_us.unsigned_abs() / 1000,
+        if ahead_us > 0 { "behind" } else { "ahead of" },
+    );
+    format!(
+        "the clock of this node is {direction} most other nodes' by {ms} ms or more: it coordinates no writes until the \
+         clock is corrected (`timedatectl` shows whether it is synchronised)"
+    )
+}

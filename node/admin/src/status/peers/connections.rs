@@ -1,0 +1,52 @@
+//! Warnings about connections that are missing although both nodes are running.
+
+use trellis_config::membership::MissingConnection;
+use trellis_link::PeerId;
+
+use crate::status::context::AdminContext;
+use crate::status::verdict::node_label;
+use crate::status::{NodeRole, NodeStatus};
+
+/// The maximum number of missing connections that a status lists.
+const SHOWN_MAX: usize = 10;
+
+/// Names each missing connection between nodes that have a role, and its remedy.
+pub(crate) fn warnings(context: &AdminContext) -> Vec<String> {
+    let missing = context.membership().missing_connections();
+    if missing.is_empty() {
+        return Vec::new();
+    }
+    let (nodes, own_key) = (context.nodes(), context.name().key);
+    let warnings = missing
+        .into_iter()
+        .filter_map(|missing| describe(missing, own_key, &nodes));
+    warnings.take(SHOWN_MAX).collect()
+}
+
+fn describe(missing: MissingConnection, own_key: PeerId, nodes: &[NodeStatus]) -> Option<String> {
+    let find = |peer: PeerId| nodes.iter().find(|node| node.id.starts_with(&peer.to_string()));
+    let (from, to, older_peer) = match missing {
+        MissingConnection::Between(first, second) => (first, second, None),
+        MissingConnection::ToOlderPeer(peer) => (own_key, peer, Some(peer)),
+        MissingConnection::FromOlderPeer(peer) => (peer, own_key, Some(peer)),
+    };
+    let endpoints = [find(from)?, find(to)?];
+    // Other nodes do not need a node without a role, but its own operator needs to know why it is cut off.
+    if endpoints.iter().any(|node| node.role == NodeRole::None) && ![from, to].contains(&own_key) {
+        return None;
+    }
+    let [from, to] = endpoints.map(|node| node_label(nodes, &node.id));
+    Some(match older_peer {
+        None => format!(
+            "{from} and {to} are both running, but neither can connect to the other. Forward the peer port to one of \
+             them and allow it in the firewall, or connect their sites with a VPN"
+        ),
+        Some(older_peer) => {
+            let older_peer = node_label(nodes, &find(older_peer)?.id);
+            format!(
+                "{from} cannot connect to {to}, although the opposite direction works. Upgrade {older_peer}, whose version \
+                 needs both directions, or forward the peer port to {to}"
+            )
+        }
+    })
+}

@@ -1,0 +1,114 @@
+//! The throughput of a node's links (its connections to peers), and its limit on background traffic.
+
+use std::time::Duration;
+
+use futures_util::future::join4;
+use serde::{Deserialize, Serialize};
+use trellis_cluster::bandwidth::throughput::Throughput;
+use trellis_cluster::folder::NodeName;
+use trellis_spec::quorum::NodeId;
+
+use crate::status::context::AdminContext;
+use crate::status::redundancy::healing::HealingReport;
+use crate::status::{NodeStatus, Status};
+
+/// How long the status waits for the current limits, after which it shows the last known ones.
+const LIMITS_TIMEOUT: Duration = Duration::from_millis(500);
+/// The maximum age of the settings of automatic re-replication in a brief status.
+const BRIEF_HEALING_MAX_AGE: Duration = Duration::from_secs(30);
+
+/// The status of a node and its view of the cluster.
+// Other programs construct `Status`, so it cannot gain fields.
+#[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Status"))]
+pub struct StatusReport {
+    #[serde(flatten)]
+    pub status: Status,
+    #[serde(flatten)]
+    pub uplink: Uplink,
+    /// Whether the node can serve at least some requests, as `/health/serving` reports.
+    pub serving: bool,
+    /// The state of automatic re-replication. Null if the node has not been able to read its settings.
+    pub healing: Option<HealingReport>,
+}
+
+/// The links of a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Uplink {
+    /// The traffic with other nodes.
+    pub links: Vec<LinkStatus>,
+    /// The current limit on the background traffic that the node sends to other zones. Null if there is none.
+    pub background_limit_bytes_per_s: Option<u64>,
+}
+
+/// The traffic with one peer, including that for client requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Link"))]
+pub struct LinkStatus {
+    /// The node ID of the peer.
+    pub id: String,
+    #[serde(flatten)]
+    pub throughput: Throughput,
+}
+
+impl Uplink {
+    /// The traffic with the node that has this ID.
+    pub fn to(&self, id: &str) -> Option<&Throughput> {
+        self.links
+            .iter()
+            .find(|link| link.id == id)
+            .map(|link| &link.throughput)
+    }
+}
+
+impl AdminContext {
+    /// The response of `/v1/status`.
+    pub(crate) async fn status_report(&self) -> StatusReport {
+        self.report_with(self.status(), Duration::ZERO).await
+    }
+
+    /// The response of `/v1/status/brief`.
+    pub(crate) async fn brief_status_report(&self) -> StatusReport {
+        self.report_with(self.recent_status(), BRIEF_HEALING_MAX_AGE).await
+    }
+
+    async fn report_with(&self, status: impl Future<Output = Status>, healing_max_age: Duration) -> StatusReport {
+        let healing = self.healing(healing_max_age);
+        let (status, uplink, probe, healing) = join4(status, self.uplink(), self.serving_report(), healing).await;
+        let serving = probe.serving;
+        StatusReport {
+            status,
+            uplink,
+            serving,
+            healing,
+        }
+    }
+
+    /// The links of this node.
+    pub(crate) async fn uplink(&self) -> Uplink {
+        let (coordinator, bandwidth) = (self.coordinator(), &self.coordinator().replica.bandwidth);
+        let limit = coordinator.background_limit(coordinator.me(), LIMITS_TIMEOUT).await;
+        Uplink {
+            links: links(&self.nodes(), &bandwidth.throughput()),
+            background_limit_bytes_per_s: limit.or(bandwidth.configured()),
+        }
+    }
+}
+
+/// The internal ID of a node.
+pub(crate) fn node_id(node: &NodeStatus) -> Option<NodeId> {
+    node.id.parse::<NodeName>().ok().map(|name| name.id())
+}
+
+/// The links to these nodes, in their order.
+pub(crate) fn links(nodes: &[NodeStatus], measured: &[(NodeId, Throughput)]) -> Vec<LinkStatus> {
+    let link = |node: &NodeStatus| {
+        let peer = node_id(node)?;
+        let (_, throughput) = *measured.iter().find(|(other, _)| *other == peer)?;
+        let id = node.id.clone();
+        Some(LinkStatus { id, throughput })
+    };
+    nodes.iter().filter_map(link).collect()
+}

@@ -1,0 +1,7 @@
+//! The replication of the data, and the work that restores or changes it.
+
+pub mod copies;
+pub(crate) mod healing;
+pub(crate) mod survey;
+pub(crate) mod transition;
+pub(crate) mod writes;

@@ -1,0 +1,301 @@
+//! Monitors this node's disks, and converts the disk reports of all nodes for the status.
+//!
+//! The field `how` is the state of a block directory. One that is `Away` is missing, and one that is `Emptied` is
+//! temporarily out of use, which a disk report calls `Resting`.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::fs::{StatVfsMountFlags, statvfs};
+use trellis_cluster::{
+    ConditionReply, Coordinator, DiskContents, DiskProbe, DiskReport, DiskState, Missing, Reason, Redundancy,
+};
+use trellis_env::Env;
+use trellis_spec::quorum::NodeId;
+use trellis_storage::{
+    BlockDirectoryInfo, BlockFiles, DiskRows, FolderState, Inodes, Rows, SpaceClass, StorageFault, WriteAdmission,
+};
+
+use super::sampler::Sampler;
+use super::stalls::{PendingWrites, Probes, touch};
+use crate::status::{DiskReportState, NodeDisks};
+
+/// How long a caller waits for a measurement before it gets the previous one.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often each disk is measured, which needs no disk access. It is also the minimum interval between two probes.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
+/// Disks are probed at multiples of this time since the Unix epoch, when idle nodes also record the date.
+const PROBE_PERIOD_US: u64 = 24 * 3_600_000_000;
+
+/// The disks of a running node. Other crates construct it, so its fields must not change.
+pub struct Disks {
+    /// The row store.
+    pub rows: Arc<DiskRows>,
+    /// The block store.
+    pub blocks: Arc<BlockFiles>,
+    /// The data directory.
+    pub data: PathBuf,
+    /// The free space below which new data is rejected.
+    pub min_free_bytes: u64,
+}
+
+/// Reports the state of the disks without waiting for a client's write to fail.
+pub struct DiskMonitor {
+    env: Env,
+    disks: Arc<Disks>,
+    sampler: Sampler<Vec<DiskReport>>,
+    probes: Arc<Probes>,
+    pending_writes: PendingWrites,
+}
+
+impl DiskMonitor {
+    /// A monitor that reliably detects stalls only while [`DiskMonitor::run`] is running.
+    pub fn new(env: &Env, disks: Disks) -> Arc<Self> {
+        Arc::new(DiskMonitor {
+            env: env.clone(),
+            disks: Arc::new(disks),
+            sampler: Sampler::default(),
+            probes: Arc::default(),
+            pending_writes: PendingWrites::default(),
+        })
+    }
+
+    /// The function with which the node reports its disks to peers.
+    pub fn reporter(self: &Arc<Self>) -> DiskProbe {
+        let monitor = self.clone();
+        Arc::new(move || {
+            let monitor = monitor.clone();
+            Box::pin(async move { monitor.current().await })
+        })
+    }
+
+    /// Monitors the disks, probes them daily, and logs when one fills up, stalls or recovers.
+    pub async fn run(self: Arc<Self>) {
+        let (mut states, mut probed_period) = (BTreeMap::new(), None);
+        loop {
+            let period = self.env.clock.wall_us() / PROBE_PERIOD_US;
+            let is_due = probed_period.replace(period) != Some(period);
+            for disk in self.current().await {
+                // Only another probe shows that a disk which rejected one is writable again.
+                if is_due || self.probes.is_read_only(&disk.folder) {
+                    self.probe(&disk);
+                }
+                let previous_state = states.insert(disk.folder.clone(), disk.state);
+                log_change(&disk, previous_state.unwrap_or(DiskState::InUse));
+            }
+            self.env.clock.sleep(MEASURE_INTERVAL).await;
+        }
+    }
+
+    /// Probes the disks whenever an operator requests the status from any node.
+    pub async fn probe_on_request(self: Arc<Self>, coordinator: Arc<Coordinator>) {
+        loop {
+            coordinator.replica.repairs().probe.notified().await;
+            self.current().await.iter().for_each(|disk| self.probe(disk));
+            self.env.clock.sleep(MEASURE_INTERVAL).await;
+        }
+    }
+
+    fn probe(&self, disk: &DiskReport) {
+        // Nothing may be written to the mount point of a missing disk.
+        let is_in_use = !matches!(disk.state, DiskState::Away | DiskState::Resting | DiskState::ReadOnly);
+        if is_in_use || (disk.state == DiskState::ReadOnly && self.probes.is_read_only(&disk.folder)) {
+            self.probes.start(&disk.folder, self.env.clock.monotonic(), touch);
+        }
+    }
+
+    /// How long the node's own writes have been blocked, for each of the reported disks that is stalled.
+    fn blocked_writes(&self, disks: &[DiskReport], now: Duration) -> BTreeMap<String, Duration> {
+        let mut progress = self.disks.blocks.write_progress();
+        progress.push((self.disks.data.clone(), self.disks.rows.write_progress()));
+        let blocked = |(path, progress): (PathBuf, _)| {
+            let directory = path.display().to_string();
+            let waited = self.pending_writes.observe(&directory, progress, now)?;
+            // A block directory that is not reported is on the disk of the data directory.
+            match disks.iter().any(|disk| disk.folder == directory) {
+                true => Some((directory, waited)),
+                false => Some((self.disks.data.display().to_string(), waited)),
+            }
+        };
+        progress.into_iter().filter_map(blocked).collect()
+    }
+
+    async fn current(&self) -> Vec<DiskReport> {
+        let disks = self.disks.clone();
+        let measurement = self
+            .sampler
+            .measure(&self.env, MEASURE_TIMEOUT, move || disks.measure())
+            .await;
+        let (mut disks, now) = (measurement.unwrap_or_default(), self.env.clock.monotonic());
+        let blocked = self.blocked_writes(&disks, now);
+        for disk in &mut disks {
+            if let Some(waited) = blocked
+                .get(&disk.folder)
+                .copied()
+                .max(self.probes.stalled_for(&disk.folder, now))
+            {
+                disk.state = DiskState::Stalled;
+                disk.why = Some(format!("a write has been pending for {} s", waited.as_secs()));
+            } else if disk.state == DiskState::InUse && self.probes.is_read_only(&disk.folder) {
+                disk.state = DiskState::ReadOnly;
+                disk.why = Some(StorageFault::ReadOnly.to_string());
+            }
+        }
+        disks
+    }
+}
+
+fn log_change(disk: &DiskReport, previous_state: DiskState) {
+    let directory = &disk.folder;
+    match (previous_state, disk.state) {
+        _ if previous_state == disk.state => {}
+        (_, DiskState::Stalled) => tracing::error!(directory, "disk is stalled: writes do not complete"),
+        (DiskState::Stalled, _) => tracing::info!(directory, "disk is no longer stalled"),
+        (DiskState::InUse, DiskState::NearlyFull | DiskState::Full) => {
+            let cause = disk.why.as_deref();
+            tracing::warn!(directory, cause, "disk has no free space for new data");
+        }
+        _ => {}
+    }
+}
+
+/// The writes that the row store accepts with this much free space. The store itself notices a full disk only when it
+/// writes.
+pub(crate) fn write_admission(rows: &DiskRows, free_bytes: Option<u64>) -> WriteAdmission {
+    let is_below = |class| free_bytes.is_some_and(|free| free < rows.least_free_bytes(class));
+    match rows.write_admission() {
+        _ if is_below(SpaceClass::Upkeep) => WriteAdmission::Nothing,
+        WriteAdmission::Everything if is_below(SpaceClass::New) => WriteAdmission::Upkeep,
+        admission @ (WriteAdmission::Everything | WriteAdmission::Upkeep | WriteAdmission::Nothing) => admission,
+    }
+}
+
+impl Disks {
+    /// A function that measures the disks on demand. Unlike a running [`DiskMonitor`], it does not probe them.
+    pub fn into_probe(self, env: &Env) -> DiskProbe {
+        DiskMonitor::new(env, self).reporter()
+    }
+
+    /// The released name of [`Self::into_probe`].
+    #[doc(hidden)]
+    pub fn look(self, env: &Env) -> DiskProbe {
+        self.into_probe(env)
+    }
+
+    /// Measures the disks. This blocks on the file systems.
+    fn measure(&self) -> Vec<DiskReport> {
+        let space = space(&self.data);
+        let (state, reason) = self.data_state(space.map(|(_, free)| free));
+        let data_disk = DiskReport {
+            folder: self.data.display().to_string(),
+            holds: DiskContents::Data,
+            size_bytes: space.map(|(size, _)| size),
+            free_bytes: space.map(|(_, free)| free.saturating_sub(self.min_free_bytes)),
+            state,
+            why: reason,
+        };
+        // The default block directory is listed only if it has a problem or a file system of its own.
+        let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
+        let is_reported = |directory: &BlockDirectoryInfo| {
+            directory.capacity_bytes.is_some()
+                || directory.how != FolderState::InUse
+                || inodes(&directory.path).is_some_and(Inodes::are_exhausted)
+                || device(&directory.path) != device(&self.data)
+        };
+        let block_directories = self.blocks.directories().into_iter().filter(is_reported);
+        [data_disk]
+            .into_iter()
+            .chain(block_directories.map(block_disk_report))
+            .collect()
+    }
+
+    fn data_state(&self, free_bytes: Option<u64>) -> (DiskState, Option<String>) {
+        let is_read_only = statvfs(&self.data).is_ok_and(|stats| stats.f_flag.contains(StatVfsMountFlags::RDONLY));
+        if let Some(fault) = is_read_only.then_some(StorageFault::ReadOnly).or(self.rows.fault()) {
+            let state = match fault == StorageFault::ReadOnly {
+                true => DiskState::ReadOnly,
+                false => DiskState::Resting,
+            };
+            return (state, Some(fault.to_string()));
+        }
+        // Block writes leave a reserve of inodes for the row store. The row store is therefore in danger only when
+        // other files have used up much of that reserve.
+        if let Some(inodes) = inodes(&self.data).filter(|inodes| inodes.free < Inodes::RESERVE / 2) {
+            return (DiskState::Full, Some(out_of_inodes(inodes)));
+        }
+        let state = match write_admission(&self.rows, free_bytes) {
+            WriteAdmission::Everything => DiskState::InUse,
+            WriteAdmission::Upkeep => DiskState::NearlyFull,
+            WriteAdmission::Nothing => DiskState::Full,
+        };
+        (state, None)
+    }
+}
+
+fn block_disk_report(directory: BlockDirectoryInfo) -> DiskReport {
+    let (state, reason) = match directory.how {
+        FolderState::InUse if directory.free_bytes == Some(0) => {
+            let exhausted = inodes(&directory.path).filter(|inodes| inodes.are_exhausted());
+            (DiskState::Full, exhausted.map(out_of_inodes))
+        }
+        FolderState::InUse => (DiskState::InUse, None),
+        FolderState::ReadOnly(reason) => (DiskState::ReadOnly, Some(reason)),
+        FolderState::Away(reason) => (DiskState::Away, Some(reason)),
+        FolderState::Emptied(reason) => (DiskState::Resting, Some(reason)),
+    };
+    DiskReport {
+        // The size is omitted while the directory is unavailable, because an empty mount point would report the size of
+        // the parent file system.
+        size_bytes: space(&directory.path)
+            .map(|(size, _)| size)
+            .filter(|_| directory.free_bytes.is_some()),
+        folder: directory.path.display().to_string(),
+        holds: DiskContents::Blocks,
+        free_bytes: directory.free_bytes,
+        state,
+        why: reason,
+    }
+}
+
+/// The inodes of a directory's file system, if it limits them. This call blocks.
+pub(crate) fn inodes(directory: &Path) -> Option<Inodes> {
+    Inodes::of(&statvfs(directory).ok()?)
+}
+
+fn out_of_inodes(Inodes { total, free }: Inodes) -> String {
+    format!("its file system is out of inodes ({free} of {total} are free)")
+}
+
+/// The size of a directory's file system and the space that is available to this user, in bytes.
+fn space(directory: &Path) -> Option<(u64, u64)> {
+    let stats = statvfs(directory).ok()?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+    Some((bytes(stats.f_blocks), bytes(stats.f_bavail)))
+}
+
+/// The disks that the nodes of the layout reported.
+pub(crate) fn node_disks(redundancy: &Redundancy, name: impl Fn(NodeId) -> String) -> Vec<NodeDisks> {
+    let disks_of_node = |(node, reply): (&NodeId, &ConditionReply)| {
+        let waiting = redundancy
+            .lacks
+            .iter()
+            .filter(|missing| missing.node == *node && missing.why == Reason::DiskFull);
+        NodeDisks {
+            id: name(*node),
+            told: match reply {
+                ConditionReply::Condition(_) => DiskReportState::Told,
+                ConditionReply::Unknown => DiskReportState::OlderVersion,
+                ConditionReply::Nothing => DiskReportState::NoAnswer,
+            },
+            disks: reply
+                .condition()
+                .map_or_else(Vec::new, |condition| condition.disks.clone()),
+            waiting_partitions: waiting.clone().map(|missing| missing.partitions).sum(),
+            waiting: waiting.fold(Missing::default(), |sum, missing| sum.plus(missing.missing)),
+        }
+    };
+    redundancy.conditions.iter().map(disks_of_node).collect()
+}

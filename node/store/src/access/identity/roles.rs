@@ -1,0 +1,120 @@
+//! Roles. A role is stored as an access key whose secret is never shown and verifies no signature; only its sessions
+//! can use it. Grants, ownership, rate limits and policies work as for any key.
+
+use serde_json::Value;
+use trellis_cluster::SINCE_IDENTITY;
+use trellis_env::boxed;
+use trellis_s3api::error::StoreError;
+
+use super::{Attachments, IdentityError, check_name, concurrent_change};
+use crate::access::keys::row::KeyRow;
+use crate::access::keys::{stored_rights, summary};
+use crate::common::support::require_format;
+use crate::{ClusterStore, KeyError, KeyRights, KeySummary, Provenance};
+
+/// A role, without its secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Role {
+    /// The properties that a role shares with access keys.
+    pub key: KeySummary,
+    /// Its policies and groups.
+    pub attachments: Attachments,
+    /// Who may assume the role, and for how long. The store does not interpret it.
+    pub data: Value,
+}
+
+impl Role {
+    fn from_row(row: KeyRow) -> Option<Role> {
+        Some(Role {
+            data: row.role.clone()?,
+            attachments: row.attachments.clone(),
+            key: summary(row),
+        })
+    }
+}
+
+impl ClusterStore {
+    /// Creates a role without policies.
+    pub async fn create_role(&self, name: &str, rights: KeyRights, data: Value) -> Result<Role, IdentityError> {
+        self.create_role_with(name, rights, Attachments::default(), data).await
+    }
+
+    /// Creates a role with its policies, in one write. No other role may have its name.
+    #[boxed]
+    pub async fn create_role_with(
+        &self,
+        name: &str,
+        rights: KeyRights,
+        attachments: Attachments,
+        data: Value,
+    ) -> Result<Role, IdentityError> {
+        check_name("role", name)?;
+        self.check_attachments(&Attachments::default(), &attachments).await?;
+        let conflict = |problem| IdentityError::Conflict(format!("a role named {name} {problem}"));
+        if self.role_named(name).await?.is_some() {
+            return Err(conflict("already exists; choose another name"));
+        }
+        require_format(&self.coordinator, SINCE_IDENTITY).await?;
+        let keys = &self.access_keys;
+        let id = keys
+            .create_row(name, rights, Provenance::default(), Some((data, attachments)))
+            .await?
+            .id;
+        // Of two concurrent creations, at least one finds the other here, and undoes its own.
+        let mut namesakes = self.roles().await?;
+        namesakes.retain(|role| role.key.name == name);
+        if let Ok([role]) = <[Role; 1]>::try_from(namesakes) {
+            return Ok(role);
+        }
+        keys.delete_key(id.as_str()).await?;
+        Err(conflict(
+            "was being created concurrently; check with `trellis role list`, and retry",
+        ))
+    }
+
+    /// All roles, read from a quorum and ordered by name.
+    #[boxed]
+    pub async fn roles(&self) -> Result<Vec<Role>, StoreError> {
+        let rows = self.access_keys.key_rows().await?;
+        let mut roles: Vec<Role> = rows.into_iter().filter_map(Role::from_row).collect();
+        roles.sort_by(|first, second| {
+            (&first.key.name, first.key.created_ms).cmp(&(&second.key.name, second.key.created_ms))
+        });
+        Ok(roles)
+    }
+
+    /// The role with this name. If an interrupted creation has left two, it is the older one.
+    pub async fn role_named(&self, name: &str) -> Result<Option<Role>, StoreError> {
+        Ok(self.roles().await?.into_iter().find(|role| role.key.name == name))
+    }
+
+    /// The role with this ID, read from a quorum.
+    #[boxed]
+    pub async fn role_with_id(&self, id: &str) -> Result<Option<Role>, StoreError> {
+        Ok(self.access_keys.key_row(id).await?.and_then(Role::from_row))
+    }
+
+    /// Changes a role in one write. `change` can modify its data, its policies and groups, and the flags
+    /// `creates_buckets` and `operator`.
+    #[boxed]
+    pub async fn change_role<'a>(
+        &'a self,
+        id: &'a str,
+        change: &'a (dyn Fn(&mut Role) + Sync),
+    ) -> Result<Role, IdentityError> {
+        let previous = self.existing_row(id).await?;
+        let mut role = Role::from_row(previous.clone()).ok_or_else(|| IdentityError::not_found("role", id))?;
+        change(&mut role);
+        self.check_attachments(&previous.attachments, &role.attachments).await?;
+        let mut is_current = false;
+        let replace = |row: &mut KeyRow| {
+            is_current = *row == previous;
+            if is_current {
+                (row.role, row.attachments) = (Some(role.data.clone()), role.attachments.clone());
+                (row.key.rights, row.is_operator) = (stored_rights(role.key.creates_buckets), role.key.operator);
+            }
+        };
+        self.access_keys.change_key(id, replace, KeyError::Store).await?;
+        is_current.then_some(role).ok_or_else(|| concurrent_change("role", id))
+    }
+}

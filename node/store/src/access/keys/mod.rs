@@ -1,0 +1,466 @@
+//! Access keys. Their secrets are encrypted at rest under a key that is derived from the cluster secret.
+//!
+//! A *child* key is one that the owner of a bucket, its *parent*, has created for that bucket. It is *suspended* while
+//! the parent does not exist, is disabled or does not own the bucket.
+
+mod delegation;
+mod disabling;
+mod exposure;
+mod import;
+mod local;
+mod lookup;
+pub mod row;
+pub mod sessions;
+pub mod wrapping;
+
+use std::sync::Arc;
+
+use trellis_cluster::{ClusterError, Coordinator, SINCE_EXTENDED_ROWS, Swapped, Target};
+use trellis_s3api::bucket::{AccessKey, Rate, Secret};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::hex;
+use trellis_spec::register::{Accepted, Content, Fetch};
+use trellis_spec::row as rows;
+use trellis_spec::row::{Address, Guard, Row, Swap};
+
+use crate::access::identity::Attachments;
+use crate::access::identity::resolver::Resolver;
+use crate::buckets::Buckets;
+use crate::common::credentials::CredentialCache;
+use crate::common::support::{CoordinatorExt, require_format, system_table};
+use crate::{read_failed, write_failed};
+pub use delegation::Provenance;
+pub use disabling::{Authority, KeyReport};
+use row::KeyRow;
+pub use wrapping::SecretWrapping;
+
+/// A newly created access key. This is the only time that its secret is shown.
+#[derive(Debug, Clone)]
+pub struct NewKey {
+    /// The access key ID.
+    pub id: AccessKey,
+    /// The secret access key.
+    pub secret: Secret,
+}
+
+/// The permissions of an access key that do not depend on a bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyRights {
+    /// Whether the key may create buckets.
+    pub creates_buckets: bool,
+    /// Whether the key has full access to the admin API.
+    pub operator: bool,
+}
+
+impl Default for KeyRights {
+    fn default() -> Self {
+        KeyRights {
+            creates_buckets: true,
+            operator: false,
+        }
+    }
+}
+
+/// The result of an import.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ImportOutcome {
+    /// The key was created.
+    Created,
+    /// A key with this ID exists or was deleted. Nothing was changed.
+    Known,
+}
+
+/// An access key, without its secret.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Key"))]
+pub struct KeySummary {
+    /// The access key ID.
+    pub id: String,
+    /// The name of the access key.
+    pub name: String,
+    /// The creation time, in milliseconds since the Unix epoch.
+    pub created_ms: u64,
+    /// Whether the key may create buckets.
+    pub creates_buckets: bool,
+    /// Whether the key has full access to the admin API.
+    #[serde(default)]
+    pub operator: bool,
+    /// The expiry time, in milliseconds since the Unix epoch. Omitted if the key never expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ends_ms: Option<u64>,
+    /// The rate limits of the key on each node.
+    #[serde(default, skip_serializing_if = "Rate::is_unset")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Rate"))]
+    pub rate: Rate,
+    /// The ID of the access key that created this key, or `token NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created_by: Option<String>,
+    /// The name of the bucket that the key was created for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<String>,
+    /// The ID of that bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket_id: Option<String>,
+    /// `BUCKET/NAME`, if the name is in the namespace of the bucket instead of the global one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub qualified_name: Option<String>,
+    /// The ID of the bucket owner that created this key and whose limits apply to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
+    /// Whether the key is rejected because its parent was deleted, is disabled or no longer owns the bucket.
+    #[serde(default)]
+    pub suspended: bool,
+}
+
+/// Why an access key could not be created, changed or deleted.
+#[derive(Debug, thiserror::Error)]
+pub enum KeyError {
+    /// No key has this ID.
+    #[error("there is no access key {0}")]
+    NoSuchKey(String),
+    /// The key cannot be deleted, because it owns these buckets.
+    #[error("the access key owns buckets ({0}); delete them or transfer them to another key first")]
+    OwnsBuckets(String),
+    /// The change would give a child key more than its parent has. Nothing was changed.
+    #[error(
+        "the access key {id} was created by the bucket owner {parent}: it is limited to that bucket and shares the owner's \
+         rate limit; run `trellis key detach {id}` to make it independent first"
+    )]
+    HasParent {
+        /// The ID of the child key.
+        id: String,
+        /// The ID of its parent.
+        parent: String,
+    },
+    /// A concurrent change, or an earlier one with an unknown outcome, took effect first, and this one changed nothing.
+    /// If both were rotations, the other one's secret is now valid.
+    #[error("the access key {0} was modified concurrently, so nothing was changed; retry the command")]
+    RenewedMeanwhile(String),
+    /// The outcome of a rotation is unknown. The valid secret is either the old one or one that was never shown, so the
+    /// caller must rotate the key again.
+    #[error(
+        "{why}; the old secret of the access key {id} may no longer work; run the command again to get a valid secret"
+    )]
+    RenewalUnknown {
+        /// The access key ID.
+        id: String,
+        /// The underlying error.
+        why: StoreError,
+    },
+    /// The outcome of a creation is unknown. The key may exist with a secret that was never shown.
+    #[error(
+        "{why}; the access key {id} may have been created with an unknown secret: get a new secret with \
+         `trellis key rotate {id}`, or remove the key with `trellis key delete {id}`"
+    )]
+    CreationUnknown {
+        /// The access key ID.
+        id: String,
+        /// The underlying error.
+        why: StoreError,
+    },
+    /// The cluster operation failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Access keys: their secrets, permissions and limits.
+#[derive(Clone)]
+pub(crate) struct AccessKeys {
+    pub coordinator: Arc<Coordinator>,
+    pub wrapping: Arc<SecretWrapping>,
+    pub credentials: Arc<CredentialCache>,
+    pub buckets: Arc<Buckets>,
+    pub resolver: Arc<Resolver>,
+}
+
+impl AccessKeys {
+    /// Creates an access key without operator access.
+    pub(crate) async fn create_key(&self, name: &str, creates_buckets: bool) -> Result<NewKey, KeyError> {
+        let operator = false;
+        self.create_key_with(
+            name,
+            KeyRights {
+                creates_buckets,
+                operator,
+            },
+        )
+        .await
+    }
+
+    /// Creates an access key with these permissions.
+    pub(crate) async fn create_key_with(&self, name: &str, rights: KeyRights) -> Result<NewKey, KeyError> {
+        self.create_key_from(name, rights, Provenance::default()).await
+    }
+
+    /// Creates an access key and records who created it.
+    pub(crate) async fn create_key_from(
+        &self,
+        name: &str,
+        rights: KeyRights,
+        provenance: Provenance,
+    ) -> Result<NewKey, KeyError> {
+        if rights.operator || provenance != Provenance::default() {
+            require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
+        }
+        let parent = provenance.parent.clone();
+        let new_key = self.create_row(name, rights, provenance, None).await?;
+        if let Some(parent) = parent {
+            self.hide_children(&parent).await?;
+        }
+        Ok(new_key)
+    }
+
+    /// Writes the row of a new access key or, with its data and its policies, of a role.
+    pub(crate) async fn create_row(
+        &self,
+        name: &str,
+        rights: KeyRights,
+        provenance: Provenance,
+        role: Option<(serde_json::Value, Attachments)>,
+    ) -> Result<NewKey, KeyError> {
+        let prefix = if role.is_some() { "TR" } else { "TK" };
+        let mut random = [0; 9];
+        self.coordinator.env.random.fill(&mut random);
+        let new_key = NewKey {
+            id: AccessKey(format!("{prefix}{}", hex(&random).to_uppercase())),
+            secret: self.fresh_secret(),
+        };
+        let target = Target::of(Address::access_key(new_key.id.as_str()));
+        let generation = self.wrapping.keychain().generation();
+        let row = self.new_row(name, (&new_key, generation), rights, provenance);
+        let (role, attachments) = role.unzip();
+        let attachments = attachments.unwrap_or_default();
+        let content = Content::Value(
+            KeyRow {
+                role,
+                attachments,
+                ..row
+            }
+            .write(),
+        );
+        let result = self
+            .coordinator
+            .write_row(&target, self.coordinator.fresh_op(), content, u64::MAX)
+            .await;
+        let id = new_key.id.0.clone();
+        result
+            .map(|_| new_key)
+            .map_err(|error| change_failed(error, |cause| KeyError::CreationUnknown { id, why: cause }))
+    }
+
+    fn fresh_secret(&self) -> Secret {
+        let mut random = [0; 20];
+        self.coordinator.env.random.fill(&mut random);
+        Secret(hex(&random))
+    }
+
+    fn new_row(&self, name: &str, key: (&NewKey, u32), rights: KeyRights, provenance: Provenance) -> KeyRow {
+        let (random, (NewKey { id, secret }, generation)) = (&*self.coordinator.env.random, key);
+        let key = rows::AccessKey {
+            id: id.as_str().to_owned(),
+            name: name.to_owned(),
+            created_ms: self.coordinator.now_ms(),
+            wrapped_secret: self.wrapping.wrap_in(generation, random, id.as_str(), &secret.0),
+            rights: stored_rights(rights.creates_buckets),
+        };
+        KeyRow::new(key, rights.operator, provenance)
+    }
+
+    /// All access keys, without the limits that children inherit from their parents.
+    pub(crate) async fn list_keys(&self) -> Result<Vec<KeySummary>, KeyError> {
+        Ok(self.key_rows().await?.into_iter().map(summary).collect())
+    }
+
+    pub(crate) async fn key_rows(&self) -> Result<Vec<KeyRow>, StoreError> {
+        let rows = system_table(&self.coordinator, b"k").await?;
+        Ok(rows.iter().filter_map(|(_, row)| KeyRow::read(row)).collect())
+    }
+
+    /// Replaces the secret of an access key with a random one. Of several concurrent rotations, only one succeeds.
+    /// For a role, the returned secret is empty.
+    pub(crate) async fn rotate_key(&self, id: &str) -> Result<(KeySummary, Secret), KeyError> {
+        let secret = self.fresh_secret();
+        let random = &*self.coordinator.env.random;
+        let mut is_role = false;
+        let replace_secret = |row: &mut KeyRow| {
+            row.key.wrapped_secret = self.wrapping.wrap(random, &row.key.id, &secret.0);
+            is_role = row.role.is_some();
+        };
+        let unknown_outcome = |cause| KeyError::RenewalUnknown {
+            id: id.to_owned(),
+            why: cause,
+        };
+        let summary = self.change_key(id, replace_secret, unknown_outcome).await?;
+        Ok((summary, if is_role { Secret(String::new()) } else { secret }))
+    }
+
+    /// Sets whether an access key may create buckets.
+    pub(crate) async fn set_creates_buckets(&self, id: &str, creates_buckets: bool) -> Result<KeySummary, KeyError> {
+        let change = |row: &mut KeyRow| row.key.rights = stored_rights(creates_buckets);
+        self.change_key(id, change, KeyError::Store).await
+    }
+
+    /// Sets whether an access key has full access to the admin API.
+    pub(crate) async fn set_operator(&self, id: &str, is_operator: bool) -> Result<KeySummary, KeyError> {
+        if is_operator {
+            require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
+        }
+        let change = |row: &mut KeyRow| row.is_operator = is_operator;
+        self.change_key(id, change, KeyError::Store).await
+    }
+
+    /// Reads an access key, bypassing the cache; `None` unless the key can sign requests.
+    pub(crate) async fn key_uncached(&self, key: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
+        let row = self.effective_key(key.as_str()).await?;
+        let valid_key = row.filter(|row| {
+            row.expires_ms
+                .is_none_or(|expires_ms| self.coordinator.now_ms() < expires_ms)
+        });
+        Ok(valid_key.map(summary))
+    }
+
+    /// Makes an access key expire in `after_s` seconds, or never if that is `None`. An expired key is rejected as if it
+    /// did not exist.
+    pub(crate) async fn set_expiry(&self, id: &str, after_s: Option<u64>) -> Result<KeySummary, KeyError> {
+        let expires_ms = after_s.map(|seconds| self.coordinator.now_ms().saturating_add(seconds.saturating_mul(1000)));
+        self.set_expiry_time(id, expires_ms).await
+    }
+
+    /// Sets the rate limits of an access key, which apply to each node separately.
+    pub(crate) async fn set_rate_limit(&self, id: &str, rate: Rate) -> Result<KeySummary, KeyError> {
+        if !rate.is_unset() {
+            require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
+        }
+        let change = |row: &mut KeyRow| row.rate = rate;
+        self.change_key(id, change, KeyError::Store).await
+    }
+
+    pub(crate) async fn change_key(
+        &self,
+        id: &str,
+        change: impl FnOnce(&mut KeyRow),
+        unknown_outcome: impl FnOnce(StoreError) -> KeyError,
+    ) -> Result<KeySummary, KeyError> {
+        let target = Target::of(Address::access_key(id));
+        let found = self
+            .coordinator
+            .read_row(&target, Fetch::Head)
+            .await
+            .map_err(read_failed)?;
+        let no_such_key = || KeyError::NoSuchKey(id.to_owned());
+        let op = found.accepted.as_ref().map(|accepted| accepted.op);
+        let row = found.into_live().as_ref().and_then(KeyRow::read);
+        let (op, mut row) = op.zip(row).ok_or_else(no_such_key)?;
+        let previous = row.clone();
+        change(&mut row);
+        if let Some(delegation) = row.delegation().filter(|_| row.exceeds_child()) {
+            let (id, parent) = (id.to_owned(), delegation.parent.0);
+            return Err(KeyError::HasParent { id, parent });
+        }
+        if row.key.wrapped_secret != previous.key.wrapped_secret {
+            self.retire_secret(&previous).await?;
+        }
+        let swap = Swap {
+            guard: Guard::MadeBy(op),
+            content: Content::Value(row.clone().write()),
+        };
+        let swap_result = self
+            .coordinator
+            .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
+            .await;
+        // Evict the key even after a failure, because the swap may have taken effect.
+        self.credentials.evict_key(id);
+        match swap_result.map_err(|error| change_failed(error, unknown_outcome))? {
+            Swapped::Written(_) => Ok(summary(row)),
+            Swapped::Refused(current) => Err(conflict_error(id, current.as_ref())),
+        }
+    }
+
+    /// Deletes an access key that owns no bucket.
+    pub(crate) async fn delete_key(&self, id: &str) -> Result<(), KeyError> {
+        let target = Target::of(Address::access_key(id));
+        let found = self
+            .coordinator
+            .read_row(&target, Fetch::Head)
+            .await
+            .map_err(read_failed)?;
+        let no_such_key = || KeyError::NoSuchKey(id.to_owned());
+        let row = KeyRow::read(found.live().ok_or_else(no_such_key)?);
+        let op = found.accepted.map(|accepted| accepted.op).ok_or_else(no_such_key)?;
+        let owned: Vec<String> = self
+            .buckets
+            .buckets_of(&AccessKey(id.to_owned()))
+            .await?
+            .into_iter()
+            .filter(|bucket| bucket.owner.as_str() == id)
+            .map(|bucket| bucket.name.to_string())
+            .collect();
+        if !owned.is_empty() {
+            return Err(KeyError::OwnsBuckets(owned.join(", ")));
+        }
+        if let Some(row) = &row {
+            self.retire_secret(row).await?;
+        }
+        let swap = Swap {
+            guard: Guard::MadeBy(op),
+            content: Content::Tombstone,
+        };
+        let swap_result = self
+            .coordinator
+            .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
+            .await
+            .map_err(write_failed)?;
+        self.credentials.evict_key(id);
+        match swap_result {
+            Swapped::Written(_) => Ok(()),
+            Swapped::Refused(current) => Err(conflict_error(id, current.as_ref())),
+        }
+    }
+}
+
+/// The error for a swap that failed because the key was changed or deleted after it was read.
+fn conflict_error(id: &str, current: Option<&Accepted<Row>>) -> KeyError {
+    match current.and_then(|current| current.content.live()) {
+        Some(_) => KeyError::RenewedMeanwhile(id.to_owned()),
+        None => KeyError::NoSuchKey(id.to_owned()),
+    }
+}
+
+/// Converts a failed write of a key. `unknown_outcome` builds the error for a write that may have taken effect.
+fn change_failed(error: ClusterError, unknown_outcome: impl FnOnce(StoreError) -> KeyError) -> KeyError {
+    match error {
+        // Even if too many disks are full, the other replicas may have accepted the write.
+        ClusterError::Unknown | ClusterError::Full | ClusterError::Unwritable(_) | ClusterError::Overloaded => {
+            unknown_outcome(write_failed(error))
+        }
+        ClusterError::Unreached | ClusterError::Gated | ClusterError::Clock => write_failed(error).into(),
+    }
+}
+
+pub(crate) fn stored_rights(creates_buckets: bool) -> rows::KeyRights {
+    match creates_buckets {
+        true => rows::KeyRights::CreateBuckets,
+        false => rows::KeyRights::None,
+    }
+}
+
+pub(crate) fn summary(row: KeyRow) -> KeySummary {
+    let (ends_ms, key, provenance) = (row.configured_expiry(), row.key, row.provenance);
+    let bucket = provenance.bucket.as_ref();
+    let namespace = provenance.namespace();
+    KeySummary {
+        qualified_name: namespace.map(|bucket| format!("{}/{}", bucket.name, key.name)),
+        bucket: bucket.map(|bucket| bucket.name.clone()),
+        bucket_id: bucket.map(|bucket| hex(&bucket.id)),
+        created_by: provenance.created_by,
+        parent: provenance.parent,
+        suspended: false,
+        id: key.id,
+        name: key.name,
+        created_ms: key.created_ms,
+        creates_buckets: key.rights == rows::KeyRights::CreateBuckets,
+        operator: row.is_operator,
+        ends_ms,
+        rate: row.rate,
+    }
+}

@@ -1,0 +1,181 @@
+//! Verifies the token of a request. With warm caches, that needs no round trip.
+
+use std::sync::Arc;
+
+use serde::Deserialize;
+use trellis_env::boxed;
+use trellis_s3api::access::identity::{Identity, Signer};
+use trellis_s3api::bucket::AccessKey;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::session::{Rejection, Session, Source};
+use trellis_s3api::store::{ObjectStore, SessionError, SessionSigner};
+
+use super::cache::OpenedToken;
+use super::token::{SessionKeys, Token};
+use crate::ClusterStore;
+use crate::api::entries;
+use crate::common::cache::Lookup;
+use crate::common::support::CoordinatorExt;
+
+/// The kind of the entries of identity providers.
+const PROVIDERS: &str = "provider";
+/// How far the time of issue may be ahead of this node's clock. Signatures have the same tolerance.
+const ISSUE_SKEW_MAX_MS: u64 = 15 * 60 * 1000;
+
+/// The part of a provider's entry that sessions depend on.
+#[derive(Deserialize)]
+struct ProviderEntry {
+    id: String,
+}
+
+/// Whether a session has only the attributes that its kind of parent can have. Otherwise, an access key and a former
+/// cluster secret would be enough to forge a session with any claims and groups.
+pub(super) fn fits_parent(session: &Session, parent: &Identity) -> bool {
+    match parent.is_role {
+        true => session.is_of_role(),
+        false => !session.is_of_role() && session.claims.is_empty() && session.groups.is_empty(),
+    }
+}
+
+impl ClusterStore {
+    /// The secret and the permissions of the temporary access key `key`, if `text` is its token and is valid.
+    #[boxed]
+    pub(crate) async fn verify_session<'a>(
+        &'a self,
+        key: &'a AccessKey,
+        text: &'a str,
+    ) -> Result<SessionSigner, SessionError> {
+        let token = match self.sessions.tokens.get(key, text) {
+            Some(token) => token,
+            None => self.open_token(key, text).await?,
+        };
+        let session = &token.session;
+        self.check_lifetime(session)?;
+        let parent = self.session_parent(&session.parent).await?;
+        let Signer {
+            mut credential,
+            identity,
+        } = parent.ok_or(Rejection::NoParent)?;
+        if credential.secret != token.parent_secret {
+            return Err(Rejection::NotAuthentic.into());
+        }
+        let identity = identity.unwrap_or_default();
+        if !fits_parent(session, &identity) {
+            return Err(Rejection::NotARole.into());
+        }
+        self.check_source(&token).await?;
+        let groups = match session.groups.is_empty() {
+            true => Vec::new(),
+            false => self.group_policies(&session.groups).await?,
+        };
+        // This check is last, because a node that has missed a revocation learns of it during the lookups.
+        if token.generation < self.keychain().state().history().last_revocation() {
+            return Err(Rejection::NodeRevoked.into());
+        }
+        credential.secret.0.clone_from(&token.secret.0);
+        let identity = Some(token.identity(identity, groups));
+        Ok(SessionSigner {
+            signer: Signer { credential, identity },
+            session: Arc::clone(session),
+        })
+    }
+
+    #[boxed]
+    async fn open_token<'a>(&'a self, key: &'a AccessKey, text: &'a str) -> Result<Arc<OpenedToken>, SessionError> {
+        let token = Token::parse(text)?;
+        let parent = token.parent.clone();
+        let result = self.open_with_cached_parent(key, text, token).await;
+        if !matches!(result, Err(SessionError::Rejected(Rejection::NotAuthentic))) {
+            return result;
+        }
+        // The token may have been issued just after the parent was rotated through another node.
+        self.access_keys.look_up_key(&parent).await?;
+        self.open_with_cached_parent(key, text, Token::parse(text)?).await
+    }
+
+    async fn open_with_cached_parent(
+        &self,
+        key: &AccessKey,
+        text: &str,
+        token: Token,
+    ) -> Result<Arc<OpenedToken>, SessionError> {
+        let parent = self.session_parent(&token.parent).await?;
+        let parent_secret = parent.ok_or(Rejection::NoParent)?.credential.secret;
+        let (generation, generations) = (token.generation, self.access_keys.wrapping.generations());
+        let Some(derived_keys) = generations.get(generation as usize) else {
+            // During a rotation, another node can switch to the next secret first.
+            return Err(match generation as usize == generations.len() {
+                true => StoreError::Unavailable("the cluster secret is being rotated".to_owned()).into(),
+                false => Rejection::NotAuthentic.into(),
+            });
+        };
+        let keys = SessionKeys {
+            cluster_key: &derived_keys.sessions,
+            parent_secret: &parent_secret,
+            key,
+        };
+        let (session, secret) = (keys.open(token)?, keys.secret());
+        let token = Arc::new(OpenedToken::new(text, generation, (parent_secret, secret), session)?);
+        self.sessions.tokens.insert(Arc::clone(&token));
+        Ok(token)
+    }
+
+    /// Checks the times of a session. A node whose clock is not confirmed uses the latest clock of its peers, so a
+    /// clock that is behind does not extend sessions.
+    fn check_lifetime(&self, session: &Session) -> Result<(), Rejection> {
+        let now_ms = self.coordinator.creation_us() / 1000;
+        if now_ms >= session.expires_ms {
+            return Err(Rejection::Expired);
+        }
+        match session.issued_ms > now_ms.saturating_add(ISSUE_SKEW_MAX_MS) {
+            true => Err(Rejection::NotYetValid),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks that the credential which was exchanged for the session is still valid.
+    async fn check_source(&self, token: &OpenedToken) -> Result<(), SessionError> {
+        let (is_valid, rejection) = match &token.session.source {
+            Source::Parent => return Ok(()),
+            Source::CallingKey { key, fingerprint } => {
+                let credential = self.credential(key).await?;
+                let is_valid = credential.is_some_and(|found| token.is_calling_secret(found.secret, fingerprint));
+                (is_valid, Rejection::CallingKeyRevoked)
+            }
+            Source::Provider { name, id, .. } => {
+                let is_valid = self.has_provider(name, id).await?;
+                (is_valid, Rejection::ProviderRemoved)
+            }
+        };
+        is_valid.then_some(()).ok_or(rejection.into())
+    }
+
+    async fn has_provider(&self, name: &String, id: &str) -> Result<bool, StoreError> {
+        let cached_id = match self.sessions.providers.get(name) {
+            Lookup::Fresh(cached_id) => Some(cached_id),
+            Lookup::NeedsRefresh(cached_id) => {
+                let (this, name) = (self.clone(), name.clone());
+                let refresh = async move { this.look_up_provider(&name).await.map(drop) };
+                self.coordinator.spawn_refresh("provider-renewal", refresh);
+                Some(cached_id)
+            }
+            Lookup::Miss => None,
+        };
+        // A cached ID that differs may be that of a provider which was just replaced.
+        Ok(cached_id.as_deref() == Some(id) || self.look_up_provider(name).await?.as_deref() == Some(id))
+    }
+
+    #[boxed]
+    async fn look_up_provider<'a>(&'a self, name: &'a str) -> Result<Option<Arc<str>>, StoreError> {
+        let (providers, name) = (&self.sessions.providers, name.to_owned());
+        let since = providers.now();
+        let entry = entries::get(&self.coordinator, PROVIDERS, &name).await?;
+        let provider = entry.and_then(|entry| serde_json::from_slice::<ProviderEntry>(&entry.text).ok());
+        let id: Option<Arc<str>> = provider.map(|provider| provider.id.into());
+        match &id {
+            Some(id) => providers.insert(name, Arc::clone(id), since),
+            None => providers.remove(&name),
+        }
+        Ok(id)
+    }
+}

@@ -1,0 +1,44 @@
+//! The traits through which `trellis-s3api` obtains encryption keys and decrypts objects.
+
+use std::ops::Range;
+
+use trellis_s3api::encryption::{BodyKey, ClusterKey, KeyRing, Scheme};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::ObjectInfo;
+use trellis_s3api::store::{ByteStream, ObjectReader};
+
+use crate::ClusterStore;
+use crate::data::object::OpenObject;
+
+impl KeyRing for ClusterStore {
+    async fn cluster_key(&self, name: &str, version: Option<u32>) -> Result<Option<ClusterKey>, StoreError> {
+        self.encryption_keys.cluster_key(name, version).await
+    }
+
+    async fn scheme(&self) -> Scheme {
+        self.encryption_keys.scheme().await
+    }
+
+    fn fill_random(&self, bytes: &mut [u8]) {
+        self.encryption_keys.fill_random(bytes);
+    }
+}
+
+impl ObjectReader for OpenObject {
+    fn info(&self) -> &ObjectInfo {
+        self.object_info()
+    }
+
+    fn unlock(&mut self, key: BodyKey) {
+        // The error can be ignored, because `read` then fails as well.
+        let _ = self.set_key(key);
+    }
+
+    fn try_unlock(&mut self, key: BodyKey) -> Result<(), StoreError> {
+        self.set_key(key)
+    }
+
+    fn read(self, range: Range<u64>) -> ByteStream {
+        self.bytes(range)
+    }
+}

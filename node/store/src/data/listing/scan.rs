@@ -1,0 +1,275 @@
+//! Lists objects and uploads by reading ranges of rows from a quorum.
+//!
+//! The rows include tombstones, which record deletions and are skipped. Replicas report the bucket's
+//! [gate](trellis_spec::gate) with each page; it shows whether the bucket has been deleted or has versioning.
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use trellis_cluster::{Coordinator, Listable, Span, checksum_of};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_s3api::access::owner_of;
+use trellis_s3api::bucket::{AccessKey, BucketInfo};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::version::VersionId;
+use trellis_s3api::object::{ObjectKey, Timestamp};
+use trellis_s3api::store::scan::{ListedObject, ObjectPage, Scan, UploadBound, UploadInfo, UploadPage, UploadScan};
+use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionPage, VersionScan};
+use trellis_spec::listing::{Page, ReplyFilter};
+use trellis_spec::register::{Content, Value};
+use trellis_spec::row::{Gate, Row, RowKey, Summary, Upload};
+
+use crate::buckets::Buckets;
+use crate::common::ids::{format_upload_id, parse_upload_id};
+use crate::common::index::BucketIndex;
+use crate::data::object::{Objects, attributes};
+use crate::data::uploads::Uploads;
+use crate::data::versions::convert::stored_id;
+use crate::encryption::etags::EtagKeys;
+use crate::read_failed;
+
+/// The minimum number of rows to request. In a range with many tombstones, even a short page must read many rows.
+pub(crate) const SCAN_MIN_ROWS: usize = 128;
+
+impl Objects {
+    /// Objects in key order.
+    #[boxed]
+    pub(crate) async fn scan_objects(&self, bucket: &BucketInfo, scan: &Scan) -> Result<ObjectPage, StoreError> {
+        if self.buckets.versioning(bucket).await?.is_none()
+            && let Some(page) = self.scan_unversioned(bucket, scan).await?
+        {
+            return Ok(page);
+        }
+        self.versions.scan_current(bucket, scan, &self.envelopes.etags).await
+    }
+
+    /// Versions and delete markers in key order, newest first within a key.
+    #[boxed]
+    pub async fn scan_versions(&self, bucket: &BucketInfo, scan: &VersionScan) -> Result<VersionPage, StoreError> {
+        if self.buckets.versioning(bucket).await?.is_none() {
+            let from = match &scan.from {
+                VersionBound::Key(bound) => bound.clone(),
+                VersionBound::After(key, id) => stored_id(id).map(|_| Bound::Excluded(key.clone()))?,
+            };
+            let (prefix, limit) = (scan.prefix.clone(), scan.limit);
+            if let Some(page) = self.scan_unversioned(bucket, &Scan { prefix, from, limit }).await? {
+                return Ok(null_versions(page));
+            }
+        }
+        self.versions.scan_versions(bucket, scan, &self.envelopes.etags).await
+    }
+
+    /// Returns `None` if the bucket turns out to have versioning.
+    async fn scan_unversioned(&self, bucket: &BucketInfo, scan: &Scan) -> Result<Option<ObjectPage>, StoreError> {
+        let index = BucketIndex::of(bucket);
+        let prefix = index.objects_from(scan.prefix.as_bytes());
+        let from = match &scan.from {
+            Bound::Unbounded => prefix.clone(),
+            Bound::Included(from) => index.objects_from(from.as_bytes()).max(prefix.clone()),
+            Bound::Excluded(from) => just_after(index.objects_from(from.as_bytes())).max(prefix.clone()),
+        };
+        let live_page =
+            first_live_rows::<Summary>(&self.coordinator, &self.buckets, bucket, from, &prefix, scan.limit).await?;
+        if live_page.gate.effect_on_read::<NodeRules>().needs_versioning {
+            return Ok(None);
+        }
+        let key = |mut row_key: RowKey| {
+            let prefix_bytes = row_key.len() - index.object_key(&row_key)?.len();
+            row_key.drain(..prefix_bytes);
+            String::from_utf8(row_key).ok()
+        };
+        let entries = live_page.rows.into_iter();
+        Ok(Some(ObjectPage {
+            entries: entries
+                .filter_map(|(row_key, summary)| listed_object(key(row_key)?, summary, &self.envelopes.etags))
+                .collect(),
+            resume: live_page.resume.and_then(key),
+        }))
+    }
+}
+
+impl Uploads {
+    /// Unfinished uploads in the order of key and upload id.
+    #[boxed]
+    pub(crate) async fn scan_open_uploads(
+        &self,
+        bucket: &BucketInfo,
+        scan: &UploadScan,
+    ) -> Result<UploadPage, StoreError> {
+        let index = BucketIndex::of(bucket);
+        let prefix = index.uploads_from(scan.prefix.as_bytes(), None);
+        let start = uploads_start(index, &scan.from).max(prefix.clone());
+        let live_page =
+            first_live_rows::<Row>(&self.coordinator, &self.buckets, bucket, start, &prefix, scan.limit).await?;
+        let key = |row_key: &[u8]| {
+            let (key, upload) = index.upload_key(row_key)?;
+            Some((String::from_utf8(key).ok()?, format_upload_id(upload)))
+        };
+        let entry = |(row_key, value): &(RowKey, Row)| {
+            let (key, id) = key(row_key)?;
+            let upload = open_upload(value)?;
+            let initiated = Timestamp::from_ms(upload.initiated_ms);
+            let checksum = attributes::upload_checksum(&upload.headers);
+            Some(UploadInfo {
+                key: ObjectKey::parse(key).ok()?,
+                id,
+                initiated,
+                checksum,
+                storage_class: attributes::storage_class(&upload.headers),
+                initiator: Some(AccessKey(upload.initiator.clone())),
+                owner: owner_of(&attributes::to_metadata(&upload.headers)),
+            })
+        };
+        let entries = live_page.rows.iter().filter_map(entry).collect();
+        Ok(UploadPage {
+            entries,
+            resume: live_page.resume.and_then(|row_key| key(&row_key)),
+        })
+    }
+}
+
+/// The first live rows at or after `from`. Reads or skips tombstones until it finds a live row or the range ends.
+async fn first_live_rows<V: Listable>(
+    coordinator: &Coordinator,
+    buckets: &Buckets,
+    bucket: &BucketInfo,
+    from: RowKey,
+    prefix: &RowKey,
+    limit: usize,
+) -> Result<LivePage<V>, StoreError> {
+    let limits = &coordinator.limits;
+    let scan = scan_until_live(
+        coordinator,
+        buckets,
+        bucket,
+        from,
+        prefix,
+        limit.clamp(1, limits.scan_max_rows),
+    );
+    let deadline = Duration::from_millis(limits.scan_deadline_ms);
+    let result = coordinator.env.timeout(deadline, scan).await;
+    result.map_err(|_| StoreError::Unavailable("the listing timed out".to_owned()))?
+}
+
+async fn scan_until_live<V: Listable>(
+    coordinator: &Coordinator,
+    buckets: &Buckets,
+    bucket: &BucketInfo,
+    mut from: RowKey,
+    prefix: &RowKey,
+    limit: usize,
+) -> Result<LivePage<V>, StoreError> {
+    let max_rows = coordinator.limits.scan_max_rows;
+    let mut row_limit = limit.max(SCAN_MIN_ROWS).min(max_rows);
+    let mut gate = Gate::Open;
+    loop {
+        let span = Span {
+            from,
+            ..BucketIndex::of(bucket).span(prefix.clone(), row_limit)
+        };
+        let listing = coordinator.list_as::<V>(&span, ReplyFilter::All).await;
+        let listing = listing.map_err(read_failed)?;
+        buckets.check_gate(bucket, listing.gate).await?;
+        gate = gate.combined(listing.gate);
+        match listing.page.bound.clone() {
+            Some(bound) if listing.page.live().next().is_none() => from = bound,
+            Some(_) | None => return Ok(LivePage::first(listing.page, limit, gate)),
+        }
+        // The page can have fewer rows than were requested, because a slow disk shortens it.
+        if row_limit >= SCAN_MIN_ROWS && !listing.page.rows.is_empty() {
+            let rest = Span {
+                from: from.clone(),
+                ..span
+            };
+            match coordinator.skip_deleted(&rest).await {
+                Some(skipped_to) if skipped_to == rest.to => {
+                    return Ok(LivePage {
+                        rows: Vec::new(),
+                        resume: None,
+                        gate,
+                    });
+                }
+                Some(skipped_to) => from = skipped_to,
+                // Replicas cache the runs that they have read, so after a timeout the next skip gets further.
+                None => {}
+            }
+        }
+        row_limit = (row_limit * 2).min(max_rows);
+    }
+}
+
+/// A page of live rows. If more may follow, `resume` is the last row key that the page covers.
+struct LivePage<V> {
+    rows: Vec<(RowKey, V)>,
+    resume: Option<RowKey>,
+    /// The gate, as the replicas reported it.
+    gate: Gate,
+}
+
+impl<V: Value> LivePage<V> {
+    fn first(page: Page<RowKey, V>, limit: usize, gate: Gate) -> Self {
+        let last_scanned = page.bound.and_then(|_| page.rows.keys().next_back().cloned());
+        let live = page
+            .rows
+            .into_iter()
+            .filter_map(|(key, accepted)| match accepted.content {
+                Content::Value(value) => Some((key, value)),
+                Content::Tombstone => None,
+            });
+        let mut live = live.fuse();
+        let rows: Vec<(RowKey, V)> = live.by_ref().take(limit).collect();
+        let last_returned = rows.last().map(|(key, _)| key.clone());
+        let resume = live.next().map_or(last_scanned, |_| last_returned);
+        LivePage { rows, resume, gate }
+    }
+}
+
+fn uploads_start(index: BucketIndex, from: &UploadBound) -> RowKey {
+    match from {
+        UploadBound::Key(Bound::Unbounded) => index.uploads_from(b"", None),
+        UploadBound::Key(Bound::Included(key)) => index.uploads_from(key.as_bytes(), None),
+        UploadBound::Key(Bound::Excluded(key)) => index.uploads_after(key.as_bytes()),
+        UploadBound::After(key, upload) => match parse_upload_id(upload) {
+            Some(upload) => just_after(index.uploads_from(key.as_bytes(), Some(upload))),
+            // Clients can send any `upload-id-marker`. An invalid one sorts before all uploads of the key.
+            None => index.uploads_from(key.as_bytes(), None),
+        },
+    }
+}
+
+/// The objects of a bucket without versioning, as versions.
+fn null_versions(page: ObjectPage) -> VersionPage {
+    let version = |object: ListedObject| ListedVersion {
+        key: object.key.clone(),
+        version: VersionId::null(),
+        is_latest: true,
+        modified: object.modified,
+        object: Some(object),
+    };
+    VersionPage {
+        entries: page.entries.into_iter().map(version).collect(),
+        resume: page.resume.map(|key| VersionBound::Key(Bound::Excluded(key))),
+    }
+}
+
+/// The lowest key that is greater than `key`.
+pub(crate) fn just_after(mut key: RowKey) -> RowKey {
+    key.push(0);
+    key
+}
+
+pub(crate) fn listed_object(key: String, summary: Summary, etags: &EtagKeys) -> Option<ListedObject> {
+    Some(ListedObject {
+        key: ObjectKey::parse(key).ok()?,
+        size: summary.size,
+        etag: etags.decrypt(&summary.etag),
+        modified: Timestamp::from_ms(summary.modified_ms),
+        checksum: checksum_of(&summary),
+        storage_class: summary.storage_class,
+    })
+}
+
+fn open_upload(row: &Row) -> Option<&Upload> {
+    row.upload().filter(|upload| upload.is_unfinished())
+}

@@ -1,0 +1,112 @@
+//! Reduces a listing of versions to the two versions of each key that a restore needs.
+
+use std::ops::Bound;
+
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::Timestamp;
+use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::scan::Page;
+use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionScan};
+use trellis_spec::register::Fetch;
+
+use crate::ClusterStore;
+use crate::data::object::import::written_ms;
+use crate::data::versions::convert::stored_id;
+
+/// A key now and at an earlier time. Either version can be a delete marker.
+pub(super) struct KeyHistory {
+    pub(super) current: ListedVersion,
+    /// The newest existing version that was written at or before that time.
+    pub(super) earlier: Option<ListedVersion>,
+}
+
+/// Lists one page of versions, and returns each key for which that page shows the version at `restore_time`.
+pub(super) async fn scan(
+    store: &ClusterStore,
+    bucket: &BucketInfo,
+    prefix: &str,
+    from: VersionBound,
+    restore_time: Timestamp,
+    limit: usize,
+) -> Result<Page<KeyHistory, VersionBound>, StoreError> {
+    let mut keys = Vec::new();
+    if let VersionBound::After(key, _) = &from {
+        // The previous page ended within this key, and had only versions that are too new.
+        let current = current_version(store, bucket, prefix, key).await?;
+        keys.extend(current.map(|current| KeyHistory { current, earlier: None }));
+    }
+    let scan = VersionScan {
+        prefix: prefix.to_owned(),
+        from,
+        limit,
+    };
+    let Page { entries, mut resume } = store.scan_versions(bucket, scan).await?;
+    for version in entries {
+        let last = keys.last_mut().filter(|last| last.current.key == version.key);
+        if last.as_ref().is_some_and(|last| last.earlier.is_some()) {
+            continue;
+        }
+        let has_existed = existed_at(store, bucket, &version, restore_time).await?;
+        let earlier = has_existed.then(|| version.clone());
+        match last {
+            Some(last) => last.earlier = earlier,
+            None => keys.push(KeyHistory {
+                current: version,
+                earlier,
+            }),
+        }
+    }
+    if let Some(VersionBound::After(key, _)) = &resume
+        && let Some(last) = keys.last().filter(|last| last.current.key.as_str() == key)
+    {
+        match last.earlier {
+            // The key's older versions are irrelevant.
+            Some(_) => resume = Some(VersionBound::Key(Bound::Excluded(key.clone()))),
+            None => drop(keys.pop()),
+        }
+    }
+    Ok(Page { entries: keys, resume })
+}
+
+/// Whether a version had been written at `time`.
+///
+/// An imported version has the modification time of its source, which counts only for times before the bucket's creation.
+/// Otherwise, an import could replace an object in a way that no restore undoes.
+async fn existed_at(
+    store: &ClusterStore,
+    bucket: &BucketInfo,
+    version: &ListedVersion,
+    time: Timestamp,
+) -> Result<bool, StoreError> {
+    let id = stored_id(&version.version)?;
+    let has_later_stamp = id.stamp().is_some_and(|stamp| stamp.time / 1000 > time.ms());
+    if version.modified > time || time < bucket.created || !has_later_stamp {
+        return Ok(version.modified <= time);
+    }
+    if version.object.is_none() {
+        // A delete marker is listed as older than the version above it, which may be an imported one.
+        return Ok(version.modified == time);
+    }
+    let found = store.objects.versions.find(bucket, &version.key, Some(id), Fetch::Head);
+    let found = found.await?;
+    let object = found.as_ref().and_then(|found| found.body.object());
+    Ok(object.is_none_or(|object| written_ms(object) <= time.ms()))
+}
+
+async fn current_version(
+    store: &ClusterStore,
+    bucket: &BucketInfo,
+    prefix: &str,
+    key: &str,
+) -> Result<Option<ListedVersion>, StoreError> {
+    let mut from = VersionBound::Key(Bound::Included(key.to_owned()));
+    loop {
+        let (prefix, limit) = (prefix.to_owned(), 1);
+        let page = store.scan_versions(bucket, VersionScan { prefix, from, limit }).await?;
+        match (page.entries.into_iter().next(), page.resume) {
+            (None, Some(VersionBound::After(next, id))) if next == key => from = VersionBound::After(next, id),
+            (first, _) => return Ok(first.filter(|first| first.key.as_str() == key)),
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! Aborts idle multipart uploads, and counts the unfinished ones for the status.
+//!
+//! Every node periodically scans the uploads whose rows it stores, at a limited rate. An upload that
+//! [has expired](trellis_spec::upload::IdlePeriods) is aborted in the same way as by a client, with a compare-and-swap on
+//! its row.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use trellis_cluster::{Amount, Coordinator, Swapped, Worker};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_locks::Mutex;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::ObjectKey;
+use trellis_spec::layout::Partition;
+use trellis_spec::register::{Accepted, Cell};
+use trellis_spec::row::{BucketId, BucketState, Row, RowKey, Upload, UploadId, bucket_of, successor};
+
+use super::{StoredUpload, Uploads};
+use crate::buckets::{Buckets, info};
+use crate::common::index::BucketIndex;
+use crate::common::support::CoordinatorExt;
+use crate::data::body::parts::stored_parts;
+
+/// The interval between scans.
+const SCAN_INTERVAL_S: u64 = 900;
+/// The number of rows that one step of a scan reads.
+const STEP_ROWS: usize = 256;
+/// The key prefix of upload rows.
+const UPLOADS: &[u8] = b"u";
+
+/// Statistics of the multipart uploads whose rows this node stores, and that are neither completed nor aborted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct UnfinishedUploads {
+    /// The number of uploads.
+    pub count: u64,
+    /// The total size of their parts.
+    pub bytes: u64,
+    /// When the oldest upload was initiated, in milliseconds since the Unix epoch.
+    pub oldest_ms: Option<u64>,
+    /// When the scan finished, in milliseconds since the Unix epoch.
+    pub seen_ms: u64,
+}
+
+/// An upload that is unfinished according to this node's row, which may be stale.
+struct Candidate {
+    bucket: BucketId,
+    key: ObjectKey,
+    upload: UploadId,
+}
+
+/// The worker that counts unfinished uploads and aborts idle ones.
+pub(crate) struct UploadExpiry {
+    pub coordinator: Arc<Coordinator>,
+    pub buckets: Arc<Buckets>,
+    pub uploads: Arc<Uploads>,
+    /// The result of the last complete scan.
+    pub unfinished: Mutex<Option<UnfinishedUploads>>,
+}
+
+impl UploadExpiry {
+    /// The result of this node's last scan; `None` before the first one has finished.
+    pub(crate) fn unfinished_uploads(&self) -> Option<UnfinishedUploads> {
+        *self.unfinished.lock()
+    }
+
+    /// Scans uploads and aborts idle ones until the node stops.
+    #[boxed]
+    pub(crate) async fn run(self: Arc<Self>) {
+        let (env, progress) = (&self.coordinator.env, self.coordinator.worker_progress());
+        let clock = &env.clock;
+        progress.register(Worker::UploadExpiry);
+        clock
+            .sleep(Duration::from_millis(self.coordinator.limits.collect_pause_ms))
+            .await;
+        // This node's last commit before a scan that found no upload. The scan is not repeated until the next commit,
+        // so that an idle disk can spin down.
+        let mut empty_at = None;
+        loop {
+            self.coordinator.pause_until_reconciled(Worker::UploadExpiry).await;
+            self.coordinator.pause_until_date_known(Worker::UploadExpiry).await;
+            progress.begin(env, Worker::UploadExpiry, 0);
+            let last_commit = self.coordinator.replica.last_commit();
+            let result = match last_commit.is_some() && last_commit == empty_at {
+                true => Ok(UnfinishedUploads::default()),
+                false => self.scan_uploads().await,
+            };
+            match result {
+                Ok(mut totals) => {
+                    (totals.seen_ms, empty_at) = (self.coordinator.now_ms(), last_commit.filter(|_| totals.count == 0));
+                    *self.unfinished.lock() = Some(totals);
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "scan of incomplete multipart uploads failed; retrying in the next run");
+                    progress.failed(env, Worker::UploadExpiry, &error);
+                }
+            }
+            progress.end(env, Worker::UploadExpiry);
+            clock.sleep(Duration::from_secs(SCAN_INTERVAL_S)).await;
+        }
+    }
+
+    async fn scan_uploads(&self) -> Result<UnfinishedUploads, StoreError> {
+        let mut totals = UnfinishedUploads::default();
+        let layouts = self.coordinator.layouts().now();
+        let me = layouts.peer.me;
+        let newest = layouts.peer.knowledge.newest();
+        let local_partitions = newest.into_iter().flat_map(|layout| {
+            let partitions = layout.row_partitions();
+            partitions.filter(move |partition| layout.holds(me, *partition))
+        });
+        for partition in local_partitions {
+            self.scan_partition(partition, &mut totals).await?;
+        }
+        Ok(totals)
+    }
+
+    #[boxed]
+    async fn scan_partition(&self, partition: Partition, totals: &mut UnfinishedUploads) -> Result<(), StoreError> {
+        let mut last_lookup: Option<(BucketId, Option<BucketInfo>)> = None;
+        let mut from = Some(UPLOADS.to_vec());
+        while let Some(start) = from {
+            let permit = self.coordinator.replica.disk_permit().await;
+            let (candidates, next) = self.candidates(partition, &start)?;
+            drop(permit);
+            for candidate in candidates {
+                let id = candidate.bucket;
+                // Candidates are ordered by bucket, so the last lookup can be reused.
+                let bucket_info = match last_lookup.take().filter(|(last, _)| *last == id) {
+                    Some((_, bucket_info)) => bucket_info,
+                    None => self.existing_bucket(id).await?,
+                };
+                if let Some(bucket_info) = &bucket_info {
+                    self.check_upload(bucket_info, &candidate, totals).await?;
+                    self.coordinator.worker_progress().step(Worker::UploadExpiry);
+                }
+                last_lookup = Some((id, bucket_info));
+            }
+            self.coordinator.throttle_steps(1).await;
+            from = next;
+        }
+        Ok(())
+    }
+
+    /// Reads one step of rows. Returns the uploads that may be unfinished, and the start of the next step.
+    fn candidates(&self, partition: Partition, from: &RowKey) -> Result<(Vec<Candidate>, Option<RowKey>), StoreError> {
+        let replica = &self.coordinator.replica;
+        let Some(epoch) = replica.epoch(partition) else {
+            return Ok((Vec::new(), None));
+        };
+        let (end, max_bytes) = (successor(UPLOADS), self.coordinator.limits.scan_max_bytes);
+        let range = replica.cells().scan(epoch, from, end.as_deref(), STEP_ROWS, max_bytes);
+        let range = range.map_err(|error| StoreError::Internal(error.to_string()))?.value;
+        let rows = range.cells.into_iter();
+        let is_unfinished_upload = |cell: &Cell<Row>| {
+            cell.accepted
+                .as_ref()
+                .and_then(upload_in)
+                .is_some_and(Upload::is_unfinished)
+        };
+        let unfinished = rows.filter(|(_, cell)| is_unfinished_upload(cell));
+        let keys = unfinished.map(|(key, _)| self.coordinator.logical_key(partition, &key));
+        let candidates = keys.filter_map(|key| candidate(&key)).collect();
+        Ok((candidates, range.bound))
+    }
+
+    /// The bucket; `None` if it has been deleted, together with its uploads.
+    async fn existing_bucket(&self, id: BucketId) -> Result<Option<BucketInfo>, StoreError> {
+        let stored = self.buckets.stored_bucket(id).await?;
+        let bucket = stored.map(|stored| stored.row.bucket);
+        let in_use = bucket.filter(|bucket| bucket.state != BucketState::Deleted);
+        Ok(in_use.as_ref().and_then(info))
+    }
+
+    /// Aborts an upload if it is idle, and otherwise counts it if it is unfinished.
+    async fn check_upload(
+        &self,
+        bucket: &BucketInfo,
+        candidate: &Candidate,
+        totals: &mut UnfinishedUploads,
+    ) -> Result<(), StoreError> {
+        self.coordinator.throttle_steps(2).await;
+        let now_us = self.coordinator.due_us();
+        let upload = match self
+            .uploads
+            .stored_upload(bucket, &candidate.key, candidate.upload)
+            .await
+        {
+            Ok(upload) if upload.row.is_unfinished() => upload,
+            Ok(_) | Err(StoreError::NoSuchUpload | StoreError::NoSuchBucket) => return Ok(()),
+            Err(error) => return Err(error),
+        };
+        // The parts are listed after the row was read, so a part written before that read is either found now or never.
+        let (parts, _) = stored_parts(&self.coordinator, candidate.upload, 0, usize::MAX).await?;
+        let parts = || parts.values().flatten().map(|part| &part.info);
+        let newest_ms = parts().map(|part| part.modified.ms()).max().unwrap_or_default();
+        let periods = self.coordinator.limits.idle_periods();
+        let part_us = newest_ms.saturating_mul(1000);
+        let is_idle =
+            periods.is_some_and(|periods| periods.has_expired::<NodeRules>(now_us, upload.written_us, part_us));
+        if is_idle && self.coordinator.allows_deletion() && self.abort_idle(bucket, &candidate.key, &upload).await {
+            return Ok(());
+        }
+        totals.count += 1;
+        totals.bytes += parts().map(|part| part.size).sum::<u64>();
+        let started_ms = upload.row.initiated_ms;
+        totals.oldest_ms = Some(totals.oldest_ms.map_or(started_ms, |oldest| oldest.min(started_ms)));
+        Ok(())
+    }
+
+    /// Aborts an idle upload, and returns whether it no longer exists. The abort fails if the row has changed since it
+    /// was read.
+    async fn abort_idle(&self, bucket: &BucketInfo, key: &ObjectKey, upload: &StoredUpload) -> bool {
+        match self.uploads.abort_stored(upload).await {
+            Ok(()) => {
+                let (bucket, key) = (bucket.name.as_str(), key.as_str());
+                tracing::info!(
+                    bucket,
+                    key,
+                    "aborted a multipart upload that was idle for limits.upload_idle_s"
+                );
+                let amount = Amount {
+                    rows: 1,
+                    ..Amount::default()
+                };
+                self.coordinator
+                    .worker_progress()
+                    .record_processed(Worker::UploadExpiry, amount);
+                true
+            }
+            Err(StoreError::NoSuchUpload) => true,
+            Err(error) => {
+                tracing::debug!(%error, "failed to abort an idle multipart upload; retrying in the next run");
+                false
+            }
+        }
+    }
+}
+
+impl Uploads {
+    /// Rewrites an old upload row before a part is stored, so that the upload does not appear idle while the part is in
+    /// flight. If the rewrite fails, the part is still stored.
+    pub(crate) async fn renew(&self, upload: &StoredUpload) -> Result<(), StoreError> {
+        let now_us = self.coordinator.creation_us();
+        let periods = self.coordinator.limits.idle_periods();
+        if periods.is_none_or(|periods| !periods.needs_renewal::<NodeRules>(now_us, upload.written_us)) {
+            return Ok(());
+        }
+        let (op, swap) = (
+            self.coordinator.fresh_op(),
+            upload.swap_to_state(upload.row.state.clone()),
+        );
+        // A rewrite is rare, so its future is boxed to keep the futures of other part uploads small.
+        let rewrite = Box::pin(self.coordinator.swap_row(&upload.target, op, swap, u64::MAX));
+        match rewrite.await {
+            // Either another part has renewed the row, or the upload no longer accepts parts.
+            Ok(Swapped::Refused(current)) => match current.as_ref().and_then(upload_in) {
+                Some(current) if current.accepts_parts() => Ok(()),
+                Some(_) | None => Err(StoreError::NoSuchUpload),
+            },
+            Ok(Swapped::Written(_)) | Err(_) => Ok(()),
+        }
+    }
+}
+
+fn upload_in(accepted: &Accepted<Row>) -> Option<&Upload> {
+    accepted.content.live()?.upload()
+}
+
+fn candidate(row: &RowKey) -> Option<Candidate> {
+    let bucket = bucket_of(row)?;
+    let (key, upload) = BucketIndex::from_id(bucket).upload_key(row)?;
+    let key = ObjectKey::parse(String::from_utf8(key).ok()?).ok()?;
+    Some(Candidate { bucket, key, upload })
+}

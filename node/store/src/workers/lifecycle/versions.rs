@@ -1,0 +1,117 @@
+//! Applies lifecycle rules to one key of a versioned bucket, by executing the steps of a [`KeyScan`].
+
+use trellis_cluster::{KeyCommand, KeyOutcome};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::ObjectKey;
+use trellis_s3api::settings::lifecycle::Action;
+use trellis_spec::lifecycle::{Change, KeyScan, Step};
+use trellis_spec::register::{Content, Fetch};
+use trellis_spec::version::lock::Bypass;
+
+use super::{LifecycleWorker, STEP_ROWS};
+use crate::common::cause::ChangeCause;
+use crate::common::support::CoordinatorExt;
+use crate::data::commit::{Commit, CommitMode, CommitResult, Outcome, VersionMode};
+use crate::data::object::attributes::STORAGE_CLASS;
+use crate::data::object::delete::{DeleteResult, VersionDeletion};
+use crate::data::object::locate::ObjectRef;
+use crate::data::versions::unexpected;
+
+impl LifecycleWorker {
+    /// Lists the versions of a key on a quorum and applies the actions that are due. Returns the number of changes.
+    #[boxed]
+    pub(super) async fn apply_to_versions(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<u64, StoreError> {
+        let (mut scan, mut changes) = (KeyScan::new(u32::try_from(STEP_ROWS).unwrap_or(u32::MAX)), 0);
+        let versions = &self.objects.versions;
+        loop {
+            match scan.step::<NodeRules>() {
+                Step::List(window) => {
+                    let Some(rules) = self.rules_of(bucket).await? else {
+                        return Ok(changes);
+                    };
+                    if window.below.is_some() {
+                        self.coordinator.throttle_steps(1).await;
+                    }
+                    let KeyOutcome::Listed(listed) = versions.run(bucket, key, KeyCommand::List(window)).await? else {
+                        return Err(unexpected());
+                    };
+                    scan.on_listed::<_, NodeRules>(&listed, &rules.for_key(key));
+                }
+                Step::Pin(id) => {
+                    scan.on_current(versions.pin(bucket, key, id).await?.as_ref());
+                    versions.reconcile_later(bucket, key).await;
+                }
+                Step::Read(id) => scan.on_current(versions.find(bucket, key, Some(id), Fetch::Head).await?.as_ref()),
+                Step::Apply(change) => {
+                    changes += self.apply_to_version(bucket, key, change).await?;
+                    scan.on_applied();
+                    self.coordinator.throttle_steps(1).await;
+                }
+                Step::Done => return Ok(changes),
+            }
+        }
+    }
+
+    async fn apply_to_version(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        change: Change<Action>,
+    ) -> Result<u64, StoreError> {
+        let Change {
+            version,
+            action,
+            condition: mut if_unchanged,
+            clause,
+        } = change;
+        let (id, object) = (version.id, version.body.object());
+        let result = match action {
+            Action::Expire => {
+                let commit = Commit {
+                    bucket,
+                    key,
+                    op: self.coordinator.fresh_op(),
+                    content: Content::Tombstone,
+                    cause: ChangeCause::ExpireWithMarker,
+                    mode: CommitMode::Version(VersionMode::marker(Some(if_unchanged))),
+                };
+                let commit_result = self.committer.commit(commit).await.and_then(Outcome::finish);
+                commit_result.map(|commit_result| matches!(commit_result, CommitResult::Done { .. }))
+            }
+            Action::DeleteVersion => {
+                let deletion = VersionDeletion {
+                    id,
+                    bypass: Bypass::None,
+                    condition: Some(if_unchanged),
+                    clause: Some(clause),
+                    cause: ChangeCause::Expire,
+                };
+                let delete_result = self.objects.delete_version(bucket, key, deletion).await;
+                delete_result.map(|delete_result| matches!(delete_result, DeleteResult::Version(Some(_))))
+            }
+            Action::Transition(class) => {
+                let header = (STORAGE_CLASS.to_owned(), Some(class.to_owned()));
+                if_unchanged.headers.extend([header]);
+                let (object_ref, object) = (
+                    ObjectRef {
+                        bucket,
+                        key,
+                        id: Some(id),
+                    },
+                    object.ok_or_else(unexpected)?,
+                );
+                let amendment = self.objects.amend(
+                    object_ref,
+                    (id, object),
+                    (if_unchanged, clause),
+                    ChangeCause::Transition,
+                );
+                amendment.await.map(|amendment| amendment.is_some())
+            }
+        };
+        self.record(result, matches!(action, Action::Transition(_)))
+    }
+}

@@ -1,0 +1,6 @@
+//! Background work on buckets and layouts.
+
+pub mod healing;
+pub(crate) mod lifecycle;
+pub(crate) mod recovery;
+pub mod shards;
