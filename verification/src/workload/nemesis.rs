@@ -214,6 +214,7 @@ async fn inject_faults(
     mut done_receiver: Receiver<()>,
 ) -> Result<FaultLog, ClusterError> {
     let (mut rng, mut injected) = (Rng::with_seed(schedule.seed), FaultLog::default());
+    let mut remaining = Vec::new();
     while !schedule.faults.is_empty() {
         let pause = schedule.every.mul_f64(0.5 + rng.f64());
         if tokio::time::timeout(pause, &mut done_receiver).await.is_ok() {
@@ -223,7 +224,11 @@ async fn inject_faults(
             true => injected.count() as usize % cluster.len(),
             false => rng.usize(0..cluster.len()),
         };
-        let fault = schedule.faults[rng.usize(0..schedule.faults.len())];
+        // No fault repeats until all have occurred, so that a short run also covers each of them.
+        if remaining.is_empty() {
+            remaining.clone_from(&schedule.faults);
+        }
+        let fault = remaining.swap_remove(rng.usize(0..remaining.len()));
         let outage = schedule.outage_max.mul_f64(rng.f64());
         *injected.counts.entry(fault).or_default() += 1;
         let operator = schedule.operator.as_ref();
