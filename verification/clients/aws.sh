@@ -26,6 +26,7 @@ small_file() {
   grep -q '"colour": "blue"' head.json
 }
 check aws: cp keeps content, type and metadata small_file
+end_if_brief
 
 large_file() {
   head -c "$large_bytes" /dev/urandom >large

@@ -20,6 +20,11 @@ check() {
   fi
 }
 
+# Ends the suite here under `run --brief`.
+end_if_brief() {
+  [[ -z ${BRIEF:-} ]] || exit 0
+}
+
 # The command must fail, and say these words.
 fails_with() {
   local words=$1 output

@@ -39,6 +39,7 @@ mirror() {
   diff -r tree back
 }
 check mc: mirror there and back mirror
+end_if_brief
 
 lifecycle() {
   "$mc" ilm rule add --prefix tmp/ --expire-days 30 "$bucket"

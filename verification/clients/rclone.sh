@@ -27,6 +27,7 @@ download() {
   diff -r tree back
 }
 check rclone: check --download and copy back download
+end_if_brief
 
 sync_again() {
   some_files tree 5 | while read -r file; do echo changed >>"$file"; done

@@ -26,6 +26,7 @@ restore() {
   diff -r tree back/tree
 }
 check restic: restore brings everything back restore
+end_if_brief
 
 second() {
   some_files tree 5 | while read -r file; do echo changed >>"$file"; done

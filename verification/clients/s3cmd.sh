@@ -30,6 +30,7 @@ put_get() {
   says "$(md5sum small | cut -d ' ' -f 1)" s3 info "$bucket/small"
 }
 check s3cmd: put, get and info put_get
+end_if_brief
 
 large_file() {
   head -c 17000000 /dev/urandom >large

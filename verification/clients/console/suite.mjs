@@ -281,7 +281,11 @@ async function recover() {
 }
 
 page.setDefaultTimeout(30_000);
-for (const [name, check] of Object.entries(checks)) {
+// The first checks cover the source, an upload and a download.
+const selected = Object.entries(checks).filter(
+  ([name], index) => !process.env.BRIEF || index < 4 || name === "scripts without errors",
+);
+for (const [name, check] of selected) {
   try {
     await check();
     console.log(`PASS console: ${name}`);

@@ -98,7 +98,7 @@ CHECKS = {
 
 def main():
     failed = 0
-    for name, run in CHECKS.items():
+    for name, run in list(CHECKS.items())[: 2 if os.environ.get("BRIEF") else None]:
         try:
             run()
             print(f"PASS pyarrow: {name}", flush=True)
