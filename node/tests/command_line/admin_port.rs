@@ -1,40 +1,32 @@
 //! The admin API over HTTP: authentication, permissions, and the related commands.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
 
-use ring::{digest, hmac};
 use serde_json::{Value, json};
 
+use super::access::client::{Caller, Endpoint};
 use super::generated::Servers;
 use super::support::{Running, fails, free_ports, get, json as run_json, ok, text};
 
 /// Sends a request with a bearer token, and returns the status and the response body.
 fn send(console: &str, token: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
-    let text = if body.is_null() {
-        String::new()
-    } else {
-        body.to_string()
-    };
-    exchange(console, &format!("Bearer {token}"), method, path, &text)
+    exchange(console, &Caller::Token(token.to_owned()), method, path, body)
 }
 
-fn exchange(console: &str, authorization: &str, method: &str, path: &str, body: &str) -> (u16, Value) {
-    let address = console.strip_prefix("http://").unwrap();
-    let request = format!(
-        "{method} {path} HTTP/1.1\r\nHost: {address}\r\nAuthorization: {authorization}\r\nContent-Length: {}\r\n\
-         Connection: close\r\n\r\n{body}",
-        body.len()
-    );
-    let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
-    stream.write_all(request.as_bytes()).unwrap();
-    stream.read_to_string(&mut response).unwrap();
-    let status = response.split(' ').nth(1).unwrap().parse().unwrap();
-    let (_, body) = response.split_once("\r\n\r\n").unwrap();
-    (status, serde_json::from_str(body).unwrap())
+/// Like [`send`], with an access key.
+fn send_signed(console: &str, key: &Value, method: &str, path: &str, body: &Value) -> (u16, Value) {
+    exchange(console, &Caller::of_key(key), method, path, body)
+}
+
+fn exchange(console: &str, caller: &Caller, method: &str, path: &str, body: &Value) -> (u16, Value) {
+    let body = match body.is_null() {
+        true => String::new(),
+        false => body.to_string(),
+    };
+    let endpoint = Endpoint::new(console).without_payload_hash();
+    let response = endpoint.send(caller, &format!("{method} {path}"), &body);
+    (response.status, serde_json::from_str(&response.body).unwrap())
 }
 
 #[test]
@@ -127,40 +119,6 @@ fn apply_configures_a_cluster_and_is_idempotent() {
     assert_eq!(layout["roles"][0]["tags"], json!(["attic"]));
     // The node can now be addressed by its tag.
     ok(&["layout", "assign", "attic", "--zone", "cellar", "--data", data]);
-}
-
-/// Sends a request with an access key, signed as curl and the SDKs sign for services other than S3.
-fn send_signed(console: &str, key: &Value, method: &str, path: &str, body: &Value) -> (u16, Value) {
-    let mac = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
-    let hash = |text: &str| hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
-    let date = Command::new("date").args(["-u", "+%Y%m%dT%H%M%SZ"]).output().unwrap();
-    let date = String::from_utf8(date.stdout).unwrap().trim().to_owned();
-    let (day, host) = (&date[..8], console.strip_prefix("http://").unwrap());
-    let text = if body.is_null() {
-        String::new()
-    } else {
-        body.to_string()
-    };
-    let request = format!(
-        "{method}\n{path}\n\nhost:{host}\nx-amz-date:{date}\n\nhost;x-amz-date\n{}",
-        hash(&text)
-    );
-    let scope = format!("{day}/us-east-1/s3/aws4_request");
-    let to_sign = format!("AWS4-HMAC-SHA256\n{date}\n{scope}\n{}", hash(&request));
-    let first = mac(format!("AWS4{}", key["secret"].as_str().unwrap()).as_bytes(), day);
-    let signing = ["us-east-1", "s3", "aws4_request"]
-        .iter()
-        .fold(first, |key, part| mac(key.as_ref(), part));
-    let authorization = format!(
-        "AWS4-HMAC-SHA256 Credential={}/{scope}, SignedHeaders=host;x-amz-date, Signature={}\r\nX-Amz-Date: {date}",
-        key["id"].as_str().unwrap(),
-        hex(mac(signing.as_ref(), &to_sign).as_ref())
-    );
-    exchange(console, &authorization, method, path, &text)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[test]

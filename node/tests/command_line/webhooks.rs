@@ -5,8 +5,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 
-use ring::hmac;
 use serde_json::{Value, json};
+use trellis_testkit::sign::sign_version_2;
 
 use super::support::{Running, fails, free_ports, json as run_json, ok, status, text};
 
@@ -16,9 +16,7 @@ fn put(home: &Path, key: &Value, resource: &str, body: &str) {
     let endpoints = fs::read_to_string(home.join("endpoints.txt")).unwrap();
     let address = endpoints.trim().strip_prefix("http://").unwrap();
     let (id, secret) = (key["id"].as_str().unwrap(), key["secret"].as_str().unwrap());
-    let secret = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
-    let signature = hmac::sign(&secret, format!("PUT\n\n\n{EXPIRES}\n{resource}").as_bytes());
-    let signature = base64_simd::STANDARD.encode_to_string(signature).replace('+', "%2B");
+    let signature = sign_version_2(secret, &format!("PUT\n\n\n{EXPIRES}\n{resource}")).replace('+', "%2B");
     let separator = if resource.contains('?') { '&' } else { '?' };
     let request = format!(
         "PUT {resource}{separator}AWSAccessKeyId={id}&Expires={EXPIRES}&Signature={signature} HTTP/1.1\r\n\

@@ -4,16 +4,14 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use hmac::{Hmac, KeyInit, Mac};
-use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use trellis_s3api::bucket::BucketCreation;
 use trellis_s3api::front::{S3Server, S3ServerConfig, WallTime};
-use trellis_s3api::object::hex;
 use trellis_s3api::store::memory::MemoryStore;
+use trellis_testkit::sign::{Message, Signer, sha256_hex};
 
 /// The fixed time of the server's clock: 2013-05-24 00:00:00 UTC.
 pub(crate) const NOW: i64 = 1_369_353_600;
@@ -189,42 +187,29 @@ impl Request {
         self
     }
 
-    fn service(&self) -> &'static str {
-        match self.service {
-            Service::S3 => "s3",
-            Service::K2v => "k2v",
+    pub(crate) fn signer(&self) -> Signer<'_> {
+        Signer {
+            key_id: &self.key,
+            secret: &self.secret,
+            region: &self.region,
+            service: match self.service {
+                Service::S3 => "s3",
+                Service::K2v => "k2v",
+            },
+            time: &self.date,
         }
     }
 
-    fn scope(&self) -> String {
-        format!("{}/{}/{}/aws4_request", &self.date[..8], self.region, self.service())
-    }
-
-    fn signing_key(&self) -> Vec<u8> {
-        let date = hmac(format!("AWS4{}", self.secret).as_bytes(), &self.date.as_bytes()[..8]);
-        hmac(
-            &hmac(&hmac(&date, self.region.as_bytes()), self.service().as_bytes()),
-            b"aws4_request",
-        )
-    }
-
-    pub(crate) fn sign_text(&self, text: &str) -> String {
-        hex(&hmac(&self.signing_key(), text.as_bytes()))
-    }
-
-    fn signature(&self, query: &str, headers: &[(String, String)], hash: &str) -> String {
-        let path = self.signed_path.as_deref().or(self.path.split('?').next()).unwrap();
-        let lines: String = headers
-            .iter()
-            .map(|(name, value)| format!("{name}:{}\n", value.trim()))
-            .collect();
-        let request = format!(
-            "{}\n{path}\n{query}\n{lines}\n{}\n{hash}",
-            self.method,
-            signed_header_names(headers)
-        );
-        let digest = hex(&Sha256::digest(request));
-        self.sign_text(&format!("AWS4-HMAC-SHA256\n{}\n{}\n{digest}", self.date, self.scope()))
+    /// The parts to sign. Tests must write the query with canonical percent-encoding.
+    fn message<'a>(&'a self, headers: &'a [(String, String)], payload_hash: &'a str) -> Message<'a> {
+        let (path, query) = self.path.split_once('?').unwrap_or((&self.path, ""));
+        Message {
+            method: &self.method,
+            path: self.signed_path.as_deref().unwrap_or(path),
+            query,
+            headers,
+            payload_hash,
+        }
     }
 
     /// Returns all headers to send, including `authorization`, and the signature.
@@ -239,17 +224,12 @@ impl Request {
             headers.extend(self.unsigned.clone());
             return (headers, String::new());
         }
-        let hash = self.hash.clone().unwrap_or_else(|| hex(&Sha256::digest(&self.body)));
+        let hash = self.hash.clone().unwrap_or_else(|| sha256_hex(&self.body));
         headers.push(("x-amz-date".to_owned(), self.date.clone()));
         headers.push(("x-amz-content-sha256".to_owned(), hash.clone()));
         headers.sort();
-        let signature = self.signature(&canonical_query(&self.path), &headers, &hash);
-        let authorization = format!(
-            "AWS4-HMAC-SHA256 Credential={}/{}, SignedHeaders={}, Signature={signature}",
-            self.key,
-            self.scope(),
-            signed_header_names(&headers)
-        );
+        let (signer, message) = (self.signer(), self.message(&headers, &hash));
+        let (authorization, signature) = (signer.authorization(&message), signer.signature(&message));
         headers.push(("authorization".to_owned(), authorization));
         headers.extend(self.unsigned.clone());
         (headers, signature)
@@ -259,13 +239,13 @@ impl Request {
     pub(crate) fn presigned(mut self, server: &Server, expires_seconds: i64) -> Request {
         let headers = vec![("host".to_owned(), server.address.to_string())];
         let separator = if self.path.contains('?') { '&' } else { '?' };
-        let credential = format!("{}/{}", self.key, self.scope()).replace('/', "%2F");
+        let credential = self.signer().credential().replace('/', "%2F");
         self.path = format!(
             "{}{separator}X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={credential}&X-Amz-Date={}\
              &X-Amz-Expires={expires_seconds}&X-Amz-SignedHeaders=host",
             self.path, self.date
         );
-        let signature = self.signature(&canonical_query(&self.path), &headers, "UNSIGNED-PAYLOAD");
+        let signature = self.signer().signature(&self.message(&headers, "UNSIGNED-PAYLOAD"));
         self.path = format!("{}&X-Amz-Signature={signature}", self.path);
         self.anonymous()
     }
@@ -285,13 +265,7 @@ impl Request {
         let mut previous = self.signed(&server.address.to_string()).1;
         let chunks = body.chunks(chunk_size).chain(std::iter::once(&body[..0]));
         for chunk in chunks {
-            let (empty, hash) = (hex(&Sha256::digest(b"")), hex(&Sha256::digest(chunk)));
-            let text = format!(
-                "AWS4-HMAC-SHA256-PAYLOAD\n{}\n{}\n{previous}\n{empty}\n{hash}",
-                self.date,
-                self.scope()
-            );
-            previous = self.sign_text(&text);
+            previous = self.signer().chunk_signature(&previous, chunk);
             let extension = if signed {
                 format!(";chunk-signature={previous}")
             } else {
@@ -307,13 +281,7 @@ impl Request {
             let line = format!("{name}:{value}");
             self.body.extend_from_slice(format!("{line}\r\n").as_bytes());
             if signed {
-                let hash = hex(&Sha256::digest(format!("{line}\n")));
-                let text = format!(
-                    "AWS4-HMAC-SHA256-TRAILER\n{}\n{}\n{previous}\n{hash}",
-                    self.date,
-                    self.scope()
-                );
-                let signature = self.sign_text(&text);
+                let signature = self.signer().trailer_signature(&previous, &line);
                 self.body
                     .extend_from_slice(format!("x-amz-trailer-signature:{signature}\r\n").as_bytes());
             }
@@ -343,41 +311,6 @@ impl Request {
         let _ = stream.write_all(&request.bytes(&server.address.to_string())).await;
         Response::read(&mut stream).await
     }
-}
-
-fn signed_header_names(headers: &[(String, String)]) -> String {
-    headers
-        .iter()
-        .map(|(name, _)| name.as_str())
-        .collect::<Vec<&str>>()
-        .join(";")
-}
-
-/// The query string, sorted by name. Tests must write it with canonical percent-encoding.
-fn canonical_query(path: &str) -> String {
-    let query = path.split_once('?').map_or("", |(_, query)| query);
-    let mut pairs: Vec<String> = query
-        .split('&')
-        .filter(|pair| !pair.is_empty())
-        .map(|pair| {
-            if pair.contains('=') {
-                pair.to_owned()
-            } else {
-                format!("{pair}=")
-            }
-        })
-        .collect();
-    pairs.sort_by(|a, b| a.split_once('=').cmp(&b.split_once('=')));
-    pairs.join("&")
-}
-
-fn hmac(key: &[u8], text: &[u8]) -> Vec<u8> {
-    Hmac::<Sha256>::new_from_slice(key)
-        .unwrap()
-        .chain_update(text)
-        .finalize()
-        .into_bytes()
-        .to_vec()
 }
 
 /// A parsed HTTP response.

@@ -1,9 +1,8 @@
 //! Browser form uploads (`PostObject`).
 
 use base64_simd::STANDARD;
-use hmac::{Hmac, KeyInit, Mac};
-use sha1::Sha1;
 use tokio::io::AsyncWriteExt as _;
+use trellis_testkit::sign::sign_version_2;
 
 use crate::common::{GUEST, KEY, NOW_COMPACT, Request, Response, SECRET, Server};
 use crate::connections::addresses::send_to;
@@ -65,7 +64,7 @@ fn signed_with(credential: String, fields: &[(&str, &str)], conditions: &str, fi
         .collect();
     all_conditions.extend((!conditions.is_empty()).then(|| conditions.to_owned()));
     let policy = policy(&all_conditions.join(","));
-    let signature = Request::new("POST", "/").sign_text(&policy);
+    let signature = Request::new("POST", "/").signer().sign_text(&policy);
     form(
         &[&fields[..], &[("policy", &policy), ("x-amz-signature", &signature)]].concat(),
         file.as_bytes(),
@@ -160,10 +159,7 @@ async fn success_action_fields_select_the_response() {
 async fn form_accepts_signature_version_2() {
     let server = Server::start().await;
     let policy = policy("[\"starts-with\",\"$key\",\"\"]");
-    let mac = Hmac::<Sha1>::new_from_slice(SECRET.as_bytes())
-        .unwrap()
-        .chain_update(&policy);
-    let signature = STANDARD.encode_to_string(mac.finalize().into_bytes());
+    let signature = sign_version_2(SECRET, &policy);
     let fields = |signature| {
         [
             ("key", "a"),

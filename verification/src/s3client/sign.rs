@@ -1,13 +1,11 @@
-//! Signature Version 4 in the `Authorization` header.
+//! Credentials, and the headers that sign a request with them.
 
 use std::io;
 use std::path::Path;
 
-use hmac::{Hmac, KeyInit, Mac};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
-use time::macros::format_description;
+use trellis_testkit::sign::{Message, Signer, sha256_hex, timestamp};
 
 use super::transport::{Endpoint, Payload};
 
@@ -113,102 +111,42 @@ pub(super) fn sign_for(
     credentials: &Credentials,
     time: OffsetDateTime,
 ) -> Vec<(String, String)> {
-    let timestamp = time.format(format_description!("[year][month][day]T[hour][minute][second]Z"));
-    let timestamp = timestamp.expect("a date after year 0 has four digits of year");
+    let time = timestamp(time);
     let hash = match request.payload {
-        Payload::Signed => hex(&Sha256::digest(request.body)),
+        Payload::Signed => sha256_hex(request.body),
         Payload::Unsigned => "UNSIGNED-PAYLOAD".to_owned(),
         Payload::UnsignedChunks => "STREAMING-UNSIGNED-PAYLOAD-TRAILER".to_owned(),
     };
-    let day = &timestamp[..8];
     let mut signature_headers = vec![
         ("x-amz-content-sha256".to_owned(), hash.clone()),
-        ("x-amz-date".to_owned(), timestamp.clone()),
+        ("x-amz-date".to_owned(), time.clone()),
     ];
-
-    let mut headers: Vec<&(String, String)> = request.headers.iter().chain(&signature_headers).collect();
-    headers.sort();
-    let lines: String = headers
-        .iter()
-        .map(|(name, value)| format!("{name}:{}\n", value.trim()))
-        .collect();
-    let names: Vec<&str> = headers.iter().map(|(name, _)| name.as_str()).collect();
-    let names = names.join(";");
-    let query = escape_query(request.query);
     let (service, path) = match service {
         Service::S3 => ("s3", escape_path(request.path)),
         // Every service except S3 encodes the path twice.
         Service::K2v => ("k2v", escape_path(&escape_path(request.path))),
     };
-    let canonical = format!("{}\n{path}\n{query}\n{lines}\n{names}\n{hash}", request.method);
-
-    let scope = format!("{day}/{}/{service}/aws4_request", credentials.region);
-    let text = format!(
-        "AWS4-HMAC-SHA256\n{timestamp}\n{scope}\n{}",
-        hex(&Sha256::digest(canonical))
-    );
-    let mut key = format!("AWS4{}", credentials.secret_access_key).into_bytes();
-    for part in [day, &credentials.region, service, "aws4_request"] {
-        key = hmac_sha256(&key, part);
-    }
-    let (id, signature) = (&credentials.access_key_id, hex(&hmac_sha256(&key, &text)));
-    let header = format!("AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}");
-    signature_headers.push(("authorization".to_owned(), header));
+    let signer = Signer {
+        key_id: &credentials.access_key_id,
+        secret: &credentials.secret_access_key,
+        region: &credentials.region,
+        service,
+        time: &time,
+    };
+    let authorization = signer.authorization(&Message {
+        method: request.method,
+        path: &path,
+        query: &escape_query(request.query),
+        headers: &[request.headers, &signature_headers].concat(),
+        payload_hash: &hash,
+    });
+    signature_headers.push(("authorization".to_owned(), authorization));
     signature_headers
-}
-
-fn hmac_sha256(key: &[u8], text: &str) -> Vec<u8> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
-    mac.update(text.as_bytes());
-    mac.finalize().into_bytes().to_vec()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits
-        .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
-        .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use time::macros::datetime;
-
     use super::*;
-
-    /// The examples of the S3 reference, "Signature Calculations for the Authorization Header".
-    #[test]
-    fn signatures_match_the_aws_examples() {
-        let credentials = Credentials {
-            access_key_id: "AKIAIOSFODNN7EXAMPLE".to_owned(),
-            secret_access_key: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".to_owned(),
-            region: "us-east-1".to_owned(),
-        };
-        let text = |pairs: &[(&str, &str)]| -> Vec<(String, String)> {
-            pairs
-                .iter()
-                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
-                .collect()
-        };
-        let signature = |query: &[(&str, &str)], path, headers: &[(&str, &str)]| {
-            let (query, headers) = (text(query), text(headers));
-            let request = Unsigned {
-                method: "GET",
-                path,
-                query: &query,
-                headers: &headers,
-                body: b"",
-                payload: Payload::Signed,
-            };
-            let headers = sign(&request, &credentials, datetime!(2013-05-24 00:00:00 UTC));
-            headers.last().unwrap().1.rsplit('=').next().unwrap().to_owned()
-        };
-        let host = ("host", "examplebucket.s3.amazonaws.com");
-        let expected = "f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41";
-        assert_eq!(signature(&[], "/test.txt", &[host, ("range", "bytes=0-9")]), expected);
-        let expected = "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7";
-        assert_eq!(signature(&[("max-keys", "2"), ("prefix", "J")], "/", &[host]), expected);
-    }
 
     #[test]
     fn reads_environment_files() {

@@ -39,7 +39,7 @@ struct Rule {
 /// Any crate may depend on this one, unless its rule forbids that.
 const LOCKS: &str = "trellis-locks";
 
-const RULES: [Rule; 21] = [
+const RULES: [Rule; 22] = [
     Rule {
         package: "trellis-spec",
         internal: &[],
@@ -57,7 +57,7 @@ const RULES: [Rule; 21] = [
     Rule {
         package: "trellis-s3api",
         internal: &["trellis-md5", "trellis-units"],
-        test_only: &[],
+        test_only: &["trellis-testkit"],
         external_only: None,
         forbidden: &["sled", "stateright"],
     },
@@ -170,6 +170,14 @@ const RULES: [Rule; 21] = [
         forbidden: &["stateright"],
     },
     Rule {
+        package: "trellis-testkit",
+        // Its signer tests the server's verification, so it must not share code with the server.
+        internal: &[],
+        test_only: &[],
+        external_only: None,
+        forbidden: &["stateright"],
+    },
+    Rule {
         package: "trellis-units",
         internal: &[],
         test_only: &[],
@@ -220,13 +228,19 @@ const RULES: [Rule; 21] = [
             "trellis-identity",
             "trellis-admin",
         ],
-        test_only: &[],
+        test_only: &["trellis-testkit"],
         external_only: None,
         forbidden: &["stateright"],
     },
     Rule {
         package: "trellis-verification",
-        internal: &["trellis-spec", "trellis-model", "trellis-s3api", "trellis-node"],
+        internal: &[
+            "trellis-spec",
+            "trellis-model",
+            "trellis-s3api",
+            "trellis-node",
+            "trellis-testkit",
+        ],
         test_only: &["trellis-env", "trellis-link", "trellis-mincore", "trellis-strategies"],
         external_only: None,
         forbidden: &[],

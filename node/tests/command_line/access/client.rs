@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::Command;
 
-use ring::{digest, hmac};
+use ring::digest;
 use serde_json::{Value, json};
-use trellis_s3api::object::hex;
-
-const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+use time::OffsetDateTime;
+use trellis_testkit::sign::{ALGORITHM, Message, Signer, sha256_hex, timestamp};
 
 #[derive(Debug, Clone)]
 pub(crate) enum Caller {
@@ -19,11 +17,14 @@ pub(crate) enum Caller {
     Token(String),
 }
 
+#[derive(Clone)]
 pub(crate) struct Endpoint {
     host: String,
     service: &'static str,
     /// The time that all requests are signed with. Signatures are valid for 15 minutes.
     date: String,
+    /// Whether signed requests have the header `x-amz-content-sha256`.
+    sends_payload_hash: bool,
 }
 
 pub(crate) struct Response {
@@ -70,28 +71,30 @@ impl Caller {
 
 impl Endpoint {
     pub(crate) fn new(url: &str) -> Endpoint {
-        let date = Command::new("date").args(["-u", "+%Y%m%dT%H%M%SZ"]).output().unwrap();
         Endpoint {
             host: url.strip_prefix("http://").unwrap().to_owned(),
             service: "s3",
-            date: String::from_utf8(date.stdout).unwrap().trim().to_owned(),
+            date: timestamp(OffsetDateTime::now_utc()),
+            sends_payload_hash: true,
         }
     }
 
     /// The same endpoint, with signatures for another service.
     pub(super) fn for_service(&self, service: &'static str) -> Endpoint {
         Endpoint {
-            host: self.host.clone(),
             service,
-            date: self.date.clone(),
+            ..self.clone()
         }
     }
 
+    /// The same endpoint, with requests as curl and the SDKs sign them for services other than S3.
+    pub(crate) fn without_payload_hash(mut self) -> Endpoint {
+        self.sends_payload_hash = false;
+        self
+    }
+
     pub(super) fn k2v(url: &str) -> Endpoint {
-        Endpoint {
-            service: "k2v",
-            ..Endpoint::new(url)
-        }
+        Endpoint::new(url).for_service("k2v")
     }
 
     /// Sends a request such as `GET /photos?acl`, whose target needs no percent-encoding.
@@ -105,7 +108,7 @@ impl Endpoint {
 
     /// Sends a request, and returns the connection without reading from it.
     pub(super) fn start(&self, caller: &Caller, request: &str, headers: &[(&str, &str)], body: &str) -> TcpStream {
-        let hash = hex(&sha256(body));
+        let hash = sha256_hex(body);
         let mut all_headers = BTreeMap::from_iter(headers.iter().copied());
         all_headers.entry("host").or_insert(&self.host);
         if let Caller::Session { token, .. } = caller {
@@ -115,11 +118,22 @@ impl Endpoint {
             Caller::Anonymous => String::new(),
             Caller::Token(token) => format!("authorization: Bearer {token}\r\n"),
             Caller::Key { id, secret } | Caller::Session { id, secret, .. } => {
-                all_headers.extend([("x-amz-date", self.date.as_str()), ("x-amz-content-sha256", &hash)]);
-                format!(
-                    "authorization: {}\r\n",
-                    self.authorization(id, secret, request, &all_headers)
-                )
+                all_headers.insert("x-amz-date", &self.date);
+                all_headers.extend(
+                    self.sends_payload_hash
+                        .then_some(("x-amz-content-sha256", hash.as_str())),
+                );
+                let (method, target) = request.split_once(' ').unwrap();
+                let (path, query) = target.split_once('?').unwrap_or((target, ""));
+                let headers = all_headers.iter().map(|(&name, &value)| (name.into(), value.into()));
+                let message = Message {
+                    method,
+                    path,
+                    query,
+                    headers: &Vec::from_iter(headers),
+                    payload_hash: &hash,
+                };
+                format!("authorization: {}\r\n", self.signer(id, secret).authorization(&message))
             }
         };
         let headers: String = all_headers
@@ -142,16 +156,17 @@ impl Endpoint {
             fields.push(("x-amz-security-token", token.clone()));
         }
         if let Caller::Key { id, secret } | Caller::Session { id, secret, .. } = caller {
+            let signer = self.signer(id, secret);
             fields.extend([
                 ("x-amz-algorithm", ALGORITHM.to_owned()),
-                ("x-amz-credential", format!("{id}/{}", self.scope())),
+                ("x-amz-credential", signer.credential()),
                 ("x-amz-date", self.date.clone()),
             ]);
             let conditions = fields.iter().map(|(name, value)| json!({ *name: value }));
             let conditions: Vec<Value> = conditions.chain([json!({ "bucket": bucket })]).collect();
             let policy = json!({ "expiration": "2999-01-01T00:00:00Z", "conditions": conditions });
             let policy = base64(policy.to_string().as_bytes());
-            fields.extend([("x-amz-signature", self.sign(secret, &policy)), ("policy", policy)]);
+            fields.extend([("x-amz-signature", signer.sign_text(&policy)), ("policy", policy)]);
         }
         fields.push(("file", "content".to_owned()));
         let part = |(name, value): &(&str, String)| {
@@ -162,47 +177,14 @@ impl Endpoint {
         self.send_with(&Caller::Anonymous, &format!("POST /{bucket}"), &headers, &body)
     }
 
-    fn authorization(&self, id: &str, secret: &str, request: &str, headers: &BTreeMap<&str, &str>) -> String {
-        let (method, target) = request.split_once(' ').unwrap();
-        let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let pairs = query
-            .split_terminator('&')
-            .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        let pairs: BTreeMap<&str, &str> = pairs.collect();
-        let query: Vec<String> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        let lines: String = headers
-            .iter()
-            .map(|(name, value)| format!("{name}:{value}\n"))
-            .collect();
-        let names = Vec::from_iter(headers.keys().copied()).join(";");
-        let canonical = [
-            method,
-            path,
-            &query.join("&"),
-            &lines,
-            &names,
-            headers["x-amz-content-sha256"],
-        ]
-        .join("\n");
-        let scope = self.scope();
-        let signature = self.sign(
+    fn signer<'a>(&'a self, key_id: &'a str, secret: &'a str) -> Signer<'a> {
+        Signer {
+            key_id,
             secret,
-            &[ALGORITHM, &self.date, &scope, &hex(&sha256(&canonical))].join("\n"),
-        );
-        format!("{ALGORITHM} Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}")
-    }
-
-    fn scope(&self) -> String {
-        format!("{}/us-east-1/{}/aws4_request", &self.date[..8], self.service)
-    }
-
-    fn sign(&self, secret: &str, text: &str) -> String {
-        let mac = |key: Vec<u8>, text: &str| {
-            let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
-            hmac::sign(&key, text.as_bytes()).as_ref().to_vec()
-        };
-        let key = self.scope().split('/').fold(format!("AWS4{secret}").into_bytes(), mac);
-        hex(&mac(key, text))
+            region: "us-east-1",
+            service: self.service,
+            time: &self.date,
+        }
     }
 }
 

@@ -1,9 +1,8 @@
 //! Setting and enforcing bucket policies and Block Public Access.
 
 use base64_simd::STANDARD;
-use hmac::{Hmac, KeyInit, Mac};
-use sha1::Sha1;
 use trellis_s3api::bucket::{Access, AccessKey, BucketName};
+use trellis_testkit::sign::sign_version_2;
 
 use crate::common::{GUEST, KEY, Request, Response, SECRET, Server};
 use crate::forms::{form, signed_form};
@@ -413,12 +412,10 @@ async fn policy_can_deny_a_form_by_its_signature_version() {
     let document =
         "{\"expiration\": \"2013-05-24T01:00:00Z\", \"conditions\": [{\"bucket\": \"bucket\"}, {\"key\": \"a\"}]}";
     let document = STANDARD.encode_to_string(document);
-    let mac = Hmac::<Sha1>::new_from_slice(SECRET.as_bytes()).unwrap();
-    let signature = mac.chain_update(&document).finalize().into_bytes();
     let fields = [
         ("key", "a"),
         ("AWSAccessKeyId", KEY),
-        ("signature", &STANDARD.encode_to_string(signature)),
+        ("signature", &sign_version_2(SECRET, &document)),
         ("policy", &document),
     ];
     let version_2 = || form(&fields, b"hello");

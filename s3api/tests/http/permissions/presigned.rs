@@ -1,12 +1,11 @@
 //! Presigned URLs, as the SDKs generate them by default. The client that uses a URL must not be able to change the
 //! request's effect by adding headers or parameters.
 
-use hmac::{Hmac, KeyInit as _, Mac as _};
-use sha1::Sha1;
 use tokio::io::AsyncWriteExt as _;
 use trellis_s3api::checksum::{Algorithm, Checksum};
 use trellis_s3api::front::TABLE;
 use trellis_s3api::object::hex;
+use trellis_testkit::sign::sign_version_2;
 
 use crate::common::{KEY, Request, Response, SECRET, Server};
 
@@ -22,9 +21,7 @@ async fn send_url(server: &Server, method: &str, url: &str, change: impl FnOnce(
 
 /// The query string of a Signature Version 2 URL, for a string to sign that follows the AWS documentation.
 fn version_2_query(string_to_sign: &str, expires: &str) -> String {
-    let mac = Hmac::<Sha1>::new_from_slice(SECRET.as_bytes()).unwrap();
-    let signature = mac.chain_update(string_to_sign).finalize().into_bytes();
-    let signature = base64_simd::STANDARD.encode_to_string(signature);
+    let signature = sign_version_2(SECRET, string_to_sign);
     let signature = signature.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
     format!("AWSAccessKeyId={KEY}&Signature={signature}&Expires={expires}")
 }
