@@ -9,7 +9,7 @@ use std::process::Command;
 use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 
-use super::generated::Servers;
+use super::generated::{Servers, generate};
 use super::support::{Running, fails, free_ports, get, health, json, ok, text, trellis};
 
 /// The user and group `nobody`.
@@ -44,7 +44,7 @@ impl Servers {
     }
 
     fn block_dir(&self) -> Value {
-        json(&["status", "--json", "--config", &self.config(1)])["storage"]["block_folders"][0].take()
+        self.status(1)["storage"]["block_folders"][0].take()
     }
 
     fn zone(&self) -> Value {
@@ -216,17 +216,7 @@ fn files_created_by_root_belong_to_the_directory_owner() {
     chown(home.path(), Some(NOBODY_ID), Some(NOBODY_ID)).unwrap();
     ok(&["node", "init", "--data", &path("above/node")]);
     ok(&["config", "secret", &path("cluster.secret")]);
-    let s3 = format!("127.0.0.1:{}", free_ports(2));
-    ok(&[
-        "config",
-        "generate",
-        "--nodes",
-        "1",
-        "--s3",
-        &s3,
-        "--folder",
-        &path("one"),
-    ]);
+    let endpoints = generate(&home.path().join("one"), 1, free_ports(2));
     let config = path("one/node-1.toml");
     let before = fs::read_to_string(&config).unwrap();
     fs::create_dir(home.path().join("disk")).unwrap();
@@ -235,7 +225,7 @@ fn files_created_by_root_belong_to_the_directory_owner() {
     fs::write(&config, before.clone() + &dir("disk") + &dir("one/node-1/blocks")).unwrap();
     chown(&config, Some(NOBODY_ID), Some(NOBODY_ID)).unwrap();
     let mut node = Running::start(&["server", "--config", &config], &home.path().join("log"));
-    node.wait_until_healthy(&format!("http://{s3}"));
+    node.wait_until_healthy(&endpoints[0]);
     stop(node);
     ok(&["repair", "replace-folder", &path("disk"), "--config", &config]);
     let files = owners(home.path());

@@ -1,23 +1,35 @@
 //! A fixture of servers from `trellis config generate`. Test modules add the methods that only they need.
 
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 
-use super::support::{Running, free_ports, ok, text};
+use serde_json::Value;
+
+use super::support::{Running, free_ports, json, ok, text};
+
+/// Generates configurations for `nodes` nodes on the ports from `first_port`, and returns their S3 endpoints.
+pub(super) fn generate(directory: &Path, nodes: u16, first_port: u16) -> Vec<String> {
+    let options = format!("config generate --json --nodes {nodes} --s3 127.0.0.1:{first_port} --folder");
+    let generated = json(&Vec::from_iter(options.split(' ').chain([text(directory)])));
+    let endpoints = fs::read_to_string(directory.join("endpoints.txt")).unwrap();
+    let endpoints: Vec<String> = endpoints.lines().map(str::to_owned).collect();
+    assert_eq!(generated["endpoints"], serde_json::json!(endpoints));
+    endpoints
+}
 
 pub(super) struct Servers {
     pub(super) home: tempfile::TempDir,
     /// The first reserved port. The S3 ports of all nodes come first, followed by their peer ports.
     pub(super) ports: u16,
+    pub(super) endpoints: Vec<String>,
 }
 
 impl Servers {
     /// Generates configurations for `nodes` nodes, and reserves `ports` consecutive ports.
     pub(super) fn generate(nodes: u16, ports: u16) -> Self {
         let (home, ports) = (tempfile::tempdir().unwrap(), free_ports(ports));
-        let (s3, count) = (format!("127.0.0.1:{ports}"), nodes.to_string());
-        let dir = text(home.path());
-        ok(&["config", "generate", "--nodes", &count, "--folder", dir, "--s3", &s3]);
-        Servers { home, ports }
+        let endpoints = generate(home.path(), nodes, ports);
+        Servers { home, ports, endpoints }
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -45,6 +57,17 @@ impl Servers {
     pub(super) fn id(&self, number: u16) -> String {
         let id = ok(&["node", "id", "--data", text(&self.path(&format!("node-{number}")))]);
         id.trim().to_owned()
+    }
+
+    pub(super) fn status(&self, number: u16) -> Value {
+        json(&["status", "--json", "--config", &self.config(number)])
+    }
+
+    /// How many other nodes a node is connected to.
+    pub(super) fn connected(&self, number: u16) -> usize {
+        let status = self.status(number);
+        let nodes = status["nodes"].as_array().unwrap().iter();
+        nodes.filter(|node| node["state"] == "connected").count()
     }
 
     /// Runs a command against node `number`. It must succeed, and its output is returned.

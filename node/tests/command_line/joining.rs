@@ -7,7 +7,7 @@ use std::path::Path;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::generated::Servers;
+use super::generated::{Servers, generate};
 use super::support::{Running, fails, free_ports, json, ok, status, text, trellis};
 
 impl Servers {
@@ -178,8 +178,7 @@ fn node_with_a_different_secret_reports_the_mismatch_not_a_wrong_address() {
 fn cluster_outlives_all_its_initial_nodes() {
     let (home, ports) = (tempfile::tempdir().unwrap(), free_ports(6));
     let path = |name: &str| text(&home.path().join(name)).to_owned();
-    let s3 = format!("127.0.0.1:{ports}");
-    ok(&["config", "generate", "--nodes", "1", "--folder", &path(""), "--s3", &s3]);
+    let endpoints = generate(home.path(), 1, ports);
     let first_config = fs::read_to_string(path("node-1.toml")).unwrap();
     let mut ids = vec![ok(&["node", "id", "--data", &path("node-1")])];
     for (node, offset) in [(2, 2), (3, 4)] {
@@ -203,7 +202,7 @@ fn cluster_outlives_all_its_initial_nodes() {
     let id = |node: usize| ids[node - 1].trim().to_owned();
 
     let mut first = start(1);
-    first.wait_until_healthy(&format!("http://{s3}"));
+    first.wait_until_healthy(&endpoints[0]);
     run_on(1, &["key", "create", "kept"]);
     let mut second = start(2);
     first.wait_until("the second is known", || {

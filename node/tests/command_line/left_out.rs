@@ -21,7 +21,7 @@ impl Servers {
         servers
     }
 
-    fn status(&self) -> String {
+    fn status_text(&self) -> String {
         status(&["--config", &self.config(1)])
     }
 
@@ -33,7 +33,7 @@ impl Servers {
         self.run_on(1, &["layout", "assign", &first, "--zone", "attic"]);
         let config = self.config(1);
         let wait_error = fails(1, &["layout", "apply", "--wait", "--config", &config]);
-        let (history, status) = (self.run_on(1, &["layout", "history"]), self.status());
+        let (history, status) = (self.run_on(1, &["layout", "history"]), self.status_text());
         for output in [wait_error, history] {
             assert!(
                 output.contains(&format!("Waiting for {fourth}, which is unreachable")),
@@ -45,7 +45,7 @@ impl Servers {
     }
 
     /// The number of nodes that the first node can reach, including itself.
-    fn connected(&self) -> usize {
+    fn reachable(&self) -> usize {
         let nodes = json(&["node", "list", "--json", "--config", &self.config(1)]);
         let is_up = |node: &&serde_json::Value| node["state"] == "connected" || node["state"] == "this-node";
         nodes.as_array().unwrap().iter().filter(is_up).count()
@@ -56,9 +56,9 @@ impl Servers {
 fn offline_node_is_left_out_and_regains_its_role_when_it_returns() {
     let servers = Servers::without_absence_delay(4);
     let mut running: Vec<Running> = (1..=4).map(|number| servers.start(number)).collect();
-    running[0].wait_until("all are connected", || servers.connected() == 4);
+    running[0].wait_until("all are connected", || servers.reachable() == 4);
     running.pop().unwrap().kill();
-    running[0].wait_until("one is disconnected", || servers.connected() == 3);
+    running[0].wait_until("one is disconnected", || servers.reachable() == 3);
     running[0].wait_until("the preview leaves out the offline node", || {
         let preview = trellis(&["layout", "preview", "--config", &servers.config(1)]).output();
         String::from_utf8(preview.unwrap().stdout).unwrap().contains("LEFT OUT")
@@ -75,16 +75,18 @@ fn offline_node_is_left_out_and_regains_its_role_when_it_returns() {
     assert!(error.contains("not the previewed layout"), "{error}");
     let applied = servers.run_on(1, &["layout", "apply", "--wait"]);
     assert!(applied.contains("the migration has finished"), "{applied}");
-    running[0].wait_until("redundancy is full", || servers.status().contains("replicas in sync:"));
+    running[0].wait_until("redundancy is full", || {
+        servers.status_text().contains("replicas in sync:")
+    });
 
     let mut returned_node = servers.start(4);
-    running[0].wait_until("it is back", || servers.connected() == 4);
+    running[0].wait_until("it is back", || servers.reachable() == 4);
     let output = servers.run_on(1, &["layout", "show"]);
     assert!(
         output.contains("LEFT OUT") && output.contains("Online again after being left out"),
         "{output}"
     );
-    let status = servers.status();
+    let status = servers.status_text();
     assert!(
         status.contains("was left out of the layout while it was offline"),
         "{status}"
@@ -93,7 +95,7 @@ fn offline_node_is_left_out_and_regains_its_role_when_it_returns() {
     assert!(applied.contains("the migration has finished"), "{applied}");
     let output = servers.run_on(1, &["layout", "show"]);
     assert!(!output.contains("LEFT OUT"), "{output}");
-    returned_node.wait_until("it is synced", || servers.status().contains("replicas in sync:"));
+    returned_node.wait_until("it is synced", || servers.status_text().contains("replicas in sync:"));
     running
         .into_iter()
         .chain([returned_node])

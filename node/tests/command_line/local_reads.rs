@@ -4,8 +4,8 @@
 use std::fs;
 
 use super::access::client::{Caller, Endpoint, Response};
+use super::generated::Servers;
 use super::support::{Running, free_ports, get, json, ok};
-use super::three_servers::ThreeServers;
 
 const WEBSITE: &str = "<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument>\
     <ErrorDocument><Key>404.html</Key></ErrorDocument></WebsiteConfiguration>";
@@ -20,11 +20,11 @@ fn outcome(response: &Response) -> (u16, &str) {
 
 #[test]
 fn a_bounded_website_keeps_serving_without_a_quorum() {
-    let (servers, website) = (ThreeServers::generate(), format!("127.0.0.1:{}", free_ports(1)));
+    let (servers, website) = (Servers::generate(3, 6), format!("127.0.0.1:{}", free_ports(1)));
     let config = servers.config(1);
     let text = fs::read_to_string(&config).unwrap();
     fs::write(&config, format!("{text}\n[website]\nlisten = \"{website}\"\n")).unwrap();
-    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.start(number)).collect();
+    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.spawn(number)).collect();
     for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
         node.wait_until_healthy(endpoint);
     }

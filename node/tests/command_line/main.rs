@@ -37,6 +37,5 @@ mod stale_copies;
 mod startup_failures;
 mod support;
 mod temporary_faults;
-mod three_servers;
 mod version;
 mod webhooks;

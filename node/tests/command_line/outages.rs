@@ -5,8 +5,8 @@ use std::fs;
 use serde_json::Value;
 
 use super::access::client::{Caller, Endpoint};
+use super::generated::Servers;
 use super::support::{Running, free_ports, get, json, text};
-use super::three_servers::ThreeServers;
 
 fn probes(endpoint: &str) -> [Option<u16>; 2] {
     ["/health/ready", "/health/serving"].map(|path| get(endpoint, path).map(|(status, _)| status))
@@ -18,8 +18,8 @@ fn first_problem<'a>(status: &'a Value, field: &str) -> &'a str {
 
 #[test]
 fn cluster_without_a_write_quorum_is_unavailable_but_keeps_serving_reads() {
-    let servers = ThreeServers::generate();
-    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.start(number)).collect();
+    let servers = Servers::generate(3, 6);
+    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.spawn(number)).collect();
     // The first start of a node needs free space.
     for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
         node.wait_until_healthy(endpoint);
@@ -28,7 +28,7 @@ fn cluster_without_a_write_quorum_is_unavailable_but_keeps_serving_reads() {
     let config = fs::read_to_string(servers.config(2)).unwrap();
     let full_disk = format!("{config}\n[storage]\nmin_free_bytes = {}\n", 1_u64 << 50);
     fs::write(servers.config(2), full_disk).unwrap();
-    nodes.insert(1, servers.start(2));
+    nodes.insert(1, servers.spawn(2));
     nodes[0].wait_until("the full disk is reported", || {
         probes(&servers.endpoints[0]) == [Some(200); 2] && first_problem(&servers.status(1), "kind") == "disk-full"
     });

@@ -3,14 +3,14 @@
 use std::fs;
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
 
+use super::generated::Servers;
 use super::machines::{invitation, start};
 use super::support::{free_ports, ok, status, text};
-use super::three_servers::ThreeServers;
 
-impl ThreeServers {
+impl Servers {
     /// Replaces the listen address for peers. `extra_line` receives the old one, and returns a further line for
     /// `[links]`.
-    fn set_links(&self, number: usize, listen: &str, extra_line: impl FnOnce(&str) -> String) {
+    fn set_links(&self, number: u16, listen: &str, extra_line: impl FnOnce(&str) -> String) {
         let config = fs::read_to_string(self.config(number)).unwrap();
         let (before, rest) = config.split_once("[links]\nlisten = \"").unwrap();
         let (old, after) = rest.split_once('"').unwrap();
@@ -18,7 +18,7 @@ impl ThreeServers {
         fs::write(self.config(number), config).unwrap();
     }
 
-    fn make_unreachable(&self, number: usize) {
+    fn make_unreachable(&self, number: u16) {
         let listen = format!("127.0.0.1:{}", free_ports(1));
         self.set_links(number, &listen, |old| format!("advertise = \"{old}\""));
     }
@@ -54,10 +54,10 @@ fn machine_that_only_dials_out_joins_and_forms_a_majority_with_one_other() {
 
 #[test]
 fn every_status_names_the_missing_connection_between_two_nodes_that_only_dial_out() {
-    let servers = ThreeServers::generate();
+    let servers = Servers::generate(3, 6);
     servers.make_unreachable(2);
     servers.make_unreachable(3);
-    let mut nodes = [1, 2, 3].map(|number| servers.start(number));
+    let mut nodes = [1, 2, 3].map(|number| servers.spawn(number));
     for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
         node.wait_until_healthy(endpoint);
     }
@@ -72,11 +72,8 @@ fn every_status_names_the_missing_connection_between_two_nodes_that_only_dial_ou
 
 #[test]
 fn node_with_an_ipv6_address_listens_on_ipv6_and_ipv4() {
-    let servers = ThreeServers::generate();
-    let (config, data) = (
-        servers.path("up/trellis.toml".to_owned()),
-        servers.path("up/data".to_owned()),
-    );
+    let servers = Servers::generate(3, 6);
+    let (config, data) = (servers.path("up/trellis.toml"), servers.path("up/data"));
     let up = ["up", "--zone", "home", "--address", "2001:db8::7", "--prepare"];
     ok(&[&up[..], &["--config", text(&config), "--data", text(&data)]].concat());
     let content = fs::read_to_string(config).unwrap();
@@ -86,7 +83,7 @@ fn node_with_an_ipv6_address_listens_on_ipv6_and_ipv4() {
     servers.set_links(1, &format!("0.0.0.0:{port}"), |_| {
         format!("advertise = \"[::1]:{port}\"")
     });
-    let mut node = servers.start(1);
+    let mut node = servers.spawn(1);
     node.wait_until("it listens", || TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok());
     let has_ipv6 = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
     assert_eq!(TcpStream::connect((Ipv6Addr::LOCALHOST, port)).is_ok(), has_ipv6);

@@ -8,8 +8,8 @@ use std::process::Command;
 use rustix::process::Signal;
 use serde_json::Value;
 
+use super::generated::Servers;
 use super::support::{Running, fails, health, json, ok, status, text, trellis};
-use super::three_servers::ThreeServers;
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
@@ -197,8 +197,8 @@ fn keys_and_buckets_are_created_listed_and_deleted() {
 
 #[test]
 fn cluster_of_three_servers_survives_one_failure() {
-    let servers = ThreeServers::generate();
-    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.start(number)).collect();
+    let servers = Servers::generate(3, 6);
+    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.spawn(number)).collect();
     for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
         node.wait_until_healthy(endpoint);
     }
@@ -220,7 +220,7 @@ fn cluster_of_three_servers_survives_one_failure() {
         wait_result["full"] == true && wait_result["partitions_below"] == 0,
         "{wait_result}"
     );
-    let table = status(&["--data", text(servers.dir.path())]);
+    let table = status(&["--data", text(servers.home.path())]);
     assert!(
         table.contains("this node") && table.matches("connected").count() == 2,
         "{table}"
@@ -244,7 +244,7 @@ fn cluster_of_three_servers_survives_one_failure() {
         output.status.code() == Some(code)
     };
     nodes[0].wait_until("the cluster is healthy", || exits_with(0));
-    let credentials = fs::read_to_string(servers.path("credentials.env".to_owned())).unwrap();
+    let credentials = fs::read_to_string(servers.path("credentials.env")).unwrap();
     let keys = json(&["key", "list", "--json", "--config", &servers.config(2)]);
     assert_eq!(ids(&keys).len(), 1, "the first key was created once");
     assert!(credentials.contains(ids(&keys)[0]));
@@ -303,7 +303,7 @@ fn cluster_of_three_servers_survives_one_failure() {
     }
     run_layout(&["revert"]);
 
-    nodes.push(servers.start(3));
+    nodes.push(servers.spawn(3));
     nodes[1].wait_until_healthy(&servers.endpoints[2]);
     let keys = json(&["key", "list", "--json", "--config", &servers.config(3)]);
     assert_eq!(ids(&keys).len(), 1, "{keys}");
@@ -320,27 +320,27 @@ fn health_report(endpoint: &str) -> (u16, Value) {
 
 /// The latest position in the commit log of node `subject` that node `observer` has persisted. Peers use it to detect a
 /// data directory that was restored from an older copy.
-fn persisted_position(servers: &ThreeServers, observer: usize, subject: usize) -> Option<u64> {
-    let id = ok(&["node", "id", "--data", text(&servers.path(format!("node-{subject}")))]);
+fn persisted_position(servers: &Servers, observer: u16, subject: u16) -> Option<u64> {
+    let id = servers.id(subject);
     let key = id.split('-').next().unwrap();
-    let peers = fs::read_to_string(servers.path(format!("node-{observer}/peers"))).ok()?;
+    let peers = fs::read_to_string(servers.path(&format!("node-{observer}/peers"))).ok()?;
     let line = peers.lines().find(|line| line.starts_with(key))?;
     line.rsplit(' ').next()?.parse().ok()
 }
 
 #[test]
 fn server_on_an_older_copy_of_its_directory_does_not_serve() {
-    let servers = ThreeServers::generate();
-    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.start(number)).collect();
+    let servers = Servers::generate(3, 6);
+    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.spawn(number)).collect();
     for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
         node.wait_until_healthy(endpoint);
     }
     assert!(nodes.remove(2).stop_by(Signal::TERM).success());
-    let (dir, copy) = (servers.path("node-3".to_owned()), servers.path("copy".to_owned()));
+    let (dir, copy) = (servers.path("node-3"), servers.path("copy"));
     let copied = Command::new("cp").arg("-a").arg(&dir).arg(&copy).status();
     assert!(copied.unwrap().success());
 
-    nodes.push(servers.start(3));
+    nodes.push(servers.spawn(3));
     nodes[2].wait_until_healthy(&servers.endpoints[2]);
     for name in ["one", "two", "three", "four"] {
         ok(&["key", "create", name, "--config", &servers.config(3)]);
@@ -355,7 +355,7 @@ fn server_on_an_older_copy_of_its_directory_does_not_serve() {
     nodes.remove(2).kill();
     fs::remove_dir_all(&dir).unwrap();
     fs::rename(&copy, &dir).unwrap();
-    nodes.push(servers.start(3));
+    nodes.push(servers.spawn(3));
     let reports_older_copy =
         || health(&servers.endpoints[2]).is_some_and(|(code, reason)| code == 503 && reason.contains("older copy"));
     nodes[2].wait_until("it reports an older copy", reports_older_copy);
@@ -375,7 +375,7 @@ fn server_on_an_older_copy_of_its_directory_does_not_serve() {
 
 #[test]
 fn configuration_mistakes_are_reported() {
-    let servers = ThreeServers::generate();
+    let servers = Servers::generate(3, 6);
     let (config, check) = (
         servers.config(1),
         ["config", "check", &servers.config(1)].map(str::to_owned),
@@ -400,20 +400,17 @@ fn configuration_mistakes_are_reported() {
     assert!(missing.contains("TRELLIS_CLUSTER_SECRET"), "{missing}");
     let unmounted = error_with("data_dir = \"node-1\"", "data_dir = \"node-9\"");
     assert!(unmounted.contains("trellis node init"), "{unmounted}");
-    ok(&["node", "init", "--data", text(&servers.path("other".to_owned()))]);
+    ok(&["node", "init", "--data", text(&servers.path("other"))]);
     let other = text_before.replace("data_dir = \"node-1\"", "data_dir = \"other\"");
     fs::write(&config, other).unwrap();
-    let (newcomer, id) = (
-        ok(&check),
-        ok(&["node", "id", "--data", text(&servers.path("other".to_owned()))]),
-    );
+    let (newcomer, id) = (ok(&check), ok(&["node", "id", "--data", text(&servers.path("other"))]));
     assert!(
         newcomer.contains("does not include this node") && newcomer.contains(id.trim()),
         "{newcomer}"
     );
     fs::write(&config, &text_before).unwrap();
 
-    let secret = servers.path("cluster.secret".to_owned());
+    let secret = servers.path("cluster.secret");
     fs::set_permissions(&secret, fs::Permissions::from_mode(0o644)).unwrap();
     let exposed = fails(1, &check);
     assert!(
@@ -424,7 +421,7 @@ fn configuration_mistakes_are_reported() {
 
 #[test]
 fn cluster_secret_must_have_exactly_one_source() {
-    let servers = ThreeServers::generate();
+    let servers = Servers::generate(3, 6);
     let check = |secret: &str| {
         let mut command = trellis(&["config", "check", &servers.config(1)]);
         command.env("TRELLIS_CLUSTER_SECRET", secret).output().unwrap()
@@ -455,8 +452,8 @@ fn the_log_can_be_json() {
 
 #[test]
 fn a_layout_cannot_be_changed_in_place_once_another_node_has_joined() {
-    let servers = ThreeServers::generate();
-    let (mut node, other) = (servers.start(1), servers.start(2));
+    let servers = Servers::generate(3, 6);
+    let (mut node, other) = (servers.spawn(1), servers.spawn(2));
     node.wait_until("it knows the other", || persisted_position(&servers, 1, 2).is_some());
     node.kill();
     other.kill();

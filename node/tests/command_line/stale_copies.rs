@@ -8,29 +8,29 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
+use super::generated::Servers;
 use super::support::{Running, fails, health, ok, status, text};
-use super::three_servers::ThreeServers;
 
 /// The commit position of node 3 that another node has persisted.
-fn persisted_position(servers: &ThreeServers, observer: usize) -> Option<u64> {
+fn persisted_position(servers: &Servers, observer: u16) -> Option<u64> {
     let id = servers.id(3);
-    let peers = fs::read_to_string(servers.path(format!("node-{observer}/peers"))).ok()?;
+    let peers = fs::read_to_string(servers.path(&format!("node-{observer}/peers"))).ok()?;
     let line = peers.lines().find(|line| line.starts_with(&id[..64]))?;
     line.rsplit(' ').next()?.parse().ok()
 }
 
 /// The commit position at which node 3 started.
-fn opened_at(servers: &ThreeServers) -> Option<u64> {
+fn opened_at(servers: &Servers) -> Option<u64> {
     servers.status(3)["storage"]["commit_counter"].as_u64()
 }
 
-fn start_healthy(servers: &ThreeServers, number: usize) -> Running {
-    let mut node = servers.start(number);
-    node.wait_until_healthy(&servers.endpoints[number - 1]);
+fn start_healthy(servers: &Servers, number: u16) -> Running {
+    let mut node = servers.spawn(number);
+    node.wait_until_healthy(&servers.endpoints[usize::from(number) - 1]);
     node
 }
 
-fn wait_until_rejected(servers: &ThreeServers, node: &mut Running) {
+fn wait_until_rejected(servers: &Servers, node: &mut Running) {
     node.wait_until("node 3 reports an older copy", || {
         health(&servers.endpoints[2]).is_some_and(|(code, reason)| code == 503 && reason.contains("older copy"))
     });
@@ -38,10 +38,10 @@ fn wait_until_rejected(servers: &ThreeServers, node: &mut Running) {
 
 #[test]
 fn restored_node_stops_when_a_peer_with_newer_state_returns_and_stays_stopped() {
-    let servers = ThreeServers::generate();
-    let (data, snapshot) = (servers.path("node-3".to_owned()), servers.path("snapshot".to_owned()));
+    let servers = Servers::generate(3, 6);
+    let (data, snapshot) = (servers.path("node-3"), servers.path("snapshot"));
     let create_key = |number, name: &str| ok(&["key", "create", name, "--config", &servers.config(number)]);
-    let mut first = servers.start(1);
+    let mut first = servers.spawn(1);
     assert!(start_healthy(&servers, 3).stop_by(Signal::TERM).success());
     let copied = Command::new("cp").args(["-a", text(&data), text(&snapshot)]).status();
     assert!(copied.unwrap().success());
@@ -60,7 +60,7 @@ fn restored_node_stops_when_a_peer_with_newer_state_returns_and_stays_stopped() 
 
     // Node 2 has never seen node 3, so it accepts the restored node. The restored commit log then grows beyond the
     // position of the log that was lost.
-    let second = servers.start(2);
+    let second = servers.spawn(2);
     let mut third = start_healthy(&servers, 3);
     let mut number = 0;
     third.wait_until("the log is longer than the lost one", || {
@@ -85,7 +85,7 @@ fn restored_node_stops_when_a_peer_with_newer_state_returns_and_stays_stopped() 
     first.kill();
     for _ in 0..3 {
         third.kill();
-        third = servers.start(3);
+        third = servers.spawn(3);
         wait_until_rejected(&servers, &mut third);
     }
     fails(1, &["key", "list", "--config", &servers.config(3)]);
@@ -93,7 +93,7 @@ fn restored_node_stops_when_a_peer_with_newer_state_returns_and_stays_stopped() 
     // The manual's last resort: delete the records that show that the directory is outdated.
     third.kill();
     fs::remove_file(data.join("start-history")).unwrap();
-    fs::remove_file(servers.path("node-1/peers".to_owned())).unwrap();
+    fs::remove_file(servers.path("node-1/peers")).unwrap();
     let _nodes = [start_healthy(&servers, 3), start_healthy(&servers, 1)];
     drop(second);
     create_key(1, "afterwards");

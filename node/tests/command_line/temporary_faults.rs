@@ -9,7 +9,8 @@ use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use rustix::process::{Resource, Rlimit, Signal, kill_process, prlimit};
 
 use super::access::client::{Caller, Endpoint, Response};
-use super::support::{Running, free_ports, get, json, ok, status, text, trellis};
+use super::generated::generate;
+use super::support::{Running, free_ports, get, json, status, text, trellis};
 
 /// A cluster of one node.
 struct Server {
@@ -26,16 +27,7 @@ impl Server {
         let port = free_ports(3);
         let (s3, metrics) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 2));
         let dir = home.join("cluster");
-        ok(&[
-            "config",
-            "generate",
-            "--nodes",
-            "1",
-            "--folder",
-            text(&dir),
-            "--s3",
-            &s3,
-        ]);
+        generate(&dir, 1, port);
         let config = text(&dir.join("node-1.toml")).to_owned();
         fs::write(&config, fs::read_to_string(&config).unwrap() + "\n" + settings).unwrap();
         let mut command = trellis(&[]);

@@ -13,7 +13,8 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Fixture, NOBODY_ID, User};
-use crate::support::{Running, free_ports, ok, text, trellis};
+use crate::generated::generate;
+use crate::support::{Running, free_ports, text, trellis};
 
 /// The mode, modification time and content of a file.
 type FileState = (u32, (i64, i64), Vec<u8>);
@@ -21,9 +22,7 @@ type FileState = (u32, (i64, i64), Vec<u8>);
 impl Fixture {
     pub(super) fn new() -> Self {
         let (home, s3) = (tempfile::tempdir().unwrap(), free_ports(2));
-        let address = format!("127.0.0.1:{s3}");
-        let generate = ["config", "generate", "--nodes", "1", "--s3", &address, "--folder"];
-        ok(&[&generate[..], &[text(&home.path().join("one"))]].concat());
+        generate(&home.path().join("one"), 1, s3);
         let fixture = Fixture {
             home,
             s3,
