@@ -2,4 +2,5 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail like tests")]
 
+pub mod process;
 pub mod sign;

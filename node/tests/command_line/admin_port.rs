@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::access::client::{Caller, Endpoint};
 use super::generated::Servers;
-use super::support::{Running, fails, free_ports, get, json as run_json, ok, text};
+use super::support::{fails, free_ports, get, json as run_json, ok, start_dev, text};
 
 /// Sends a request with a bearer token, and returns the status and the response body.
 fn send(console: &str, token: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
@@ -33,7 +33,7 @@ fn exchange(console: &str, caller: &Caller, method: &str, path: &str, body: &Val
 fn token_grants_access_only_within_its_scope() {
     let home = tempfile::tempdir().unwrap();
     let data = text(home.path());
-    let mut running = Running::dev(home.path(), &[]);
+    let mut running = start_dev(home.path(), &[]);
     let status = run_json(&["status", "--json", "--data", data]);
     let console = status["console"].as_str().unwrap();
     assert_eq!(get(console, "/").unwrap().0, 302);
@@ -93,7 +93,7 @@ fn token_grants_access_only_within_its_scope() {
 fn apply_configures_a_cluster_and_is_idempotent() {
     let home = tempfile::tempdir().unwrap();
     let (data, file) = (text(home.path()), home.path().join("cluster.toml"));
-    let _running = Running::dev(home.path(), &["--admin", "off"]);
+    let _running = start_dev(home.path(), &["--admin", "off"]);
     assert_eq!(run_json(&["status", "--json", "--data", data])["console"], Value::Null);
     let declaration = "[[key]]\nname = \"backups\"\n[[bucket]]\nname = \"photos\"\nowner = \"backups\"\nread = [\"dev\"]\n\
                   [[node]]\nname = \"HOST\"\ncapacity = \"2TB\"\ntags = [\"attic\"]\n";
@@ -167,7 +167,7 @@ fn without_a_quorum_operators_can_read_the_status_and_nothing_else() {
 fn owners_share_their_buckets_without_an_operator() {
     let home = tempfile::tempdir().unwrap();
     let data = text(home.path());
-    let _running = Running::dev(home.path(), &[]);
+    let _running = start_dev(home.path(), &[]);
     let status = run_json(&["status", "--json", "--data", data]);
     let console = status["console"].as_str().unwrap();
     let create = |name: &str| run_json(&["key", "create", name, "--json", "--data", data]);

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader};
 
 use rustix::process::Signal;
 
-use crate::support::{Running, get, text, trellis};
+use crate::support::{Process, get, text, trellis};
 
 #[test]
 fn node_keeps_serving_and_later_reports_the_dropped_lines() {
@@ -13,7 +13,7 @@ fn node_keeps_serving_and_later_reports_the_dropped_lines() {
     let mut command = trellis(&["dev", "--s3", "127.0.0.1:0", "--data", text(data)]);
     command.args(["--log", "warn,trellis_s3api=debug,trellis_node::cli=info"]);
     let log = data.join("dev.log");
-    let mut node = Running::spawn_with_stderr(&mut command, &log, writer);
+    let mut node = Process::try_spawn(&mut command, &log, Some(writer.into())).unwrap();
     drop(command);
     node.wait_for_log("is ready");
     let endpoint = std::fs::read_to_string(data.join("endpoints.txt")).unwrap();

@@ -8,7 +8,7 @@ use trellis_node::env::{Boxed, Clock, Env};
 use trellis_node::node::Settings;
 use trellis_node::start::dev::{DevCluster, DevOptions};
 
-use super::support::{Running, fails, json, ok, text, trellis};
+use super::support::{fails, json, ok, start_dev, text, trellis};
 
 /// Noon on 1 January 2030, 2035 and 2027.
 const NOON_US: [u64; 3] = [1_893_499_200_000_000, 2_051_265_600_000_000, 1_798_804_800_000_000];
@@ -95,7 +95,7 @@ fn jump_is_reported_until_the_clock_is_corrected_or_confirmed() {
 #[test]
 fn node_of_a_cluster_rejects_a_confirmation() {
     let home = tempfile::tempdir().unwrap();
-    let _dev = Running::dev(home.path(), &["--nodes", "2", "--partitions", "16"]);
+    let _dev = start_dev(home.path(), &["--nodes", "2", "--partitions", "16"]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let now_s = runtime.block_on(async { Env::real().clock.wall_us() }) / 1_000_000;
     let now = time::OffsetDateTime::from_unix_timestamp(now_s.cast_signed()).unwrap();

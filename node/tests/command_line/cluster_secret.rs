@@ -5,7 +5,7 @@ use std::fs;
 
 use rustix::process::Signal;
 
-use super::support::{Running, fails, free_ports, ok, text, trellis};
+use super::support::{Process, fails, free_ports, ok, text, trellis};
 
 const OTHER_SECRET: &str = "abababababababababababababababababababababababababababababababab";
 
@@ -50,10 +50,10 @@ impl SingleNode {
         fs::read_to_string(self.path("node-1/secret-fingerprint")).ok()
     }
 
-    fn start(&self, accepted_fingerprint: &str) -> Running {
+    fn start(&self, accepted_fingerprint: &str) -> Process {
         let mut command = trellis(&["server", "--config", &self.path("node-1.toml")]);
         command.env("TRELLIS_ACCEPT_SECRET_FINGERPRINT", accepted_fingerprint);
-        let mut node = Running::spawn(&mut command, &self.home.path().join("log"));
+        let mut node = Process::spawn(&mut command, &self.home.path().join("log"));
         node.wait_until_healthy(&format!("http://{}", self.address));
         node
     }

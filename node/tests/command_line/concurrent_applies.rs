@@ -6,7 +6,7 @@ use std::process::{Output, Stdio};
 
 use serde_json::Value;
 
-use super::support::{Running, json, ok, text, trellis};
+use super::support::{json, ok, start_dev, text, trellis};
 
 /// Enough rounds for each side to win some. `TRELLIS_ROUNDS` overrides it.
 const ROUNDS: u64 = 10;
@@ -45,7 +45,7 @@ fn one_of_two_concurrent_applies_commits_and_the_other_fails() {
     let rounds = std::env::var("TRELLIS_ROUNDS").map_or(ROUNDS, |rounds| rounds.parse().unwrap());
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
-    let mut dev = Running::dev(home, &["--nodes", "3"]);
+    let mut dev = start_dev(home, &["--nodes", "3"]);
     let first = ok(&["node", "id", "--data", &dir(home, 1)])[..12].to_owned();
     let mut wins = [0, 0];
     for round in 1..=rounds {

@@ -6,11 +6,11 @@ use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 use std::process::Command;
 
-use rustix::process::{Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
 
 use super::generated::{Servers, generate};
-use super::support::{Running, fails, free_ports, get, health, json, ok, text, trellis};
+use super::support::{Process, fails, free_ports, get, health, json, ok, spawn, text, trellis};
 
 /// The user and group `nobody`.
 const NOBODY_ID: u32 = 65_534;
@@ -37,7 +37,7 @@ impl Servers {
         format!("http://127.0.0.1:{}", self.ports + node - 1)
     }
 
-    fn run(&self, node: u16) -> Running {
+    fn run(&self, node: u16) -> Process {
         let mut running = self.spawn(node);
         running.wait_until_healthy(&self.endpoint(node));
         running
@@ -52,7 +52,7 @@ impl Servers {
     }
 }
 
-fn stop(node: Running) {
+fn stop(node: Process) {
     assert!(node.stop_by(Signal::TERM).success());
 }
 
@@ -224,7 +224,7 @@ fn files_created_by_root_belong_to_the_directory_owner() {
     let dir = |name: &str| format!("\n[[block_folder]]\npath = \"{}\"\ncapacity = \"1GB\"\n", path(name));
     fs::write(&config, before.clone() + &dir("disk") + &dir("one/node-1/blocks")).unwrap();
     chown(&config, Some(NOBODY_ID), Some(NOBODY_ID)).unwrap();
-    let mut node = Running::start(&["server", "--config", &config], &home.path().join("log"));
+    let mut node = spawn(&["server", "--config", &config], &home.path().join("log"));
     node.wait_until_healthy(&endpoints[0]);
     stop(node);
     ok(&["repair", "replace-folder", &path("disk"), "--config", &config]);
@@ -255,7 +255,7 @@ fn node_reports_a_duplicate_that_runs_on_a_copy_of_its_directory() {
     // A write needs both replicas, so its success proves that node 1 has accepted the running process of node 2.
     ok(&["key", "create", "kept", "--config", &cluster.config(2)]);
     // Pause the original. After a further write, the copy would be rejected as outdated, and not as a duplicate.
-    kill_process(original.id(), Signal::STOP).unwrap();
+    original.signal(Signal::STOP).unwrap();
     let copied = Command::new("cp")
         .arg("-a")
         .arg(cluster.path("node-2"))
@@ -278,7 +278,7 @@ fn node_reports_a_duplicate_that_runs_on_a_copy_of_its_directory() {
     fs::write(cluster.config(3), copy_config).unwrap();
     let mut copy = cluster.spawn(3);
     copy.wait_until_healthy(&format!("http://127.0.0.1:{ports}"));
-    kill_process(original.id(), Signal::CONT).unwrap();
+    original.signal(Signal::CONT).unwrap();
     let status = || json(&["status", "--json", "--config", &cluster.config(2)]);
     let other = format!("127.0.0.1:{}", ports + 1);
     original.wait_until("the duplicate and its address are reported", || {
@@ -428,7 +428,7 @@ fn check_unmount_detection() {
 
 /// Starts a node with its blocks on a separate disk, as a service that may write to the `allowed` paths, and then
 /// unmounts the disk on the host. `/mnt/a` in `allowed` stands for the disk's mount point.
-fn start_and_unmount(allowed: &str, data: &str) -> (Servers, Running) {
+fn start_and_unmount(allowed: &str, data: &str) -> (Servers, Process) {
     let cluster = Servers::empty(1);
     let (disk, dir) = (cluster.path("disk"), cluster.path("disk/blocks"));
     fs::create_dir(&disk).unwrap();
@@ -445,7 +445,7 @@ fn start_and_unmount(allowed: &str, data: &str) -> (Servers, Running) {
         .arg(allowed.replace("/mnt/a", text(&disk)))
         .arg(env!("CARGO_BIN_EXE_trellis"))
         .args(["server", "--config", &config]);
-    let mut node = Running::spawn(&mut service, &cluster.path("log"));
+    let mut node = Process::spawn(&mut service, &cluster.path("log"));
     node.wait_until_healthy(&cluster.endpoint(1));
     // Without `--lazy`, the unmount would fail because the node has open files on the disk.
     run_checked("umount", &["--lazy", text(&disk)]);

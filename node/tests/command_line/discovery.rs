@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::support::{Running, fails, free_ports, json, ok, text};
+use super::support::{Process, fails, free_ports, json, ok, spawn, text};
 
 /// A node's files and ports.
 struct Machine {
@@ -42,21 +42,21 @@ impl Machine {
     }
 
     /// Starts a discovery that cannot finish, and waits for the reason.
-    fn wait_for(&self, peers: &str, reason: &str) -> Running {
+    fn wait_for(&self, peers: &str, reason: &str) -> Process {
         let log = self.root.join("discover.log");
-        let mut running = Running::start(&self.discover(peers, "1"), &log);
+        let mut running = spawn(&self.discover(peers, "1"), &log);
         running.wait_until(reason, || std::fs::read_to_string(&log).unwrap().contains(reason));
         running
     }
 
-    fn serve(&self, layout: &str) -> Running {
+    fn serve(&self, layout: &str) -> Process {
         let config = self.root.join("trellis.toml");
         let settings = format!(
             "data_dir = {:?}\ncluster_secret_file = {:?}\ns3.listen = {:?}\nlinks.listen = {:?}\nadmin.listen = \"off\"\n",
             self.data, self.secret, self.s3, self.address
         );
         std::fs::write(&config, settings + layout).unwrap();
-        let mut node = Running::start(&["server", "--config", text(&config)], &self.root.join("node.log"));
+        let mut node = spawn(&["server", "--config", text(&config)], &self.root.join("node.log"));
         node.wait_until_healthy(&format!("http://{}", self.s3));
         node
     }

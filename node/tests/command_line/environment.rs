@@ -8,7 +8,7 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use super::access::client::{Caller, Endpoint};
-use super::support::{Running, free_ports, get, health, json, ok, status, text, trellis};
+use super::support::{Process, free_ports, get, health, json, ok, status, text, trellis};
 
 pub(crate) const START_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/container/start");
 const SECRET: &str = "application/secret+1";
@@ -64,7 +64,7 @@ fn bucket_names(data: &Path) -> Vec<String> {
 }
 
 /// Waits until the first access key is an operator key, which is the last step of a cluster's first start.
-fn wait_until_key_is_operator(node: &mut Running, data: &Path) {
+fn wait_until_key_is_operator(node: &mut Process, data: &Path) {
     node.wait_until("the key is an operator key", || {
         json(&["key", "list", "--json", "--data", text(data)])[0]["operator"] == true
     });
@@ -90,7 +90,7 @@ fn container_serves_an_applications_bucket_on_its_first_start() {
         ("TRELLIS_LOG_FILTER", "debug"),
         ("TRELLIS_PORT", "tcp://10.0.0.1:3900"),
     ]);
-    let mut node = Running::spawn(&mut command, &log);
+    let mut node = Process::spawn(&mut command, &log);
     node.wait_until("the node is ready", || status_of(port, "/health/ready") == Some(200));
     let s3 = Endpoint::new(&url(port));
     assert_eq!(s3.send(&application(), "PUT /uploads/note", "hello").status, 200);
@@ -112,7 +112,7 @@ fn container_serves_an_applications_bucket_on_its_first_start() {
         "TRELLIS_SECRET_ACCESS_KEY_FILE",
         mounted_secret(home.path(), "new", "another-secret"),
     );
-    let mut node = Running::spawn(&mut command, &log);
+    let mut node = Process::spawn(&mut command, &log);
     node.wait_until_healthy(&url(port));
     let changed = Caller::Key {
         id: "application".to_owned(),
@@ -132,7 +132,7 @@ fn container_serves_an_applications_bucket_on_its_first_start() {
         "TRELLIS_JOIN_FILE",
         mounted_secret(home.path(), "invitation", invitation),
     );
-    let mut second = Running::spawn(&mut command, &log);
+    let mut second = Process::spawn(&mut command, &log);
     second.wait_until_healthy(&url(port + 4));
     let through_second = Endpoint::new(&url(port + 4)).send(&changed, "GET /uploads/note", "");
     assert_eq!(through_second.body, "hello");
@@ -158,7 +158,7 @@ fn container_starts_after_an_interrupted_first_start_and_warns_about_a_new_key()
     fs::write(volume.join("cluster.secret"), "").unwrap();
     let mut command = container(volume, port);
     command.envs([("TRELLIS_SECRET_ACCESS_KEY", SECRET), ("TRELLIS_BUCKETS", "uploads")]);
-    let mut node = Running::spawn(command.env("TRELLIS_ACCESS_KEY_ID", "application"), &log);
+    let mut node = Process::spawn(command.env("TRELLIS_ACCESS_KEY_ID", "application"), &log);
     node.wait_until_healthy(&url(port));
     wait_until_key_is_operator(&mut node, &volume.join("data"));
     assert!(volume.join("cluster.secret.unused").exists());
@@ -167,7 +167,7 @@ fn container_starts_after_an_interrupted_first_start_and_warns_about_a_new_key()
     });
     assert!(node.stop_by(Signal::TERM).success());
 
-    let mut node = Running::spawn(command.env("TRELLIS_ACCESS_KEY_ID", "another"), &log);
+    let mut node = Process::spawn(command.env("TRELLIS_ACCESS_KEY_ID", "another"), &log);
     node.wait_until_healthy(&url(port));
     node.wait_for_log("was created before this access key");
 }
@@ -200,7 +200,7 @@ fn container_with_a_separate_data_volume_needs_its_secret_from_a_variable() {
     rejects("first", "", "on another volume than the data");
     assert!(!home.path().join("data").exists());
 
-    let mut node = Running::spawn(&mut recreate("second", CLUSTER_SECRET), &log);
+    let mut node = Process::spawn(&mut recreate("second", CLUSTER_SECRET), &log);
     node.wait_until("the node is ready", || status_of(port, "/health/ready") == Some(200));
     let s3 = Endpoint::new(&url(port));
     assert_eq!(s3.send(&application(), "PUT /uploads/note", "hello").status, 200);
@@ -208,7 +208,7 @@ fn container_with_a_separate_data_volume_needs_its_secret_from_a_variable() {
 
     rejects("third", "", "its cluster secret is missing");
     rejects("fourth", &"ab".repeat(32), "is not the one that the data");
-    let mut node = Running::spawn(&mut recreate("fifth", CLUSTER_SECRET), &log);
+    let mut node = Process::spawn(&mut recreate("fifth", CLUSTER_SECRET), &log);
     node.wait_until_healthy(&url(port));
     assert_eq!(s3.send(&application(), "GET /uploads/note", "").body, "hello");
 }
@@ -225,7 +225,7 @@ fn check_unmounted_volume(cluster_secret: Option<&str>) {
             ("TRELLIS_SECRET_ACCESS_KEY", SECRET),
             ("TRELLIS_BUCKETS", "uploads"),
         ]);
-        Running::spawn(&mut command, &log)
+        Process::spawn(&mut command, &log)
     };
     let start_ready = |volume: &str| {
         let mut node = start_first(volume);
@@ -249,7 +249,7 @@ fn check_unmounted_volume(cluster_secret: Option<&str>) {
         .find(|word| word.contains('@'))
         .unwrap();
     let mut joining = container(&home.path().join("second"), port + 4);
-    let mut second = Running::spawn(joining.env("TRELLIS_JOIN", invitation), &log);
+    let mut second = Process::spawn(joining.env("TRELLIS_JOIN", invitation), &log);
     second.wait_until_healthy(&url(port + 4));
     second.kill();
     first.kill();
@@ -262,7 +262,7 @@ fn check_unmounted_volume(cluster_secret: Option<&str>) {
         node = start_ready("empty");
     }
     assert_eq!(send("PUT /uploads/meanwhile", "stray").status, 200);
-    let second = Running::spawn(&mut joining, &log);
+    let second = Process::spawn(&mut joining, &log);
     node.wait_until("the node has stopped serving", is_stopped);
     assert_eq!(send("PUT /uploads/later", "stray").status, 503);
     assert!(status(&["--data", text(&empty)]).contains("TRELLIS_JOIN"));
@@ -276,7 +276,7 @@ fn check_unmounted_volume(cluster_secret: Option<&str>) {
     node.wait_until("the node still does not serve", is_stopped);
     node.kill();
 
-    let _second = Running::spawn(&mut joining, &log);
+    let _second = Process::spawn(&mut joining, &log);
     fs::remove_file(empty.join("provisional")).unwrap();
     let node = start_ready("empty");
     assert_eq!(send("GET /uploads/meanwhile", "").body, "stray");
@@ -374,7 +374,7 @@ fn nodes_without_files_create_the_key_and_buckets_once_they_have_a_quorum() {
         command.env("TRELLIS_LINKS_LISTEN", format!("127.0.0.1:{}", first_port + 3 + node));
         command
     };
-    let start = |node: u16| Running::spawn(&mut command(node, &["server"]), &data(node).with_extension("log"));
+    let start = |node: u16| Process::spawn(&mut command(node, &["server"]), &data(node).with_extension("log"));
     let check_output = command(0, &["config", "check"])
         .env("TRELLIS_BUCKET", "typo")
         .output()
@@ -410,7 +410,7 @@ fn dev_creates_the_requested_key_and_buckets() {
         ("TRELLIS_SECRET_ACCESS_KEY", SECRET),
         ("TRELLIS_BUCKETS", "uploads"),
     ]);
-    let mut node = Running::spawn(&mut command, &home.path().join("dev.log"));
+    let mut node = Process::spawn(&mut command, &home.path().join("dev.log"));
     node.wait_until_healthy(&url(port));
     let s3 = Endpoint::new(&url(port));
     assert_eq!(s3.send(&application(), "PUT /uploads/note", "hello").status, 200);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::support::{Running, free_ports, json, ok, text};
+use super::support::{Process, free_ports, json, ok, spawn, text};
 
 /// Generates configurations for `nodes` nodes on the ports from `first_port`, and returns their S3 endpoints.
 pub(super) fn generate(directory: &Path, nodes: u16, first_port: u16) -> Vec<String> {
@@ -41,13 +41,13 @@ impl Servers {
     }
 
     /// Starts a node without waiting for it.
-    pub(super) fn spawn(&self, number: u16) -> Running {
+    pub(super) fn spawn(&self, number: u16) -> Process {
         let log = self.path(&format!("node-{number}.log"));
-        Running::start(&["server", "--config", &self.config(number)], &log)
+        spawn(&["server", "--config", &self.config(number)], &log)
     }
 
     /// Starts a node and waits for its admin socket.
-    pub(super) fn start(&self, number: u16) -> Running {
+    pub(super) fn start(&self, number: u16) -> Process {
         let mut node = self.spawn(number);
         let socket = self.path(&format!("node-{number}/admin.sock"));
         node.wait_until("the admin socket exists", || socket.exists());

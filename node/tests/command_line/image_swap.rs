@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use super::access::client::{Caller, Endpoint};
 use super::environment::{START_SCRIPT, container, url};
-use super::support::{Running, free_ports, get, json, ok, text};
+use super::support::{Process, free_ports, get, json, ok, text};
 
 fn shop(secret: &str) -> Caller {
     Caller::Key {
@@ -104,7 +104,7 @@ fn changed_variables_take_effect_and_unchanged_ones_do_not_undo_commands() {
         ("TRELLIS_METRICS_LISTEN", "off"),
     ]);
     let start = |command: &mut Command| {
-        let mut node = Running::spawn(command, &log);
+        let mut node = Process::spawn(command, &log);
         node.wait_until_healthy(&url(port));
         node
     };

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::generated::{Servers, generate};
-use super::support::{Running, fails, free_ports, json, ok, status, text, trellis};
+use super::support::{Process, fails, free_ports, json, ok, spawn, status, text, trellis};
 
 impl Servers {
     /// Generates two servers, and initialises the data directory of a third.
@@ -52,7 +52,7 @@ impl Servers {
         is_connected.then(|| entry["address"].as_str().unwrap().to_owned())
     }
 
-    fn wait_until_third_is_connected(&self, node: &mut Running, port: u16) {
+    fn wait_until_third_is_connected(&self, node: &mut Process, port: u16) {
         let address = Some(format!("127.0.0.1:{port}"));
         node.wait_until("all are connected to all", || {
             [1, 2]
@@ -192,7 +192,7 @@ fn cluster_outlives_all_its_initial_nodes() {
     }
     let start = |node: u16| {
         let log = home.path().join(format!("node-{node}.log"));
-        let mut running = Running::start(&["server", "--config", &path(&format!("node-{node}.toml"))], &log);
+        let mut running = spawn(&["server", "--config", &path(&format!("node-{node}.toml"))], &log);
         let socket = home.path().join(format!("node-{node}/admin.sock"));
         running.wait_until("the admin socket exists", || socket.exists());
         running

@@ -11,19 +11,19 @@ use std::thread;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::support::{Running, fails, json, ok, text, trellis};
+use super::support::{Process, fails, json, ok, start_dev, text, trellis};
 
 /// A development cluster, with helpers that run `trellis layout` against its nodes.
 struct Cluster {
     nodes: usize,
     home: tempfile::TempDir,
-    dev: Running,
+    dev: Process,
 }
 
 impl Cluster {
     fn start(nodes: usize) -> Self {
         let home = tempfile::tempdir().unwrap();
-        let dev = Running::dev(home.path(), &["--nodes", &nodes.to_string()]);
+        let dev = start_dev(home.path(), &["--nodes", &nodes.to_string()]);
         Cluster { nodes, home, dev }
     }
 
@@ -251,7 +251,7 @@ fn replication_settings_change_and_invalid_changes_are_explained() {
     );
     assert_eq!(cluster.dev.stop_by(Signal::TERM).code(), Some(0));
     cluster = Cluster {
-        dev: Running::dev(&data, &[]),
+        dev: start_dev(&data, &[]),
         nodes: cluster.nodes,
         home: cluster.home,
     };

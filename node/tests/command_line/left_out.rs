@@ -6,7 +6,7 @@ use std::fs;
 use rustix::process::Signal;
 
 use super::generated::Servers;
-use super::support::{Running, fails, json, status, trellis};
+use super::support::{Process, fails, json, status, trellis};
 
 impl Servers {
     /// Generates servers that leave out an offline node immediately.
@@ -55,7 +55,7 @@ impl Servers {
 #[test]
 fn offline_node_is_left_out_and_regains_its_role_when_it_returns() {
     let servers = Servers::without_absence_delay(4);
-    let mut running: Vec<Running> = (1..=4).map(|number| servers.start(number)).collect();
+    let mut running: Vec<Process> = (1..=4).map(|number| servers.start(number)).collect();
     running[0].wait_until("all are connected", || servers.reachable() == 4);
     running.pop().unwrap().kill();
     running[0].wait_until("one is disconnected", || servers.reachable() == 3);

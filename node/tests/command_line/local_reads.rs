@@ -5,7 +5,7 @@ use std::fs;
 
 use super::access::client::{Caller, Endpoint, Response};
 use super::generated::Servers;
-use super::support::{Running, free_ports, get, json, ok};
+use super::support::{Process, free_ports, get, json, ok};
 
 const WEBSITE: &str = "<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument>\
     <ErrorDocument><Key>404.html</Key></ErrorDocument></WebsiteConfiguration>";
@@ -24,7 +24,7 @@ fn a_bounded_website_keeps_serving_without_a_quorum() {
     let config = servers.config(1);
     let text = fs::read_to_string(&config).unwrap();
     fs::write(&config, format!("{text}\n[website]\nlisten = \"{website}\"\n")).unwrap();
-    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.spawn(number)).collect();
+    let mut nodes: Vec<Process> = (1..=3).map(|number| servers.spawn(number)).collect();
     for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
         node.wait_until_healthy(endpoint);
     }
@@ -66,7 +66,7 @@ fn a_bounded_website_keeps_serving_without_a_quorum() {
     let in_session = s3.send_with(&owner, "GET /blog/docs/index.html", &[(SESSION, token)], "");
     assert_eq!(outcome(&in_session), (200, "docs"));
 
-    nodes.drain(1..).for_each(Running::kill);
+    nodes.drain(1..).for_each(Process::kill);
     // A signed request fails once the cached bucket and key have expired.
     nodes[0].wait_until("signed requests fail", || {
         s3.send(&owner, "GET /blog/index.html", "").status == 503

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::support::{Running, fails, free_ports, json, ok, status, text};
+use super::support::{Process, fails, free_ports, json, ok, spawn, status, text};
 
 /// The options for a machine: its data directory, ports, capacity and zone.
 fn machine(home: &Path, name: &str) -> Vec<String> {
@@ -25,7 +25,7 @@ fn machine(home: &Path, name: &str) -> Vec<String> {
 }
 
 /// Runs `trellis up` or `trellis join`, and returns the running node with the output of the command.
-pub(crate) fn start(home: &Path, name: &str, command: &[&str]) -> (Running, String) {
+pub(crate) fn start(home: &Path, name: &str, command: &[&str]) -> (Process, String) {
     let mut options = machine(home, name);
     if command.contains(&"--replace") {
         // Capacity and zone are inherited.
@@ -36,7 +36,7 @@ pub(crate) fn start(home: &Path, name: &str, command: &[&str]) -> (Running, Stri
         .copied()
         .chain(options.iter().map(String::as_str))
         .collect();
-    let mut running = Running::start(&arguments, &home.join(format!("{name}.log")));
+    let mut running = spawn(&arguments, &home.join(format!("{name}.log")));
     let output = || std::fs::read_to_string(home.join(format!("{name}.log"))).unwrap();
     running.wait_until("the command has finished", || output().contains("Ctrl-C"));
     (running, output())

@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use rustix::process::Signal;
 
 use crate::access::client::{Caller, Endpoint};
-use crate::support::{Running, text};
+use crate::support::{Process, start_dev, text};
 
 const BUCKET: &str = "notebook-bucket";
 /// Part of every title, text, file name, attachment and device name.
@@ -141,7 +141,7 @@ fn contains(directory: &Path, text: &str) -> bool {
 fn devices_lose_no_edit_and_the_server_stores_no_plaintext() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("cluster");
-    let mut cluster = Running::dev(&data, &["--nodes", "3"]);
+    let mut cluster = start_dev(&data, &["--nodes", "3"]);
     cluster.wait_until("the K2V URLs are written", || data.join("k2v-endpoints.txt").exists());
     let [laptop, phone, tablet] =
         [("laptop", 0), ("phone", 1), ("tablet", 2)].map(|(name, node)| Device::new(&data, name, node));
@@ -253,7 +253,7 @@ fn concurrent_compactions_keep_all_notes(laptop: &Device, phone: &Device) {
 
 fn poll_delivers_changes(laptop: &Device, tablet: &Device) {
     let log = tablet.directory.with_extension("log");
-    let mut watch = Running::spawn(&mut tablet.command(&["watch"]), &log);
+    let mut watch = Process::spawn(&mut tablet.command(&["watch"]), &log);
     let printed = |text: &str| std::fs::read_to_string(&log).unwrap().contains(text);
     watch.wait_until("the tablet has a marker", || printed("Waiting for changes"));
     laptop.write("news", "fresh");

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::access::client::{Caller, Endpoint};
 use super::generated::Servers;
-use super::support::{Running, free_ports, get, json, text};
+use super::support::{Process, get, json};
 
 fn probes(endpoint: &str) -> [Option<u16>; 2] {
     ["/health/ready", "/health/serving"].map(|path| get(endpoint, path).map(|(status, _)| status))
@@ -19,7 +19,7 @@ fn first_problem<'a>(status: &'a Value, field: &str) -> &'a str {
 #[test]
 fn cluster_without_a_write_quorum_is_unavailable_but_keeps_serving_reads() {
     let servers = Servers::generate(3, 6);
-    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.spawn(number)).collect();
+    let mut nodes: Vec<Process> = (1..=3).map(|number| servers.spawn(number)).collect();
     // The first start of a node needs free space.
     for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
         node.wait_until_healthy(endpoint);
@@ -47,16 +47,9 @@ fn cluster_without_a_write_quorum_is_unavailable_but_keeps_serving_reads() {
 /// With one replica of each partition on two nodes, exactly one of them stores the buckets and access keys.
 #[test]
 fn node_keeps_serving_unless_the_partition_of_buckets_and_keys_is_unavailable() {
-    let directory = tempfile::tempdir().unwrap();
-    let (home, s3) = (directory.path(), format!("127.0.0.1:{}", free_ports(4)));
-    let arguments = "config generate --json --nodes 2 --s3".split(' ');
-    let generated = json(
-        &arguments
-            .chain([s3.as_str(), "--folder", text(home)])
-            .collect::<Vec<_>>(),
-    );
-    let endpoint = |index: usize| generated["endpoints"][index].as_str().unwrap();
-    let config = |index: usize| text(&home.join(format!("node-{}.toml", index + 1))).to_owned();
+    let servers = Servers::generate(2, 4);
+    let endpoint = |index: u16| servers.endpoints[usize::from(index)].as_str();
+    let config = |index: u16| servers.config(index + 1);
     for path in [config(0), config(1)] {
         let original = fs::read_to_string(&path).unwrap();
         fs::write(
@@ -65,12 +58,7 @@ fn node_keeps_serving_unless_the_partition_of_buckets_and_keys_is_unavailable() 
         )
         .unwrap();
     }
-    let start = |index: usize| {
-        Running::start(
-            &["server", "--config", &config(index)],
-            &home.join(format!("{index}.log")),
-        )
-    };
+    let start = |index: u16| servers.spawn(index + 1);
     let mut nodes = vec![start(0), start(1)];
     nodes[0].wait_until_healthy(endpoint(0));
     let owner = Caller::of_key(&json(&["key", "create", "owner", "--json", "--config", &config(0)]));
@@ -81,7 +69,7 @@ fn node_keeps_serving_unless_the_partition_of_buckets_and_keys_is_unavailable() 
         nodes[1].wait_until_healthy(endpoint(victim));
         nodes.remove(1).kill();
         nodes[0].wait_until("the outage is detected", || probes(endpoint(survivor))[0] == Some(503));
-        let status = json(&["status", "--json", "--config", &config(survivor)]);
+        let status = servers.status(survivor + 1);
         let (summary, action) = (first_problem(&status, "summary"), first_problem(&status, "action"));
         if probes(endpoint(survivor))[1] == Some(200) {
             serving_nodes += 1;

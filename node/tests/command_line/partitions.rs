@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::support::{Running, fails, free_ports, json, ok, text};
+use super::support::{fails, free_ports, json, ok, start_dev, text};
 
 #[test]
 fn dev_keeps_its_partition_count_and_warns_if_it_is_too_low() {
@@ -10,13 +10,13 @@ fn dev_keeps_its_partition_count_and_warns_if_it_is_too_low() {
     let data = text(home.path());
     let invalid_error = fails(2, &["dev", "--partitions", "1000", "--data", data]);
     assert!(invalid_error.contains("power of two"), "{invalid_error}");
-    Running::dev(home.path(), &["--nodes", "4", "--partitions", "16"]).kill();
+    start_dev(home.path(), &["--nodes", "4", "--partitions", "16"]).kill();
     let mismatch_error = fails(1, &["dev", "--partitions", "32", "--data", data]);
     assert!(
         mismatch_error.contains("a cluster with 16 partitions"),
         "{mismatch_error}"
     );
-    let _dev = Running::dev(home.path(), &[]);
+    let _dev = start_dev(home.path(), &[]);
     let status = json(&["status", "--json", "--data", data]);
     assert_eq!(status["layout"]["partitions"], 16);
     let warning = status["layout"]["partitions_warning"].as_str().unwrap();

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::access::client::{Caller, Endpoint};
 use super::generated::Servers;
 use super::machines::invitation;
-use super::support::{Running, fails, health, json, ok, status, text, trellis};
+use super::support::{Process, fails, health, json, ok, status, text, trellis};
 
 const SSE_S3: &[(&str, &str)] = &[("x-amz-server-side-encryption", "AES256")];
 const SSE_KMS: &[(&str, &str)] = &[
@@ -78,13 +78,13 @@ impl Cluster {
         number
     }
 
-    fn spawn(&self, number: u16, secret: &str) -> Running {
+    fn spawn(&self, number: u16, secret: &str) -> Process {
         let mut command = trellis(&["server", "--config", &self.servers.config(number)]);
         let log = self.servers.path(&format!("node-{number}.log"));
-        Running::spawn(command.env("TRELLIS_CLUSTER_SECRET", secret.trim()), &log)
+        Process::spawn(command.env("TRELLIS_CLUSTER_SECRET", secret.trim()), &log)
     }
 
-    fn start(&self, number: u16, secret: &str) -> Running {
+    fn start(&self, number: u16, secret: &str) -> Process {
         let mut node = self.spawn(number, secret);
         node.wait_until_healthy(&self.url(number));
         node

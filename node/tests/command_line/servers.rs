@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::generated::Servers;
-use super::support::{Running, fails, health, json, ok, status, text, trellis};
+use super::support::{Process, fails, health, json, ok, start_dev, status, text, trellis};
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
@@ -24,7 +24,7 @@ fn ids(list: &Value) -> Vec<&str> {
 fn dev_writes_client_settings_and_exits_on_sigterm() {
     let home = tempfile::tempdir().unwrap();
     let data = home.path();
-    let dev = Running::dev(data, &[]);
+    let dev = start_dev(data, &[]);
     assert_eq!(mode(&data.join("credentials.env")), 0o600);
     assert_eq!(mode(&data.join("cluster.secret")), 0o600);
     assert_eq!(mode(&data.join("node-1")), 0o700);
@@ -53,13 +53,13 @@ fn dev_keeps_its_data_after_sigkill_and_rejects_another_node_count() {
     let credentials = || fs::read_to_string(data.join("credentials.env")).unwrap();
     let key_line = |text: &str| text.lines().next().unwrap().to_owned();
     let list = ["key", "list", "--json", "--data", text(data)];
-    let dev = Running::dev(data, &["--nodes", "3"]);
+    let dev = start_dev(data, &["--nodes", "3"]);
     ok(&["key", "create", "kept", "--data", text(data)]);
     let (keys, first_credentials) = (json(&list), credentials());
     dev.kill();
     let other = fails(1, &["dev", "--nodes", "2", "--data", text(data)]);
     assert!(other.contains("a cluster of 3 nodes"), "{other}");
-    let dev = Running::dev(data, &[]);
+    let dev = start_dev(data, &[]);
     assert_eq!(json(&list), keys);
     assert_eq!(ids(&keys).len(), 2);
     assert_eq!(
@@ -74,7 +74,7 @@ fn dev_keeps_its_data_after_sigkill_and_rejects_another_node_count() {
 fn bucket_permissions_are_granted_and_revoked() {
     let home = tempfile::tempdir().unwrap();
     let data = text(home.path());
-    let _dev = Running::dev(home.path(), &[]);
+    let _dev = start_dev(home.path(), &[]);
     let run = |arguments: &[&str]| json(&[arguments, &["--json", "--data", data]].concat());
     let run_failing = |arguments: &[&str]| fails(1, &[arguments, &["--data", data]].concat());
 
@@ -127,7 +127,7 @@ fn bucket_permissions_are_granted_and_revoked() {
 fn keys_and_buckets_are_created_listed_and_deleted() {
     let home = tempfile::tempdir().unwrap();
     let data = text(home.path());
-    let _dev = Running::dev(home.path(), &[]);
+    let _dev = start_dev(home.path(), &[]);
     let run = |arguments: &[&str]| json(&[arguments, &["--json", "--data", data]].concat());
     let run_failing = |arguments: &[&str]| fails(1, &[arguments, &["--data", data]].concat());
 
@@ -198,7 +198,7 @@ fn keys_and_buckets_are_created_listed_and_deleted() {
 #[test]
 fn cluster_of_three_servers_survives_one_failure() {
     let servers = Servers::generate(3, 6);
-    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.spawn(number)).collect();
+    let mut nodes: Vec<Process> = (1..=3).map(|number| servers.spawn(number)).collect();
     for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
         node.wait_until_healthy(endpoint);
     }
@@ -331,7 +331,7 @@ fn persisted_position(servers: &Servers, observer: u16, subject: u16) -> Option<
 #[test]
 fn server_on_an_older_copy_of_its_directory_does_not_serve() {
     let servers = Servers::generate(3, 6);
-    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.spawn(number)).collect();
+    let mut nodes: Vec<Process> = (1..=3).map(|number| servers.spawn(number)).collect();
     for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
         node.wait_until_healthy(endpoint);
     }
@@ -442,7 +442,7 @@ fn cluster_secret_must_have_exactly_one_source() {
 #[test]
 fn the_log_can_be_json() {
     let home = tempfile::tempdir().unwrap();
-    let dev = Running::dev(home.path(), &["--log", "info", "--log-format", "json"]);
+    let dev = start_dev(home.path(), &["--log", "info", "--log-format", "json"]);
     let log = dev.log();
     let events = log.lines().filter(|line| line.starts_with('{'));
     let events: Vec<Value> = events.map(|line| serde_json::from_str(line).unwrap()).collect();

@@ -8,7 +8,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::access::client::{Caller, Endpoint};
-use super::support::{Running, fails, json, ok, text};
+use super::support::{fails, json, ok, start_dev, text};
 
 const KEYS: [&str; 4] = ["a", "b", "x", "y"];
 
@@ -32,7 +32,7 @@ fn column(report: &Value, field: &str) -> Vec<Value> {
 #[test]
 fn objects_stay_readable_through_splits_and_merges() {
     let home = tempfile::tempdir().unwrap();
-    let mut dev = Running::dev(home.path(), &["--nodes", "4", "--partitions", "16"]);
+    let mut dev = start_dev(home.path(), &["--nodes", "4", "--partitions", "16"]);
     let run = |command: &str| ok(&arguments(home.path(), command));
     let query = |command: &str| json(&arguments(home.path(), &format!("{command} --json")));
     let assert_fails = |command: &str, expected: &str| {
@@ -97,7 +97,7 @@ fn objects_stay_readable_through_splits_and_merges() {
 #[test]
 fn fully_replicated_cluster_reports_one_shard_and_rejects_splits() {
     let home = tempfile::tempdir().unwrap();
-    let _dev = Running::dev(home.path(), &["--admin", "127.0.0.1:0"]);
+    let _dev = start_dev(home.path(), &["--admin", "127.0.0.1:0"]);
     let operator = create_bucket(home.path());
     let status = json(&arguments(home.path(), "status --json"));
     let admin = Endpoint::new(status["console"].as_str().unwrap());

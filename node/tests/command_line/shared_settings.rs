@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::access::client::{Caller, Endpoint};
 use super::machines::invitation;
-use super::support::{Running, free_ports, json as run_json, ok, text, trellis};
+use super::support::{Process, free_ports, json as run_json, ok, spawn, text, trellis};
 
 const PASSWORD: &str = "hunter2";
 
@@ -27,7 +27,7 @@ impl Machine {
     }
 
     /// The first node of a cluster that encrypts by default and has a webhook.
-    fn first(webhook_port: u16) -> (Machine, Running) {
+    fn first(webhook_port: u16) -> (Machine, Process) {
         let machine = Machine::new();
         let up = "up --machines 1 --zone home --partitions 4";
         let variables = [
@@ -59,7 +59,7 @@ impl Machine {
     }
 
     /// Runs `trellis up` or `trellis join` until its node serves.
-    fn set_up(&self, command: &str, variables: &[(&str, &str)]) -> Running {
+    fn set_up(&self, command: &str, variables: &[(&str, &str)]) -> Process {
         let mut command = trellis(&command.split(' ').collect::<Vec<_>>());
         command.args(["--data", text(&self.path("data")), "--capacity", "1GB", "--foreground"]);
         command.args([
@@ -70,13 +70,13 @@ impl Machine {
             "--admin",
             &self.address(2),
         ]);
-        let mut node = Running::spawn(command.envs(variables.iter().copied()), &self.path("log"));
+        let mut node = Process::spawn(command.envs(variables.iter().copied()), &self.path("log"));
         node.wait_until("the command has finished", || self.log().contains("Ctrl-C"));
         node
     }
 
-    fn serve(&self) -> Running {
-        let mut node = Running::start(
+    fn serve(&self) -> Process {
+        let mut node = spawn(
             &["server", "--config", text(&self.path("trellis.toml"))],
             &self.path("log"),
         );

@@ -9,7 +9,7 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use super::generated::Servers;
-use super::support::{Running, fails, health, ok, status, text};
+use super::support::{Process, fails, health, ok, status, text};
 
 /// The commit position of node 3 that another node has persisted.
 fn persisted_position(servers: &Servers, observer: u16) -> Option<u64> {
@@ -24,13 +24,13 @@ fn opened_at(servers: &Servers) -> Option<u64> {
     servers.status(3)["storage"]["commit_counter"].as_u64()
 }
 
-fn start_healthy(servers: &Servers, number: u16) -> Running {
+fn start_healthy(servers: &Servers, number: u16) -> Process {
     let mut node = servers.spawn(number);
     node.wait_until_healthy(&servers.endpoints[usize::from(number) - 1]);
     node
 }
 
-fn wait_until_rejected(servers: &Servers, node: &mut Running) {
+fn wait_until_rejected(servers: &Servers, node: &mut Process) {
     node.wait_until("node 3 reports an older copy", || {
         health(&servers.endpoints[2]).is_some_and(|(code, reason)| code == 503 && reason.contains("older copy"))
     });

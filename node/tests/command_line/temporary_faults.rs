@@ -6,15 +6,15 @@ use std::path::Path;
 use std::process::Command;
 
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
-use rustix::process::{Resource, Rlimit, Signal, kill_process, prlimit};
+use rustix::process::{Resource, Rlimit, Signal, prlimit};
 
 use super::access::client::{Caller, Endpoint, Response};
 use super::generated::generate;
-use super::support::{Running, free_ports, get, json, status, text, trellis};
+use super::support::{Process, free_ports, get, json, status, text, trellis};
 
 /// A cluster of one node.
 struct Server {
-    process: Running,
+    process: Process,
     config: String,
     s3: String,
     metrics: String,
@@ -40,7 +40,7 @@ impl Server {
             .args(["server", "--config", &config])
             .env("TRELLIS_METRICS_LISTEN", &metrics);
         let log = home.join("log");
-        let mut process = Running::spawn(&mut command, &log);
+        let mut process = Process::spawn(&mut command, &log);
         process.wait_until("the node listens", || {
             fs::read_to_string(&log).unwrap().contains("listening")
         });
@@ -104,7 +104,7 @@ fn expired_certificate_is_reported_until_sighup_loads_a_new_one() {
     server.wait_for_status("degraded", "has expired");
     assert_eq!(server.metric("trellis_certificate_expiry_timestamp_seconds"), [expiry]);
 
-    kill_process(server.process.id(), Signal::HUP).unwrap();
+    server.process.signal(Signal::HUP).unwrap();
     let is_warning = |line: &str| line.contains("after the reload") && line.contains("has expired");
     let log = home.path().join("log");
     server.process.wait_until("the reload logs a warning", || {
@@ -112,11 +112,11 @@ fn expired_certificate_is_reported_until_sighup_loads_a_new_one() {
     });
 
     fs::write(&key, "").unwrap();
-    kill_process(server.process.id(), Signal::HUP).unwrap();
+    server.process.signal(Signal::HUP).unwrap();
     server.wait_for_status("degraded", "cannot reload the certificates");
 
     let expiry = issue(2999);
-    kill_process(server.process.id(), Signal::HUP).unwrap();
+    server.process.signal(Signal::HUP).unwrap();
     server.wait_for_status("healthy", "");
     assert_eq!(server.metric("trellis_certificate_expiry_timestamp_seconds"), [expiry]);
     assert!(server.process.log().contains("received SIGHUP"));
@@ -130,7 +130,12 @@ fn leaked_connections_leave_descriptors_for_storage_and_status() {
     let mut server = Server::start(home.path(), "", &[]);
     let upload = server.uploader();
     let (current, maximum) = (Some(LIMIT), Some(LIMIT));
-    prlimit(Some(server.process.id()), Resource::Nofile, Rlimit { current, maximum }).unwrap();
+    prlimit(
+        Some(server.process.id().unwrap()),
+        Resource::Nofile,
+        Rlimit { current, maximum },
+    )
+    .unwrap();
     let connect = |_| TcpStream::connect(server.s3.trim_start_matches("http://")).unwrap();
     // Silent connections time out, so each attempt opens new ones.
     server.process.wait_until("the shortage is reported", || {
@@ -156,7 +161,10 @@ fn block_disk_that_is_read_only_or_out_of_inodes_is_reported_and_used_again() {
     }
     let settings = format!("[[block_dir]]\npath = {disk:?}\ncapacity = \"1GB\"\n");
     let mut server = Server::start(home.path(), &settings, &wrapper);
-    let (upload, id) = (server.uploader(), server.process.id().as_raw_nonzero().to_string());
+    let (upload, id) = (
+        server.uploader(),
+        server.process.id().unwrap().as_raw_nonzero().to_string(),
+    );
     let remount = |options: &str| {
         let mut command = Command::new("nsenter");
         command.args(["--target", &id, "--user", "--mount", "--preserve-credentials"]);

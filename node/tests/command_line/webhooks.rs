@@ -8,7 +8,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use trellis_testkit::sign::sign_version_2;
 
-use super::support::{Running, fails, free_ports, json as run_json, ok, status, text};
+use super::support::{fails, free_ports, json as run_json, ok, start_dev, status, text};
 
 /// Sends a PUT request with a version 2 presigned URL.
 fn put(home: &Path, key: &Value, resource: &str, body: &str) {
@@ -34,7 +34,7 @@ fn operator_lists_and_drops_undeliverable_events() {
     let home = tempfile::tempdir().unwrap();
     let data = text(home.path());
     let webhook = format!("audit=http://user:password@127.0.0.1:{}/", free_ports(1));
-    let mut running = Running::dev(home.path(), &["--admin", "off", "--webhook", &webhook]);
+    let mut running = start_dev(home.path(), &["--admin", "off", "--webhook", &webhook]);
     assert!(ok(&["webhook", "list", "--data", data]).contains("idle"));
     let key = run_json(&["key", "create", "app", "--json", "--data", data]);
     ok(&["bucket", "create", "photos", "--owner", "app", "--data", data]);

@@ -3,13 +3,12 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use super::copies::{ReplicaComparison, compare};
 use super::disks::{copy_directory, with_suffix};
 use super::links::{Flow, ProxyStats};
 use super::member::Member;
-use super::{Cluster, ClusterError, configuration, health_of, io_error};
+use super::{Cluster, ClusterError, command, configuration, health_of, io_error};
 
 /// The environment variable that sets the clock skew of a test build.
 pub const CLOCK_SKEW_VARIABLE: &str = "TRELLIS_CLOCK_SKEW_MS";
@@ -151,18 +150,8 @@ impl Cluster {
 
     /// Runs `trellis` with a data directory as its last argument, and returns its output.
     fn run_trellis(&self, arguments: &[&str], directory: &Path) -> Result<String, ClusterError> {
-        let to_error = io_error("running trellis on a data directory");
-        let output = Command::new(&self.launch.binary)
-            .args(arguments)
-            .arg(directory)
-            .output()
-            .map_err(to_error)?;
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
-            false => Err(to_error(io::Error::other(
-                String::from_utf8_lossy(&output.stderr).into_owned(),
-            ))),
-        }
+        command::run_on_path(&self.launch.binary, arguments, directory)
+            .map_err(io_error("running trellis on a data directory"))
     }
 }
 

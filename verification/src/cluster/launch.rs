@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use super::disks::{SmallDisk, copy_directory};
 use super::links::Links;
 use super::member::Member;
-use super::{ClusterError, all_binaries_contain, configuration, io_error};
+use super::{ClusterError, all_binaries_contain, command, configuration, io_error};
 use crate::s3client::Endpoint;
 
 /// The name of a file that `trellis` writes. Only binaries with the K2V key-value API contain this string.
@@ -188,24 +188,16 @@ impl Launch {
             .map_err(io_error("assigning zones"))
     }
 
-    fn generate(&self) -> Result<(), ClusterError> {
+    /// Generates the configurations of new servers. A cluster does so at its first start, unless they already exist.
+    pub fn generate(&self) -> Result<(), ClusterError> {
         // Each node listens for clients and for its peers.
         let port = free_ports(self.nodes.saturating_mul(2))?;
-        let mut generate = std::process::Command::new(&self.binary);
-        generate.args(["config", "generate", "--nodes", &self.nodes.to_string()]);
-        generate.arg("--folder").arg(&self.directory);
-        generate.args(["--s3", &format!("127.0.0.1:{port}")]);
-        let to_error = io_error("generating configurations");
-        let output = generate.output().map_err(to_error)?;
-        match output.status.success() {
-            true => self
-                .enable_tracing()
-                .and_then(|()| self.append_settings())
-                .map_err(to_error),
-            false => Err(to_error(io::Error::other(
-                String::from_utf8_lossy(&output.stderr).into_owned(),
-            ))),
-        }
+        let (nodes, s3) = (self.nodes.to_string(), format!("127.0.0.1:{port}"));
+        let arguments = ["config", "generate", "--nodes", &nodes, "--s3", &s3, "--folder"];
+        command::run_on_path(&self.binary, &arguments, &self.directory)
+            .and_then(|_| self.enable_tracing())
+            .and_then(|()| self.append_settings())
+            .map_err(io_error("generating configurations"))
     }
 }
 

@@ -1,22 +1,22 @@
 //! One process of a cluster.
 
 use std::ffi::OsString;
-use std::fs::{File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::process::{Child, Command};
+use rustix::process::Signal;
+use trellis_testkit::process::Process;
 
-use super::ClusterError;
+use super::{ClusterError, command, io_error};
 use crate::s3client::Endpoint;
 
 /// How long a process has to exit after SIGTERM before it is killed. This exceeds the time that it needs to drain its
 /// clients and close its row store.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The number of log lines in an error about a process.
 const LOG_TAIL_LINES: usize = 20;
 
@@ -29,7 +29,7 @@ pub(crate) struct Member {
     log: PathBuf,
     endpoints: Vec<Endpoint>,
     environment: Vec<(String, String)>,
-    child: Option<Child>,
+    process: Option<Process>,
 }
 
 impl Member {
@@ -47,7 +47,7 @@ impl Member {
             log,
             endpoints,
             environment: Vec::new(),
-            child: None,
+            process: None,
         }
     }
 
@@ -73,10 +73,7 @@ impl Member {
 
     async fn stop_within(&mut self, timeout: Duration) -> Result<(), ClusterError> {
         self.signal(Signal::TERM)?;
-        let Some(child) = &mut self.child else {
-            return Ok(());
-        };
-        let Ok(exit_status) = tokio::time::timeout(timeout, child.wait()).await else {
+        let Ok(exit_status) = tokio::time::timeout(timeout, self.wait_for_exit()).await else {
             self.kill().await?;
             return Err(ClusterError::Stuck {
                 name: self.name.clone(),
@@ -84,18 +81,9 @@ impl Member {
                 log: self.log_tail(),
             });
         };
-        self.child = None;
-        let exit_status = exit_status.map_err(|source| ClusterError::Io {
-            operation: "waiting for a process to exit",
-            source,
-        })?;
-        match exit_status.success() {
-            true => Ok(()),
-            false => Err(ClusterError::Exited {
-                name: self.name.clone(),
-                status: exit_status.to_string(),
-                log: self.log_tail(),
-            }),
+        match exit_status? {
+            Some(status) if !status.success() => Err(self.exited(status)),
+            Some(_) | None => Ok(()),
         }
     }
 
@@ -108,86 +96,64 @@ impl Member {
     }
 
     pub(crate) fn process_id(&self) -> Option<u32> {
-        self.child.as_ref().and_then(Child::id)
+        Some(self.process.as_ref()?.id()?.as_raw_nonzero().get().unsigned_abs())
     }
 
     /// Starts the process, and appends its output to its log.
     pub(crate) fn start(&mut self) -> Result<(), ClusterError> {
-        let log = self.open_log().map_err(|source| ClusterError::Io {
-            operation: "opening a log",
-            source,
-        })?;
-        let log_for_stderr = log.try_clone().map_err(|source| ClusterError::Io {
-            operation: "opening a log",
-            source,
-        })?;
         let mut command = Command::new(&self.binary);
-        command
-            .args(&self.arguments)
-            .envs(self.environment.iter().map(|(name, value)| (name, value)))
-            .stdin(Stdio::null())
-            .stdout(log)
-            .stderr(log_for_stderr)
-            .kill_on_drop(true);
-        let child = command.spawn().map_err(|source| ClusterError::Io {
-            operation: "starting a process",
-            source,
-        })?;
-        self.child = Some(child);
+        command.args(&self.arguments).envs(self.environment.iter().cloned());
+        self.process = Some(Process::try_spawn(&mut command, &self.log, None).map_err(io_error("starting a process"))?);
         Ok(())
     }
 
     /// Runs a command with `--json`. Its exit code is ignored, because that of `status` reports the cluster's health.
     pub(super) async fn query(&self, config: &Path, arguments: &[&str]) -> io::Result<serde_json::Value> {
-        let mut command = Command::new(&self.binary);
-        command.args(arguments).args(["--json", "--config"]).arg(config);
-        let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
-        let output = tokio::time::timeout(QUERY_TIMEOUT, output).await??;
+        let arguments = [arguments, &["--json"]].concat();
+        let output = command::run_with_config(&self.binary, &arguments, config, QUERY_TIMEOUT).await?;
         serde_json::from_slice(&output.stdout)
             .map_err(|_| io::Error::other(String::from_utf8_lossy(&output.stderr).into_owned()))
     }
 
-    fn open_log(&self) -> io::Result<File> {
-        OpenOptions::new().create(true).append(true).open(&self.log)
-    }
-
     /// Sends SIGKILL, and waits for the process to exit.
     pub(super) async fn kill(&mut self) -> Result<(), ClusterError> {
-        match self.child.take() {
-            Some(mut child) => child.kill().await.map_err(|source| ClusterError::Io {
-                operation: "killing a process",
-                source,
-            }),
-            None => Ok(()),
-        }
+        self.signal(Signal::KILL)?;
+        self.wait_for_exit().await.map(drop)
     }
 
+    /// Sends a signal, if the process is running.
     pub(super) fn signal(&self, signal: Signal) -> Result<(), ClusterError> {
-        let id = self
-            .child
-            .as_ref()
-            .and_then(Child::id)
-            .and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        let Some(id) = id else { return Ok(()) };
-        kill_process(id, signal).map_err(|error| ClusterError::Io {
-            operation: "signalling a process",
-            source: error.into(),
-        })
+        let result = self.process.as_ref().map_or(Ok(()), |process| process.signal(signal));
+        result.map_err(io_error("signalling a process"))
     }
 
     /// Fails if the process has exited unexpectedly.
     pub(crate) fn check_alive(&mut self) -> Result<(), ClusterError> {
-        let Some(child) = &mut self.child else { return Ok(()) };
-        match child.try_wait().map_err(|source| ClusterError::Io {
-            operation: "checking a process",
-            source,
-        })? {
-            None => Ok(()),
-            Some(status) => Err(ClusterError::Exited {
-                name: self.name.clone(),
-                status: status.to_string(),
-                log: self.log_tail(),
-            }),
+        self.exit_status()?.map_or(Ok(()), |status| Err(self.exited(status)))
+    }
+
+    /// Waits for the process to exit without blocking the clients' tasks. Returns `None` if it was not running.
+    async fn wait_for_exit(&mut self) -> Result<Option<ExitStatus>, ClusterError> {
+        while self.process.is_some() {
+            if let Some(status) = self.exit_status()? {
+                self.process = None;
+                return Ok(Some(status));
+            }
+            tokio::time::sleep(EXIT_POLL_INTERVAL).await;
+        }
+        Ok(None)
+    }
+
+    fn exit_status(&mut self) -> Result<Option<ExitStatus>, ClusterError> {
+        let status = self.process.as_mut().map_or(Ok(None), Process::exit_status);
+        status.map_err(io_error("checking a process"))
+    }
+
+    fn exited(&self, status: ExitStatus) -> ClusterError {
+        ClusterError::Exited {
+            name: self.name.clone(),
+            status: status.to_string(),
+            log: self.log_tail(),
         }
     }
 

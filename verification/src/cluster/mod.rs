@@ -4,6 +4,7 @@
 //! A *member* is one process, and methods identify it by its index. A member runs either one node, and is then called a
 //! *server*, or all nodes ([`Shape`]).
 
+pub(crate) mod command;
 mod configuration;
 mod copies;
 mod disks;

@@ -5,19 +5,17 @@
 //! (docs/design/layouts.md). In this module, nodes are numbered from one, and `via` is the node that runs a command.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use fastrand::Rng;
 use serde_json::Value;
-use tokio::process::Command;
 use tokio::sync::oneshot::Receiver;
 use trellis_node::folder::read_name;
 
 use crate::clock::Clock;
-use crate::cluster::Replaced;
+use crate::cluster::{Replaced, command};
 
 /// The time allowed for a transition once the clients and the faults have ended.
 pub(super) const TRANSITION_TIMEOUT: Duration = Duration::from_secs(90);
@@ -323,13 +321,8 @@ impl Operator {
 
     /// Runs a command with a node's configuration, and returns its output if it succeeds.
     pub(super) async fn run_with_config(&self, config: &Path, arguments: &[&str]) -> Option<String> {
-        let mut command = Command::new(&self.binary);
-        command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
-        command.arg("--config").arg(config);
-        let output = tokio::time::timeout(COMMAND_TIMEOUT, command.output())
-            .await
-            .ok()?
-            .ok()?;
+        let output = command::run_with_config(&self.binary, arguments, config, COMMAND_TIMEOUT);
+        let output = output.await.ok()?;
         output
             .status
             .success()

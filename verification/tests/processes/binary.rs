@@ -1,13 +1,39 @@
 //! The `trellis` binary for tests: the one in the environment variable `TRELLIS`, or else a build of this workspace.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 use std::sync::OnceLock;
+
+use trellis_verification::cluster::{Harness, Launch, Shape};
 
 pub(crate) fn trellis() -> PathBuf {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     let configured = std::env::var_os("TRELLIS").map(PathBuf::from);
     configured.unwrap_or_else(|| BINARY.get_or_init(build).clone())
+}
+
+/// The description of a cluster that runs the binary, without traces or support for faults.
+pub(crate) fn launch(directory: &Path, nodes: u16, shape: Shape) -> Launch {
+    Launch {
+        binary: trellis(),
+        directory: directory.to_owned(),
+        nodes,
+        shape,
+        trace: None,
+        harness: Harness::default(),
+    }
+}
+
+/// A command for a node. `option` is `--config` or `--data`, and `path` is its value.
+pub(crate) fn command(arguments: &[&str], option: &str, path: &Path) -> Command {
+    let mut command = Command::new(trellis());
+    command.args(arguments).arg(option).arg(path);
+    command
+}
+
+/// Runs a [`command`] to completion.
+pub(crate) fn run(arguments: &[&str], option: &str, path: &Path) -> Output {
+    command(arguments, option, path).output().unwrap()
 }
 
 fn build() -> PathBuf {

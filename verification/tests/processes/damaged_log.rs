@@ -2,17 +2,16 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::Value;
 use tempfile::TempDir;
-use trellis_verification::cluster::{Cluster, Harness, Launch, Shape};
+use trellis_verification::cluster::{Cluster, Shape};
 use trellis_verification::history::{Condition, Outcome};
 use trellis_verification::s3client::{Recorder, Session};
 
-use super::binary::trellis;
+use super::binary::{launch, run};
 
 /// The number of objects, which together fill more than one log segment of `trellis dev`.
 const OBJECTS: usize = 160;
@@ -36,14 +35,7 @@ impl Fixture {
     /// Starts `trellis dev` with this number of nodes, and stores this number of objects.
     async fn start(nodes: u16, objects: usize) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let launch = Launch {
-            binary: trellis(),
-            directory: directory.path().to_owned(),
-            nodes,
-            shape: Shape::Dev,
-            trace: None,
-            harness: Harness::default(),
-        };
+        let launch = launch(directory.path(), nodes, Shape::Dev);
         let cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));
         session.create_bucket().await.unwrap();
@@ -73,12 +65,7 @@ impl Fixture {
 
     /// Whether the command succeeded, and its output.
     fn run(&self, arguments: &[&str]) -> (bool, String) {
-        let output = Command::new(trellis())
-            .args(arguments)
-            .arg("--data")
-            .arg(self.data())
-            .output()
-            .unwrap();
+        let output = run(arguments, "--data", &self.data());
         (
             output.status.success(),
             String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),

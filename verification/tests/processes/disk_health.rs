@@ -3,52 +3,43 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
+use tempfile::NamedTempFile;
+use trellis_testkit::process::{Process, poll};
+use trellis_verification::cluster::Shape;
 
-use super::binary::trellis;
+use super::binary::{command, launch, run};
 use super::namespace::{in_a_namespace, run_checked};
 
-const POLLS_MAX: u32 = 600;
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A probe that a status has requested starts within this time.
 const PROBE_INTERVAL: Duration = Duration::from_secs(6);
 
 /// A single node on the file system at `disk`.
 struct Node {
     config: PathBuf,
-    process: Child,
+    process: Process,
+    /// The output of the node and its commands, which must not be on the disk under test.
+    log: NamedTempFile,
 }
 
 /// Writes the configuration of a single node, and returns its path.
 fn configure(disk: &Path) -> PathBuf {
-    let port = trellis_node::testing::ports::reserve(2).unwrap();
-    let (s3, directory) = (format!("127.0.0.1:{port}"), disk.join("cluster"));
-    let generate = ["config", "generate", "--nodes", "1", "--s3", &s3, "--folder"];
-    run_checked(trellis().to_str().unwrap(), &generate, &directory);
-    let config = directory.join("node-1.toml");
-    let mut file = File::options().append(true).open(&config).unwrap();
-    let storage = "\n[storage]\nmin_free_bytes = 33_554_432\nsegment_bytes = 4_194_304\n";
-    file.write_all(storage.as_bytes()).unwrap();
-    config
+    let mut launch = launch(&disk.join("cluster"), 1, Shape::Servers);
+    launch.harness.settings = "\n[storage]\nmin_free_bytes = 33_554_432\nsegment_bytes = 4_194_304\n".to_owned();
+    launch.generate().unwrap();
+    launch.directory.join("node-1.toml")
 }
 
 impl Node {
     fn start(config: PathBuf) -> Self {
-        let mut server = Command::new(trellis());
-        server.args(["server", "--config"]).arg(&config).stderr(Stdio::null());
-        let process = server.spawn().unwrap();
-        let node = Node { config, process };
+        let log = NamedTempFile::new().unwrap();
+        let process = Process::spawn(&mut command(&["server"], "--config", &config), log.path());
+        let node = Node { config, process, log };
         node.wait_for("healthy");
         node
-    }
-
-    fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(trellis());
-        command.args(arguments).arg("--config").arg(&self.config);
-        command
     }
 
     /// Waits until the node's overall state is `state`, and returns that status.
@@ -58,21 +49,13 @@ impl Node {
 
     fn poll(&self, arguments: &[&str], state: &str) -> Value {
         let mut status = Value::Null;
-        for _ in 0..POLLS_MAX {
-            status = serde_json::from_slice(&self.command(arguments).output().unwrap().stdout).unwrap_or_default();
-            if status["overall"]["state"] == state {
-                return status;
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        panic!("the node does not become {state}: {:#}", status["overall"]);
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
+        let is_reached = poll(|| {
+            status = serde_json::from_slice(&run(arguments, "--config", &self.config).stdout).unwrap_or_default();
+            status["overall"]["state"] == state
+        });
+        let (overall, log) = (&status["overall"], self.process.log());
+        assert!(is_reached, "the node does not become {state}: {overall:#}\n{log}");
+        status
     }
 }
 
@@ -121,8 +104,7 @@ fn first_start_on_a_full_disk_names_the_space_it_needs() {
             run_checked("mount", &["-t", "tmpfs", "-o", "size=96m", "tmpfs"], disk);
             let (config, filler) = (configure(disk), disk.join("filler"));
             std::fs::write(&filler, vec![1; 94 << 20]).unwrap();
-            let mut server = Command::new(trellis());
-            let output = server.args(["server", "--config"]).arg(&config).output().unwrap();
+            let output = run(&["server"], "--config", &config);
             let message = String::from_utf8_lossy(&output.stderr);
             assert!(
                 !output.status.success() && message.contains("a new node needs"),
@@ -159,11 +141,11 @@ fn frozen_disk_is_named() {
         std::thread::sleep(PROBE_INTERVAL);
         run_checked("fsfreeze", &["--freeze"], &disk);
         let frozen = Frozen(&disk);
-        let mut write = node.command(&["key", "create", "pending"]);
-        let mut write = write.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        let mut write = command(&["key", "create", "pending"], "--config", &node.config);
+        let mut write = Process::spawn(&mut write, node.log.path());
         assert_names_the_disk(&node.poll(&brief, "unavailable"), "disk-stalled");
         drop(frozen);
-        write.wait().unwrap();
+        write.wait_for_exit();
         node.poll(&brief, "healthy");
     });
 }

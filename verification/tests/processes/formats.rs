@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::{Method, StatusCode};
-use trellis_verification::cluster::{Cluster, Harness, Launch, Shape};
+use trellis_verification::cluster::{Cluster, Shape};
 use trellis_verification::history::{Condition, Outcome};
 use trellis_verification::s3client::{Connection, Endpoint, Recorder, Request, Session, Target};
 
-use super::binary::trellis;
+use super::binary::{launch, run};
 
 const FORMATS: [&str; 11] = [
     "format-3",
@@ -110,15 +110,14 @@ async fn assert_content_addressing(target: &Target) {
 
 /// Checks format 13, in which the key `laptop` inherits a group and an inline Deny from `anna` and has a limit, and the
 /// role `ci` has a policy.
-fn assert_policies(binary: &Path, directory: &Path) {
+fn assert_policies(directory: &Path) {
     for (key, object, expected) in [
         ("laptop", "kept/small", "allowed: Statement 1 of the policy \"read\""),
         ("laptop", "kept/blocks", "denied: Statement 1 of the inline policy"),
         ("laptop", "kept/parts", "denied: the limit"),
         ("ci", "kept/blocks", "allowed"),
     ] {
-        let arguments = ["key", "check", key, "s3:GetObject", object, "--data"];
-        let output = Command::new(binary).args(arguments).arg(directory).output().unwrap();
+        let output = run(&["key", "check", key, "s3:GetObject", object], "--data", directory);
         assert!(
             output.stdout.starts_with(expected.as_bytes()),
             "{key}, {object}: {output:?}"
@@ -128,7 +127,6 @@ fn assert_policies(binary: &Path, directory: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_directories_of_all_formats_open_intact_and_survive_a_crash() {
-    let binary = trellis();
     for format in FORMATS {
         let temporary = tempfile::tempdir().unwrap();
         let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/{format}.tar.gz"));
@@ -138,15 +136,9 @@ async fn data_directories_of_all_formats_open_intact_and_survive_a_crash() {
             .current_dir(temporary.path())
             .status();
         assert!(tar_status.unwrap().success());
-        let launch = Launch {
-            binary: binary.clone(),
-            directory: temporary.path().join("node"),
-            // A bucket is split only if there are more nodes than replicas.
-            nodes: if format == "format-10" { 4 } else { 1 },
-            shape: Shape::Dev,
-            trace: None,
-            harness: Harness::default(),
-        };
+        // A bucket is split only if there are more nodes than replicas.
+        let nodes = if format == "format-10" { 4 } else { 1 };
+        let launch = launch(&temporary.path().join("node"), nodes, Shape::Dev);
         let mut cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));
         session.use_bucket("kept");
@@ -183,7 +175,7 @@ async fn data_directories_of_all_formats_open_intact_and_survive_a_crash() {
                 assert_content_addressing(cluster.target()).await;
             }
             if format == "format-13" {
-                assert_policies(&binary, &launch.directory);
+                assert_policies(&launch.directory);
             }
             cluster.kill(0).await.unwrap();
             cluster.restart_process(0).unwrap();

@@ -1,18 +1,17 @@
 //! One node on a disk that fills up. The disk is a tmpfs in a private mount namespace.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_verification::cluster::{Cluster, Harness, Launch, Shape};
+use trellis_verification::cluster::{Cluster, Launch, Shape};
 use trellis_verification::history::{Condition, Outcome};
 use trellis_verification::s3client::{Recorder, Session};
 
-use super::binary::trellis;
+use super::binary::{launch, run};
 use super::namespace::{in_a_namespace, run_checked};
 
 const DISK_SIZE_OPTION: &str = "size=128m";
@@ -57,31 +56,8 @@ struct Fixture {
 
 impl Fixture {
     async fn start(directory: &Path) -> Self {
-        let launch = Launch {
-            binary: trellis(),
-            directory: directory.join("node"),
-            nodes: 1,
-            shape: Shape::Servers,
-            trace: None,
-            harness: Harness::default(),
-        };
-        let port = trellis_node::testing::ports::reserve(2).unwrap();
-        let mut generate = Command::new(&launch.binary);
-        generate.args([
-            "config",
-            "generate",
-            "--nodes",
-            "1",
-            "--s3",
-            &format!("127.0.0.1:{port}"),
-            "--folder",
-        ]);
-        assert!(generate.arg(&launch.directory).output().unwrap().status.success());
-        let mut config = OpenOptions::new()
-            .append(true)
-            .open(launch.directory.join("node-1.toml"))
-            .unwrap();
-        config.write_all(STORAGE_SETTINGS.as_bytes()).unwrap();
+        let mut launch = launch(&directory.join("node"), 1, Shape::Servers);
+        launch.harness.settings = STORAGE_SETTINGS.to_owned();
         let cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));
         session.create_bucket().await.unwrap();
@@ -147,11 +123,12 @@ impl Fixture {
 
     /// The kinds of writes that the node accepts, according to its status.
     fn accepted_writes(&self) -> String {
-        let mut status = Command::new(&self.launch.binary);
-        status
-            .args(["status", "--json", "--config"])
-            .arg(self.launch.directory.join("node-1.toml"));
-        let status: serde_json::Value = serde_json::from_slice(&status.output().unwrap().stdout).unwrap();
+        let output = run(
+            &["status", "--json"],
+            "--config",
+            &self.launch.directory.join("node-1.toml"),
+        );
+        let status: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!(status["health"]["state"], "well", "{status}");
         status["storage"]["taking"].as_str().unwrap().to_owned()
     }

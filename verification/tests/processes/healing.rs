@@ -1,15 +1,15 @@
 //! One of four nodes dies under load, and full redundancy returns without a command.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use trellis_verification::cluster::{Cluster, Harness, Launch, Shape};
+use trellis_testkit::process::poll;
+use trellis_verification::cluster::{Cluster, Shape};
 use trellis_verification::s3client::attempts::SDK_DEFAULT_ATTEMPTS;
 use trellis_verification::workload::mixed::{self, Mixed};
 
-use super::binary::trellis;
+use super::binary::{launch, run};
 use super::namespace::{in_a_namespace, run_checked};
 
 const POLLS_MAX: u32 = 240;
@@ -27,9 +27,8 @@ struct Operator<'a>(&'a Path);
 impl Operator<'_> {
     /// Returns the exit code, and the output followed by the errors.
     fn run(&self, arguments: &str) -> (i32, String) {
-        let (mut command, config) = (Command::new(trellis()), self.0.join("node-1.toml"));
-        let output = command.args(arguments.split(' ')).arg("--config").arg(config).output();
-        let output = output.unwrap();
+        let arguments = Vec::from_iter(arguments.split(' '));
+        let output = run(&arguments, "--config", &self.0.join("node-1.toml"));
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         (output.status.code().unwrap(), text)
     }
@@ -43,14 +42,13 @@ impl Operator<'_> {
         serde_json::from_str(&self.run(&format!("{arguments} --json")).1).unwrap()
     }
 
-    async fn await_status(&self, expected: &str) {
-        for _ in 0..POLLS_MAX {
-            if self.run("status").1.contains(expected) {
-                return;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        panic!("the status does not show {expected:?}:\n{}", self.run("status").1);
+    fn wait_for_status(&self, expected: &str) {
+        let is_shown = poll(|| self.run("status").1.contains(expected));
+        assert!(
+            is_shown,
+            "the status does not show {expected:?}:\n{}",
+            self.run("status").1
+        );
     }
 }
 
@@ -66,14 +64,7 @@ fn full_redundancy_returns_under_load_without_a_command() {
 }
 
 async fn lose_a_node(directory: &Path) {
-    let launch = Launch {
-        binary: trellis(),
-        directory: directory.to_owned(),
-        nodes: 4,
-        shape: Shape::Servers,
-        trace: None,
-        harness: Harness::default(),
-    };
+    let launch = launch(directory, 4, Shape::Servers);
     let (mut cluster, operator) = (Cluster::start(&launch).await.unwrap(), Operator(directory));
     let mut target = cluster.target().clone();
     target.attempts = SDK_DEFAULT_ATTEMPTS;
@@ -85,9 +76,9 @@ async fn lose_a_node(directory: &Path) {
     assert!(mixed::run(&target, LOAD).await.unwrap().is_good());
 
     cluster.kill(3).await.unwrap();
-    operator.await_status("will be left out in").await;
+    operator.wait_for_status("will be left out in");
     operator.expect("layout hold 3d", 0, "with a hold");
-    operator.await_status("cannot be left out (hold guard)").await;
+    operator.wait_for_status("cannot be left out (hold guard)");
     operator.expect("layout config --heal-after 5s", 0, "24h is recommended");
     // The hold expires during the load. From here on, no command changes anything.
     operator.expect("layout hold 2s", 0, "with a hold");
@@ -115,7 +106,7 @@ async fn lose_a_node(directory: &Path) {
 
     operator.expect("layout config --heal-after 24h", 0, "is on");
     cluster.restart_process(3).unwrap();
-    operator.await_status("will be readmitted in").await;
+    operator.wait_for_status("will be readmitted in");
     operator.expect("layout config --heal-after off", 0, "is off");
     assert_eq!(operator.json("status")["healing"]["pending"], Value::Array(Vec::new()));
 }

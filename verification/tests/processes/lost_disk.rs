@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::Value;
-use trellis_verification::cluster::{Cluster, Harness, Launch, Shape};
+use trellis_testkit::process::poll;
+use trellis_verification::cluster::{Cluster, Launch, Shape};
 use trellis_verification::history::{Condition, Outcome};
 use trellis_verification::s3client::{Recorder, Session, Target};
 
-use super::binary::trellis;
+use super::binary::{launch, run};
 use super::namespace::{in_a_namespace, run_checked};
 
 /// The number of objects in each set. Each object has one block.
@@ -25,8 +25,6 @@ const OBJECTS: usize = 24;
 const OBJECT_BYTES: usize = 1 << 20;
 /// The number of hexadecimal digits in a block's hash.
 const HASH_DIGITS: usize = 64;
-const POLLS_MAX: u32 = 900;
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[test]
 fn lost_disk_loses_no_object() {
@@ -46,18 +44,8 @@ struct Fixture {
 
 impl Fixture {
     async fn start(directory: &Path) -> Self {
-        let launch = Launch {
-            binary: trellis(),
-            directory: directory.join("cluster"),
-            nodes: 3,
-            shape: Shape::Servers,
-            trace: None,
-            harness: Harness::default(),
-        };
-        let s3 = format!("127.0.0.1:{}", trellis_node::testing::ports::reserve(6).unwrap());
-        let mut generate = Command::new(&launch.binary);
-        generate.args(["config", "generate", "--nodes", "3", "--s3", &s3, "--folder"]);
-        assert!(generate.arg(&launch.directory).output().unwrap().status.success());
+        let launch = launch(&directory.join("cluster"), 3, Shape::Servers);
+        launch.generate().unwrap();
         let mut config = OpenOptions::new()
             .append(true)
             .open(launch.directory.join("node-1.toml"))
@@ -108,10 +96,8 @@ impl Fixture {
     }
 
     fn run_at(&self, node: &str, arguments: &[&str]) -> Output {
-        let mut command = Command::new(&self.launch.binary);
         let config = self.launch.directory.join(node).with_extension("toml");
-        command.args(arguments).arg("--config").arg(config);
-        command.output().unwrap()
+        run(arguments, "--config", &config)
     }
 
     fn status(&self) -> Value {
@@ -119,14 +105,12 @@ impl Fixture {
         serde_json::from_slice(&output.stdout).unwrap_or_default()
     }
 
-    async fn wait_until(&self, description: &str, is_reached: impl Fn(&Value) -> bool) {
-        for _ in 0..POLLS_MAX {
-            if is_reached(&self.status()) {
-                return;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        panic!("{description}: {:#}", self.status());
+    fn wait_until(&self, description: &str, is_reached: impl Fn(&Value) -> bool) {
+        assert!(
+            poll(|| is_reached(&self.status())),
+            "{description}: {:#}",
+            self.status()
+        );
     }
 
     /// The number of blocks on a disk, whether or not it is mounted. All must be compressed.
@@ -137,12 +121,11 @@ impl Fixture {
         compressed.filter(|name| name.len() == HASH_DIGITS).count()
     }
 
-    async fn wait_for_full_redundancy(&self, blocks: usize) {
+    fn wait_for_full_redundancy(&self, blocks: usize) {
         let is_full = |status: &Value| status["copies"]["state"] == "full";
         self.wait_until("all replicas are in sync", |status| {
             is_full(status) && self.blocks_on("a") + self.blocks_on("b") >= blocks
-        })
-        .await;
+        });
     }
 }
 
@@ -203,7 +186,7 @@ fn state_of_a(status: &Value) -> &Value {
 async fn exercise_disk_loss(directory: &Path) {
     let mut fixture = Fixture::start(directory).await;
     fixture.put_all("first").await;
-    fixture.wait_for_full_redundancy(OBJECTS).await;
+    fixture.wait_for_full_redundancy(OBJECTS);
     let on_a = fixture.blocks_on("a");
     assert!(on_a > 0 && on_a < OBJECTS, "{on_a}");
 
@@ -224,14 +207,12 @@ async fn exercise_disk_loss(directory: &Path) {
 
     // The disk disappears while the node runs. Other nodes serve its blocks, which are copied to the other disk.
     unmount(directory, "a");
-    fixture
-        .wait_until("the node notices", |status| state_of_a(status) == "away")
-        .await;
+    fixture.wait_until("the node notices", |status| state_of_a(status) == "away");
     let status_text = String::from_utf8(fixture.run(&["status"]).stdout).unwrap();
     assert!(status_text.contains("MISSING"), "{status_text}");
     fixture.check_all("first").await;
     fixture.put_all("second").await;
-    fixture.wait_for_full_redundancy(on_a + 2 * OBJECTS).await;
+    fixture.wait_for_full_redundancy(on_a + 2 * OBJECTS);
     assert_eq!((fixture.blocks_on("a"), fixture.blocks_on("b")), (on_a, 2 * OBJECTS));
     assert_eq!(
         file_names(&directory.join("a")),
@@ -241,15 +222,11 @@ async fn exercise_disk_loss(directory: &Path) {
 
     // The disk returns, and the duplicate blocks are removed.
     mount(directory, "a");
-    fixture
-        .wait_until("the disk is used again", |status| state_of_a(status) == "in-use")
-        .await;
+    fixture.wait_until("the disk is used again", |status| state_of_a(status) == "in-use");
     assert!(fixture.run(&["repair", "scrub"]).status.success());
-    fixture
-        .wait_until("blocks are on their assigned disks", |_| {
-            fixture.blocks_on("a") > on_a && fixture.blocks_on("a") + fixture.blocks_on("b") == 2 * OBJECTS
-        })
-        .await;
+    fixture.wait_until("blocks are on their assigned disks", |_| {
+        fixture.blocks_on("a") > on_a && fixture.blocks_on("a") + fixture.blocks_on("b") == 2 * OBJECTS
+    });
     fixture.check_all("second").await;
 
     // The disk is lost permanently, and replaced by an empty one.
@@ -268,7 +245,7 @@ async fn exercise_disk_loss(directory: &Path) {
     fixture.cluster.restart_process(0).unwrap();
     fixture.cluster.wait_until_ready(0).await.unwrap();
     fixture.check_all("first").await;
-    fixture.wait_for_full_redundancy(2 * OBJECTS).await;
+    fixture.wait_for_full_redundancy(2 * OBJECTS);
     assert!(fixture.blocks_on("a") > 0);
     fixture.check_all("second").await;
     corrupt_block_files(&mut fixture).await;
@@ -291,16 +268,14 @@ async fn corrupt_block_files(fixture: &mut Fixture) {
     assert!(fixture.run_at("node-2", &["repair", "scrub"]).status.success());
     let is_full = |status: &Value| status["copies"]["state"] == "full";
     let are_restored = |status: &Value| is_full(status) && blocks_in(&directory) == stored;
-    fixture.wait_until("both are copied again", are_restored).await;
+    fixture.wait_until("both are copied again", are_restored);
     let status_text = String::from_utf8(fixture.run(&["status"]).stdout).unwrap();
     assert!(status_text.contains("1 corrupt blocks found"), "{status_text}");
 
     // The loss of all blocks is detected and repaired automatically.
     fs::remove_dir_all(&directory).unwrap();
-    fixture
-        .wait_until("the loss is detected", |status| !is_full(status))
-        .await;
+    fixture.wait_until("the loss is detected", |status| !is_full(status));
     check_all(&mut session, "first").await;
-    fixture.wait_until("all are copied again", are_restored).await;
+    fixture.wait_until("all are copied again", are_restored);
     fixture.check_all("second").await;
 }

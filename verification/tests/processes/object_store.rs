@@ -6,10 +6,10 @@ use std::sync::Arc;
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum, S3ConditionalPut};
 use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt, PutPayload, integration};
-use trellis_verification::cluster::{Cluster, Harness, Launch, Shape};
+use trellis_verification::cluster::{Cluster, Shape};
 use trellis_verification::s3client::{Recorder, Session};
 
-use super::binary::trellis;
+use super::binary::launch;
 
 struct Fixture {
     cluster: Cluster,
@@ -21,14 +21,7 @@ impl Fixture {
         // The HTTP client needs a TLS cryptography provider. Another test may have installed it already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let directory = tempfile::tempdir().unwrap();
-        let launch = Launch {
-            binary: trellis(),
-            directory: directory.path().to_owned(),
-            nodes: 3,
-            shape: Shape::Dev,
-            trace: None,
-            harness: Harness::default(),
-        };
+        let launch = launch(directory.path(), 3, Shape::Dev);
         let cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));
         session.create_bucket().await.unwrap();

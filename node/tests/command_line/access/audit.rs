@@ -6,7 +6,7 @@ use trellis_s3api::front::{Scope, TABLE};
 use super::Node;
 use super::client::Caller;
 use super::matrix::{routes, with_arguments};
-use crate::support::{Running, free_ports, ok, text, trellis};
+use crate::support::{Process, free_ports, ok, spawn, text, trellis};
 
 /// The routes that change nothing, although their method is not GET.
 const QUERIES: [&str; 6] = [
@@ -151,7 +151,7 @@ fn changes_are_logged_from_the_first_start_and_while_the_node_is_stopped() {
     ]);
     up.env("TRELLIS_ACCESS_KEY_ID", "app")
         .env("TRELLIS_SECRET_ACCESS_KEY", SECRET);
-    let mut node = Running::spawn(up.env("TRELLIS_BUCKETS", "files"), &log_file);
+    let mut node = Process::spawn(up.env("TRELLIS_BUCKETS", "files"), &log_file);
     let is_logged = || std::fs::read_to_string(&log_file).unwrap().contains("key an operator");
     node.wait_until("the first key is an operator", is_logged);
     ok(&["bucket", "quota", "files", "--objects", "7", "--data", text(&data)]);
@@ -166,7 +166,7 @@ fn changes_are_logged_from_the_first_start_and_while_the_node_is_stopped() {
     ok(&["salvage", "--yes", "--data", text(&data)]);
     let config = home.path().join("trellis.toml");
     let arguments = ["server", "--log-format", "json", "--config", text(&config)];
-    let mut node = Running::start(&arguments, &home.path().join("server.log"));
+    let mut node = spawn(&arguments, &home.path().join("server.log"));
     node.wait_until_healthy(&format!("http://{s3}"));
     let logged = entries(&node.log(), &[]);
     let entry: Value = serde_json::from_str(&logged[0]).unwrap();

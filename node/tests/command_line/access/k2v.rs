@@ -6,7 +6,7 @@ use std::path::Path;
 use super::Node;
 use super::client::{Caller, Endpoint, Response};
 use super::consistency::put_blob;
-use crate::support::{self, Running, free_ports, get, ok, text};
+use crate::support::{self, free_ports, get, ok, spawn, start_dev, text};
 
 const WRITE: &str = "PUT /photos/p?sort_key=s";
 const READ: &str = "GET /photos/p?sort_key=s";
@@ -26,7 +26,7 @@ fn create_owner(data: &str) -> Caller {
 #[test]
 fn every_development_node_serves_the_same_items() {
     let home = tempfile::tempdir().unwrap();
-    let mut running = Running::dev(home.path(), &["--nodes", "2"]);
+    let mut running = start_dev(home.path(), &["--nodes", "2"]);
     let (urls, owner) = (endpoints(home.path()), create_owner(text(home.path())));
     assert_eq!(urls.len(), 2);
     let log = home.path().join("dev.log");
@@ -50,7 +50,7 @@ fn generated_node_serves_k2v_and_counts_its_requests() {
     let config = home.path().join("node-1.toml");
     let sections = format!("\n[metrics]\nlisten = \"{metrics}\"\n[admin]\nlisten = \"off\"\n");
     fs::write(&config, fs::read_to_string(&config).unwrap() + &sections).unwrap();
-    let mut running = Running::start(&["server", "--config", text(&config)], &home.path().join("log"));
+    let mut running = spawn(&["server", "--config", text(&config)], &home.path().join("log"));
     running.wait_until_healthy(&url);
     let owner = create_owner(text(&home.path().join("node-1")));
     assert_eq!(Endpoint::k2v(&url).send(&owner, WRITE, "a").status, 204);

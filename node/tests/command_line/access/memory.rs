@@ -12,7 +12,8 @@ const MIB: usize = 1 << 20;
 
 /// The node's peak resident memory.
 fn peak_bytes(node: &Node) -> usize {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.process.id().as_raw_nonzero())).unwrap();
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", node.process.id().unwrap().as_raw_nonzero())).unwrap();
     let (_, rest) = status.split_once("VmHWM:").unwrap();
     rest.split_whitespace().next().unwrap().parse::<usize>().unwrap() << 10
 }

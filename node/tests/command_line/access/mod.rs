@@ -21,12 +21,12 @@ mod versioning;
 
 use serde_json::Value;
 
-use super::support::{Running, fails, json, ok, text};
+use super::support::{Process, fails, json, ok, start_dev, text};
 use client::{Caller, Endpoint};
 
 /// A development node with a bucket `photos` that belongs to the key `owner`.
 struct Node {
-    process: Running,
+    process: Process,
     home: tempfile::TempDir,
     s3: Endpoint,
     admin: Endpoint,
@@ -36,7 +36,7 @@ struct Node {
 impl Node {
     fn start() -> Node {
         let home = tempfile::tempdir().unwrap();
-        let process = Running::dev(home.path(), &["--admin", "127.0.0.1:0"]);
+        let process = start_dev(home.path(), &["--admin", "127.0.0.1:0"]);
         let endpoints = std::fs::read_to_string(home.path().join("endpoints.txt")).unwrap();
         let status = json(&["status", "--json", "--data", text(home.path())]);
         let mut node = Node {

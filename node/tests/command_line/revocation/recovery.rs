@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::Cluster;
 use crate::access::client::{Caller, Endpoint};
-use crate::support::{Running, ok, text, trellis};
+use crate::support::{Process, ok, text, trellis};
 
 const KEYCHAIN_FILES: [&str; 2] = ["cluster-secrets", "cluster-secrets.copy"];
 
@@ -66,7 +66,7 @@ fn stolen_secrets_can_neither_be_restored_nor_create_credentials() {
     command.env("TRELLIS_CLUSTER_SECRET", cluster.first_secret.trim());
     command.env("TRELLIS_ACCESS_KEY_ID", "from-variable");
     command.env("TRELLIS_SECRET_ACCESS_KEY", "stolen-secret");
-    let mut node = Running::spawn(&mut command, &servers.path("restart.log"));
+    let mut node = Process::spawn(&mut command, &servers.path("restart.log"));
     node.wait_until_healthy(&cluster.url(1));
     assert!(!cluster.run(1, "key list").contains("from-variable"));
 }
@@ -123,7 +123,7 @@ fn single_node_rejects_an_outdated_keychain_and_rebuilds_it_from_all_secrets() {
         let error = String::from_utf8(restore(secrets).output().unwrap().stderr).unwrap();
         assert!(error.contains(expected), "{error}");
     }
-    let mut node = Running::spawn(&mut restore(&[second, first]), &cluster.servers.path("restore.log"));
+    let mut node = Process::spawn(&mut restore(&[second, first]), &cluster.servers.path("restore.log"));
     node.wait_until_healthy(&cluster.url(1));
     node.kill();
     let _node = cluster.start(1, &third);

@@ -1,20 +1,17 @@
 //! The fixture for startup failures: a node, and snapshots of its files.
 
 use std::collections::BTreeMap;
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
-use std::sync::mpsc;
-use std::thread;
-use std::time::Duration;
+use std::process::{Command, Output};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use super::{Fixture, NOBODY_ID, User};
 use crate::generated::generate;
-use crate::support::{Running, free_ports, text, trellis};
+use crate::support::{Process, free_ports, spawn, text, trellis};
 
 /// The mode, modification time and content of a file.
 type FileState = (u32, (i64, i64), Vec<u8>);
@@ -51,9 +48,9 @@ impl Fixture {
         self.home.path().join("one").join(name)
     }
 
-    pub(super) fn run(&self) -> Running {
+    pub(super) fn run(&self) -> Process {
         let config = self.path("node-1.toml");
-        Running::start(&["server", "--config", text(&config)], &self.home.path().join("log"))
+        spawn(&["server", "--config", text(&config)], &self.home.path().join("log"))
     }
 
     pub(super) fn edit(&self, from: &str, to: &str) {
@@ -108,14 +105,15 @@ impl Fixture {
     }
 }
 
-/// Runs a command that should exit. A server that starts instead is killed, so that the test fails and does not hang.
+/// Runs a command that should exit. If a server starts instead, the test fails and does not hang.
 fn output_with_timeout(mut command: Command) -> Output {
-    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let pid = Pid::from_child(&child);
-    let (sender, exited) = mpsc::channel();
-    thread::spawn(move || sender.send(child.wait_with_output().unwrap()));
-    exited.recv_timeout(Duration::from_secs(60)).unwrap_or_else(|_| {
-        kill_process(pid, Signal::KILL).unwrap();
-        exited.recv().unwrap()
-    })
+    let directory = tempfile::tempdir().unwrap();
+    let [log, errors] = ["log", "errors"].map(|name| directory.path().join(name));
+    let stderr = File::create(&errors).unwrap();
+    let mut process = Process::try_spawn(&mut command, &log, Some(stderr.into())).unwrap();
+    Output {
+        status: process.wait_for_exit(),
+        stdout: process.log().into_bytes(),
+        stderr: fs::read(errors).unwrap(),
+    }
 }
