@@ -2,7 +2,6 @@
 //!
 //! Each world has its own type of action, so steps cross this interface in their saved form, as JSON values.
 
-use std::fmt::Debug;
 use std::hash::Hash;
 
 use serde::Serialize;
@@ -114,7 +113,7 @@ impl<W> AnyWorld for Searchable<W>
 where
     W: Replayable + Clone + Send + Sync + 'static,
     W::State: Hash + Send + Sync,
-    W::Action: Debug + Serialize + DeserializeOwned + Send + Sync,
+    W::Action: Serialize + DeserializeOwned,
 {
     fn search(&self, strategy: Search) -> Report<Trail<Value>> {
         (self.1)(&self.0, strategy).map(encoded)

@@ -1,6 +1,5 @@
 //! Search strategies, and the reports that they produce.
 
-use std::fmt::Debug;
 use std::hash::Hash;
 
 use stateright::{Checker, HasDiscoveries, Model, Path, Property, UniformChooser};
@@ -143,8 +142,8 @@ impl<W> Report<W> {
 pub(crate) fn explore<M, W>(model: M, search: Search, convert: impl Fn(Path<M::State, M::Action>) -> W) -> Report<W>
 where
     M: Model + Send + Sync + 'static,
-    M::State: Clone + Debug + PartialEq + Hash + Send + Sync,
-    M::Action: Clone + Debug + PartialEq + Send + Sync,
+    M::State: Clone + PartialEq + Hash + Send + Sync,
+    M::Action: Clone + PartialEq + Send + Sync,
 {
     if let Search::Plain(max_states) = search {
         return report_of_builtin_engine(&model, engine::search(&model, max_states), convert);

@@ -2,6 +2,8 @@
 
 pub mod check;
 pub mod engine;
+pub(crate) mod erased;
 pub(crate) mod guided;
 pub mod history;
+pub(crate) mod packed;
 pub(crate) mod trail;

@@ -1,11 +1,11 @@
 //! Counterexamples in the form in which they are saved: an initial state and a list of steps.
 
-use std::fmt::Debug;
 use std::hash::Hash;
 
 use stateright::{Model, Path};
 
 use super::check::{Report, Search, explore};
+use super::erased::{Erased, Step};
 
 /// The steps that lead to a violation.
 #[derive(Clone, Debug)]
@@ -45,8 +45,15 @@ pub(crate) fn start_index<M: Model<State: PartialEq>>(world: &M, start: &M::Stat
 pub(crate) fn search<M>(world: &M, strategy: Search) -> Report<Trail<M::Action>>
 where
     M: Model + Clone + Send + Sync + 'static,
-    M::State: Clone + Debug + PartialEq + Hash + Send + Sync,
-    M::Action: Clone + Debug + PartialEq + Send + Sync,
+    M::State: PartialEq + Hash + Send + Sync,
+    M::Action: Clone + Send + Sync,
 {
+    search_erased(&Erased::new(world.clone()), strategy).map(|Trail { start, steps, seed }| {
+        let steps = steps.iter().map(Step::typed).collect();
+        Trail { start, steps, seed }
+    })
+}
+
+fn search_erased(world: &Erased, strategy: Search) -> Report<Trail<Step>> {
     explore(world.clone(), strategy, |path| Trail::of(world, path))
 }

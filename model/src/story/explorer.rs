@@ -1,163 +1,199 @@
 //! Stateright's Explorer, with readable steps, short states and sequence diagrams for any [`Replayable`] world.
 //!
-//! The Explorer prints states and actions with `Debug`. Describing either needs the world, so both are wrapped.
+//! States are trait objects, so that the Explorer's server and checker are compiled once instead of for each world.
 
+use std::any::Any;
 use std::fmt::{self, Debug, Formatter};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use stateright::{Model, Path, Property};
+use stateright::{Expectation, Model, Path, Property};
 
 use super::svg::Picture;
 use super::walk::{Replayable, walk};
+use crate::search::erased::{Indexed, expectations, indexed_properties};
+use crate::search::packed::Packed;
+
+/// A state of any world. An action is identified by its index among those that the state enables.
+trait AnyState: Any + Send + Sync {
+    fn action_count(&self) -> usize;
+    fn next(&self, action: usize) -> Option<State>;
+    fn describe(&self, action: usize) -> String;
+    fn holds(&self, property: usize) -> bool;
+    fn is_within_boundary(&self) -> bool;
+    fn table(&self) -> String;
+    /// Draws the path that starts in this state.
+    fn svg(&self, steps: &[&Step]) -> Option<String>;
+    fn pack(&self, packed: &mut Packed);
+    fn equals(&self, other: &dyn Any) -> bool;
+}
+
+struct Typed<W: Model> {
+    world: Arc<W>,
+    properties: Arc<Vec<Property<W>>>,
+    state: W::State,
+}
 
 /// A world as the Explorer shows it.
-struct Explored<W: Model> {
-    world: Arc<W>,
-    properties: Vec<Property<W>>,
+struct Explored {
+    starts: Vec<State>,
+    properties: Vec<(Expectation, &'static str)>,
 }
 
 /// A state that is printed as its table.
-struct State<W: Model> {
-    world: Arc<W>,
-    inner: Arc<W::State>,
-}
+#[derive(Clone)]
+struct State(Arc<dyn AnyState>);
 
 /// An action, and the state in which it is taken.
-struct Step<W: Model> {
-    last: State<W>,
-    action: W::Action,
+#[derive(Clone, PartialEq)]
+struct Step {
+    last: State,
+    action: usize,
 }
 
 /// Serves the Explorer for a world until the process is interrupted.
 pub(crate) fn serve<W>(world: W, address: &str)
 where
-    W: Replayable + Send + Sync + 'static,
-    W::State: Hash + Send + Sync,
-    W::Action: Debug + Send + Sync,
+    W: Replayable<State: Hash + Send + Sync> + Send + Sync + 'static,
 {
-    let properties = world.properties();
-    let world = Arc::new(world);
-    Explored { world, properties }.checker().serve(address);
+    let (properties, world) = (Arc::new(world.properties()), Arc::new(world));
+    let mut explored = Explored {
+        starts: Vec::new(),
+        properties: expectations(&properties),
+    };
+    for state in world.init_states() {
+        explored.starts.push(State(Arc::new(Typed {
+            world: world.clone(),
+            properties: properties.clone(),
+            state,
+        })));
+    }
+    explored.checker().serve(address);
 }
 
-impl<W: Replayable> Explored<W> {
-    fn wrap(&self, state: W::State) -> State<W> {
-        State {
-            world: self.world.clone(),
-            inner: Arc::new(state),
-        }
-    }
-
-    /// Evaluates the world's property number `INDEX`. The index is a const parameter because stateright's conditions
-    /// are function pointers, which cannot capture it.
-    fn holds<const INDEX: usize>(&self, state: &State<W>) -> bool {
-        (self.properties[INDEX].condition)(&self.world, &state.inner)
-    }
-}
-
-impl<W: Replayable> Model for Explored<W> {
-    type State = State<W>;
-    type Action = Step<W>;
-
-    fn init_states(&self) -> Vec<State<W>> {
-        let starts = self.world.init_states().into_iter();
-        starts.map(|state| self.wrap(state)).collect()
-    }
-
-    fn actions(&self, state: &State<W>, steps: &mut Vec<Step<W>>) {
+impl<W: Model> Typed<W> {
+    fn actions(&self) -> Vec<W::Action> {
         let mut actions = Vec::new();
-        self.world.actions(&state.inner, &mut actions);
-        steps.extend(actions.into_iter().map(|action| Step {
-            last: state.clone(),
-            action,
-        }));
+        self.world.actions(&self.state, &mut actions);
+        actions
+    }
+}
+
+impl<W: Replayable<State: Hash + Send + Sync> + Send + Sync + 'static> AnyState for Typed<W> {
+    fn action_count(&self) -> usize {
+        self.actions().len()
     }
 
-    fn next_state(&self, last: &State<W>, step: Step<W>) -> Option<State<W>> {
-        Some(self.wrap(self.world.next_state(&last.inner, step.action)?))
+    fn next(&self, action: usize) -> Option<State> {
+        Some(State(Arc::new(Typed {
+            state: self.world.next_state(&self.state, self.actions()[action])?,
+            world: self.world.clone(),
+            properties: self.properties.clone(),
+        })))
     }
 
-    fn within_boundary(&self, state: &State<W>) -> bool {
-        self.world.within_boundary(&state.inner)
+    fn describe(&self, action: usize) -> String {
+        let names = self.world.names();
+        self.world.step(&self.state, self.actions()[action], &names).0
     }
 
-    fn format_action(&self, step: &Step<W>) -> String {
-        let (text, ..) = self.world.step(&step.last.inner, step.action, &self.world.names());
-        text.lines().next().unwrap_or_default().to_owned()
+    fn holds(&self, property: usize) -> bool {
+        (self.properties[property].condition)(&self.world, &self.state)
     }
 
-    fn as_svg(&self, path: Path<State<W>, Step<W>>) -> Option<String> {
-        let path = path.into_vec();
-        let start = W::State::clone(&path.first()?.0.inner);
-        let steps = path.iter().filter_map(|(_, step)| Some(step.as_ref()?.action));
-        let walk = walk(&*self.world, String::new(), start, &Vec::from_iter(steps)).ok()?;
+    fn is_within_boundary(&self) -> bool {
+        self.world.within_boundary(&self.state)
+    }
+
+    fn table(&self) -> String {
+        self.world.table(&self.state, &self.world.names()).to_string()
+    }
+
+    fn svg(&self, steps: &[&Step]) -> Option<String> {
+        let mut actions = Vec::new();
+        for step in steps {
+            let last: &dyn Any = &*step.last.0;
+            actions.push(last.downcast_ref::<Self>()?.actions()[step.action]);
+        }
+        let walk = walk(&*self.world, String::new(), self.state.clone(), &actions).ok()?;
         // The Explorer prints the state below the diagram.
         let (diagram, state) = (&walk.diagram, None);
         Some(Picture { diagram, state }.to_string())
     }
 
+    fn pack(&self, packed: &mut Packed) {
+        self.state.hash(packed);
+    }
+
+    fn equals(&self, other: &dyn Any) -> bool {
+        let other = other.downcast_ref::<Self>();
+        other.is_some_and(|other| other.state == self.state)
+    }
+}
+
+impl Model for Explored {
+    type State = State;
+    type Action = Step;
+
+    fn init_states(&self) -> Vec<State> {
+        self.starts.clone()
+    }
+
+    fn actions(&self, state: &State, steps: &mut Vec<Step>) {
+        steps.extend((0..state.0.action_count()).map(|action| Step {
+            last: state.clone(),
+            action,
+        }));
+    }
+
+    fn next_state(&self, last: &State, step: Step) -> Option<State> {
+        last.0.next(step.action)
+    }
+
+    fn within_boundary(&self, state: &State) -> bool {
+        state.0.is_within_boundary()
+    }
+
+    fn as_svg(&self, path: Path<State, Step>) -> Option<String> {
+        let path = path.into_vec();
+        let steps = Vec::from_iter(path.iter().filter_map(|(_, step)| step.as_ref()));
+        let (State(start), _) = path.first()?;
+        start.svg(&steps)
+    }
+
     fn properties(&self) -> Vec<Property<Self>> {
-        macro_rules! conditions {
-            ($($index:literal)+) => {
-                [$(Self::holds::<$index> as fn(&Self, &State<W>) -> bool),+]
-            };
-        }
-        let conditions = conditions![0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23];
-        assert!(self.properties.len() <= conditions.len(), "too many properties");
-        let wrap = |(property, condition): (&Property<W>, _)| Property {
-            expectation: property.expectation.clone(),
-            name: property.name,
-            condition,
-        };
-        self.properties.iter().zip(conditions).map(wrap).collect()
+        indexed_properties(&self.properties)
     }
 }
 
-impl<W: Model> Clone for State<W> {
-    fn clone(&self) -> Self {
-        State {
-            world: self.world.clone(),
-            inner: self.inner.clone(),
-        }
+impl Indexed for Explored {
+    fn holds(&self, property: usize, state: &State) -> bool {
+        state.0.holds(property)
     }
 }
 
-impl<W: Replayable> PartialEq for State<W> {
+impl PartialEq for State {
     fn eq(&self, other: &Self) -> bool {
-        *self.inner == *other.inner
+        self.0.equals(&*other.0)
     }
 }
 
-impl<W: Model<State: Hash>> Hash for State<W> {
+impl Hash for State {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.inner.hash(hasher);
+        let mut packed = Packed::new();
+        self.0.pack(&mut packed);
+        packed.write_to(hasher);
     }
 }
 
-impl<W: Replayable> Debug for State<W> {
+impl Debug for State {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.world.table(&self.inner, &self.world.names()))
+        f.write_str(&self.0.table())
     }
 }
 
-impl<W: Replayable> Clone for Step<W> {
-    fn clone(&self) -> Self {
-        Step {
-            last: self.last.clone(),
-            action: self.action,
-        }
-    }
-}
-
-impl<W: Replayable> PartialEq for Step<W> {
-    fn eq(&self, other: &Self) -> bool {
-        self.action == other.action
-    }
-}
-
-impl<W: Model<Action: Debug>> Debug for Step<W> {
+impl Debug for Step {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        self.action.fmt(f)
+        f.write_str(self.last.0.describe(self.action).lines().next().unwrap_or_default())
     }
 }

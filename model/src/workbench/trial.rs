@@ -4,7 +4,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use stateright::{Model, Path};
+use stateright::Model;
 
 use super::guarantee::Guarantee;
 use super::measure::sheet::{Sheet, sheet};
@@ -12,7 +12,8 @@ use super::measure::zones::Zones;
 use super::world::{Action, Bench, FaultProfile, Purge, Suspicion};
 use super::{Protocol, State};
 use crate::operations::script::Script;
-use crate::search::check::{Report, Rng, Search, explore};
+use crate::search::check::{Report, Rng, Search};
+use crate::search::trail;
 use crate::story::explorer;
 use crate::story::walk::{ReplayError, Replayable, Scenario, Walk};
 use crate::worlds::rows::{Fusion, Table};
@@ -123,7 +124,7 @@ pub trait Subject: Sync {
 impl<P: Protocol> Subject for P {
     fn search(&self, case: &Case, search: Search) -> Report<Vec<Action>> {
         let world = bench(self, case);
-        explore(world.clone(), search, |path| up_to_failure(&world, path))
+        trail::search(&world, search).map(|trail| up_to_failure(&world, trail.steps))
     }
 
     fn replay(&self, case: &Case, scenario: &Scenario<Action>) -> Result<Walk<Verdict>, ReplayError> {
@@ -170,10 +171,14 @@ fn bench<P: Protocol>(protocol: &P, case: &Case) -> Bench<P> {
 
 /// The actions up to the first state that violates the guarantee. A search may report a path that continues beyond that
 /// state.
-fn up_to_failure<P: Protocol>(world: &Bench<P>, path: Path<State<P>, Action>) -> Vec<Action> {
-    let steps = path.into_vec().into_iter();
-    let steps = steps.take_while(|(state, _)| world.verdict(state) == Verdict::Kept);
-    steps.filter_map(|(_, action)| action).collect()
+fn up_to_failure<P: Protocol>(world: &Bench<P>, mut actions: Vec<Action>) -> Vec<Action> {
+    let (mut state, mut taken) = (world.init_states().swap_remove(0), 0);
+    while taken < actions.len() && world.verdict(&state) == Verdict::Kept {
+        state = world.next_state(&state, actions[taken]).unwrap_or(state);
+        taken += 1;
+    }
+    actions.truncate(taken);
+    actions
 }
 
 impl Case {

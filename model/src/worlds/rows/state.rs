@@ -14,6 +14,7 @@ use trellis_spec::stamp::Stamp;
 use super::Disks;
 use crate::operations::coordinator::{Call, CallReply, Outcome, SharedCoordinator};
 use crate::operations::value::{Key, RowValue};
+use crate::search::packed::Packed;
 
 /// The replicas, the operations, and the history on which the claims are evaluated.
 #[derive(Clone, PartialEq, Eq)]
@@ -269,52 +270,13 @@ impl State {
 
 impl Hash for State {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let mut packed = Packed(Vec::with_capacity(512));
+        let mut packed = Packed::new();
         self.columns.hash(&mut packed);
         self.ops.hash(&mut packed);
         (self.answered, self.crashes, self.decided, self.lost, self.verdict).hash(&mut packed);
         self.reports.hash(&mut packed);
         self.forgiven.hash(&mut packed);
         self.ghost.hash(&mut packed);
-        hasher.write(&packed.0);
-    }
-}
-
-/// Buffers the input of a hasher, so that a state needs one write instead of hundreds. Most of the input is small
-/// integers, so they are encoded with a variable length.
-struct Packed(Vec<u8>);
-
-impl Hasher for Packed {
-    #[inline]
-    fn write(&mut self, bytes: &[u8]) {
-        self.0.extend_from_slice(bytes);
-    }
-
-    #[inline]
-    fn write_u32(&mut self, number: u32) {
-        self.write_u64(number.into());
-    }
-
-    #[inline]
-    fn write_u64(&mut self, mut number: u64) {
-        while number >= 0x80 {
-            self.0.push(number as u8 | 0x80);
-            number >>= 7;
-        }
-        self.0.push(number as u8);
-    }
-
-    #[inline]
-    fn write_usize(&mut self, number: usize) {
-        self.write_u64(number as u64);
-    }
-
-    #[inline]
-    fn write_isize(&mut self, number: isize) {
-        self.write_u64(number as u64);
-    }
-
-    fn finish(&self) -> u64 {
-        unreachable!("this hasher only buffers its input")
+        packed.write_to(hasher);
     }
 }
