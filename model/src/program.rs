@@ -188,7 +188,7 @@ pub fn replay(out: &mut impl Write, file: &Path, mermaid: Option<&Path>, svg: Op
         let error = format!("not a scenario written by `--save` ({error}); to replay traces, specify their directory");
         with_path(file, &io::Error::other(error))
     })?;
-    let replay = |scenario: &Scenario<Value>| scenario.subject()?.erased().replay(scenario);
+    let replay = |scenario: &Scenario<Value>| scenario.subject()?.replay(scenario);
     let start = Scenario {
         steps: Vec::new(),
         ..scenario.clone()

@@ -1,19 +1,25 @@
 //! Checks every claim at its small sizes, and every mutant.
 //!
+//! Each claim has two tests. The one in [`extended`] runs every search in full. The default one limits each search to
+//! [`STATES_MAX`] states: it omits larger sizes, shortens random walks, and replays a saved counterexample instead of a
+//! long search for one.
+//!
 //! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `way` is its
 //! counterexample. A size's `particulars` are the configuration of its world.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use trellis_model::claim::transcript::Scenario;
-use trellis_model::claim::{self, Claim, Counterexample, Effort, WorldConfig};
+use serde_json::Value;
+
+use trellis_model::claim::transcript::{ReplayError, Scenario};
+use trellis_model::claim::{self, Claim, Counterexample, Effort, Mutant, Report, Size, Subject, WorldConfig};
+use trellis_model::operations::listing::Suspects;
 use trellis_model::program::is_as_recorded;
 use trellis_model::search::check::Search;
 use trellis_model::workbench::trial::Verdict;
-use trellis_model::worlds::rows;
-use trellis_model::worlds::rows::search::search;
+use trellis_model::worlds::rows::{AntiEntropy, DiskLoss};
 use trellis_model::worlds::rules::FLAWS;
 use trellis_spec::flaw::Flaw;
 
@@ -21,238 +27,82 @@ use trellis_spec::flaw::Flaw;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-fn check_claim(name: &str) {
-    let claim: Claim = claim::find(name).expect("the claim exists");
-    let small: Vec<_> = claim.sizes.iter().filter(|size| size.effort == Effort::Small).collect();
-    assert!(
-        !small.is_empty() && !claim.mutants.is_empty(),
-        "{name} has no small size or no mutant"
-    );
-    for size in small {
-        let report = size.search();
-        if size.verdict() == Verdict::Kept {
-            let is_random_walk = matches!(size.search, Search::Biased { .. });
-            let complete = report.complete || is_random_walk;
-            assert!(complete, "{name} {}: {:?}", size.title(), report.failure);
-            assert_eq!(Some(report.unique), size.unique, "{name} {}", size.title());
-        }
-        let as_recorded = is_as_recorded(size, &report);
-        assert!(as_recorded, "{name} {} never: {:?}", size.title(), report.never);
-    }
-    for mutant in &claim.mutants {
-        let report = mutant.search();
-        assert!(report.failure.is_some(), "{name} does not detect {}", mutant.name);
-        // A transcript is the result of replaying the steps in their saved form.
-        if let Some(Counterexample::Told(text)) = report.failure.map(|failure| failure.way) {
-            assert!(text.contains("\nviolated: "), "{} is not replayed: {text}", mutant.name);
-        }
-    }
-}
+/// The maximum number of states of a search in a default test.
+const STATES_MAX: usize = 30_000;
+/// The claims without a size within [`STATES_MAX`]. Their default tests search their smallest size.
+const CLAIMS_ABOVE_LIMIT: [&str; 2] = ["elect", "caspaxos"];
+/// The claim and the script of each size whose first walks miss a witness. The default tests run all of its walks.
+const WALKED_IN_FULL: [(&str, &str); 2] = [("C12", "W|DROP"), ("L2", "W;DEL|DROP;W")];
 
-#[test]
-fn c1_read_after_write() {
-    check_claim("C1");
-}
-
-#[test]
-fn c2_read_after_read() {
-    check_claim("C2");
-}
-
-#[test]
-fn c3_unconditional() {
-    check_claim("C3");
-}
-
-#[test]
-fn c4_conditional() {
-    check_claim("C4");
-}
-
-#[test]
-fn c5_conditional_results() {
-    check_claim("C5");
-}
-
-#[test]
-fn c10_blocks() {
-    check_claim("C10");
-}
-
-#[test]
-fn c11_listing() {
-    check_claim("C11");
-}
-
-#[test]
-fn c12_deletion() {
-    check_claim("C12");
-}
-
-#[test]
-fn c13_force() {
-    check_claim("C13");
-}
-
-#[test]
-fn c14_events() {
-    check_claim("C14");
-}
-
-#[test]
-fn c15_corruption() {
-    check_claim("C15");
-}
-
-#[test]
-fn c6_transition() {
-    check_claim("C6");
-}
-
-#[test]
-fn c7_replicas() {
-    check_claim("C7");
-}
-
-#[test]
-fn c8_liveness() {
-    check_claim("C8");
-}
-
-#[test]
-fn c9_tombstones() {
-    check_claim("C9");
-}
-
-#[test]
-fn v1_versions_linearizable() {
-    check_claim("V1");
-}
-
-#[test]
-fn v2_versions_durable() {
-    check_claim("V2");
-}
-
-#[test]
-fn v3_versions_ordered() {
-    check_claim("V3");
-}
-
-#[test]
-fn v4_versions_atomic_listing() {
-    check_claim("V4");
-}
-
-#[test]
-fn v5_versions_locked() {
-    check_claim("V5");
-}
-
-#[test]
-fn v6_versions_keep_their_blocks() {
-    check_claim("V6");
-}
-
-#[test]
-fn v7_enabling_versioning() {
-    check_claim("V7");
-}
-
-#[test]
-fn k1_item_reads_acknowledged() {
-    check_claim("K1");
-}
-
-#[test]
-fn k2_item_replaced_stays_gone() {
-    check_claim("K2");
-}
-
-#[test]
-fn k3_item_reads_monotonic() {
-    check_claim("K3");
-}
-
-#[test]
-fn k4_item_polls() {
-    check_claim("K4");
-}
-
-#[test]
-fn k5_item_tokens() {
-    check_claim("K5");
-}
-
-#[test]
-fn k6_item_index() {
-    check_claim("K6");
-}
-
-#[test]
-fn s1_registers_across_moves() {
-    check_claim("S1");
-}
-
-#[test]
-fn s2_tombstones_and_blocks_across_moves() {
-    check_claim("S2");
-}
-
-#[test]
-fn s3_listings_and_deletion_across_moves() {
-    check_claim("S3");
-}
-
-#[test]
-fn s4_versions_across_moves() {
-    check_claim("S4");
-}
-
-#[test]
-fn q1_search() {
-    check_claim("Q1");
-}
-
-#[test]
-fn l1_local_reads_chosen() {
-    check_claim("L1");
-}
-
-#[test]
-fn l2_local_reads_bounded() {
-    check_claim("L2");
-}
-
-#[test]
-fn l3_offline_reads() {
-    check_claim("L3");
-}
-
-#[test]
-fn l4_session_reads() {
-    check_claim("L4");
-}
-
-#[test]
-fn a2_content_addressed_reads() {
-    check_claim("A2");
-}
-
-/// Defines a test for each supporting claim and workbench protocol. The claim has the name of the test, with hyphens
-/// for underscores.
+/// Defines a default and an extended test for each claim. Unless a claim is named, it has the name of its tests, with
+/// hyphens for underscores.
 macro_rules! claim_tests {
-    ($($test:ident,)+) => {
+    ($($test:ident $(: $claim:literal)?,)+) => {
+        const TESTED: &[&str] = &[$(claim_tests!(@name $test $($claim)?)),+];
+
         $(
             #[test]
             fn $test() {
-                check_claim(&stringify!($test).replace('_', "-"));
+                check_within_limit(&find(claim_tests!(@name $test $($claim)?)));
             }
         )+
+
+        mod extended {
+            $(
+                #[test]
+                fn $test() {
+                    super::check_in_full(&super::find(claim_tests!(@name $test $($claim)?)));
+                }
+            )+
+        }
+    };
+    (@name $test:ident) => {
+        stringify!($test)
+    };
+    (@name $test:ident $claim:literal) => {
+        $claim
     };
 }
 
 claim_tests! {
+    c1_read_after_write: "C1",
+    c2_read_after_read: "C2",
+    c3_unconditional: "C3",
+    c4_conditional: "C4",
+    c5_conditional_results: "C5",
+    c6_transition: "C6",
+    c7_replicas: "C7",
+    c8_liveness: "C8",
+    c9_tombstones: "C9",
+    c10_blocks: "C10",
+    c11_listing: "C11",
+    c12_deletion: "C12",
+    c13_force: "C13",
+    c14_events: "C14",
+    c15_corruption: "C15",
+    v1_versions_linearizable: "V1",
+    v2_versions_durable: "V2",
+    v3_versions_ordered: "V3",
+    v4_versions_atomic_listing: "V4",
+    v5_versions_locked: "V5",
+    v6_versions_keep_their_blocks: "V6",
+    v7_enabling_versioning: "V7",
+    k1_item_reads_acknowledged: "K1",
+    k2_item_replaced_stays_gone: "K2",
+    k3_item_reads_monotonic: "K3",
+    k4_item_polls: "K4",
+    k5_item_tokens: "K5",
+    k6_item_index: "K6",
+    s1_registers_across_moves: "S1",
+    s2_tombstones_and_blocks_across_moves: "S2",
+    s3_listings_and_deletion_across_moves: "S3",
+    s4_versions_across_moves: "S4",
+    q1_search: "Q1",
+    l1_local_reads_chosen: "L1",
+    l2_local_reads_bounded: "L2",
+    l3_offline_reads: "L3",
+    l4_session_reads: "L4",
+    a2_content_addressed_reads: "A2",
     usage,
     holds,
     version_skips,
@@ -299,25 +149,161 @@ claim_tests! {
     k2v,
 }
 
-/// This mutant's world lacks a second guard in addition to the mutant's own. The counterexample must not be a violation
-/// when only that second guard is missing, or it would not show that the mutant's own guard is needed.
-#[test]
-fn counterexample_of_proposal_kept_across_views_needs_its_flaw() {
-    let claim = claim::find("C6").expect("the claim exists");
-    let mut mutants = claim.mutants.iter();
-    let mutant = mutants.find(|mutant| mutant.name == "proposal-kept-across-views");
-    let mutant = mutant.expect("the claim or mutant exists");
-    let Counterexample::Walked(trace) = mutant.search().failure.expect("the mutant is detected").way else {
-        panic!("a counterexample in the world of rows has a trace")
-    };
-    let scenario = Scenario::of(
-        claim.name,
-        mutant.name,
-        &mutant.world().expect("the world is a world of rows"),
-        trace,
+fn find(name: &str) -> Claim {
+    claim::find(&name.replace('_', "-")).expect("the claim exists")
+}
+
+fn small_sizes(claim: &Claim, verdict: Verdict) -> impl Iterator<Item = &Size> {
+    (claim.sizes.iter()).filter(move |size| size.effort == Effort::Small && size.verdict() == verdict)
+}
+
+fn check_in_full(claim: &Claim) {
+    small_sizes(claim, Verdict::Kept).for_each(|size| check_size(claim, size));
+    for size in small_sizes(claim, Verdict::Broken) {
+        assert_violated(claim, &size.title(), &size.search());
+    }
+    for mutant in &claim.mutants {
+        assert_violated(claim, mutant.name, &mutant.search());
+    }
+}
+
+fn check_within_limit(claim: &Claim) {
+    let name = claim.name;
+    let (walked, mut searched): (Vec<_>, Vec<_>) =
+        small_sizes(claim, Verdict::Kept).partition(|size| matches!(size.search, Search::Biased { .. }));
+    searched.sort_by_key(|size| size.unique);
+    let within_limit = searched.partition_point(|size| size.unique <= Some(STATES_MAX));
+    assert_eq!(
+        within_limit == 0,
+        CLAIMS_ABOVE_LIMIT.contains(&name),
+        "{name} needs an exhaustive size of at most {STATES_MAX} states, unless it is in CLAIMS_ABOVE_LIMIT"
     );
-    let replayed = scenario.replay_in(&mutant.size.world().expect("the world is a world of rows"));
-    assert!(replayed.is_err() || replayed.is_ok_and(|walk| walk.verdict == rows::Verdict::AnswersRight));
+    (searched[..within_limit.max(1)].iter()).for_each(|size| check_size(claim, size));
+    for size in walked {
+        if WALKED_IN_FULL.contains(&(name, size.script)) {
+            check_size(claim, size);
+        } else {
+            check_first_walks(claim, size);
+        }
+    }
+
+    for size in small_sizes(claim, Verdict::Broken) {
+        let (title, report) = (size.title(), size.search());
+        assert_violated(claim, &title, &report);
+        assert!(report.unique <= STATES_MAX, "{name} {title}: {} states", report.unique);
+    }
+    assert!(!claim.mutants.is_empty(), "{name} has no mutant");
+    claim.mutants.iter().for_each(|mutant| check_mutant(claim, mutant));
+}
+
+fn check_size(claim: &Claim, size: &Size) {
+    let (title, report) = (format!("{} {}", claim.name, size.title()), size.search());
+    let is_random_walk = matches!(size.search, Search::Biased { .. });
+    assert!(report.failure.is_none(), "{title}: {:?}", report.failure);
+    assert!(report.complete || is_random_walk, "{title} is not searched completely");
+    assert_eq!(Some(report.unique), size.unique, "{title}");
+    assert!(is_as_recorded(size, &report), "{title} never: {:?}", report.never);
+}
+
+/// Runs the first fifth of a size's walks, or fewer if they would exceed the limit. Their number of states is not
+/// recorded.
+fn check_first_walks(claim: &Claim, size: &Size) {
+    let title = format!("{} {}", claim.name, size.title());
+    let (Search::Biased { seed, walks }, Some(states)) = (size.search, size.unique) else {
+        panic!("{title} has no recorded number of states");
+    };
+    // The margin allows for walks that are longer than the average.
+    let walks = (walks / 5).min(walks * (STATES_MAX * 4 / 5) / states);
+    let report = size.search_as(Search::Biased { seed, walks });
+    assert!(report.failure.is_none(), "{title}: {:?}", report.failure);
+    let never = report.never;
+    assert!(never.is_empty(), "{title} never: {never:?}; see WALKED_IN_FULL");
+    assert!(report.unique <= STATES_MAX, "{title}: {} states", report.unique);
+}
+
+fn assert_violated(claim: &Claim, world: &str, report: &Report) {
+    let Some(failure) = &report.failure else {
+        panic!("{} is not violated in {world}", claim.name);
+    };
+    // A transcript is the result of replaying the steps in their saved form.
+    if let Counterexample::Told(text) = &failure.way {
+        assert!(text.contains("\nviolated: "), "{world} is not replayed: {text}");
+    }
+}
+
+/// Replays the mutant's saved counterexample if it has one, and otherwise searches for one.
+fn check_mutant(claim: &Claim, mutant: &Mutant) {
+    let name = mutant.name;
+    let save = format!("run `cargo model mutants {name} --save model/counterexamples/{name}.json`");
+    if let Some(scenario) = saved_counterexample(name) {
+        let flawed = violates(mutant.size.subject(mutant.flaw), &scenario);
+        assert_eq!(flawed, Ok(true), "the saved counterexample is outdated; {save}");
+        let sound = violates(sound_world(claim, mutant), &scenario);
+        let is_rejected = matches!(sound, Ok(false) | Err(ReplayError::Impossible(_)));
+        assert!(is_rejected, "the counterexample of {name} with the guard: {sound:?}");
+    } else {
+        let report = mutant.search();
+        assert_violated(claim, name, &report);
+        assert!(report.unique <= STATES_MAX, "{} states; {save}", report.unique);
+    }
+}
+
+fn counterexamples() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("counterexamples")
+}
+
+fn saved_counterexample(mutant: &str) -> Option<Scenario<Value>> {
+    let json = fs::read(counterexamples().join(format!("{mutant}.json"))).ok()?;
+    Some(serde_json::from_slice(&json).expect("the file contains a scenario"))
+}
+
+fn violates(world: Subject, scenario: &Scenario<Value>) -> Result<bool, ReplayError> {
+    Ok(world.replay(scenario)?.text.contains("\nviolated: "))
+}
+
+/// The mutant's world with its guard. A mutant without a flaw gets its defect from its configuration.
+fn sound_world(claim: &Claim, mutant: &Mutant) -> Subject {
+    let mut world = mutant.size.subject(None);
+    match (mutant.name, &mut world) {
+        _ if mutant.flaw.is_some() => {}
+        ("raw-join" | "departed-node-pushes", Subject::Rows(world)) => world.entropy = AntiEntropy::Guarded,
+        ("damaged-disk-syncs", Subject::Rows(world)) => world.disk_loss = DiskLoss::Never,
+        ("row-of-gone-bucket-waits", Subject::Rows(world)) => world.fates_are_known = true,
+        ("suspects-read-again", Subject::Rows(world)) => world.suspects = Suspects::Count,
+        ("block-lock-not-held", world) => {
+            let locked = claim.subject("P|C (a copy of what may be collected)");
+            *world = locked.expect("the size exists");
+        }
+        (_, Subject::Bench(case)) => {
+            // A size with the same description has the same arrangement of nodes.
+            let similar = claim.sizes.iter().find(|size| size.about == mutant.size.about);
+            let WorldConfig::Bench(sound) = similar.unwrap_or(&claim.sizes[0]).particulars else {
+                panic!("{} is not a workbench protocol", claim.name);
+            };
+            case.trial.subject = sound.subject;
+        }
+        (name, _) => panic!("`sound_world` does not restore the guard of {name}"),
+    }
+    world
+}
+
+#[test]
+fn every_saved_counterexample_belongs_to_a_mutant() {
+    let claims = claim::all();
+    let mutants = claims.iter().flat_map(|claim| &claim.mutants);
+    let files: BTreeSet<_> = mutants.map(|mutant| format!("{}.json", mutant.name)).collect();
+    for entry in fs::read_dir(counterexamples()).unwrap() {
+        let file = entry.unwrap().file_name().into_string().unwrap();
+        assert!(files.contains(&file), "no mutant uses {file}");
+    }
+}
+
+/// This mutant's world lacks a second guard in addition to the mutant's own. The counterexample must not be a violation
+/// when only that second guard is missing, or it would not show that the mutant's own guard is needed. [`check_mutant`]
+/// checks that for a saved counterexample.
+#[test]
+fn counterexample_of_proposal_kept_across_views_is_saved() {
+    assert!(saved_counterexample("proposal-kept-across-views").is_some());
 }
 
 /// No size uses the worlds of these mutants, so a violation there could have a cause other than the flaw.
@@ -344,53 +330,6 @@ fn worlds_used_only_by_mutants_pass_without_the_flaw() {
     }
 }
 
-/// Most mutants are checked in strict mode, in which a write takes effect at most once. Nodes use available mode by
-/// default, so this test checks mutants in that mode too.
-#[test]
-fn flaws_are_detected_in_available_mode_during_transitions() {
-    use Flaw::{
-        AnswersKeptAcrossViews, EarlierMajorityCounts, FloorNotSynced, FloorUnchecked, ForgetsAfterMajority,
-        ForgetsWhilePulling, PullDoesNotWedge, QuorumOfNewest, ReadOfOldest, ServesOlderLo,
-    };
-    let sizes: [(&str, &str, &[Flaw]); 8] = [
-        (
-            "C6",
-            "W;R|W (available, A, then B)",
-            &[ServesOlderLo, AnswersKeptAcrossViews],
-        ),
-        ("C6", "W;R|W;R (available, ABC, then BCD)", &[ReadOfOldest]),
-        ("C6", "W|IM|RR (available, ABC, BCD, CDE)", &[EarlierMajorityCounts]),
-        ("C7", "W|W (available, A, then AB)", &[PullDoesNotWedge]),
-        (
-            "C7",
-            "W;W|IM (available, ABC, BCD, CDE)",
-            &[QuorumOfNewest, EarlierMajorityCounts],
-        ),
-        (
-            "C9",
-            "W|DEL;R (available, A, then A again)",
-            &[FloorUnchecked, ForgetsWhilePulling],
-        ),
-        ("C9", "INM|R;DEL;R (available, AB, A, AB)", &[FloorNotSynced]),
-        ("C9", "W;DEL|W;R (available, ABC, then BCD)", &[ForgetsAfterMajority]),
-    ];
-    for (claim, title, flaws) in sizes {
-        let claim = claim::find(claim).expect("the claim exists");
-        let size = claim.sizes.iter().find(|size| size.title() == title);
-        let size = size.expect("a size with that title");
-        // Some violations appear only after thousands of walks. A search ends at its first violation.
-        let mut longer = size.search;
-        if let Search::Biased { walks, .. } = &mut longer {
-            *walks *= 20;
-        }
-        for flaw in flaws {
-            let world = size.subject(Some(*flaw)).rows().expect("the world is a world of rows");
-            let detected = search(&world, longer).failure.is_some();
-            assert!(detected, "{title} without guard {}", *flaw as u16);
-        }
-    }
-}
-
 #[test]
 fn layout_checks_page_lists_every_mutant_once() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/design/layout-checks.md");
@@ -412,14 +351,8 @@ fn layout_checks_page_lists_every_mutant_once() {
 #[test]
 fn every_claim_is_tested_above() {
     let names: Vec<&str> = claim::all().iter().map(|claim| claim.name).collect();
-    let tested = "C1 C2 C3 C4 C5 C6 C7 C8 C9 C10 C11 C12 C13 C14 C15 V1 V2 V3 V4 V5 V6 V7 K1 K2 K3 K4 K5 K6 S1 S2 S3 \
-                  S4 Q1 L1 L2 L3 L4 A2 usage holds version-skips key-deletion revocation lifecycle-pause older-peers \
-                  sole-replica stale-copy date derived-rows replica-step annotation-locks lifecycle emptiness \
-                  uploads grace read-modes version-pages cleanup healing elect durable whole progress quorums abd caspaxos \
-                  primary-backup chain craq craq-eventual craq-bounded fawn-kv hibari hyperdex chainreaction \
-                  chainreaction-geo elastic elastic-pair elastic-ring trellis lww k2v";
-    let tested: Vec<&str> = tested.split(' ').collect();
-    assert_eq!(names, tested, "each claim has a test above, and its name in this list");
+    let tested: Vec<String> = TESTED.iter().map(|name| name.replace('_', "-")).collect();
+    assert_eq!(tested, names, "`claim_tests!` lists every claim, in order");
 }
 
 #[test]

@@ -64,6 +64,11 @@ impl Subject {
         }
     }
 
+    /// Replays a saved scenario in this world, which need not be the world that the scenario names.
+    pub fn replay(self, scenario: &Scenario<Value>) -> Result<Walk<()>, ReplayError> {
+        self.erased().replay(scenario)
+    }
+
     /// Searches the world by [guided walks](guided), or by its own walks if it does not support those.
     pub(crate) fn walk(self, situations: &Situations, seed: u64, walks: usize) -> Report<Trail<Value>> {
         if let Subject::Rows(world) = &self {

@@ -72,7 +72,7 @@ pub struct Size {
     pub unique: Option<usize>,
     /// The duration of one earlier search, in seconds. It is informational.
     pub took_s: Option<u32>,
-    /// Whether the size is small enough for every test run.
+    /// Whether the size is small enough for the tests.
     pub effort: Effort,
 }
 
@@ -189,7 +189,8 @@ pub enum Subject {
 /// The cost of searching a size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effort {
-    /// The search takes seconds, and is part of every test run.
+    /// The search takes seconds, and is part of the tests. Its number of states determines whether it is in the default
+    /// or the extended tier.
     Small,
     /// The search takes minutes, and is run manually.
     Large,
