@@ -13,9 +13,10 @@ use trellis_model::claim::{self, Claim, Effort, Size};
 use trellis_model::program::{self, Outcome};
 use trellis_model::proof::{prover, refinement};
 use trellis_model::protocols::compare::compare;
-use trellis_model::search::check::Engine;
+use trellis_model::search::check::{Engine, Search};
 use trellis_model::sweep;
 use trellis_model::workbench::measure::zones::Zones;
+use trellis_model::workbench::trial::Verdict;
 
 /// With glibc's allocator, a search spends a fifth of its time allocating.
 #[global_allocator]
@@ -61,6 +62,9 @@ enum Command {
         /// `small`, `large`, the title of a size, or part of a title. A partial title also selects large sizes.
         #[arg(long, default_value = "small")]
         size: String,
+        /// Skip the sizes with more than this number of states, and exhaustive searches that have never been completed.
+        #[arg(long, value_name = "STATES")]
+        skip_above: Option<usize>,
         /// The search engine. Both engines must find the same number of states.
         #[arg(long, value_enum, default_value = "stateright")]
         engine: Engine,
@@ -144,6 +148,7 @@ fn run(command: Command) -> io::Result<Outcome> {
         Command::Check {
             claim,
             size,
+            skip_above,
             engine,
             save,
         } => {
@@ -152,14 +157,21 @@ fn run(command: Command) -> io::Result<Outcome> {
                 .iter()
                 .flat_map(|claim| &claim.sizes)
                 .any(|candidate| candidate.title() == size);
-            let is_selected = |candidate: &Size| {
+            let is_named = |candidate: &Size| {
                 if is_title {
                     candidate.title() == size
                 } else {
                     matches_size(candidate, &size)
                 }
             };
-            first_selected_size(&claims, is_selected)?;
+            first_selected_size(&claims, is_named)?;
+            let is_selected =
+                |candidate: &Size| is_named(candidate) && skip_above.is_none_or(|limit| is_within(candidate, limit));
+            if !claims.iter().flat_map(|claim| &claim.sizes).any(is_selected) {
+                return Err(io::Error::other(
+                    "--skip-above skips every selected size; raise the limit",
+                ));
+            }
             let mut outcome = Outcome::AsClaimed;
             for claim in claims.iter().filter(|claim| claim.sizes.iter().any(is_selected)) {
                 outcome = outcome.and(program::check(out, claim, is_selected, engine, save.as_deref())?);
@@ -226,5 +238,17 @@ fn matches_size(size: &Size, selector: &str) -> bool {
         ("small", effort) => effort == Effort::Small,
         ("large", effort) => effort == Effort::Large,
         (part, _) => size.title().contains(part),
+    }
+}
+
+/// Returns whether a size has at most `limit` states. A search for an expected violation ends early, and random
+/// walks without a recorded count are bounded, so both are within every limit.
+fn is_within(size: &Size, limit: usize) -> bool {
+    match size.search {
+        Search::Exhaustive | Search::Strides => size.unique.is_some_and(|states| states <= limit),
+        Search::Biased { .. } => size.unique.is_none_or(|states| states <= limit),
+        Search::Nearest(states) | Search::Plain(states) | Search::Walks { states, .. } => {
+            size.verdict() == Verdict::Broken || states <= limit
+        }
     }
 }

@@ -34,6 +34,20 @@ fn a_claim_is_checked_and_listed() {
 }
 
 #[test]
+fn check_skips_sizes_above_a_limit_and_those_never_completed() {
+    let checked = run(&["check", "C1", "--skip-above", "128"]);
+    let text = String::from_utf8_lossy(&checked.stdout);
+    assert!(
+        checked.status.success() && text.matches("holds ").count() == 1,
+        "{text}"
+    );
+    // No large size of this claim has ever been completed.
+    let skipped = run(&["check", "Q1", "--size", "large", "--skip-above", "999999999"]);
+    let text = String::from_utf8_lossy(&skipped.stderr);
+    assert!(!skipped.status.success() && text.contains("skips every"), "{text}");
+}
+
+#[test]
 fn known_violation_is_printed_and_passes() {
     let checked = run(&["check", "quorums", "--size", "reads follow reads"]);
     assert!(checked.status.success());
