@@ -33,20 +33,6 @@ fn each_mutant_fails_on_its_recorded_seed_and_only_because_of_its_flaw() {
     }
 }
 
-/// Only small sizes are tested, because large ones need more walks. For large sizes, `cargo model check` reports the
-/// outcomes that were never reached.
-#[test]
-fn random_walks_run_every_operation_to_success() {
-    for size in claims().iter().flat_map(|claim| &claim.sizes) {
-        // Skip the sizes that are expected to violate their claim, because their searches stop at the violation.
-        if let (Effort::Small, Search::Biased { seed, .. }, Verdict::Kept) = (size.effort, size.search, size.verdict())
-        {
-            let report = size.search_as(Search::Biased { seed, walks: 300 });
-            assert!(report.never.is_empty(), "{}: {:?}", size.title(), report.never);
-        }
-    }
-}
-
 #[test]
 fn both_engines_find_the_same_number_of_states() {
     let claims = claims();
@@ -59,5 +45,24 @@ fn both_engines_find_the_same_number_of_states() {
         let report = size.search_as(Search::Plain(usize::MAX));
         assert!(report.complete, "{}: {:?}", size.title(), report.failure);
         assert_eq!(Some(report.unique), size.unique, "{}", size.title());
+    }
+}
+
+mod extended {
+    use super::*;
+
+    /// Only small sizes are tested, because large ones need more walks. For large sizes, `cargo model check` reports the
+    /// outcomes that were never reached.
+    #[test]
+    fn random_walks_run_every_operation_to_success() {
+        for size in claims().iter().flat_map(|claim| &claim.sizes) {
+            // Skip the sizes that are expected to violate their claim, because their searches stop at the violation.
+            if let (Effort::Small, Search::Biased { seed, .. }, Verdict::Kept) =
+                (size.effort, size.search, size.verdict())
+            {
+                let report = size.search_as(Search::Biased { seed, walks: 300 });
+                assert!(report.never.is_empty(), "{}: {:?}", size.title(), report.never);
+            }
+        }
     }
 }

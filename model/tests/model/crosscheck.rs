@@ -62,19 +62,22 @@ fn separate_delivery_of_replies_gives_the_same_verdicts() {
     }
 }
 
+fn compare_with_unsorted_replicas(script: &str) {
+    let sorted = search(&world(script), Search::Exhaustive);
+    let mut unsorted = world(script);
+    unsorted.sorted = false;
+    let all = search(&unsorted, Search::Exhaustive);
+    assert!(sorted.complete && all.complete, "{script}");
+    assert!(
+        sorted.unique < all.unique && all.unique <= 6 * sorted.unique,
+        "{script}"
+    );
+}
+
 #[test]
 fn replicas_in_any_order_give_the_same_verdicts() {
-    for script in ["W|RR", "W|INM", "INM|INM"] {
-        let sorted = search(&world(script), Search::Exhaustive);
-        let mut unsorted = world(script);
-        unsorted.sorted = false;
-        let all = search(&unsorted, Search::Exhaustive);
-        assert!(sorted.complete && all.complete, "{script}");
-        assert!(
-            sorted.unique < all.unique && all.unique <= 6 * sorted.unique,
-            "{script}"
-        );
-    }
+    compare_with_unsorted_replicas("W|RR");
+    compare_with_unsorted_replicas("W|INM");
     for (script, flaw) in FLAWED {
         let mut unsorted = world(script);
         unsorted.sorted = false;
@@ -199,10 +202,9 @@ fn small_trials() -> Vec<(String, Size)> {
     small.map(|size| (size.title(), size)).collect()
 }
 
-#[test]
-fn workbench_verdicts_are_the_same_without_reductions() {
+fn compare_without_reductions(is_selected: fn(&Size) -> bool) {
     let mut compared = 0;
-    for (title, size) in small_trials() {
+    for (title, size) in small_trials().into_iter().filter(|(_, size)| is_selected(size)) {
         let WorldConfig::Bench(reduced) = size.particulars else {
             continue;
         };
@@ -218,5 +220,22 @@ fn workbench_verdicts_are_the_same_without_reductions() {
         assert_eq!(report.failure.is_some(), reduced.verdict == Verdict::Broken, "{title}");
         compared += 1;
     }
-    assert!(compared > 10);
+    assert!(compared > 10, "only {compared}");
+}
+
+#[test]
+fn verdicts_of_the_smallest_workbench_sizes_are_the_same_without_reductions() {
+    compare_without_reductions(|size| size.unique.map_or(size.script.len() <= 3, |unique| unique < 3_000));
+}
+
+mod extended {
+    #[test]
+    fn unsorted_replicas_give_the_same_verdict_for_competing_creators() {
+        super::compare_with_unsorted_replicas("INM|INM");
+    }
+
+    #[test]
+    fn workbench_verdicts_are_the_same_without_reductions() {
+        super::compare_without_reductions(|_| true);
+    }
 }

@@ -27,12 +27,13 @@ fn is_small(size: &Size) -> bool {
     size.effort == Effort::Small && size.search == Search::Exhaustive && has_few_states
 }
 
-#[test]
-fn both_engines_count_the_same_states_and_find_nothing() {
+/// Compares the engines on the smallest `count` sizes of each claim.
+fn compare_engines(count: usize) {
     let mut compared = BTreeSet::new();
     for name in CLAIMS {
-        let claim = claim::find(name).expect("the claim exists");
-        for size in claim.sizes.iter().filter(|size| is_small(size)) {
+        let mut claim = claim::find(name).expect("the claim exists");
+        claim.sizes.sort_by_key(|size| size.unique);
+        for size in claim.sizes.iter().filter(|size| is_small(size)).take(count) {
             let title = format!("{name} {}", size.title());
             let (stateright, own) = with_both_engines(|search| size.search_as(search), size.search);
             assert!(
@@ -49,6 +50,11 @@ fn both_engines_count_the_same_states_and_find_nothing() {
         }
     }
     assert_eq!(compared, BTreeSet::from(CLAIMS));
+}
+
+#[test]
+fn both_engines_count_the_same_states_in_the_smallest_sizes() {
+    compare_engines(1);
 }
 
 #[test]
@@ -211,5 +217,12 @@ fn no_two_states_of_rows_share_a_hash() {
         let size = claim.sizes.iter().find(|size| is_small(size)).expect("a small size");
         let report = engine::search(&size.world().expect("the world is a world of rows"), usize::MAX);
         assert_eq!((Some(report.unique), report.alike), (size.unique, 0), "{name}");
+    }
+}
+
+mod extended {
+    #[test]
+    fn both_engines_count_the_same_states_and_find_nothing() {
+        super::compare_engines(usize::MAX);
     }
 }

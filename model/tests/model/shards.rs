@@ -28,12 +28,16 @@ fn each_mutant_fails_on_its_recorded_seed_and_only_because_of_its_flaw() {
     }
 }
 
-#[test]
-fn random_walks_finish_every_operation_move_and_layout_change() {
-    for size in SHARD_CLAIMS.map(find).iter().flat_map(|claim| &claim.sizes) {
-        if let (Search::Biased { seed, .. }, Effort::Small) = (size.search, size.effort) {
-            let report = size.search_as(Search::Biased { seed, walks: 100 });
-            assert!(report.never.is_empty(), "{}: {:?}", size.title(), report.never);
+mod extended {
+    use super::*;
+
+    #[test]
+    fn random_walks_finish_every_operation_move_and_layout_change() {
+        for size in SHARD_CLAIMS.map(find).iter().flat_map(|claim| &claim.sizes) {
+            if let (Search::Biased { seed, .. }, Effort::Small) = (size.search, size.effort) {
+                let report = size.search_as(Search::Biased { seed, walks: 100 });
+                assert!(report.never.is_empty(), "{}: {:?}", size.title(), report.never);
+            }
         }
     }
 }

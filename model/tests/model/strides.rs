@@ -6,7 +6,6 @@
 use std::collections::{HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-use std::thread;
 
 use stateright::Model;
 
@@ -87,32 +86,21 @@ fn strides(world: &World) -> (HashSet<u64>, usize) {
     })
 }
 
+fn assert_strides_reach_every_observable_state(about: &str, script: &str) {
+    let world = world("C6", about, script);
+    let ((by_steps, step_states), (by_strides, stride_states)) = (steps(&world), strides(&world));
+    assert!(by_steps.is_subset(&by_strides), "{script} {about}");
+    assert!(
+        stride_states < step_states,
+        "{script} {about}: {stride_states} states, not {step_states}"
+    );
+}
+
 #[test]
-fn strides_reach_every_observable_state() {
-    let mut sizes = vec![
-        ("A, then B", "W;R"),
-        ("A, then B", "W|R"),
-        ("A, then B", "INM"),
-        ("AB, then BC", "W"),
-    ];
-    if std::env::var_os("DEEP_TESTS").is_some() {
-        sizes.push(("ABC, then AB", "W"));
+fn strides_reach_every_observable_state_with_one_replica() {
+    for script in ["W;R", "W|R", "INM"] {
+        assert_strides_reach_every_observable_state("A, then B", script);
     }
-    let compare = |(about, script)| {
-        let world = world("C6", about, script);
-        let ((by_steps, step_states), (by_strides, stride_states)) = (steps(&world), strides(&world));
-        assert!(by_steps.is_subset(&by_strides), "{script} {about}");
-        assert!(
-            stride_states < step_states,
-            "{script} {about}: {stride_states} states, not {step_states}"
-        );
-    };
-    // Run the sizes in parallel, because the largest ones take most of the time.
-    thread::scope(|scope| {
-        for size in sizes {
-            scope.spawn(move || compare(size));
-        }
-    });
 }
 
 /// The flaws in the layout protocol.
@@ -153,4 +141,18 @@ fn strides_detect_the_same_flaws_as_single_steps() {
         detected += usize::from(by_steps.is_some());
     }
     assert!(detected > 5, "only {detected}");
+}
+
+mod extended {
+    #[test]
+    fn strides_reach_every_observable_state_with_two_replicas() {
+        super::assert_strides_reach_every_observable_state("AB, then BC", "W");
+    }
+}
+
+mod deep {
+    #[test]
+    fn strides_reach_every_observable_state_with_three_replicas() {
+        super::assert_strides_reach_every_observable_state("ABC, then AB", "W");
+    }
 }

@@ -58,7 +58,7 @@ const SHALLOW_GUARDS: &[&str] = &[
     "stale-record-dates-writes",
 ];
 
-/// Guards like those above, but whose removal rarely causes a violation. They are tested only if `DEEP_TESTS` is set.
+/// Guards like those above, but whose removal rarely causes a violation.
 const DEEP_GUARDS: &[&str] = &[
     "opens-before-gates",
     "compared-tombstone-confirmed",
@@ -176,12 +176,10 @@ fn counterexample_of_a_sweep_is_saved_and_replayed() {
 }
 
 /// The sweep runs on one thread here, so that the order of its search does not depend on timing.
-#[test]
-fn sweep_finds_each_missing_guard_without_its_script() {
-    let is_deep = std::env::var_os("DEEP_TESTS").is_some();
-    let file = std::env::temp_dir().join(format!("trellis-model-guard-{}.json", std::process::id()));
-    let file = file.to_str().unwrap();
-    for guard in SHALLOW_GUARDS.iter().chain(DEEP_GUARDS.iter().filter(|_| is_deep)) {
+fn assert_sweep_finds(guards: &[&str]) {
+    for guard in guards {
+        let file = std::env::temp_dir().join(format!("trellis-model-{guard}-{}.json", std::process::id()));
+        let file = file.to_str().expect("the path is text");
         let arguments = [
             "--without",
             guard,
@@ -197,13 +195,19 @@ fn sweep_finds_each_missing_guard_without_its_script() {
         let (passed, text) = output_of(&["replay", file]);
         assert!(passed && text.contains("\nviolated: "), "{guard}: {text}");
         // With the guard, the same steps are impossible or harmless.
-        let saved = std::fs::read_to_string(file).unwrap();
-        std::fs::write(file, saved.replace(&format!(" without a guard: {guard}"), "")).unwrap();
+        let saved = std::fs::read_to_string(file).expect("the scenario was saved");
+        let sound = saved.replace(&format!(" without a guard: {guard}"), "");
+        std::fs::write(file, sound).expect("the file can be written");
         let (passed, text) = output_of(&["replay", file]);
-        std::fs::remove_file(file).unwrap();
+        std::fs::remove_file(file).expect("the file exists");
         let is_sound = (passed && !text.contains("\nviolated: ")) || text.contains("is not possible");
         assert!(is_sound, "{guard}: {text}");
     }
+}
+
+#[test]
+fn sweep_finds_each_missing_guard_without_its_script() {
+    assert_sweep_finds(SHALLOW_GUARDS);
 }
 
 #[test]
@@ -233,5 +237,12 @@ fn invalid_options_are_rejected() {
     ] {
         let (passed, text) = output_of(&["sweep", option, value]);
         assert!(!passed && text.contains(message), "{text}");
+    }
+}
+
+mod deep {
+    #[test]
+    fn sweep_finds_each_missing_guard_with_rare_violations() {
+        super::assert_sweep_finds(super::DEEP_GUARDS);
     }
 }

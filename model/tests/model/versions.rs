@@ -34,17 +34,6 @@ fn each_mutant_fails_on_its_recorded_seed_and_only_because_of_its_flaw() {
 }
 
 #[test]
-fn random_walks_run_every_operation_to_a_definite_result() {
-    for size in claims().iter().flat_map(|claim| &claim.sizes) {
-        // Skip the sizes that are expected to violate their claim, because their searches stop at the violation.
-        if let (Search::Biased { seed, .. }, Verdict::Kept) = (size.search, size.verdict()) {
-            let report = size.search_as(Search::Biased { seed, walks: 200 });
-            assert!(report.never.is_empty(), "{}: {:?}", size.title(), report.never);
-        }
-    }
-}
-
-#[test]
 fn both_engines_find_the_same_number_of_states() {
     let claims = claims();
     let sizes = claims.iter().flat_map(|claim| &claim.sizes);
@@ -56,5 +45,20 @@ fn both_engines_find_the_same_number_of_states() {
         let report = size.search_as(Search::Plain(usize::MAX));
         assert!(report.complete, "{}: {:?}", size.title(), report.failure);
         assert_eq!(Some(report.unique), size.unique, "{}", size.title());
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn random_walks_run_every_operation_to_a_definite_result() {
+        for size in claims().iter().flat_map(|claim| &claim.sizes) {
+            // Skip the sizes that are expected to violate their claim, because their searches stop at the violation.
+            if let (Search::Biased { seed, .. }, Verdict::Kept) = (size.search, size.verdict()) {
+                let report = size.search_as(Search::Biased { seed, walks: 200 });
+                assert!(report.never.is_empty(), "{}: {:?}", size.title(), report.never);
+            }
+        }
     }
 }

@@ -50,25 +50,30 @@ fn check_fails_if_the_walks_never_meet_a_sometimes_property() {
     }
 }
 
-/// The tests do not run the large sizes, so a size that cannot pass would otherwise be noticed only when the slow, deep
-/// tests are run.
-#[test]
-fn walks_of_large_sizes_meet_their_sometimes_properties() {
-    let mut problems = Vec::new();
-    for claim in claim::all() {
-        for size in (claim.sizes.iter()).filter(|size| size.effort == Effort::Large && size.verdict() == Verdict::Kept)
-        {
-            let mut unreached = Vec::new();
-            for search in (0..).map_while(|exponent| first_walks(size, 4_usize.pow(exponent))) {
-                unreached = size.search_as(search).never;
-                if unreached.is_empty() {
-                    break;
+mod extended {
+    use super::*;
+
+    /// The tests do not run the large sizes, so a size that cannot pass would otherwise be noticed only when the slow, deep
+    /// tests are run.
+    #[test]
+    fn walks_of_large_sizes_meet_their_sometimes_properties() {
+        let mut problems = Vec::new();
+        for claim in claim::all() {
+            for size in
+                (claim.sizes.iter()).filter(|size| size.effort == Effort::Large && size.verdict() == Verdict::Kept)
+            {
+                let mut unreached = Vec::new();
+                for search in (0..).map_while(|exponent| first_walks(size, 4_usize.pow(exponent))) {
+                    unreached = size.search_as(search).never;
+                    if unreached.is_empty() {
+                        break;
+                    }
+                }
+                if !unreached.is_empty() {
+                    problems.push(format!("{} {}: {unreached:?}", claim.name, size.title()));
                 }
             }
-            if !unreached.is_empty() {
-                problems.push(format!("{} {}: {unreached:?}", claim.name, size.title()));
-            }
         }
+        assert!(problems.is_empty(), "{}", problems.join("\n"));
     }
-    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
