@@ -38,9 +38,13 @@ fn scenario(name: &str) -> Scenario {
     serde_json::from_slice(&bytes).expect("the file contains a scenario")
 }
 
+/// The binary `trellis-model`. Cargo's variable for its path contains a hyphen, so a shell in `.cargo/rustc-wrapper` can
+/// drop it.
+fn model_command() -> Command {
+    let test_binary = std::env::current_exe().expect("the test has a path");
+    Command::new(test_binary.with_file_name("../trellis-model"))
+}
+
 fn run(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_trellis-model"))
-        .args(arguments)
-        .output()
-        .expect("the binary starts")
+    model_command().args(arguments).output().expect("the binary starts")
 }

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 use std::{fs, mem, thread};
 
@@ -19,7 +19,7 @@ use trellis_model::search::check::{Engine, Search};
 use trellis_model::workbench::trial;
 use trellis_model::worlds::rows::{Action, Verdict};
 
-use super::{run, scenario};
+use super::{model_command, run, scenario};
 
 #[test]
 fn a_claim_is_checked_and_listed() {
@@ -376,7 +376,7 @@ impl Explorer {
         let listener = TcpListener::bind("127.0.0.1:0").expect("there is a free port");
         let address = listener.local_addr().expect("the listener has an address");
         drop(listener);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_trellis-model"));
+        let mut command = model_command();
         command.args(["explore", claim, "--address", &address.to_string()]);
         Explorer(
             command.stdout(Stdio::null()).spawn().expect("the binary starts"),

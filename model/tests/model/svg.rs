@@ -4,7 +4,6 @@
 //! counterexample.
 
 use std::fs;
-use std::process::Command;
 
 use stateright::Model;
 
@@ -12,7 +11,7 @@ use trellis_model::claim;
 use trellis_model::story::svg::Picture;
 use trellis_model::worlds::rows::search::search;
 
-use super::{scenario, scenario_path};
+use super::{model_command, scenario, scenario_path};
 
 fn render(name: &str) -> String {
     Picture::of(&scenario(name).replay().expect("the scenario replays")).to_string()
@@ -69,7 +68,7 @@ fn explorer_draws_the_path_to_a_state() {
 fn svg_option_writes_the_image() {
     let file = std::env::temp_dir().join(format!("trellis-svg-{}.svg", std::process::id()));
     let scenario = scenario_path("gate-settled.json");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_trellis-model"));
+    let mut command = model_command();
     let output = command.arg("replay").arg(&scenario).arg("--svg").arg(&file).output();
     assert!(output.expect("the binary starts").status.success());
     let svg = fs::read_to_string(&file).expect("the image was written");
