@@ -4,6 +4,7 @@
 //! The *manifest* of a large object lists its blocks or parts, and is stored in separate rows, its *pages*.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -288,24 +289,6 @@ fn node_that_missed_a_delete_collects_its_blocks_after_a_restart() {
 }
 
 #[test]
-fn garbage_does_not_accumulate_when_it_outpaces_the_configured_rate() {
-    const PER_S: u32 = 20;
-    /// The tolerated backlog in seconds of garbage, which includes the delay before any block may be collected.
-    const SECONDS: u32 = 100;
-    Simulation::run(8, |simulation| async move {
-        let cluster = Cluster::start(simulation).await;
-        for number in 0..4 * SECONDS * PER_S {
-            let mut body = vec![1; 2 << 10];
-            body[..4].copy_from_slice(&number.to_le_bytes());
-            cluster.put("again and again", &body).await.unwrap();
-            cluster.sleep(Duration::from_secs(1) / PER_S).await;
-        }
-        let stored = cluster.stored_blocks(&[0]).len();
-        assert!(stored < (SECONDS * PER_S) as usize, "{stored} blocks");
-    });
-}
-
-#[test]
 fn download_fails_if_its_blocks_are_collected_meanwhile() {
     Simulation::run(4, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
@@ -456,7 +439,11 @@ fn parts_are_kept_until_their_upload_is_aborted_or_their_object_is_replaced() {
 
 #[test]
 fn crash_during_collection_neither_loses_nor_leaks_blocks() {
-    for seed in 0..24 {
+    crash_during_collection(0..4);
+}
+
+fn crash_during_collection(seeds: Range<u64>) {
+    for seed in seeds {
         Simulation::run(seed, |simulation| async move {
             let mut cluster = Cluster::start(simulation.clone()).await;
             let (old, new) = (bytes(1, 3), bytes(2, 2));
@@ -474,5 +461,32 @@ fn crash_during_collection_neither_loses_nor_leaks_blocks() {
             assert_eq!(cluster.get("a").await.unwrap(), new, "seed {seed}");
             assert_eq!(cluster.get("b").await.unwrap(), new, "seed {seed}");
         });
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn garbage_does_not_accumulate_when_it_outpaces_the_configured_rate() {
+        const PER_S: u32 = 20;
+        /// The tolerated backlog in seconds of garbage, which includes the delay before any block may be collected.
+        const SECONDS: u32 = 100;
+        Simulation::run(8, |simulation| async move {
+            let cluster = Cluster::start(simulation).await;
+            for number in 0..4 * SECONDS * PER_S {
+                let mut body = vec![1; 2 << 10];
+                body[..4].copy_from_slice(&number.to_le_bytes());
+                cluster.put("again and again", &body).await.unwrap();
+                cluster.sleep(Duration::from_secs(1) / PER_S).await;
+            }
+            let stored = cluster.stored_blocks(&[0]).len();
+            assert!(stored < (SECONDS * PER_S) as usize, "{stored} blocks");
+        });
+    }
+
+    #[test]
+    fn crash_during_collection_neither_loses_nor_leaks_blocks() {
+        super::crash_during_collection(4..24);
     }
 }

@@ -15,6 +15,7 @@ mod remaining_owners;
 mod stale_values;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -286,7 +287,11 @@ fn replaced_node_deletes_its_rows_when_it_returns() {
 
 #[test]
 fn one_of_two_concurrent_elections_wins_and_the_loser_learns_the_winner() {
-    for seed in 0..200 {
+    hold_concurrent_elections(0..25);
+}
+
+fn hold_concurrent_elections(seeds: Range<u64>) {
+    for seed in seeds {
         Simulation::run(seed, |simulation| async move {
             let cluster = Cluster::start(&simulation, 5, 3).await;
             let first = cluster.nodes[0].coordinator.elect(cluster.next_layout(0, &[1, 2, 4]));
@@ -462,4 +467,11 @@ fn known_layouts_and_announcements_are_not_traced_again() {
         assert_eq!(step.told, LayoutUpdate::Synced(vec![announcement(4, 2)]));
         assert_eq!(step.news.heard, [announcement(4, 2)]);
     });
+}
+
+mod extended {
+    #[test]
+    fn one_of_two_concurrent_elections_wins_and_the_loser_learns_the_winner() {
+        super::hold_concurrent_elections(25..200);
+    }
 }
