@@ -5,7 +5,7 @@ source "$CLIENTS/lib.sh"
 
 # Midnight Commander has the same name, and Debian packages of MinIO's client another one.
 find_client() {
-  for client in "${MC:-}" mc mcli; do
+  for client in "${MC:-${MINIO_CLIENT:-}}" mc mcli; do
     if [[ -n $client ]] && "$client" ilm --help >/dev/null 2>&1 </dev/null; then
       command -v "$client"
       return
