@@ -5,6 +5,7 @@ mod bodies;
 mod checksums;
 mod common;
 mod compatibility;
+mod conformance;
 mod connections;
 mod early_errors;
 mod forms;

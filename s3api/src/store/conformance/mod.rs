@@ -288,21 +288,3 @@ fn check_bytes(step: &str, actual: &[u8], expected: &[u8]) -> CaseResult {
         )),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::store::memory::MemoryStore;
-
-    #[tokio::test]
-    async fn memory_implements_versioning_and_object_lock() {
-        let store = MemoryStore::new().with_key("key", "secret");
-        assert_eq!(run_versioning(&store, &AccessKey("key".to_owned())).await, []);
-    }
-
-    #[tokio::test]
-    async fn memory_store_passes_the_conformance_suite() {
-        let store = MemoryStore::new().with_key("key", "secret");
-        assert_eq!(run_all(&store, &AccessKey("key".to_owned())).await, []);
-    }
-}

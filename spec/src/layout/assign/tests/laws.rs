@@ -177,14 +177,23 @@ fn clusters() -> impl Strategy<Value = (Requirements, Requirements)> {
     })
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(200))]
-
-    /// `solve_change` verifies that both placements have the maximum partition size and the minimum number of moves.
-    #[test]
-    fn placements_of_up_to_100_nodes_verify((first, second) in clusters()) {
+/// `solve_change` verifies that both placements have the maximum partition size and the minimum number of moves.
+fn verify_large_placements(cases: u32) {
+    proptest!(ProptestConfig::with_cases(cases), |((first, second) in clusters())| {
         let (placement, plan) = solve_change(&first, &second);
         prop_assert_eq!(placement.replicas.len(), 256);
         prop_assert!(plan.moves <= 3 * 256);
+    });
+}
+
+#[test]
+fn placements_of_up_to_100_nodes_verify() {
+    verify_large_placements(10);
+}
+
+mod extended {
+    #[test]
+    fn placements_of_up_to_100_nodes_verify() {
+        super::verify_large_placements(200);
     }
 }
