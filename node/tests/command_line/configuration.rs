@@ -207,10 +207,7 @@ fn options_take_precedence_over_variables_that_select_the_node() {
 
 #[test]
 fn files_created_by_root_belong_to_the_directory_owner() {
-    if !rustix::process::getuid().is_root() {
-        eprintln!("SKIPPED: only root can create files for other users");
-        return;
-    }
+    assert!(rustix::process::getuid().is_root(), "this test needs root");
     let home = tempfile::tempdir().unwrap();
     let path = |name: &str| text(&home.path().join(name)).to_owned();
     chown(home.path(), Some(NOBODY_ID), Some(NOBODY_ID)).unwrap();
@@ -382,10 +379,10 @@ fn node_detects_a_disk_that_was_unmounted_only_on_the_host() {
             .output();
         attempt.is_ok_and(|attempt| attempt.status.success())
     };
-    let Some(variant) = variants.iter().find(works) else {
-        eprintln!("SKIPPED: neither root nor a user namespace can mount anything here, so there is no disk to try");
-        return;
-    };
+    let variant = variants
+        .iter()
+        .find(works)
+        .expect("this test needs root or user namespaces");
     let name = "configuration::node_detects_a_disk_that_was_unmounted_only_on_the_host";
     let mut child_test = Command::new("unshare");
     child_test

@@ -155,10 +155,10 @@ fn block_disk_that_is_read_only_or_out_of_inodes_is_reported_and_used_again() {
     let script = r#"mount -t tmpfs -o size=1g,nr_inodes=10000 test "$0" && exec "$@""#;
     let wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, text(&disk)];
     let probe = Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").output();
-    if !probe.is_ok_and(|output| output.status.success()) {
-        eprintln!("not run: this machine does not allow mounts in a user namespace");
-        return;
-    }
+    assert!(
+        probe.is_ok_and(|output| output.status.success()),
+        "this test needs user namespaces"
+    );
     let settings = format!("[[block_dir]]\npath = {disk:?}\ncapacity = \"1GB\"\n");
     let mut server = Server::start(home.path(), &settings, &wrapper);
     let (upload, id) = (

@@ -122,13 +122,8 @@ fn frozen_disk_is_named() {
         let (image, disk) = (directory.join("image"), directory.join("disk"));
         File::create(&image).unwrap().set_len(128 << 20).unwrap();
         std::fs::create_dir(&disk).unwrap();
-        let succeeds = |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
-        if !succeeds(Command::new("mkfs.ext4").arg(&image))
-            || !succeeds(Command::new("mount").args(["-o", "loop"]).args([&image, &disk]))
-        {
-            eprintln!("SKIPPED: a loop device cannot be mounted here, so there is no file system to freeze");
-            return;
-        }
+        run_checked("mkfs.ext4", &["-q"], &image);
+        run_checked("mount", &["-o", "loop", image.to_str().unwrap()], &disk);
         let node = Node::start(configure(&disk));
         run_checked("fsfreeze", &["--freeze"], &disk);
         let frozen = Frozen(&disk);

@@ -10,17 +10,12 @@ use super::binary::trellis;
 /// Set to the test's directory in the process that runs inside the namespace.
 const IN_NAMESPACE: &str = "TRELLIS_NAMESPACE_FOLDER";
 
-/// Re-runs the test `name` in a namespace, where it calls `test` with an empty directory. If no namespace can be
-/// created, it prints that the test was skipped.
-#[expect(clippy::print_stderr, reason = "a skipped test must report that")]
+/// Re-runs the test `name` in a namespace, where it calls `test` with an empty directory.
 pub(crate) fn in_a_namespace(name: &str, test: impl FnOnce(&Path)) {
     if let Some(directory) = std::env::var_os(IN_NAMESPACE) {
         return test(Path::new(&directory));
     }
-    let Some(flags) = namespace() else {
-        eprintln!("SKIPPED: neither root nor a user namespace can mount anything here, so there is no disk to try");
-        return;
-    };
+    let flags = namespace().expect("this test needs root or user namespaces");
     let directory = tempfile::tempdir().unwrap();
     let mut unshare = Command::new("unshare");
     unshare.args(flags).arg(std::env::current_exe().unwrap());

@@ -1,7 +1,7 @@
 //! The reads that network threads make of real files must not start disk I/O.
 //!
 //! Any read of an absent page can start it, so these tests count the thread's read system calls, as the kernel reports
-//! them. They return early where pages cannot be evicted or calls cannot be counted, such as on tmpfs.
+//! them. They need a file system that can evict pages, which tmpfs cannot, and therefore run with the system tests.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -23,6 +23,7 @@ use crate::files::{FileHandle, Files, OpenFor, RealFiles};
 use crate::residency::{MappedFile, may_be_fatal};
 
 const FILE_BYTES: usize = 1 << 20;
+const CACHED_READS: &str = "the kernel and the file system of TMPDIR support cache-only reads";
 
 /// The number of read system calls of this thread so far. Getting it takes one more.
 fn read_calls() -> Option<u64> {
@@ -39,13 +40,16 @@ fn assert_misses_without_reading<T>(read: impl FnOnce() -> Option<T>) {
     assert_eq!(read_calls(), Some(before + 1), "the read could have started disk I/O");
 }
 
-/// Removes a file from the page cache. Returns whether the test can continue.
-fn evict(path: &Path) -> bool {
+/// Removes a file from the page cache.
+fn evict(path: &Path) {
     let file = File::open(path).unwrap();
     file.sync_all().unwrap();
     fadvise(&file, 0, None, Advice::DontNeed).unwrap();
     let pages = MappedFile::new(file).resident_pages();
-    !pages.is_empty() && !pages.contains(&true) && read_calls().is_some()
+    assert!(
+        !pages.is_empty() && !pages.contains(&true),
+        "cannot evict {path:?}; set TMPDIR to a directory on a disk"
+    );
 }
 
 fn attempt(file: &Arc<dyn FileHandle>, offset: u64) -> Option<()> {
@@ -58,10 +62,8 @@ fn an_attempt_reads_only_pages_that_cannot_start_io() {
     let path = home.path().join("rows");
     fs::write(&path, vec![7; FILE_BYTES]).unwrap();
     let open = || RealFiles.open(&path, OpenFor::Read).unwrap();
-    // Some kernels and file systems do not support cache-only reads.
-    if attempt(&open(), 0).is_none() || !evict(&path) {
-        return;
-    }
+    attempt(&open(), 0).expect(CACHED_READS);
+    evict(&path);
     assert_misses_without_reading(|| attempt(&open(), 0));
 
     let other_program = File::open(&path).unwrap();
@@ -88,9 +90,8 @@ fn a_download_does_not_read_an_evicted_block() {
     let (name, within) = (cold.name(), CHUNK_BYTES..CHUNK_BYTES + 10);
     let text = name.to_string();
     let path = home.path().join(&text[..2]).join(&text[2..3]).join(&text);
-    if dir.read_cached(warm.name(), within.clone()).is_none() || !evict(&path) {
-        return;
-    }
+    dir.read_cached(warm.name(), within.clone()).expect(CACHED_READS);
+    evict(&path);
     assert_misses_without_reading(|| dir.cached(name, FILE_BYTES, &(0..FILE_BYTES)));
     assert_misses_without_reading(|| dir.read_cached(name, within.clone()));
 
@@ -106,9 +107,8 @@ fn an_eviction_is_noticed_by_the_next_read() {
     fs::write(&path, vec![7; FILE_BYTES]).unwrap();
     let file = RealFiles.open(&path, OpenFor::Read).unwrap();
     file.read_at(0, FILE_BYTES).unwrap();
-    if attempt(&file, 0).is_none() || !evict(&path) {
-        return;
-    }
+    attempt(&file, 0).expect(CACHED_READS);
+    evict(&path);
     for offset in [0, 500_000, FILE_BYTES as u64 - 100] {
         assert_misses_without_reading(|| attempt(&file, offset));
     }
@@ -123,9 +123,8 @@ fn an_unused_page_is_not_read_after_the_rest_of_its_file_is_evicted() {
     let other_program = File::open(&path).unwrap();
     fadvise(&other_program, 0, None, Advice::Random).unwrap();
     other_program.sync_all().unwrap();
-    if attempt(&file, 0).is_none() || !evict(&path) {
-        return;
-    }
+    attempt(&file, 0).expect(CACHED_READS);
+    evict(&path);
     other_program.read_exact_at(&mut [0; 100], 500_000).unwrap();
     assert_misses_without_reading(|| attempt(&file, 500_000));
 }
