@@ -17,8 +17,7 @@ use trellis_verification::defects;
 use trellis_verification::history::file;
 use trellis_verification::simulation::scenario::run_scenario;
 use trellis_verification::simulation::{
-    Counters, FaultClass, FaultProfile, Feature, ITEM_OPERATIONS, Pairs, Run, Sabotage, Scale, Setup,
-    VERSIONED_OPERATIONS, run, shrink,
+    Counters, ITEM_OPERATIONS, Pairs, Run, Setup, SetupOptions, VERSIONED_OPERATIONS, run, shrink,
 };
 
 /// With glibc's allocator, a simulation spends 10% of its time allocating.
@@ -38,9 +37,8 @@ const COVER_RUNS_MAX: u64 = 30;
 #[derive(Parser)]
 #[command(version)]
 struct Arguments {
-    /// The first seed.
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
+    #[command(flatten)]
+    setup: SetupOptions,
     /// The number of seeds.
     #[arg(long, default_value_t = 1)]
     seeds: u64,
@@ -51,21 +49,6 @@ struct Arguments {
     /// the most pairs, among the thousand that start with --seed.
     #[arg(long, conflicts_with_all = ["seeds", "minutes"])]
     cover_pairs: bool,
-    /// A filter of the features that a seed can select.
-    #[arg(long, alias = "weather", value_enum, default_value_t)]
-    profile: FaultProfile,
-    /// Features that every run has, separated by commas.
-    #[arg(long = "with", value_enum, value_delimiter = ',')]
-    required: Vec<Feature>,
-    /// Features that no run has, separated by commas.
-    #[arg(long = "without", value_enum, value_delimiter = ',')]
-    excluded: Vec<Feature>,
-    /// The number of nodes. With 0, the seed selects between 1 and 5.
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=7))]
-    nodes: u16,
-    /// Inject a bug, to verify that it is detected.
-    #[arg(long, value_enum, default_value_t)]
-    sabotage: Sabotage,
     /// Write the histories of failed runs to this directory, which is created if necessary.
     #[arg(long)]
     histories: Option<PathBuf>,
@@ -75,18 +58,6 @@ struct Arguments {
     /// Do not search for a smaller failing run after a failure.
     #[arg(long)]
     no_shrink: bool,
-    /// An upper bound on the number of clients that the seed chooses.
-    #[arg(long)]
-    clients_max: Option<u32>,
-    /// An upper bound on the number of concurrently used keys that the seed chooses: thousands with `--profile plenty`.
-    #[arg(long, value_parser = at_least_one)]
-    keys_max: Option<usize>,
-    /// An upper bound on the duration of fault injection that the seed chooses, in seconds.
-    #[arg(long = "safety-max-s")]
-    fault_time_max_s: Option<u64>,
-    /// A class of faults to disable. Can be repeated.
-    #[arg(long = "spare", value_enum)]
-    disabled_faults: Vec<FaultClass>,
     /// Print the injected faults of every run.
     #[arg(long)]
     verbose: bool,
@@ -116,9 +87,10 @@ struct Totals {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if let Some(message) = excessive_bound(&arguments).or_else(|| impossible_feature(&arguments)) {
-        Arguments::command().error(ErrorKind::ValueValidation, message).exit();
-    }
+    let first = match arguments.setup.setup(0) {
+        Ok(first) => first,
+        Err(message) => Arguments::command().error(ErrorKind::ValueValidation, message).exit(),
+    };
     if let Err(error) = defects::select_from_environment() {
         Arguments::command().error(ErrorKind::InvalidValue, error).exit();
     }
@@ -126,7 +98,7 @@ fn main() -> ExitCode {
         Arguments::command().error(ErrorKind::InvalidValue, error).exit();
     }
     let is_good = match &arguments.scenario {
-        Some(file) => replay_scenario(file, arguments.seed),
+        Some(file) => replay_scenario(file, first.seed),
         None => simulate(&arguments).map(|totals| totals.is_good()),
     };
     match is_good {
@@ -155,17 +127,18 @@ fn simulate(arguments: &Arguments) -> io::Result<Totals> {
     if let Some(directory) = &arguments.histories {
         fs::create_dir_all(directory)?;
     }
+    let setup = |number| arguments.setup.setup(number).expect("the options were validated");
     let limit = arguments.minutes.map(|minutes| Duration::from_secs(60 * minutes));
     let candidates = if arguments.cover_pairs { COVER_CANDIDATES } else { 0 };
-    let mut candidates: Vec<Setup> = (0..candidates).map(|number| setup(arguments, number)).collect();
+    let mut candidates: Vec<Setup> = (0..candidates).map(setup).collect();
     totals.needs_all_pairs = arguments.cover_pairs;
     loop {
         let next = match limit {
             _ if arguments.cover_pairs => {
                 take_best(&mut candidates, &totals.pairs).filter(|_| totals.runs < COVER_RUNS_MAX)
             }
-            Some(limit) => (clock.elapsed() <= limit).then(|| setup(arguments, totals.runs)),
-            None => (totals.runs < arguments.seeds).then(|| setup(arguments, totals.runs)),
+            Some(limit) => (clock.elapsed() <= limit).then(|| setup(totals.runs)),
+            None => (totals.runs < arguments.seeds).then(|| setup(totals.runs)),
         };
         let Some(next) = next else { break };
         totals.add_run(arguments, &run(next), &mut out)?;
@@ -185,83 +158,6 @@ fn take_best(candidates: &mut Vec<Setup>, covered: &Pairs) -> Option<Setup> {
         .map(|setup| Pairs::of(&setup.features()).count_beyond(covered));
     let (index, gain) = gains.enumerate().rev().max_by_key(|(_, gain)| *gain)?;
     (gain > 0).then(|| candidates.remove(index))
-}
-
-fn setup(arguments: &Arguments, number: u64) -> Setup {
-    let (seed, profile) = (arguments.seed.wrapping_add(number), arguments.profile);
-    let nodes = if arguments.nodes == 0 {
-        profile.nodes(seed)
-    } else {
-        usize::from(arguments.nodes)
-    };
-    let full_scale = profile.scale();
-    Setup {
-        seed,
-        nodes,
-        profile,
-        sabotage: arguments.sabotage,
-        scale: Scale {
-            clients_max: arguments
-                .clients_max
-                .unwrap_or(full_scale.clients_max)
-                .min(full_scale.clients_max),
-            keys_max: arguments
-                .keys_max
-                .unwrap_or(full_scale.keys_max)
-                .min(full_scale.keys_max),
-            fault_time_max_s: arguments
-                .fault_time_max_s
-                .unwrap_or(full_scale.fault_time_max_s)
-                .min(full_scale.fault_time_max_s),
-            disabled_faults: arguments.disabled_faults.iter().copied().collect(),
-            required: arguments.required.iter().copied().collect(),
-            excluded: arguments.excluded.iter().copied().collect(),
-        },
-    }
-}
-
-/// An error message if a requested upper bound exceeds what any seed chooses, and would therefore have no effect.
-fn excessive_bound(arguments: &Arguments) -> Option<String> {
-    let scale = arguments.profile.scale();
-    let bounds = [
-        (
-            "clients",
-            arguments.clients_max.map(u64::from),
-            scale.clients_max.into(),
-        ),
-        (
-            "keys",
-            arguments.keys_max.map(|keys| keys as u64),
-            scale.keys_max as u64,
-        ),
-        ("seconds of faults", arguments.fault_time_max_s, scale.fault_time_max_s),
-    ];
-    let (quantity, _, maximum) = bounds
-        .into_iter()
-        .find(|(_, requested, maximum)| requested.is_some_and(|requested| requested > *maximum))?;
-    Some(format!(
-        "no seed chooses more than {maximum} {quantity} with this fault profile"
-    ))
-}
-
-/// An error message if the other arguments rule out a feature that `--with` requires.
-fn impossible_feature(arguments: &Arguments) -> Option<String> {
-    let mut setup = setup(arguments, 0);
-    // The default number of nodes depends on the seed.
-    setup.nodes = if arguments.nodes == 0 { 5 } else { setup.nodes };
-    let features = setup.features();
-    let feature = arguments.required.iter().find(|feature| !features.contains(feature))?;
-    Some(format!(
-        "no run can have {feature} with these arguments; use more --nodes, or remove a --without or --spare"
-    ))
-}
-
-fn at_least_one(text: &str) -> Result<usize, String> {
-    match text.parse() {
-        Ok(0) => Err("a run needs at least one key".to_owned()),
-        Ok(number) => Ok(number),
-        Err(error) => Err(format!("not a number: {error}")),
-    }
 }
 
 fn operations(run: &Run) -> u64 {

@@ -28,6 +28,7 @@ use trellis_s3api::tags::HEADER as TAGS;
 
 use super::World;
 use super::cluster::Response;
+use super::config::forced::Choice;
 use super::config::params::{ClockSkew, Params};
 
 const ROUND_TRIP: Duration = Duration::from_millis(100);
@@ -73,7 +74,7 @@ pub(super) async fn run_workload(world: &World, seed: u64) {
     for (node, other) in (0..cluster.len()).flat_map(|node| (0..node).map(move |other| (node, other))) {
         (cluster.network()).set_distance(cluster.peer(node), cluster.peer(other), ROUND_TRIP / 2);
     }
-    let is_conditional = world.sim.percent(30);
+    let is_conditional = world.sim.decide(Choice::BusyConditional, 30);
     let writers = (0..2 + world.sim.below(2)).map(|node| workload.overwrite(node % cluster.len(), is_conditional));
     let readers = (0..cluster.len()).map(|node| workload.read_until_done(node));
     let (writes, ..) = tokio::join!(join_all(writers), join_all(readers), workload.delete(doomed));

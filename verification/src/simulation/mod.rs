@@ -16,7 +16,8 @@
 //! The nodes are those that the binary runs, from the object store down to the rules of `trellis-spec`. Only the
 //! network, disks, clocks and randomness are simulated. Every random choice is drawn from one seed, so the same seed
 //! gives the same run, down to the order of polls. [`Sabotage`] injects a bug between a node and its disk, or between
-//! two nodes, to confirm that the checks detect it.
+//! two nodes, to confirm that the checks detect it. [`Forced`] replaces single random choices, so that a test gets the
+//! faults that it needs without searching for a seed.
 
 mod backup;
 mod busy;
@@ -58,6 +59,7 @@ use crate::history::anomaly::Kind;
 use crate::k2v::nanos;
 use checks::progress;
 use cluster::SimulatedCluster;
+use config::forced::Choice;
 use config::params::Params;
 use config::profile::Pace;
 use config::sim::SimHandle;
@@ -71,6 +73,8 @@ use records::traffic::{OLDER_PEER_REQUEST, OLDER_PEER_SERVED};
 use workloads::{Workloads, if_any};
 
 pub use config::features::{Feature, Features};
+pub use config::forced::Forced;
+pub use config::options::SetupOptions;
 pub use config::profile::FaultProfile;
 pub use config::setup::{FaultClass, Scale, Setup};
 pub use config::shrink::shrink;
@@ -181,7 +185,7 @@ async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run
         return conclude(setup, &simulation, &world, &workloads);
     }
     if setup.profile == FaultProfile::HealingGuards {
-        Box::pin(healing::guards::run(&world, setup.seed)).await;
+        Box::pin(healing::guards::run(&world, setup.healing_scenario())).await;
         return conclude(setup, &simulation, &world, &workloads);
     }
     if world.params.pace == Pace::Uplinks {
@@ -226,7 +230,7 @@ async fn fault_phase(world: &World, workloads: &Workloads, theft: Option<&Theft>
     let outage_time = outage.map_or(Duration::ZERO, |(_, reads)| reads::outage::duration(reads));
     let healing_time = healing::DURATION * u32::from(params.heals);
     let random_until = sim.now() + head_start + outage_time + healing_time + params.fault_time;
-    let is_restored_under_load = params.has(Feature::Snapshots) && sim.percent(50);
+    let is_restored_under_load = params.has(Feature::Snapshots) && sim.decide(Choice::RestoreUnderLoad, 50);
     let until = random_until + snapshots::DURATION * u32::from(is_restored_under_load);
 
     let transfers = (params.pace == Pace::Uplinks).then(|| uplinks::transfer_during_faults(world, until));
@@ -291,7 +295,7 @@ fn conclude(setup: Setup, simulation: &Simulation, world: &World, workloads: &Wo
 
 impl World {
     fn begin(setup: &Setup, simulation: &Simulation, recording: &Recording) -> Self {
-        let sim = SimHandle::new(simulation);
+        let sim = SimHandle::new(simulation, setup.forced.clone());
         let params = Params::draw(&sim, setup);
         let (counters, journal) = (Counters::default(), Journal::new(simulation));
         let cluster = SimulatedCluster::new(simulation, &params, setup.sabotage, recording, &counters);

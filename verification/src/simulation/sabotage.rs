@@ -46,8 +46,8 @@ pub enum Sabotage {
 }
 
 impl Sabotage {
-    /// Wraps a node's row store, if this bug affects it.
-    pub(crate) fn wrap_rows(self, rows: Arc<dyn Rows>, env: &Env) -> Arc<dyn Rows> {
+    /// Wraps a node's row store, if this bug affects it. `one_in` replaces the rate of a bug that triggers randomly.
+    pub(crate) fn wrap_rows(self, rows: Arc<dyn Rows>, env: &Env, one_in: Option<u64>) -> Arc<dyn Rows> {
         match self {
             Sabotage::None | Sabotage::EmptyPulls | Sabotage::FalseReports => rows,
             Sabotage::EagerWrites | Sabotage::DirtyReads | Sabotage::LostBatches | Sabotage::OldCopies => {
@@ -55,6 +55,7 @@ impl Sabotage {
                     rows,
                     env: env.clone(),
                     sabotage: self,
+                    one_in,
                     previous_values: Mutex::default(),
                 })
             }
@@ -141,14 +142,16 @@ struct SabotagedRows {
     rows: Arc<dyn Rows>,
     env: Env,
     sabotage: Sabotage,
+    one_in: Option<u64>,
     /// The value of each row before its last change.
     previous_values: Mutex<BTreeMap<Bytes, Option<Bytes>>>,
 }
 
 impl SabotagedRows {
-    /// Whether this bug is selected and triggers now, which it does once in `one_in` on average.
+    /// Whether this bug is selected and triggers now, which it does once in `one_in` on average, unless
+    /// the setup forces another rate.
     fn triggers(&self, sabotage: Sabotage, one_in: u64) -> bool {
-        self.sabotage == sabotage && self.env.random_u64().is_multiple_of(one_in)
+        self.sabotage == sabotage && self.env.random_u64().is_multiple_of(self.one_in.unwrap_or(one_in))
     }
 }
 

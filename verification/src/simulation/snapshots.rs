@@ -14,6 +14,7 @@ use trellis_node::link::VERSION;
 use trellis_spec::quorum::NodeId;
 
 use super::clients::session::{ObjectPath, Session, Size, WaitMode};
+use super::config::forced::Choice;
 use super::faults::inject;
 use super::faults::replacement::VICTIM;
 use super::records::outages::Impairment;
@@ -65,8 +66,12 @@ pub(super) async fn run(world: &World, has_clients: bool) -> bool {
     // only if there is no such peer.
     let may_grow = (0..params.nodes).all(|node| world.cluster.link_version(node) == VERSION);
     let has_only_objects = params.features.iter().all(|feature| *feature > Feature::WrongClocks);
-    let is_unnoticed = !has_clients && may_grow && has_only_objects && !restore.unaware.is_empty() && sim.percent(50);
-    if is_unnoticed || may_grow && restore.has_crashes() && sim.percent(60) {
+    let is_unnoticed = !has_clients
+        && may_grow
+        && has_only_objects
+        && !restore.unaware.is_empty()
+        && sim.decide(Choice::UnawareWrites, 50);
+    if is_unnoticed || may_grow && restore.has_crashes() && sim.decide(Choice::WitnessesDown, 60) {
         Box::pin(restore.run_without_witnesses(is_unnoticed)).await;
     }
     if restore.connect_to_witness().await && !is_unnoticed {
@@ -87,7 +92,7 @@ impl<'a> Restore<'a> {
             unaware: Vec::new(),
             restored: Cell::default(),
         };
-        if restore.has_crashes() && world.sim.percent(70) {
+        if restore.has_crashes() && world.sim.decide(Choice::UnawarePeers, 70) {
             for _ in 0..=world.sim.below((nodes - 1) / 2) {
                 let index = world.sim.below(restore.witnesses.len());
                 restore.unaware.push(restore.witnesses.remove(index));
@@ -149,7 +154,7 @@ impl<'a> Restore<'a> {
         sim.sleep_up_to(STATUS_EXCHANGE_TIME / 2).await;
         let (snapshot, commits) = (world.cluster.snapshot(VICTIM), self.commits());
         world.journal.log_fault(format!("snapshot of node {VICTIM}"));
-        if self.has_crashes() && sim.percent(30) {
+        if self.has_crashes() && sim.decide(Choice::RestartAfterSnapshot, 30) {
             world.counters.count("snapshots: the node restarted after the snapshot");
             world.cluster.start(VICTIM);
         }
@@ -186,7 +191,7 @@ impl<'a> Restore<'a> {
                 self.put("unnoticed", number, Size::Large).await;
             }
         }
-        let restarts = sim.below(RESTARTS_MAX + 1);
+        let restarts = sim.choose(Choice::Restarts, sim.below(RESTARTS_MAX + 1));
         world
             .journal
             .log_fault(format!("node {VICTIM} restarts {restarts} times"));
@@ -223,7 +228,7 @@ impl<'a> Restore<'a> {
             let peers = self.witnesses.iter().chain(&self.unaware).copied();
             let (mut down, mut up): (Vec<usize>, Vec<usize>) =
                 peers.partition(|_| self.has_crashes() && sim.percent(30));
-            if self.has_crashes() && sim.percent(40) {
+            if self.has_crashes() && sim.decide(Choice::WitnessesDown, 40) {
                 world
                     .counters
                     .count("snapshots: a rejected node restarted without a witness");

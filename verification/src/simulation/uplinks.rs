@@ -15,6 +15,7 @@ use trellis_spec::register::WriteMode;
 
 use super::checks::redundancy;
 use super::clients::session::{ObjectPath, Session, Size, WaitMode};
+use super::config::forced::Choice;
 use super::config::params::Params;
 use super::config::sim::SimHandle;
 use super::faults::relayout;
@@ -42,7 +43,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Draws the uplinks, and the limits that suit them.
 pub(super) fn adjust(sim: &SimHandle, params: &mut Params) {
     let defaults = Limits::default();
-    params.uplinks = (0..params.nodes).map(|_| *sim.pick(&UPLINKS)).collect();
+    params.uplinks = (0..params.nodes)
+        .map(|_| sim.choose(Choice::Uplink, *sim.pick(&UPLINKS)))
+        .collect();
     params.limits = Limits {
         // With `WriteMode::Strict`, a write could have an unknown outcome without any fault.
         unconditional_writes: WriteMode::Available,
@@ -73,10 +76,10 @@ pub(super) async fn transfer_before_faults(world: &World) {
     limit_links(world);
     let (clients, params) = (clients(world), &world.params);
     transfer_without_failure(&clients, "first").await;
-    if params.replicas >= 3 && params.injects(FaultClass::Processes) && world.sim.percent(60) {
+    if params.replicas >= 3 && params.injects(FaultClass::Processes) && world.sim.decide(Choice::UplinkRepair, 60) {
         Box::pin(repair(world, &clients)).await;
     }
-    if params.has(Feature::Layouts) && world.sim.percent(60) {
+    if params.has(Feature::Layouts) && world.sim.decide(Choice::UplinkRebalance, 60) {
         Box::pin(rebalance(world, &clients)).await;
     }
 }

@@ -3,17 +3,7 @@
 //! A *witness* is a peer that saw a node's state after its snapshot was taken, and an *unaware* peer did not. A *seeded
 //! bug* is a deliberate one, which an environment variable enables.
 
-use std::process::Command;
-
-use trellis_verification::simulation::{Counters, FaultClass, Setup, run};
-use trellis_verification::workload::seeded::BUG_VARIABLE;
-
-/// The seeds in which the events and the bugs must occur.
-const SEEDS_MAX: u64 = 60;
-/// The seeds that run even if all events have occurred.
-const SEEDS_MIN: u64 = 4;
-const CLIENTS_MAX: u32 = 2;
-const FAULT_TIME_MAX_S: u64 = 10;
+use crate::runs::{CHEAP, Runs};
 
 const DATE_EVENTS: &[&str] = &[
     "dates: a clock was years ahead",
@@ -38,85 +28,131 @@ const SNAPSHOT_EVENTS: &[&str] = &[
     "all older layouts were retired",
 ];
 
-fn assert_runs_pass(setup: fn(u64, usize) -> Setup, nodes: &[usize], events: &[&str]) {
-    let counters = Counters::default();
-    let missing = || events.iter().find(|event| counters.get(event) == 0);
-    let seeds = (1..=SEEDS_MAX).take_while(|seed| *seed <= SEEDS_MIN || missing().is_some());
-    for (seed, nodes) in seeds.zip(nodes.iter().cycle()) {
-        let mut setup = setup(seed, *nodes);
-        (setup.scale.fault_time_max_s, setup.scale.clients_max) = (FAULT_TIME_MAX_S, CLIENTS_MAX);
-        let run = run(setup);
-        assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
-        counters.add_all(&run.counters);
-    }
-    assert_eq!(missing(), None, "\n{counters}");
-}
-
-/// Searches for a run in which nodes with this bug cause a violation with this text.
-fn assert_detected(bug: &str, profile: &str, nodes: usize, violation: &str) {
-    let is_detected = |seed: u64| {
-        let arguments = format!(
-            "--profile {profile} --nodes {nodes} --seed {seed} --clients-max {CLIENTS_MAX} \
-             --safety-max-s {FAULT_TIME_MAX_S} --no-shrink"
-        );
-        let mut simulate = Command::new(env!("CARGO_BIN_EXE_simulate"));
-        let output = simulate.args(arguments.split(' ')).env(BUG_VARIABLE, bug).output();
-        let output = output.unwrap();
-        assert_ne!(output.status.code(), Some(2), "{output:?}");
-        let report = String::from_utf8_lossy(&output.stdout);
-        report
-            .lines()
-            .any(|line| line.starts_with("FAULT") && line.contains(violation))
-    };
-    assert!((1..=SEEDS_MAX).any(is_detected), "{bug} was not detected");
-}
+/// Wrong dates and a few brief crashes, with little load.
+const DATES: &str = "--profile dates --clients-max 1 --spare links --spare disks --spare layouts \
+    --force progress-phase=false partitions=1 think-time-ms=1000 flush-ms=3 fault-gap-ms=4000 downtime-ms=50 \
+    crash-all=false restart-after-dates=false limits.scrub_interval_s=60";
+/// One of three nodes is down while another has a wrong date, so that no majority contradicts that date.
+const DISPUTED: &str =
+    "--nodes 3 --safety-max-s 12 --force peers-down=true peer-down=true,false restart-with-date=false";
+/// A restore without clients, before which one peer is unaware and the witness is down.
+const RESTORE: &str = "--profile snapshots --nodes 3 --safety-max-s 2 --clients-max 2 \
+    --force restore-under-load=false unaware-peers=true witnesses-down=true";
 
 #[test]
 fn wrong_dates_delete_nothing_and_block_no_key() {
-    let setup = |seed, nodes| {
-        let mut setup = Setup::dates(seed, nodes);
-        // The slow PUT lasts for the whole run, so a crash or a disk failure would nearly always end it.
-        if seed % 3 == 0 {
-            setup.scale.disabled_faults = [FaultClass::Processes, FaultClass::Disks].into();
-        }
-        setup
-    };
-    assert_runs_pass(setup, &[3, 1, 3, 5], DATE_EVENTS);
+    // The slow PUT lasts for the whole run, so a crash would nearly always end it.
+    let without_crashes = format!(
+        "{DATES} --nodes 5 --safety-max-s 3 --spare processes --force wrong-dates=2 date-error-years=5,-4 \
+         limits.upload_timeout_min_s=600 limits.upload_timeout_max_s=86400"
+    );
+    let with_crashes = format!(
+        "{DATES} {DISPUTED} date-error-years=5,-4 restart-with-date=true,false restart-after-dates=true \
+         think-time-ms=200"
+    );
+    let single_node = format!("{DATES} --nodes 1 --safety-max-s 8 --force date-error-years=5,-4");
+    Runs::forced([&without_crashes, &with_crashes, &single_node]).assert_pass_with(DATE_EVENTS);
 }
 
 #[test]
 fn restored_node_is_rejected_permanently() {
-    assert_runs_pass(Setup::snapshots, &[3, 3, 3, 5], SNAPSHOT_EVENTS);
+    let runs = Runs::forced([
+        &format!("{RESTORE} {CHEAP} restart-after-snapshot=true unaware-writes=false restarts=40"),
+        &format!("{RESTORE} {CHEAP} unaware-writes=true restarts=40"),
+        &format!(
+            "--profile snapshots --nodes 5 --safety-max-s 2 --clients-max 2 {CHEAP} restore-under-load=true \
+             partitions=2"
+        ),
+    ]);
+    runs.assert_pass_with(SNAPSHOT_EVENTS);
 }
 
 #[test]
 fn restarts_that_hide_a_restore_are_detected() {
-    let violation = "a restored node serves, although";
-    assert_detected("restart-counts-as-progress", "snapshots", 3, violation);
+    let runs = Runs::forced([&format!("{RESTORE} {CHEAP} unaware-writes=true restarts=40")]);
+    runs.assert_bug_detected("restart-counts-as-progress", &["a restored node serves, although"]);
 }
 
 #[test]
 fn rejection_that_is_not_durable_is_detected() {
-    let violation = "a restored node serves again";
-    assert_detected("rejection-not-persisted", "snapshots", 3, violation);
+    let runs = Runs::forced([&format!("{RESTORE} {CHEAP} unaware-writes=false restarts=1")]);
+    runs.assert_bug_detected("rejection-not-persisted", &["a restored node serves again"]);
 }
 
 #[test]
 fn expiry_by_one_clock_is_detected() {
-    assert_detected("due-by-own-clock", "dates", 3, "deleted early: Object");
+    let runs = Runs::forced([&format!("{DATES} {DISPUTED} date-error-years=5")]);
+    runs.assert_bug_detected("due-by-own-clock", &["deleted early: Object"]);
 }
 
 #[test]
 fn ballots_from_a_wrong_clock_are_detected() {
-    assert_detected("stamps-from-own-clock", "dates", 3, "not writable");
+    let runs = Runs::forced([&format!("{DATES} {DISPUTED} date-error-years=5 think-time-ms=100")]);
+    runs.assert_bug_detected("stamps-from-own-clock", &["not writable"]);
 }
 
 #[test]
 fn objects_dated_by_a_wrong_clock_are_detected() {
-    assert_detected("disputed-clock-writes", "dates", 3, "deleted early");
+    let runs = Runs::forced([&format!("{DATES} {DISPUTED} date-error-years=-4")]);
+    runs.assert_bug_detected("disputed-clock-writes", &["deleted early"]);
 }
 
 #[test]
 fn single_node_that_accepts_a_clock_jump_is_detected() {
-    assert_detected("forward-jump-accepted", "dates", 1, "deleted early");
+    let runs = Runs::forced([&format!(
+        "{DATES} --nodes 1 --safety-max-s 6 --spare processes --force date-error-years=5"
+    )]);
+    runs.assert_bug_detected("forward-jump-accepted", &["deleted early"]);
+}
+
+mod extended {
+    use super::*;
+
+    const SEEDS_MAX: usize = 60;
+    /// The seeds that run even if all events have occurred.
+    const SEEDS_MIN: usize = 4;
+
+    fn options(profile: &str, nodes: usize) -> String {
+        format!("--profile {profile} --nodes {nodes} --clients-max 2 --safety-max-s 10")
+    }
+
+    #[test]
+    fn unforced_wrong_dates_delete_nothing_and_block_no_key() {
+        // Every third run has no crash or disk failure, which would end the slow PUT.
+        let spared = ["", "", " --spare processes --spare disks"];
+        let options: [String; 12] =
+            std::array::from_fn(|run| options("dates", [3, 1, 3, 5][run % 4]) + spared[run % 3]);
+        let runs = Runs::search(&options.each_ref().map(String::as_str), SEEDS_MAX);
+        runs.at_least(SEEDS_MIN).assert_pass_with(DATE_EVENTS);
+    }
+
+    #[test]
+    fn unforced_restores_are_rejected_permanently() {
+        let options = [3, 3, 3, 5].map(|nodes| options("snapshots", nodes));
+        Runs::search(&options.each_ref().map(String::as_str), SEEDS_MAX).assert_pass_with(SNAPSHOT_EVENTS);
+    }
+
+    #[test]
+    fn unforced_runs_detect_the_seeded_bugs() {
+        for (bug, profile, nodes, violation) in [
+            (
+                "restart-counts-as-progress",
+                "snapshots",
+                3,
+                "a restored node serves, although",
+            ),
+            (
+                "rejection-not-persisted",
+                "snapshots",
+                3,
+                "a restored node serves again",
+            ),
+            ("due-by-own-clock", "dates", 3, "deleted early: Object"),
+            ("stamps-from-own-clock", "dates", 3, "not writable"),
+            ("disputed-clock-writes", "dates", 3, "deleted early"),
+            ("forward-jump-accepted", "dates", 1, "deleted early"),
+        ] {
+            Runs::search(&[&options(profile, nodes)], SEEDS_MAX).assert_bug_detected(bug, &[violation]);
+        }
+    }
 }

@@ -1,12 +1,8 @@
 //! Automatic re-replication: runs that must pass, and a seeded bug for each guard that must be detected.
 
-use std::process::Command;
+use trellis_verification::simulation::healing_scenarios;
 
-use trellis_verification::simulation::{Counters, Feature, Setup, healing_scenarios, run};
-use trellis_verification::workload::seeded::BUG_VARIABLE;
-
-/// The seeds in which the events must occur.
-const SEEDS_MAX: u64 = 30;
+use crate::runs::{CHEAP, Runs, passing_run};
 
 const EVENTS: &[&str] = &[
     "healing: a node was left out",
@@ -19,44 +15,47 @@ const EVENTS: &[&str] = &[
 ];
 
 /// Runs with other features take several times as long, and belong to the CI step `long-simulation`.
+const NO_FEATURES: &str = "--profile healing --nodes 4 --safety-max-s 2 --clients-max 1 --without \
+    versions,locks,lifecycle,k2v,shards,read-modes,search,encryption,corruption,layouts,forced-layouts";
+
+fn scenario(number: u64) -> Runs {
+    Runs::forced([&format!(
+        "--profile healing-guards --nodes 4 --force healing-scenario={number}"
+    )])
+}
+
 #[test]
 fn dead_node_is_left_out_and_readmitted_despite_crashes() {
-    let counters = Counters::default();
-    let missing = || EVENTS.iter().find(|event| counters.get(event) == 0);
-    for seed in (1..=SEEDS_MAX).take_while(|_| missing().is_some()) {
-        let mut setup = Setup::healing(seed, 4);
-        (setup.scale.fault_time_max_s, setup.scale.clients_max) = (2, 1);
-        setup.scale.excluded = Feature::all().collect();
-        let run = run(setup);
-        assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
-        counters.add_all(&run.counters);
-    }
-    assert_eq!(missing(), None, "\n{counters}");
+    Runs::forced([&format!(
+        "{NO_FEATURES} {CHEAP} healing-crash=true rival-layout=true partitions=4 flush-ms=30"
+    )])
+    .assert_pass_with(EVENTS);
 }
 
 #[test]
 fn each_guard_blocks_healing_until_its_cause_is_removed() {
-    for (seed, _) in healing_scenarios() {
-        let run = run(Setup::healing_guards(seed));
-        assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
+    for (number, _) in healing_scenarios() {
+        let [setup] = scenario(number).first();
+        let run = passing_run(setup);
         assert_eq!(run.counters.get("healing: a scenario finished"), 1, "{}", run.setup);
     }
 }
 
-/// The model detects the same bugs in every test run, so this test runs only with `DEEP_TESTS`.
-#[test]
-fn each_missing_guard_is_detected() {
-    if std::env::var_os("DEEP_TESTS").is_none() {
-        return;
+mod extended {
+    use super::*;
+
+    #[test]
+    fn unforced_runs_leave_out_and_readmit_a_dead_node() {
+        Runs::search(&[NO_FEATURES], 30).assert_pass_with(EVENTS);
     }
-    for (seed, bug) in healing_scenarios().flat_map(|(seed, bugs)| bugs.iter().map(move |bug| (seed, bug))) {
-        let arguments = format!("--profile healing-guards --nodes 4 --seed {seed} --no-shrink");
-        let mut simulate = Command::new(env!("CARGO_BIN_EXE_simulate"));
-        let output = simulate.args(arguments.split(' ')).env(BUG_VARIABLE, bug).output();
-        let report = String::from_utf8(output.unwrap().stdout).unwrap();
-        let is_failure = |line: &str| {
-            line.starts_with("FAULT") && (line.contains("ignores a guard") || line.contains("restarts keep a node"))
-        };
-        assert!(report.lines().any(is_failure), "{bug} was not detected: {report}");
+
+    /// The model detects the same bugs in the default tier.
+    #[test]
+    fn each_missing_guard_is_detected() {
+        for (number, bugs) in healing_scenarios() {
+            for bug in bugs {
+                scenario(number).assert_bug_detected(bug, &["ignores a guard", "restarts keep a node"]);
+            }
+        }
     }
 }

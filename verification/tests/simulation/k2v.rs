@@ -1,11 +1,11 @@
 //! Items of the K2V key-value API (docs/use/k2v.md) on simulated nodes: runs that must pass, and an injected bug that
 //! must be detected.
 
-use trellis_model::trace::{FullReport, replay_all};
-use trellis_verification::simulation::{Counters, Run, Sabotage, Setup, run_recorded};
+use trellis_model::trace::replay_all;
+use trellis_verification::simulation::{Counters, run_recorded};
 
-/// The seeds in which the events and the bug must occur.
-const SEEDS: std::ops::RangeInclusive<u64> = 1..=60;
+use crate::runs::{CHEAP, Runs, assert_good, require, require_events};
+
 /// What the runs must cover.
 const EVENTS: &[&str] = &[
     "k2v: a value was inserted with a token",
@@ -29,21 +29,15 @@ const EVENTS: &[&str] = &[
     "a node crashed",
 ];
 
-/// Returns a run, and the replay of its trace.
-fn short_run(seed: u64, nodes: usize, sabotage: Sabotage) -> (Run, FullReport) {
-    let mut setup = Setup::k2v(seed, nodes);
-    (setup.sabotage, setup.scale.fault_time_max_s) = (sabotage, 6);
-    let (run, trace) = run_recorded(setup);
-    (run, replay_all(trace))
-}
+const SHORT: &str = "--profile k2v --nodes 3 --safety-max-s 6";
+const EAGER_WRITES: &str = "--profile k2v --nodes 1 --safety-max-s 6 --sabotage eager-writes";
 
-#[test]
-fn items_satisfy_their_claims_under_faults_and_their_traces_replay() {
+fn assert_claims_hold_and_traces_replay(runs: Runs) {
     let (counters, mut replayed) = (Counters::default(), [0; 8]);
-    let missing = || EVENTS.iter().find(|event| counters.get(event) == 0);
-    for seed in SEEDS.take_while(|_| missing().is_some()) {
-        let (run, report) = short_run(seed, 3, Sabotage::None);
-        assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
+    runs.until(|setup| {
+        let (run, trace) = run_recorded(setup);
+        let report = replay_all(trace);
+        assert_good(&run);
         assert!(report.is_good(), "{}\n{report}", run.setup);
         counters.add_all(&run.counters);
         let items = report.items;
@@ -51,21 +45,58 @@ fn items_satisfy_their_claims_under_faults_and_their_traces_replay() {
         let of_coordinators = [items.operations, items.scans, items.watches, items.index_reads];
         let counts = of_replicas.into_iter().chain(of_coordinators);
         replayed.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
-    }
-    assert_eq!(missing(), None, "\n{counters}");
-    assert!(!replayed.contains(&0), "a kind of record is missing: {replayed:?}");
+        require_events(&counters, EVENTS)?;
+        require(
+            !replayed.contains(&0),
+            &format!("a kind of record is missing: {replayed:?}"),
+        )
+    });
+}
+
+fn assert_lost_writes_detected(runs: Runs) {
+    let (mut is_in_history, mut is_in_trace) = (false, false);
+    runs.until(|setup| {
+        let (run, trace) = run_recorded(setup);
+        let replay = replay_all(trace);
+        is_in_history |= (run.violations.iter()).any(|violation| violation.starts_with("LostWrite"));
+        is_in_trace |= (replay.report.divergence).is_some_and(|divergence| divergence.wrong.machine.contains("K2V"));
+        require(
+            is_in_history && is_in_trace,
+            &format!("detected by the history: {is_in_history}; by the trace: {is_in_trace}"),
+        )
+    });
+}
+
+#[test]
+fn items_satisfy_their_claims_under_faults_and_their_traces_replay() {
+    let options = format!(
+        "--profile k2v --nodes 3 --safety-max-s 10 --with layouts --without corruption --spare clocks --spare disks \
+         {CHEAP} pace=varied early-setup=true deletion-delay-ms=1,400 clients=5 keys=3 partitions=2 think-time-ms=40 \
+         flush-ms=30 fault-gap-ms=2000 downtime-ms=200 crash-all=false link-fault-ms=300 layout-gap-ms=3000 \
+         limits.request_deadline_ms=500 limits.gc_interval_ms=1000"
+    );
+    assert_claims_hold_and_traces_replay(Runs::forced([&options]));
 }
 
 #[test]
 fn writes_that_were_acknowledged_before_they_were_durable_are_detected() {
-    let (mut is_in_history, mut is_in_trace) = (false, false);
-    for seed in SEEDS {
-        let (run, replay) = short_run(seed, 1, Sabotage::EagerWrites);
-        is_in_history |= (run.violations.iter()).any(|violation| violation.starts_with("LostWrite"));
-        is_in_trace |= (replay.report.divergence).is_some_and(|divergence| divergence.wrong.machine.contains("K2V"));
-        if is_in_history && is_in_trace {
-            return;
-        }
+    let options = format!(
+        "{EAGER_WRITES} --spare clocks --spare disks --force early-setup=true clients=4 \
+         think-time-ms=40 fault-gap-ms=500 downtime-ms=100"
+    );
+    assert_lost_writes_detected(Runs::forced([&options]));
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn unforced_items_satisfy_their_claims_and_their_traces_replay() {
+        assert_claims_hold_and_traces_replay(Runs::search(&[SHORT], 60));
     }
-    panic!("detected by the history: {is_in_history}; by the trace: {is_in_trace}");
+
+    #[test]
+    fn unforced_runs_detect_writes_that_were_not_durable() {
+        assert_lost_writes_detected(Runs::search(&[EAGER_WRITES], 60));
+    }
 }

@@ -1,6 +1,9 @@
 //! Complete nodes in a deterministic simulation.
 //!
 //! `docs/concepts/glossary.md` defines the terms of these tests, such as view, gate and fence.
+//!
+//! A default test [forces](runs::Runs::forced) the faults that it needs. Searches over seeds are in modules named
+//! `extended` or `deep`, which select the tier of their tests.
 
 #![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
 
@@ -12,6 +15,7 @@ mod healing;
 mod k2v;
 mod reads;
 mod rotation;
+mod runs;
 mod scenarios;
 mod storms;
 mod traces;

@@ -1,13 +1,11 @@
 //! Local reads, which one replica serves without a quorum, on simulated nodes: runs that must pass, and seeded bugs
 //! that must be detected.
 
-use std::process::Command;
+use trellis_verification::history::reads::Claim;
+use trellis_verification::simulation::{Counters, SEEDED_READ_BUGS};
 
-use trellis_verification::simulation::{Counters, SEEDED_READ_BUGS, Setup, run};
-use trellis_verification::workload::seeded::BUG_VARIABLE;
+use crate::runs::{CHEAP, Runs, passing_run, require};
 
-/// The seeds in which the events must occur.
-const SEEDS: std::ops::RangeInclusive<u64> = 1..=60;
 /// What the runs must cover, and how often.
 const EVENTS: &[(&str, u64)] = &[
     ("reads: a bounded read was local", 250),
@@ -25,43 +23,81 @@ const EVENTS: &[(&str, u64)] = &[
     ("a node crashed", 1),
 ];
 
+fn assert_pass_with_events(runs: Runs) {
+    let counters = Counters::default();
+    runs.until(|setup| {
+        counters.add_all(&passing_run(setup).counters);
+        let missing: Vec<_> = EVENTS
+            .iter()
+            .filter(|(event, times)| counters.get(event) < *times)
+            .collect();
+        require(missing.is_empty(), &format!("too rare: {missing:?}\n{counters}"))
+    });
+}
+
+fn assert_bugs_detected(runs: impl Fn(Claim) -> Runs) {
+    for (bug, claim) in SEEDED_READ_BUGS {
+        runs(*claim).assert_bug_detected(bug, &[&format!("FAULT {claim:?} is violated")]);
+    }
+}
+
 #[test]
 fn local_reads_satisfy_their_claims_under_faults() {
-    let counters = Counters::default();
-    let missing = || EVENTS.iter().find(|(event, times)| counters.get(event) < *times);
-    for seed in SEEDS.take_while(|_| missing().is_some()) {
+    let options = format!(
+        "--profile reads --clients-max 4 --without corruption --spare clocks --spare disks {CHEAP} pace=varied \
+         max-stale-s=2 offline-s=3 think-time-ms=80 key-period-ms=2000 fault-gap-ms=2000 downtime-ms=200 \
+         crash-all=false link-fault-ms=300 layout-gap-ms=1500 limits.repair_interval_ms=2000 \
+         limits.tombstone_age_s=1 limits.gc_interval_ms=1000 limits.shard_interval_ms=1000"
+    );
+    assert_pass_with_events(Runs::forced([
         // A shard can be split only if there are more nodes than replicas.
-        let mut setup = Setup::reads(seed, if seed.is_multiple_of(2) { 3 } else { 4 });
-        (setup.scale.fault_time_max_s, setup.scale.clients_max) = (6, 4);
-        let run = run(setup);
-        assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
-        counters.add_all(&run.counters);
-    }
-    assert_eq!(missing(), None, "\n{counters}");
+        &format!(
+            "{options} outage=false versions-workload=false --nodes 4 --safety-max-s 10 \
+             --with versions,shards,layouts"
+        ),
+        // Only a replica can serve offline reads, so every node must be one.
+        &format!(
+            "{options} outage=true versions-workload=true reads-workload=true --nodes 3 --safety-max-s 3 \
+             --with versions --without shards,layouts"
+        ),
+    ]));
 }
 
 #[test]
 fn seeded_bugs_violate_their_claims() {
-    for (bug, claim) in SEEDED_READ_BUGS {
-        let is_detected = |seed: u64| {
-            let output = Command::new(env!("CARGO_BIN_EXE_simulate"))
-                .args([
-                    "--profile",
-                    "reads",
-                    "--safety-max-s",
-                    "8",
-                    "--clients-max",
-                    "6",
-                    "--no-shrink",
-                ])
-                .args(["--nodes", "3", "--seed", &seed.to_string()])
-                // Runs without these features are the fastest.
-                .args(["--without", "versions,shards"])
-                .env(BUG_VARIABLE, bug)
-                .output()
-                .expect("the simulator can be started");
-            String::from_utf8_lossy(&output.stdout).contains(&format!("FAULT {claim:?} is violated"))
+    assert_bugs_detected(|claim| {
+        // A session read violates L4 on a replica that lags. The other claims need a replica that is cut off.
+        let faults = match claim == Claim::L4 {
+            true => "--safety-max-s 4 --force pace=storm outage=false max-stale-s=4 burst=inbound burst-delay-ms=200",
+            false => "--safety-max-s 1 --force pace=varied outage=true max-stale-s=1 offline-s=3",
         };
-        assert!(SEEDS.into_iter().any(is_detected), "{bug}");
+        Runs::forced([&format!(
+            "--profile reads --nodes 3 --without versions,shards --spare layouts --spare clocks --spare disks \
+             --spare processes {faults} {CHEAP} partitions=1 clients=4 think-time-ms=30 replicas=3 \
+             limits.repair_interval_ms=2000"
+        )])
+    });
+}
+
+mod extended {
+    use super::*;
+
+    const SEEDS_MAX: usize = 60;
+
+    #[test]
+    fn unforced_local_reads_satisfy_their_claims() {
+        // A shard can be split only if there are more nodes than replicas.
+        let options = [
+            "--profile reads --nodes 4 --safety-max-s 6 --clients-max 4",
+            "--profile reads --nodes 3 --safety-max-s 6 --clients-max 4",
+        ];
+        assert_pass_with_events(Runs::search(&options, SEEDS_MAX));
+    }
+
+    #[test]
+    fn unforced_runs_detect_the_seeded_bugs() {
+        // Runs without these features are the fastest.
+        let options = "--profile reads --nodes 3 --safety-max-s 8 --clients-max 6 --without versions,shards";
+        assert_bugs_detected(|_| Runs::search(&[options], SEEDS_MAX));
     }
 }

@@ -1,8 +1,7 @@
 //! Runs in which the cluster secret is rotated and a stolen machine is revoked.
 
-use trellis_verification::simulation::{Counters, Setup, run};
+use crate::runs::{CHEAP, Runs};
 
-const SEEDS_MAX: u64 = 40;
 const EVENTS: [&str; 7] = [
     "rotation: a node was revoked",
     "rotation: the coordinator crashed",
@@ -13,25 +12,29 @@ const EVENTS: [&str; 7] = [
     "an encrypted object was read",
 ];
 
-fn run_briefly(seed: u64, nodes: usize, fault_time_max_s: u64) -> Counters {
-    let mut setup = Setup::rotation(seed, nodes);
-    (setup.scale.fault_time_max_s, setup.scale.clients_max) = (fault_time_max_s, 2);
-    let run = run(setup);
-    assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
-    run.counters
-}
-
 #[test]
 fn single_node_keeps_its_data_across_rotations() {
-    assert!(run_briefly(2, 1, 6).get("rotation: the secret was rotated") > 0);
+    Runs::forced(["--profile rotation --nodes 1 --safety-max-s 6 --clients-max 2 --force fault-gap-ms=1000"])
+        .assert_pass_with(&["rotation: the secret was rotated"]);
 }
 
 #[test]
 fn revocations_with_crashes_lose_nothing_and_exclude_the_thief() {
-    let counters = Counters::default();
-    let missing = || EVENTS.iter().find(|event| counters.get(event) == 0);
-    for seed in (1..=SEEDS_MAX).take_while(|_| missing().is_some()) {
-        counters.add_all(&run_briefly(seed, 4, 12));
+    let options = format!(
+        "--profile rotation --nodes 4 --safety-max-s 10 --clients-max 2 \
+         --without versions,locks,k2v,shards,read-modes,layouts --spare links --spare disks --spare clocks {CHEAP} \
+         partitions=2 think-time-ms=200 fault-gap-ms=1000 downtime-ms=200 rotation-crash=true,false early-thief=true \
+         thief-keeps-key=true,false"
+    );
+    Runs::forced([&options]).assert_pass_with(&EVENTS);
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn unforced_revocations_lose_nothing_and_exclude_the_thief() {
+        let options = "--profile rotation --nodes 4 --safety-max-s 12 --clients-max 2";
+        Runs::search(&[options], 40).assert_pass_with(&EVENTS);
     }
-    assert_eq!(missing(), None, "\n{counters}");
 }

@@ -9,10 +9,11 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use trellis_model::claim::transcript::for_nodes;
 use trellis_verification::simulation::scenario::{ScenarioReport, run_scenario};
+
+use crate::runs::simulate;
 
 /// A lower bound on the number of saved scenarios, so that none is lost unnoticed.
 const SAVED_MIN: usize = 53;
@@ -168,9 +169,7 @@ const DETECTED_BUGS: [&str; 34] = [
 /// Replays a flaw's counterexample on nodes with that flaw. Returns whether the run passed, and its output.
 fn replay_with_flaw(flaw: &str) -> (bool, String) {
     let file = format!("{}/../model/scenarios/{flaw}.json", env!("CARGO_MANIFEST_DIR"));
-    let mut simulate = Command::new(env!("CARGO_BIN_EXE_simulate"));
-    let report = simulate.args(["--scenario", &file]).env("TRELLIS_SEEDED_BUG", flaw);
-    let report = report.output().unwrap();
+    let report = simulate(flaw, ["--scenario", &file]);
     let stdout = String::from_utf8_lossy(&report.stdout).into_owned();
     (report.status.success(), stdout)
 }

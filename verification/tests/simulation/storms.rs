@@ -1,15 +1,10 @@
 //! The `storm` profile: a few seconds of rapid changes of the layout (the assignment of partitions to nodes) over
 //! delayed links, during which every disk is inspected.
 
-use std::process::Command;
+use trellis_verification::simulation::run;
 
-use trellis_verification::simulation::{Counters, Run, Sabotage, Setup, run};
+use crate::runs::{ANY_VIOLATION, CHEAP, Runs, assert_deterministic, require};
 
-/// The least number of seeds for each cluster size, by default and with `DEEP_TESTS`.
-const SEEDS: u64 = 2;
-const DEEP_SEEDS: u64 = 6;
-/// The number of seeds within which a bug must be detected, and every event must occur.
-const DETECTION_SEEDS_MAX: u64 = 60;
 /// What the runs must cover.
 const EVENTS: &[&str] = &[
     "each link had its own delay",
@@ -25,79 +20,84 @@ const EVENTS: &[&str] = &[
     "all older layouts were retired",
 ];
 
-fn assert_good(run: &Run) {
-    assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
-}
+/// Clients write three keys, each with three replicas.
+const CLIENTS: &str = "--force clients=6 think-time-ms=40 keys=3 key-period-ms=500 partitions=1 replicas=3";
+/// Layouts with three replicas follow each other quickly, on five nodes that do not crash.
+const MOVES: &str = "--nodes 5 --spare processes --force layout-gap-ms=500 layout-replicas=3 burst-delay-ms=300 \
+    limits.sync_retry_delay_ms=50";
 
 #[test]
 fn correct_clusters_pass_storms() {
-    let counters = Counters::default();
-    let missing = || EVENTS.iter().find(|event| counters.get(event) == 0);
-    let seeds = std::env::var_os("DEEP_TESTS").map_or(SEEDS, |_| DEEP_SEEDS);
-    for seed in (1..=DETECTION_SEEDS_MAX).take_while(|seed| *seed <= seeds || missing().is_some()) {
-        for nodes in [3, 4, 5] {
-            let run = run(Setup::storm(seed, nodes));
-            assert_good(&run);
-            counters.add_all(&run.counters);
-        }
-    }
-    assert_eq!(missing(), None, "an event never occurred\n{counters}");
+    let options = |nodes| {
+        format!(
+            "--profile storm --nodes {nodes} --force burst=all-links,inbound,outbound,isolation,both-ways,one-way \
+             flush-ms=30 layout-gap-ms=1000 downtime-ms=300"
+        )
+    };
+    Runs::forced([&options(4), &options(5)]).assert_pass_with(EVENTS);
 }
 
 #[test]
 fn the_same_seed_gives_the_same_storm() {
-    let (first, second, other) = (
-        run(Setup::storm(7, 5)),
-        run(Setup::storm(7, 5)),
-        run(Setup::storm(8, 5)),
-    );
-    assert_eq!(first.digest, second.digest);
-    assert_eq!(first.history, second.history);
-    assert_eq!(first.faults, second.faults);
-    assert_ne!(first.digest, other.digest);
+    assert_deterministic("--profile storm --nodes 5 --safety-max-s 2 --force think-time-ms=60");
 }
 
 #[test]
 fn disk_inspection_detects_a_row_missing_from_a_new_owner() {
-    let setup = |seed| Setup {
-        sabotage: Sabotage::EmptyPulls,
-        ..Setup::storm(seed, 5)
-    };
-    let report = |seed| run(setup(seed)).violations.join("\n");
-    let mut report = (1..=DETECTION_SEEDS_MAX).map(report);
-    let report = report.find(|report| report.contains("reports itself synced"));
+    let options = format!("--profile storm --sabotage empty-pulls --safety-max-s 2 {CHEAP} {CLIENTS} {MOVES}");
+    let report = Runs::forced([&options]).until(|setup| {
+        let report = run(setup).violations.join("\n");
+        require(report.contains("reports itself synced"), "the bug was not detected").map(|()| report)
+    });
     // The report includes the operations on the key and the preceding faults.
-    let report = report.expect("the bug was not detected");
     assert!(
         report.contains(" PUT ") && report.contains("preceding faults:"),
         "{report}"
     );
 }
 
-/// Bugs that only a few seeds of this profile reveal, and that runs on real processes rarely do. The search for each
-/// bug starts at a seed that has revealed it.
-const DETECTED_BUGS: [(&str, &str); 6] = [
-    ("drops-early", "1"),
-    ("full-unseen", "3"),
-    ("no-view-on-requests", "4"),
-    ("no-write-back", "3"),
-    ("serves-older-hi", "26"),
-    ("sync-from-one", "2"),
-];
+#[test]
+fn disk_inspection_detects_rows_that_are_dropped_early() {
+    let options = format!("--profile storm --safety-max-s 3 {CHEAP} {CLIENTS} {MOVES}");
+    Runs::forced([&options]).assert_bug_detected("drops-early", &["dropped it"]);
+}
 
 #[test]
-fn storms_detect_bugs_that_real_processes_rarely_expose() {
-    for (bug, seed) in DETECTED_BUGS {
-        let mut simulate = Command::new(env!("CARGO_BIN_EXE_simulate"));
-        let storms = simulate.args(["--profile", "storm", "--seed", seed, "--seeds", "200", "--no-shrink"]);
-        let output = storms
-            .env("TRELLIS_SEEDED_BUG", bug)
-            .output()
-            .expect("the simulator can be started");
-        let stdout = String::from_utf8_lossy(&output.stdout);
-        assert!(
-            !output.status.success() && stdout.contains("FAULT") && !stdout.contains("PANIC"),
-            "{bug}: {stdout}"
-        );
+fn unverified_report_of_full_redundancy_is_detected() {
+    // One node is down for most of the run.
+    let options = format!(
+        "--profile storm --nodes 3 --safety-max-s 3 --spare links --spare layouts {CHEAP} {CLIENTS} \
+         think-time-ms=200 crash-all=false crash-at-poll=false fault-gap-ms=100 downtime-ms=2000"
+    );
+    Runs::forced([&options]).assert_bug_detected("full-unseen", &["reports full redundancy"]);
+}
+
+mod extended {
+    use super::*;
+
+    /// Bugs that only a few seeds of this profile reveal, and that runs on real processes rarely do. The search for
+    /// each bug starts at a seed that has revealed it. In the default tier, [`crate::scenarios`] forces the
+    /// interleavings that all but `full-unseen` need.
+    const DETECTED_BUGS: [(&str, u64); 6] = [
+        ("drops-early", 1),
+        ("full-unseen", 3),
+        ("no-view-on-requests", 4),
+        ("no-write-back", 3),
+        ("serves-older-hi", 26),
+        ("sync-from-one", 2),
+    ];
+
+    #[test]
+    fn correct_clusters_pass_unforced_storms() {
+        Runs::search(&["--profile storm"], 180)
+            .at_least(18)
+            .assert_pass_with(EVENTS);
+    }
+
+    #[test]
+    fn storms_detect_bugs_that_real_processes_rarely_expose() {
+        for (bug, first_seed) in DETECTED_BUGS {
+            Runs::search_from(first_seed, &["--profile storm"], 200).assert_bug_detected(bug, &[ANY_VIOLATION]);
+        }
     }
 }

@@ -1,9 +1,7 @@
 //! Versioned buckets on simulated nodes: runs that must pass, and injected bugs that must be detected.
 
-use trellis_verification::simulation::{Counters, Ending, Run, Sabotage, Scale, Setup, run};
+use crate::runs::{ANY_VIOLATION, CHEAP, Runs};
 
-/// The seeds in which the events and the bugs must occur.
-const SEEDS: std::ops::RangeInclusive<u64> = 1..=60;
 /// What the runs must cover.
 const EVENTS: &[&str] = &[
     "versions: an object was written conditionally",
@@ -26,45 +24,49 @@ const EVENTS: &[&str] = &[
     "a tombstone was purged everywhere",
 ];
 
-fn short_run(seed: u64, sabotage: Sabotage) -> Run {
-    let full = Setup::versions(seed, 3);
-    let scale = Scale {
-        fault_time_max_s: 6,
-        clients_max: 5,
-        ..full.scale.clone()
-    };
-    run(Setup {
-        sabotage,
-        scale,
-        ..full
-    })
-}
+const SHORT: &str = "--profile versions --nodes 3 --safety-max-s 6 --clients-max 5";
 
 #[test]
 fn versioned_buckets_satisfy_their_claims_under_faults() {
-    let counters = Counters::default();
-    let missing = || EVENTS.iter().find(|event| counters.get(event) == 0);
-    for seed in SEEDS.take_while(|_| missing().is_some()) {
-        let run = short_run(seed, Sabotage::None);
-        assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
-        counters.add_all(&run.counters);
-    }
-    assert_eq!(missing(), None, "\n{counters}");
+    let options = format!(
+        "{SHORT} --with layouts --without corruption --spare clocks --spare disks {CHEAP} pace=varied \
+         early-setup=true null-version=true,false,false clients=5 keys=2 key-period-ms=1000 partitions=2 \
+         think-time-ms=60 fault-gap-ms=2000 downtime-ms=200 link-fault-ms=300 layout-gap-ms=3000 \
+         limits.tombstone_age_s=1 limits.request_deadline_ms=500 limits.gc_interval_ms=1000"
+    );
+    Runs::forced([&options]).assert_pass_with(EVENTS);
 }
 
 /// A regression seed. The request that enabled versioning failed before it wrote the gate, and tombstones were purged
 /// before the next request.
 #[test]
 fn a_replica_adopts_a_gate_that_is_older_than_its_purge_watermark() {
-    let mut setup = Setup::versions(525, 4);
-    setup.scale.fault_time_max_s = 12;
-    let run = run(setup);
-    assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
+    Runs::regression(525, "--profile versions --nodes 4 --safety-max-s 12")
+        .assert_pass_with(&["versions: all rows and blocks were reclaimed"]);
 }
 
 #[test]
 fn rows_that_a_new_owner_did_not_receive_are_detected() {
-    // The search starts at a seed that has revealed the bug.
-    let mut runs = (11..=*SEEDS.end()).map(|seed| short_run(seed, Sabotage::EmptyPulls));
-    assert!(runs.any(|run| run.ending == Ending::Regular && !run.is_good()));
+    let options = format!(
+        "--profile versions --nodes 3 --sabotage empty-pulls --safety-max-s 2 --with layouts --spare clocks \
+         --spare disks --spare links --spare processes {CHEAP} pace=varied clients=3 think-time-ms=100 partitions=1 \
+         replicas=1 layout-replicas=1 layout-gap-ms=500 limits.gc_interval_ms=1000"
+    );
+    Runs::forced([&options]).assert_sabotage_detected(ANY_VIOLATION);
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn unforced_versioned_buckets_satisfy_their_claims() {
+        Runs::search(&[SHORT], 60).assert_pass_with(EVENTS);
+    }
+
+    #[test]
+    fn unforced_runs_detect_rows_that_a_new_owner_did_not_receive() {
+        // The search starts at a seed that has revealed the bug.
+        let runs = Runs::search_from(11, &[&format!("{SHORT} --sabotage empty-pulls")], 50);
+        runs.assert_sabotage_detected(ANY_VIOLATION);
+    }
 }

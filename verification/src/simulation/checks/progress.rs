@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use trellis_spec::layout::{Layout, LayoutVersion};
 
+use crate::simulation::config::forced::Choice;
 use crate::simulation::config::params::ClockSkew;
 use crate::simulation::faults::replacement::VICTIM;
 use crate::simulation::faults::{inject, relayout};
@@ -49,7 +50,7 @@ pub(crate) async fn verify(world: &World, workloads: &Workloads) {
     ];
     let faults = Vec::from_iter(faults.into_iter().filter(|(_, is_enabled)| *is_enabled));
     // After large clock errors, some steps wait for hours even without a faulty node.
-    if faults.is_empty() || params.clocks == ClockSkew::Large || !sim.percent(PERCENT) {
+    if faults.is_empty() || params.clocks == ClockSkew::Large || !sim.decide(Choice::ProgressPhase, PERCENT) {
         return;
     }
     inject::heal(world);

@@ -8,6 +8,7 @@ use trellis_locks::Mutex;
 use super::session::{ObjectPath, Session, Size, WaitMode};
 use crate::history::{Condition, Outcome};
 use crate::simulation::World;
+use crate::simulation::config::forced::Choice;
 use crate::simulation::config::profile::Pace;
 
 /// The longest backoff after a request that failed or has an unknown outcome.
@@ -74,7 +75,12 @@ impl Client {
             0..30 => self.get(node, &object).await,
             30..48 => self.put(node, &object, Condition::Always).await,
             48..58 => self.put(node, &object, Condition::Absent).await,
-            58..70 => self.put(node, &object, self.if_unchanged(&object)).await,
+            58..70 => {
+                if self.session.world.sim.choose(Choice::ReadBeforeMatch, false) {
+                    self.get(self.any_node(), &object).await;
+                }
+                self.put(node, &object, self.if_unchanged(&object)).await
+            }
             70..72 => self.session.put_truncated(node, &object).await,
             72..78 => self.session.delete(node, &object, Condition::Always).await,
             78..81 => self.session.delete(node, &object, Condition::Present).await,

@@ -40,7 +40,7 @@ impl Client {
         }
     }
 
-    fn any_node(&self) -> usize {
+    pub(super) fn any_node(&self) -> usize {
         let world = &self.session.world;
         world.sim.below(world.cluster.len())
     }

@@ -71,6 +71,7 @@ pub(crate) struct SimulatedCluster {
     rotates_secret: bool,
     outages: Outages,
     sabotage: Sabotage,
+    sabotage_one_in: Option<u64>,
     message_sabotage: MessageSabotage,
     recording: Recording,
     counters: Counters,
@@ -163,6 +164,7 @@ impl SimulatedCluster {
             rotates_secret: params.rotates_secret,
             outages: Outages::default(),
             sabotage: Sabotage::None,
+            sabotage_one_in: params.sabotage_one_in,
             message_sabotage: MessageSabotage::default(),
             recording: Recording::off(),
             counters: counters.clone(),
@@ -315,7 +317,7 @@ impl SimulatedCluster {
         self.row_disk(index).cut_power_or_kill(self.simulation.draw(u64::MAX));
         let env = node.env();
         let (rows, open_report) = self.open_rows(index, &env);
-        let rows: Arc<dyn Rows> = self.sabotage.wrap_rows(Arc::new(rows), &env);
+        let rows: Arc<dyn Rows> = self.sabotage.wrap_rows(Arc::new(rows), &env, self.sabotage_one_in);
         let blocks = Arc::new(MemoryBlocks::open(
             &self.block_disk(index),
             env.clone(),

@@ -138,10 +138,13 @@ impl Display for Feature {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::simulation::FaultProfile;
 
     #[test]
     fn every_pair_of_features_is_drawn_in_all_four_combinations() {
-        let runs: Vec<Features> = (0..500).map(|seed| Setup::any(seed, 4).features()).collect();
+        let runs: Vec<Features> = (0..500)
+            .map(|seed| Setup::with_profile(FaultProfile::Any, seed, 4).features())
+            .collect();
         for first in Feature::all() {
             for second in Feature::all().filter(|second| first < *second) {
                 let combination = |run: &Features| (run.contains(&first), run.contains(&second));
@@ -154,7 +157,7 @@ mod tests {
     #[test]
     fn a_filter_changes_only_the_features_that_it_names() {
         for seed in 0..100 {
-            let mut setup = Setup::any(seed, 4);
+            let mut setup = Setup::with_profile(FaultProfile::Any, seed, 4);
             let mut expected = setup.features();
             setup.scale.required.insert(Feature::K2v);
             setup.scale.excluded.insert(Feature::Search);
@@ -167,7 +170,7 @@ mod tests {
     #[test]
     fn three_nodes_cannot_have_both_shards_and_corruption() {
         for seed in 0..100 {
-            let features = Setup::shards(seed, 3).features();
+            let features = Setup::with_profile(FaultProfile::Shards, seed, 3).features();
             assert!(features.contains(&Feature::Shards) && !features.contains(&Feature::Corruption));
         }
     }

@@ -6,10 +6,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use serde::Deserialize;
 use trellis_node::cluster::Limits;
 use trellis_s3api::settings::lifecycle::DAY_MS;
 
 use super::features::{Feature, Features, replicas_min};
+use super::forced::Choice;
 use super::limits::draw_limits;
 use super::profile::FaultProfile;
 use super::profile::{Damage, Pace};
@@ -86,6 +88,8 @@ pub(crate) struct Params {
     pub(crate) uplinks: Vec<u64>,
     /// Whether the nodes run the worker for [automatic re-replication](healing).
     pub(crate) heals: bool,
+    /// The forced rate of a sabotage that triggers randomly.
+    pub(crate) sabotage_one_in: Option<u64>,
 }
 
 /// The workloads that write objects. Each has its own buckets.
@@ -113,7 +117,8 @@ pub(crate) struct LocalReads {
 
 /// The magnitude of the errors that any clock can have. [`Feature::WrongClocks`] is separate, because it affects only
 /// a minority.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum ClockSkew {
     None,
     /// Within the skew that a cluster is documented to tolerate.
@@ -128,8 +133,9 @@ impl ObjectWorkloads {
     fn draw(sim: &SimHandle, pace: Pace, features: &Features) -> Self {
         let has = |feature| features.contains(&feature);
         let needs_reads = has(Feature::ReadModes) || has(Feature::Search);
-        let versions = has(Feature::Locks) || has(Feature::Versions) && (!needs_reads || sim.percent(40));
-        let reads = needs_reads && (!versions || sim.percent(40));
+        let versions =
+            has(Feature::Locks) || has(Feature::Versions) && (!needs_reads || sim.decide(Choice::VersionsWorkload, 40));
+        let reads = needs_reads && (!versions || sim.decide(Choice::ReadsWorkload, 40));
         let mut per_bucket = features.iter().filter(|feature| feature.is_per_bucket());
         let has_only_items = has(Feature::K2v) && per_bucket.all(|feature| *feature == Feature::K2v);
         ObjectWorkloads {
@@ -145,17 +151,21 @@ impl Params {
         let filter = setup.profile.filter();
         let paces = filter.paces.iter();
         let paces = paces.flat_map(|(pace, weight)| std::iter::repeat_n(*pace, *weight));
-        let mut params = Params::with_pace(sim, setup, *sim.pick(&paces.collect::<Vec<_>>()));
+        let pace = sim.choose(Choice::Pace, *sim.pick(&paces.collect::<Vec<_>>()));
+        let mut params = Params::with_pace(sim, setup, pace);
+        params.force_sizes(sim);
+        params.sabotage_one_in = sim.forced(Choice::SabotageOneIn);
         params.rotates_secret = setup.profile == FaultProfile::Rotation;
-        params.damage = params.has(Feature::Corruption).then(|| *sim.pick(filter.damages));
+        params.damage =
+            (params.has(Feature::Corruption)).then(|| sim.choose(Choice::Damage, *sim.pick(filter.damages)));
         params.older_peers = (params.has(Feature::OlderPeers)).then(|| OlderPeers::draw(sim, &params));
         params.adjust_sizes(sim, setup);
         params.replicas = params.draw_replicas(sim);
         params.clocks = params.draw_clocks(sim);
         params.local_reads = params.has(Feature::ReadModes).then(|| LocalReads {
-            max_stale_s: *sim.pick(&[1, 2, 4]),
-            offline_s: *sim.pick(&[3, 6]),
-            has_outage: params.workloads.reads && params.injects(FaultClass::Links) && sim.percent(50),
+            max_stale_s: sim.choose(Choice::MaxStaleS, *sim.pick(&[1, 2, 4])),
+            offline_s: sim.choose(Choice::OfflineS, *sim.pick(&[3, 6])),
+            has_outage: params.workloads.reads && params.injects(FaultClass::Links) && sim.decide(Choice::Outage, 50),
         });
         params.inspects_disks = params.pace == Pace::Storm
             && params.has_only_ordinary_clients()
@@ -172,7 +182,7 @@ impl Params {
             healing::adjust(&mut params);
         }
         if setup.profile == FaultProfile::HealingGuards {
-            healing::guards::adjust(&mut params, setup.seed);
+            healing::guards::adjust(&mut params, setup.healing_scenario());
         }
         match setup.sabotage {
             Sabotage::FalseReports => {
@@ -185,6 +195,8 @@ impl Params {
             Sabotage::None | Sabotage::EagerWrites | Sabotage::DirtyReads => {}
             Sabotage::LostBatches | Sabotage::OldCopies | Sabotage::EmptyPulls => {}
         }
+        let limits = setup.forced.override_limits(&params.limits);
+        params.limits = limits.expect("the forced limits were validated");
         params
     }
 
@@ -218,6 +230,7 @@ impl Params {
             rotates_secret: false,
             uplinks: Vec::new(),
             heals: false,
+            sabotage_one_in: None,
         }
     }
 
@@ -268,6 +281,25 @@ impl Params {
                 flush: *sim.pick(&FLUSHES_MAX[..2]),
                 ..varied
             },
+        }
+    }
+
+    /// Replaces the sizes and timings that the setup forces. The features and the scale still adjust them afterwards.
+    fn force_sizes(&mut self, sim: &SimHandle) {
+        self.partitions = sim.choose(Choice::Partitions, self.partitions);
+        self.clients = sim.choose(Choice::Clients, self.clients);
+        if let Some(keys) = sim.forced(Choice::Keys) {
+            (self.keys, self.hot_keys) = (keys, keys);
+        }
+        for (choice, duration) in [
+            (Choice::KeyPeriodMs, &mut self.key_period),
+            (Choice::ThinkTimeMs, &mut self.think_time),
+            (Choice::FlushMs, &mut self.flush),
+            (Choice::FaultGapMs, &mut self.fault_gap),
+            (Choice::DowntimeMs, &mut self.downtime_max),
+            (Choice::LayoutGapMs, &mut self.layout_gap_max),
+        ] {
+            *duration = sim.choose_duration(choice, *duration);
         }
     }
 
@@ -324,6 +356,7 @@ impl Params {
             Pace::Varied | Pace::Plenty | Pace::Uplinks if self.has(Feature::Shards) => 3,
             Pace::Varied | Pace::Plenty | Pace::Uplinks => *sim.pick(&[3, 5]),
         };
+        let replicas = sim.choose(Choice::Replicas, replicas);
         u8::try_from(replicas.clamp(self.replicas_min(), self.replicas_max())).unwrap_or(u8::MAX)
     }
 
@@ -340,11 +373,12 @@ impl Params {
             && [Feature::Shards, Feature::Snapshots, Feature::ForcedLayouts]
                 .iter()
                 .all(|feature| !self.has(*feature));
-        match sim.below(100) {
+        let drawn = match sim.below(100) {
             0..25 => ClockSkew::None,
             25..40 if is_cheap => ClockSkew::Large,
             _ => ClockSkew::Small,
-        }
+        };
+        sim.choose(Choice::ClockSkew, drawn)
     }
 
     pub(crate) fn has(&self, feature: Feature) -> bool {

@@ -4,6 +4,7 @@
 use std::fmt::{self, Display, Formatter};
 
 use clap::ValueEnum;
+use serde::Deserialize;
 
 use super::features::Feature::{
     self, Corruption, Encryption, K2v, Layouts, Lifecycle, Locks, ReadModes, Search, Shards, Snapshots, Versions,
@@ -56,7 +57,8 @@ pub enum FaultProfile {
 }
 
 /// The sizes and timings of a run. Each is described at the [`FaultProfile`] of the same name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Pace {
     Varied,
     Storm,
@@ -65,7 +67,8 @@ pub(crate) enum Pace {
 }
 
 /// How the files of a node are corrupted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Damage {
     /// Bits flip in the log and in blocks. If the node then fails to start, its disk is restored.
     BitRot,

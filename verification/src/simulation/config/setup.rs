@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 
 use super::features::Features;
+use super::forced::{Choice, Forced};
 use super::profile::FaultProfile;
 use crate::simulation::Sabotage;
 
@@ -23,6 +24,8 @@ pub struct Setup {
     pub sabotage: Sabotage,
     /// Upper bounds on the size of the run.
     pub scale: Scale,
+    /// The random choices that the seed does not make.
+    pub forced: Forced,
 }
 
 /// Bounds on the parameters that a seed generates, which are lowered to shrink a failing run.
@@ -66,85 +69,17 @@ impl Setup {
             profile: FaultProfile::Varied,
             sabotage: Sabotage::None,
             scale: Scale::default(),
+            forced: Forced::default(),
         }
     }
 
-    /// A run whose seed selects its features and its pace.
-    pub fn any(seed: u64, nodes: usize) -> Self {
-        Setup::with_profile(FaultProfile::Any, seed, nodes)
+    /// The number that selects the scenario of the profile `healing-guards`.
+    pub(crate) fn healing_scenario(&self) -> u64 {
+        self.forced.value(Choice::HealingScenario, 0).unwrap_or(self.seed)
     }
 
-    /// A run with the `storm` profile, in which partitions are reassigned in rapid succession.
-    pub fn storm(seed: u64, nodes: usize) -> Self {
-        Setup::with_profile(FaultProfile::Storm, seed, nodes)
-    }
-
-    /// A run with thousands of keys.
-    pub fn plenty(seed: u64, nodes: usize) -> Self {
-        Setup::with_profile(FaultProfile::Plenty, seed, nodes)
-    }
-
-    /// A run in which the files of one node are corrupted.
-    pub fn decay(seed: u64, nodes: usize) -> Self {
-        Setup::with_profile(FaultProfile::Decay, seed, nodes)
-    }
-
-    /// A run with the workload for versioned buckets.
-    pub fn versions(seed: u64, nodes: usize) -> Self {
-        Setup::with_profile(FaultProfile::Versions, seed, nodes)
-    }
-
-    /// A run with the K2V workload.
-    pub fn k2v(seed: u64, nodes: usize) -> Self {
-        Setup::with_profile(FaultProfile::K2v, seed, nodes)
-    }
-
-    /// A run in which shards are split and merged.
-    pub fn shards(seed: u64, nodes: usize) -> Self {
-        Setup::with_profile(FaultProfile::Shards, seed, nodes)
-    }
-
-    /// A run with local reads.
-    pub fn reads(seed: u64, nodes: usize) -> Self {
-        Setup::with_profile(FaultProfile::Reads, seed, nodes)
-    }
-
-    /// A run with clocks that are wrong by years.
-    pub fn dates(seed: u64, nodes: usize) -> Self {
-        Setup::with_profile(FaultProfile::Dates, seed, nodes)
-    }
-
-    /// A run in which a node is restored from a snapshot.
-    pub fn snapshots(seed: u64, nodes: usize) -> Self {
-        Setup::with_profile(FaultProfile::Snapshots, seed, nodes)
-    }
-
-    /// A run with busy keys on a healthy cluster.
-    pub fn busy(seed: u64, nodes: usize) -> Self {
-        Setup::with_profile(FaultProfile::Busy, seed, nodes)
-    }
-
-    /// A run in which a dead node is left out automatically.
-    pub fn healing(seed: u64, nodes: usize) -> Self {
-        Setup::with_profile(FaultProfile::Healing, seed, nodes)
-    }
-
-    /// The scenario for one guard of automatic re-replication.
-    pub fn healing_guards(seed: u64) -> Self {
-        Setup::with_profile(FaultProfile::HealingGuards, seed, 4)
-    }
-
-    /// A run with large objects on slow uplinks.
-    pub fn uplinks(seed: u64, nodes: usize) -> Self {
-        Setup::with_profile(FaultProfile::Uplinks, seed, nodes)
-    }
-
-    /// A run in which the cluster secret is rotated, and a stolen machine is revoked.
-    pub fn rotation(seed: u64, nodes: usize) -> Self {
-        Setup::with_profile(FaultProfile::Rotation, seed, nodes)
-    }
-
-    fn with_profile(profile: FaultProfile, seed: u64, nodes: usize) -> Self {
+    /// A full-size run with this profile.
+    pub fn with_profile(profile: FaultProfile, seed: u64, nodes: usize) -> Self {
         Setup {
             profile,
             scale: profile.scale(),
@@ -243,9 +178,9 @@ impl Display for Setup {
                 write!(f, " --{flag} {}", names.join(","))?;
             }
         }
-        scale
-            .disabled_faults
-            .iter()
-            .try_for_each(|class| write!(f, " --spare {class}"))
+        for class in &scale.disabled_faults {
+            write!(f, " --spare {class}")?;
+        }
+        self.forced.fmt(f)
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::verify_purge_watermarks;
+use crate::simulation::config::forced::Choice;
 use crate::simulation::records::outages::Impairment;
 use crate::simulation::{FaultClass, Feature, World};
 
@@ -38,13 +39,17 @@ pub(crate) fn set_wrong_date(world: &World, node: usize) {
 /// Gives a minority of the nodes a wrong date for a while.
 async fn inject_clock_error(world: &World) {
     let (sim, cluster) = (&world.sim, &world.cluster);
-    let crashes = |percent| world.params.injects(FaultClass::Processes) && sim.percent(percent);
+    let may_crash = world.params.injects(FaultClass::Processes);
     let mut correct: Vec<usize> = (0..cluster.len()).collect();
     // A single node has no minority, and must survive an error of its own clock.
-    let count = 1 + sim.below(((cluster.len() - 1) / 2).max(1));
+    let count_max = ((cluster.len() - 1) / 2).max(1);
+    let count = sim.choose(Choice::WrongDates, 1 + sim.below(count_max)).min(count_max);
     let skewed: Vec<usize> = (0..count).map(|_| correct.remove(sim.below(correct.len()))).collect();
-    let down: Vec<usize> = match crashes(70) {
-        true => correct.into_iter().filter(|_| sim.percent(50)).collect(),
+    let down: Vec<usize> = match may_crash && sim.decide(Choice::PeersDown, 70) {
+        true => correct
+            .into_iter()
+            .filter(|_| sim.decide(Choice::PeerDown, 50))
+            .collect(),
         false => Vec::new(),
     };
     if !down.is_empty() {
@@ -60,11 +65,13 @@ async fn inject_clock_error(world: &World) {
     let shared_error = sim.percent(60).then(|| *sim.pick(&ERRORS_YEARS));
     for &node in &skewed {
         let years = shared_error.unwrap_or_else(|| *sim.pick(&ERRORS_YEARS));
+        let years = sim.choose(Choice::DateErrorYears, years);
         world.counters.count(match years > 0 {
             true => "dates: a clock was years ahead",
             false => "dates: a clock was years behind",
         });
-        set_clock(world, node, years, crashes(50));
+        let restarts = may_crash && sim.decide(Choice::RestartWithDate, 50);
+        set_clock(world, node, years, restarts);
     }
     sim.sleep(WRONG_MIN + sim.up_to(WRONG_EXTRA_MAX.min(world.params.fault_time / 2)))
         .await;
@@ -78,7 +85,9 @@ async fn inject_clock_error(world: &World) {
         start_others();
         sim.sleep_up_to(WRONG_MIN).await;
     }
-    skewed.iter().for_each(|&node| set_clock(world, node, 0, crashes(30)));
+    skewed
+        .iter()
+        .for_each(|&node| set_clock(world, node, 0, may_crash && sim.percent(30)));
     start_others();
     verify_purge_watermarks(world);
 }

@@ -13,6 +13,7 @@ use trellis_spec::stamp::Stamp;
 
 use super::World;
 use super::clients::session::{ObjectPath, Session, Size, WaitMode};
+use super::config::forced::Choice;
 use super::lifecycle::EXPIRING;
 use super::records::counters::BLOCK_DELETED;
 use super::records::journal::scope;
@@ -68,7 +69,7 @@ impl Dates {
     pub(super) async fn verify(&self) {
         let world = &self.world;
         // Nodes expire uploads soon after they start. The checks must pass both with and without a restart.
-        if world.sim.percent(50) {
+        if world.sim.decide(Choice::RestartAfterDates, 50) {
             world.journal.log_fault("all nodes restart".to_owned());
             (0..world.cluster.len()).for_each(|node| world.cluster.start(node));
             world.sim.sleep(WORKER_TIME).await;

@@ -5,15 +5,21 @@
 
 use std::time::Duration;
 
-use trellis_node::storage::{Blocks, FileDamage, StoreFile};
+use serde::Deserialize;
+use trellis_node::storage::{Blocks, FileDamage, Flush, MemoryRows, Rows, StoreFile};
 
 use super::relayout;
 use super::replacement::{self, VICTIM};
+use crate::simulation::backup::LAYOUTS;
+use crate::simulation::config::forced::Choice;
 use crate::simulation::records::outages::Impairment;
 use crate::simulation::{Feature, World};
 
 /// The longest that the node runs on a damaged file before it is restarted.
 const RUNNING_MAX: Duration = Duration::from_secs(3);
+
+/// The most sectors that are tried for [`Target::Rows`].
+const SECTORS_TRIED_MAX: usize = 50;
 
 /// The kinds of damage, repeated by weight. Flipped bits are the most frequent, because a node survives them and they
 /// accumulate.
@@ -35,6 +41,21 @@ const FILES: [StoreFile; 5] = [
     StoreFile::Note,
 ];
 
+/// Damage that a setup can force.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Target {
+    Block,
+    LogBit,
+    LogSector,
+    LogEnd,
+    Segment,
+    Index,
+    SegmentList,
+    /// A sector of the log whose loss corrupts rows, but does not keep the node from starting.
+    Rows,
+}
+
 /// Damages one file after another until `until`.
 pub(super) async fn run(world: &World, until: Duration) {
     while world.sim.now() < until {
@@ -45,15 +66,26 @@ pub(super) async fn run(world: &World, until: Duration) {
         if replacement::propose(world).await || is_filling() {
             continue;
         }
-        match world.sim.percent(20) {
-            true => damage_block(world).await,
-            false => damage_rows(world).await,
+        let any_damage = || *world.sim.pick(&DAMAGES);
+        let target = world.sim.forced(Choice::DecayTarget);
+        let row_damage = match target {
+            None => (!world.sim.percent(20)).then(|| (*world.sim.pick(&FILES), any_damage())),
+            Some(Target::Block) => None,
+            Some(Target::LogBit) => Some((StoreFile::Log, FileDamage::FlipBit)),
+            Some(Target::LogSector | Target::Rows) => Some((StoreFile::Log, FileDamage::OverwriteSector)),
+            Some(Target::LogEnd) => Some((StoreFile::Log, FileDamage::Truncate)),
+            Some(Target::Segment) => Some((StoreFile::Log, FileDamage::Remove)),
+            Some(Target::Index) => Some((StoreFile::Index, any_damage())),
+            Some(Target::SegmentList) => Some((StoreFile::Note, any_damage())),
+        };
+        match row_damage {
+            Some((kind, damage)) => damage_rows(world, kind, damage, matches!(target, Some(Target::Rows))).await,
+            None => damage_block(world).await,
         }
     }
 }
 
-async fn damage_rows(world: &World) {
-    let (kind, damage) = (*world.sim.pick(&FILES), *world.sim.pick(&DAMAGES));
+async fn damage_rows(world: &World, kind: StoreFile, damage: FileDamage, must_corrupt_rows: bool) {
     // A peer with an older protocol version detects lost commits only by the length of the log. Each restart lengthens
     // the log, and could hide the loss.
     if world.params.has(Feature::OlderPeers) && matches!(damage, FileDamage::Truncate | FileDamage::Remove) {
@@ -66,7 +98,10 @@ async fn damage_rows(world: &World) {
     if world.cluster.id(VICTIM) != old_id {
         return;
     }
-    let seed = world.sim.between(0, u64::MAX);
+    let mut seeds = (0..SECTORS_TRIED_MAX).map(|_| world.sim.between(0, u64::MAX));
+    let Some(seed) = seeds.find(|seed| !must_corrupt_rows || corrupts_rows(world, kind, damage, *seed)) else {
+        return;
+    };
     let Some(path) = world.cluster.row_disk(VICTIM).damage(kind, damage, seed) else {
         return;
     };
@@ -83,13 +118,26 @@ async fn damage_rows(world: &World) {
     world
         .journal
         .log_fault(format!("{damage:?} of {} at node {VICTIM}", path.display()));
-    if world.sim.percent(70) {
+    // A running node could repair the rows before its restart.
+    if !must_corrupt_rows && world.sim.percent(70) {
         world.sim.sleep_up_to(RUNNING_MAX).await;
     }
     world.cluster.start(VICTIM);
     if world.cluster.lists_corrupt_rows(VICTIM) {
         world.counters.count("a node started with corrupt rows");
     }
+}
+
+/// Tries the damage on a copy of the disk, and returns whether a node would then start with corrupt rows.
+fn corrupts_rows(world: &World, kind: StoreFile, damage: FileDamage, seed: u64) -> bool {
+    let disk = world.cluster.row_disk(VICTIM).copy();
+    disk.damage(kind, damage, seed);
+    let opened = MemoryRows::open(&disk, world.cluster.node(VICTIM).env(), Flush::ByHand).ok();
+    let listed = opened.and_then(|(rows, _)| rows.scan(b"!", b"\"", usize::MAX).ok());
+    // The table `!` lists the keys of corrupt rows. A node with a corrupt layout record does not start.
+    listed.is_some_and(|listed| {
+        !listed.value.is_empty() && listed.value.iter().all(|(key, _)| key.get(1) != Some(&LAYOUTS))
+    })
 }
 
 async fn damage_block(world: &World) {

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
+use serde::Deserialize;
 use trellis_node::storage::Blocks;
 use trellis_node::testing::network::Faults;
 
 use super::replacement::{self, VICTIM};
 use super::theft::Theft;
-use super::{decay, older_peers, relayout, storm};
+use super::{decay, moment, older_peers, relayout, storm};
+use crate::simulation::config::forced::Choice;
 use crate::simulation::config::params::{ClockSkew, Params};
 use crate::simulation::config::profile::{Damage, Pace};
 use crate::simulation::records::outages::Impairment;
@@ -36,6 +38,27 @@ const LARGE_SKEW_US: u64 = 1_200_000_000;
 const DRIFT_PPM: u64 = 300;
 /// The jitter of links that are slow but reliable.
 const SLOW_JITTER: Duration = Duration::from_millis(400);
+
+/// A fault of the network.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum LinkFault {
+    Unreliable,
+    Slow,
+    OneWay,
+    Isolation,
+}
+
+/// A fault of a disk. Corruption occurs only in runs with [`Damage::BitRot`].
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum DiskFault {
+    CorruptLog,
+    CorruptBlock,
+    Full,
+    FailedWrite,
+    None,
+}
 
 /// Injects faults until `until`. Only crashes, clock errors, lost data and older link versions outlast this call.
 pub(crate) async fn run(world: &World, until: Duration) {
@@ -107,8 +130,9 @@ async fn crash_repeatedly(world: &World, until: Duration) {
     let sim = &world.sim;
     while sim.now() < until {
         sim.sleep_up_to(2 * world.params.fault_gap).await;
+        moment::wait(world, Choice::CrashMoment, until).await;
         let all_nodes: Vec<usize> = (0..world.cluster.len()).collect();
-        let victims = if sim.percent(25) {
+        let victims = if sim.decide(Choice::CrashAll, 25) {
             all_nodes
         } else {
             vec![*sim.pick(&all_nodes)]
@@ -130,7 +154,7 @@ async fn crash(world: &World, victims: &[usize]) {
     } else {
         "a node crashed"
     });
-    if sim.percent(60) {
+    if sim.decide(Choice::CrashAtPoll, 60) {
         for &node in victims {
             world
                 .cluster
@@ -150,14 +174,21 @@ async fn disrupt_links(world: &World, until: Duration) {
     let sim = &world.sim;
     while sim.now() < until {
         sim.sleep_up_to(world.params.fault_gap).await;
-        match sim.below(100) {
-            0..40 => {
+        moment::wait(world, Choice::LinkFaultMoment, until).await;
+        let drawn = match sim.below(100) {
+            0..40 => LinkFault::Unreliable,
+            40..50 => LinkFault::Slow,
+            50..75 => LinkFault::OneWay,
+            _ => LinkFault::Isolation,
+        };
+        match sim.choose(Choice::LinkFault, drawn) {
+            LinkFault::Unreliable => {
                 world.counters.count("links lost, duplicated and delayed messages");
                 world.journal.log_fault("links are unreliable".to_owned());
                 world.cluster.outages().begin(Impairment::Network);
                 world.cluster.network().set_faults(Faults::heavy());
             }
-            40..50 => {
+            LinkFault::Slow => {
                 world.counters.count("links were slow");
                 world.journal.log_fault("links are slow".to_owned());
                 world.cluster.outages().begin(Impairment::Network);
@@ -166,10 +197,11 @@ async fn disrupt_links(world: &World, until: Duration) {
                     ..Faults::none()
                 });
             }
-            50..75 => cut_one_way(world),
-            _ => isolate(world),
+            LinkFault::OneWay => cut_one_way(world),
+            LinkFault::Isolation => isolate(world),
         }
-        sim.sleep_up_to(BAD_LINKS_MAX).await;
+        let duration = sim.choose_duration(Choice::LinkFaultMs, sim.up_to(BAD_LINKS_MAX));
+        sim.sleep(duration).await;
         world.cluster.heal_links();
         world.journal.log_fault("links are restored".to_owned());
     }
@@ -210,12 +242,19 @@ async fn disrupt_disks(world: &World, until: Duration) {
         let gaps = if has_bit_rot { 1 } else { 3 };
         sim.sleep_up_to(gaps * world.params.fault_gap).await;
         let node = sim.below(world.cluster.len());
-        match sim.below(100) {
-            0..25 if has_bit_rot => corrupt_log(world, VICTIM).await,
-            25..50 if has_bit_rot => corrupt_block(world).await,
-            0..10 | 25..35 | 50..75 => fill_disk(world, node).await,
-            75.. => break_disk(world, node).await,
-            _ => {}
+        let drawn = match sim.below(100) {
+            0..25 if has_bit_rot => DiskFault::CorruptLog,
+            25..50 if has_bit_rot => DiskFault::CorruptBlock,
+            0..10 | 25..35 | 50..75 => DiskFault::Full,
+            75.. => DiskFault::FailedWrite,
+            _ => DiskFault::None,
+        };
+        match sim.choose(Choice::DiskFault, drawn) {
+            DiskFault::CorruptLog if has_bit_rot => corrupt_log(world, VICTIM).await,
+            DiskFault::CorruptBlock if has_bit_rot => corrupt_block(world).await,
+            DiskFault::Full => fill_disk(world, node).await,
+            DiskFault::FailedWrite => break_disk(world, node).await,
+            DiskFault::CorruptLog | DiskFault::CorruptBlock | DiskFault::None => {}
         }
     }
 }
@@ -233,7 +272,8 @@ async fn fill_disk(world: &World, node: usize) {
     let (rows, blocks) = (world.cluster.row_disk(node), world.cluster.block_disk(node));
     world.counters.count("a disk was full");
     world.journal.log_fault(format!("the disk of node {node} is full"));
-    fill_disks(world, node, world.sim.percent(70).then(|| *world.sim.pick(&FREE_BYTES)));
+    let free_bytes = world.sim.percent(70).then(|| *world.sim.pick(&FREE_BYTES));
+    fill_disks(world, node, world.sim.choose(Choice::FreeBytes, free_bytes));
     world.sim.sleep_up_to(BAD_DISK_MAX).await;
     rows.set_full(false);
     blocks.set_full(false);

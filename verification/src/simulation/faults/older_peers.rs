@@ -11,6 +11,7 @@ use trellis_node::cluster::{SINCE_ANNOTATIONS, SINCE_CONTENT_ADDRESSING, SINCE_I
 use trellis_node::env::Boxed;
 use trellis_node::link::{Lane, LinkError, Message, Network, PeerId, Progress, Traffic, VERSION};
 
+use crate::simulation::config::forced::Choice;
 use crate::simulation::config::params::Params;
 use crate::simulation::config::sim::SimHandle;
 use crate::simulation::records::outages::Impairment;
@@ -42,7 +43,8 @@ pub(crate) struct OlderPeers {
 
 impl OlderPeers {
     pub(crate) fn draw(sim: &SimHandle, params: &Params) -> Self {
-        let (version, readable) = *sim.pick(&VERSIONS);
+        let version = sim.choose(Choice::OlderVersion, sim.pick(&VERSIONS).0);
+        let readable = readable_format(version);
         let newer_features = [Feature::Versions, Feature::Locks, Feature::K2v, Feature::Encryption];
         let is_compatible = if params.has(Feature::Shards) {
             readable >= SINCE_SHARDS

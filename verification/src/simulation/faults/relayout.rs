@@ -11,6 +11,8 @@ use std::time::Duration;
 use trellis_node::cluster::{ElectError, ElectionResult, Layouts};
 use trellis_spec::layout::{Layout, LayoutVersion, Member};
 
+use super::moment;
+use crate::simulation::config::forced::Choice;
 use crate::simulation::config::params::{ClockSkew, Params};
 use crate::simulation::config::profile::Pace;
 use crate::simulation::{Feature, World, shards};
@@ -30,14 +32,18 @@ pub(crate) async fn run(world: &World, until: Duration) {
     let sim = &world.sim;
     while sim.now() < until {
         sim.sleep_up_to(world.params.layout_gap_max).await;
+        moment::wait(world, Choice::LayoutMoment, until).await;
         let node = sim.below(world.cluster.len());
-        if sim.percent(10) && world.cluster.is_up(node) && world.cluster.request_repairs(node).is_some() {
+        if sim.decide(Choice::OperatorRepairs, 10)
+            && world.cluster.is_up(node)
+            && world.cluster.request_repairs(node).is_some()
+        {
             world.counters.count("an operator requested repairs");
             world
                 .journal
                 .log_fault(format!("node {node} starts anti-entropy repair and a scrub"));
         }
-        if sim.percent(20) {
+        if sim.decide(Choice::RivalLayout, 20) {
             let rival = sim.below(world.cluster.len());
             tokio::join!(change(world, node, 1), change(world, rival, 1));
         } else {
@@ -124,6 +130,7 @@ fn candidate(world: &World, node: usize, replicas_min: usize) -> Option<Layout> 
         true => replicas_max,
         false => replicas_min + sim.below(replicas_max - replicas_min + 1),
     };
+    let replicas = (sim.choose(Choice::LayoutReplicas, replicas)).clamp(replicas_min, replicas_max);
     let shared_positions = sim.percent(30).then(|| draw_positions(world, members.len(), replicas));
     let assign = |before: &Vec<u16>| match (&shared_positions, is_storm) {
         (Some(shared_positions), _) => shared_positions.clone(),

@@ -13,8 +13,11 @@
 
 use std::time::Duration;
 
+use serde::Deserialize;
+
 use super::inject;
 use crate::simulation::World;
+use crate::simulation::config::forced::Choice;
 use crate::simulation::records::outages::Impairment;
 
 /// The maximum delays, of which one is drawn for each burst.
@@ -30,22 +33,43 @@ const BURST_MAX: Duration = Duration::from_millis(1_500);
 /// The longest pause between two bursts.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
+/// The links that a burst delays or cuts.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Burst {
+    AllLinks,
+    Inbound,
+    Outbound,
+    BothWays,
+    OneWay,
+    Isolation,
+}
+
 /// Injects one burst of delays after another until `until`.
 pub(super) async fn run(world: &World, until: Duration) {
     let sim = &world.sim;
     while sim.now() < until {
         sim.sleep_up_to(PAUSE_MAX).await;
         let (delay_max, node) = (*sim.pick(&DELAYS_MAX), sim.below(world.cluster.len()));
-        match sim.below(100) {
-            0..40 => delay_all_links(world, delay_max),
-            40..58 => delay_inbound(world, node, delay_max),
-            58..76 => delay_outbound(world, node, delay_max),
-            76..84 => {
+        let delay_max = sim.choose_duration(Choice::BurstDelayMs, delay_max);
+        let drawn = match sim.below(100) {
+            0..40 => Burst::AllLinks,
+            40..58 => Burst::Inbound,
+            58..76 => Burst::Outbound,
+            76..84 => Burst::BothWays,
+            84..94 => Burst::OneWay,
+            _ => Burst::Isolation,
+        };
+        match sim.choose(Choice::Burst, drawn) {
+            Burst::AllLinks => delay_all_links(world, delay_max),
+            Burst::Inbound => delay_inbound(world, node, delay_max),
+            Burst::Outbound => delay_outbound(world, node, delay_max),
+            Burst::BothWays => {
                 delay_inbound(world, node, delay_max);
                 delay_outbound(world, node, delay_max);
             }
-            84..94 => inject::cut_one_way(world),
-            _ => inject::isolate(world),
+            Burst::OneWay => inject::cut_one_way(world),
+            Burst::Isolation => inject::isolate(world),
         }
         sim.sleep_up_to(BURST_MAX).await;
         world.cluster.heal_links();

@@ -17,6 +17,7 @@ use trellis_spec::secret::{Membership, NodeKey};
 
 use super::replacement::{self, VICTIM};
 use crate::simulation::cluster::Response;
+use crate::simulation::config::forced::Choice;
 use crate::simulation::records::outages::Impairment;
 use crate::simulation::slot::Machine;
 use crate::simulation::{FaultClass, World};
@@ -48,6 +49,9 @@ impl Theft {
         }
         if world.params.has_victim() {
             self.steal(world);
+            if sim.choose(Choice::EarlyThief, false) {
+                self.attack(world).await;
+            }
         }
         let mut is_revoked = false;
         while sim.now() < until {
@@ -118,8 +122,10 @@ impl Theft {
             revoked: self.stolen.borrow().iter().map(|machine| machine.member.key).collect(),
         };
         let is_revocation = !membership.revoked.is_empty();
-        let crashes =
-            may_crash && world.params.injects(FaultClass::Processes) && cluster.is_up(index) && sim.percent(40);
+        let crashes = may_crash
+            && world.params.injects(FaultClass::Processes)
+            && cluster.is_up(index)
+            && sim.decide(Choice::RotationCrash, 40);
         if crashes {
             cluster
                 .node(index)
@@ -178,7 +184,7 @@ impl Theft {
             .filter(has_revoked)
             .map(|node| cluster.peer(node).0)
             .collect();
-        let (machine, rejection) = match world.sim.percent(50) {
+        let (machine, rejection) = match world.sim.decide(Choice::ThiefKeepsKey, 50) {
             true => (stolen, "rotation: the stolen node was rejected"),
             false => {
                 let mut key = [0xee; 32];

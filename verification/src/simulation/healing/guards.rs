@@ -1,4 +1,4 @@
-//! One scenario for each guard of automatic re-replication, which the seed selects.
+//! One scenario for each guard of automatic re-replication, which the seed selects unless the setup forces one.
 //!
 //! A scenario sets up a cluster in which only its guard prevents a layout. It requires that no layout is elected and that
 //! the nodes report the guard. It then removes the obstacle, and requires the layout.
@@ -84,27 +84,27 @@ const SCENARIOS: [(Scenario, &str, &[&str]); 17] = [
     (Scenario::Hold, "abcde", &["healing-ignores-hold"]),
 ];
 
-/// One seed for each scenario of the profile `healing-guards`, with the seeded bugs that its run must detect.
+/// The number of each scenario of the profile `healing-guards`, with the seeded bugs that its run must detect.
 pub fn healing_scenarios() -> impl Iterator<Item = (u64, &'static [&'static str])> {
-    (0..).zip(SCENARIOS).map(|(seed, (_, _, bugs))| (seed, bugs))
+    (0..).zip(SCENARIOS).map(|(number, (_, _, bugs))| (number, bugs))
 }
 
-fn select(seed: u64) -> (Scenario, &'static str) {
-    let (scenario, zones, _) = SCENARIOS[(seed % SCENARIOS.len() as u64) as usize];
+fn select(number: u64) -> (Scenario, &'static str) {
+    let (scenario, zones, _) = SCENARIOS[(number % SCENARIOS.len() as u64) as usize];
     (scenario, zones)
 }
 
 /// Gives the cluster the size that the scenario needs, and little background work.
-pub(in crate::simulation) fn adjust(params: &mut Params, seed: u64) {
+pub(in crate::simulation) fn adjust(params: &mut Params, number: u64) {
     super::adjust(params);
-    (params.nodes, params.clocks) = (select(seed).1.len(), ClockSkew::None);
+    (params.nodes, params.clocks) = (select(number).1.len(), ClockSkew::None);
     let limits = &mut params.limits;
     (limits.repair_pause_ms, limits.collect_pause_ms) = (600_000, 600_000);
     (limits.scrub_pause_s, limits.tombstone_age_s) = (3_600, 3_600);
 }
 
-pub(in crate::simulation) async fn run(world: &World, seed: u64) -> Option<()> {
-    let ((scenario, zones), script) = (select(seed), Script { world });
+pub(in crate::simulation) async fn run(world: &World, number: u64) -> Option<()> {
+    let ((scenario, zones), script) = (select(number), Script { world });
     world.journal.log_fault(format!("scenario {scenario:?}"));
     script
         .arrange(|node, member| {

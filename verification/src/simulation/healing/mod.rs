@@ -14,6 +14,7 @@ use trellis_spec::healing::Pending;
 use trellis_spec::layout::{Layout, Member, barred, successor};
 
 use super::cluster::Response;
+use super::config::forced::Choice;
 use super::config::params::{ClockSkew, Params};
 use super::faults::relayout;
 use super::{FaultClass, World};
@@ -81,14 +82,17 @@ pub(super) async fn turn_off(world: &World) {
 
 async fn await_role_despite_crashes(world: &World, subject: usize, stores: bool) -> Option<()> {
     let sim = &world.sim;
-    if sim.percent(30) {
+    if sim.decide(Choice::HealingCrash, 30) {
         sim.sleep_up_to(PERIOD).await;
         crash(world, subject, "healing: a node crashed during a countdown").await;
     }
     let is_due = |pending: &Pending| pending.remaining_ms == 0 && pending.blocker.is_none();
     let is_decided = || has_role(world, subject, stores) || pending(world).iter().any(is_due);
     require(world, "no automatic layout becomes due", is_decided).await?;
-    let (has_rival, has_crash) = (sim.percent(30), sim.percent(70));
+    let (has_rival, has_crash) = (
+        sim.decide(Choice::RivalLayout, 30),
+        sim.decide(Choice::HealingCrash, 70),
+    );
     let rival = async {
         sim.sleep_up_to(CRASH_WAIT / 2).await;
         if has_rival && !has_role(world, subject, stores) {
@@ -103,7 +107,7 @@ async fn await_role_despite_crashes(world: &World, subject: usize, stores: bool)
     };
     tokio::join!(rival, crashes);
     await_role(world, subject, stores).await?;
-    if relayout::is_in_transition(world) && sim.percent(70) {
+    if relayout::is_in_transition(world) && sim.decide(Choice::HealingCrash, 70) {
         crash(world, subject, "healing: a node crashed during the migration").await;
     }
     Some(())

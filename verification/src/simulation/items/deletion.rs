@@ -13,6 +13,7 @@ use crate::simulation::World;
 use crate::simulation::clients::session::{Session, WaitMode};
 use crate::simulation::clients::transient::bucket_name;
 use crate::simulation::cluster::Response;
+use crate::simulation::config::forced::Choice;
 
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// About the number of sequential flushes in the deletion of a bucket.
@@ -44,7 +45,8 @@ async fn race(session: &Session, bucket: &BucketInfo) {
         write(session, bucket, Some(Bytes::from_static(b"live"))).await
     };
     let delete = async {
-        world.sim.sleep_up_to(world.params.flush).await;
+        let (sim, delay) = (&world.sim, world.sim.up_to(world.params.flush));
+        sim.sleep(sim.choose_duration(Choice::DeletionDelayMs, delay)).await;
         let (origin, bucket) = (session.origin(None), bucket.clone());
         let deleted = session.send(random_node(world), |store| async move {
             store.delete_bucket(&origin, &bucket).await

@@ -13,6 +13,7 @@ use trellis_s3api::store::items::{ItemStore, KeyRange};
 
 use super::World;
 use super::clients::session::{Session, WaitMode};
+use super::config::forced::Choice;
 use super::faults::{inject, relayout};
 use super::records::reporter::Reporter;
 use crate::k2v::{self, ClientPlan, Log};
@@ -33,7 +34,7 @@ impl Items {
         let (world, log) = (world.clone(), Log::default());
         let items = Items { world, bucket, log };
         // Under faults, the first write can take most of a run, so it is usually sent before they start.
-        if items.world.sim.percent(80) {
+        if items.world.sim.decide(Choice::EarlySetup, 80) {
             items.verifier().initialize().await;
         }
         items

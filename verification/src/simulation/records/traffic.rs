@@ -25,6 +25,9 @@ const STORE_FROM: &[u8] = b"s";
 /// The tag of a call that *holds* its key, which delays other writes to that key. The ID of the hold and the envelope
 /// follow the tag.
 const HOLD: &[u8] = b"o";
+/// The events that count the relays that replicas have received, and those that have ended with any outcome.
+pub(crate) const RELAY_STARTED: &str = "a relay started";
+pub(crate) const RELAY_ENDED: &str = "a relay ended";
 /// The event that counts the requests of nodes with an older link version.
 pub(crate) const OLDER_PEER_REQUEST: &str = "older peers: a request used an older link version";
 /// The event that counts requests that were served although their sender cannot read the node's data format. That
@@ -107,6 +110,7 @@ struct CountedRelay {
 impl CountedRelay {
     fn of(request: &Message, counters: &Counters) -> Option<Self> {
         let (envelope, _source) = decode::<(Envelope, NodeId)>(request.head.strip_prefix(STORE_FROM)?).ok()?;
+        counters.count(RELAY_STARTED);
         Some(CountedRelay {
             counters: counters.clone(),
             is_in_transition: envelope.view.lo < envelope.view.hi,
@@ -128,6 +132,7 @@ impl CountedRelay {
 impl Drop for CountedRelay {
     fn drop(&mut self) {
         self.counters.count(self.outcome);
+        self.counters.count(RELAY_ENDED);
     }
 }
 

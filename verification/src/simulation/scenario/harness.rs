@@ -25,6 +25,7 @@ use crate::history::{Condition, Operation, Outcome};
 use crate::simulation::World;
 use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode};
 use crate::simulation::cluster::SimulatedCluster;
+use crate::simulation::config::forced::Forced;
 use crate::simulation::config::params::Params;
 use crate::simulation::config::sim::SimHandle;
 use crate::simulation::inspection::{Inspection, readable};
@@ -86,7 +87,10 @@ impl Harness {
         if nodes > NODES_MAX {
             return Err("it has more operations than there are nodes to coordinate them");
         }
-        let (sim, interceptor) = (SimHandle::new(simulation), Interceptor::new(simulation));
+        let (sim, interceptor) = (
+            SimHandle::new(simulation, Forced::default()),
+            Interceptor::new(simulation),
+        );
         // The disks are compared with the acknowledged values only if layouts change or blocks can be deleted.
         let inspects_disks = plan.layouts.len() > 1 || plan.block.is_some();
         let params = Params::for_scenario(nodes, plan.replicas, inspects_disks, limits::shared_limits(plan));

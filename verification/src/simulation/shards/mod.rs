@@ -26,10 +26,15 @@ fn permanent_buckets(world: &World) -> Vec<BucketInfo> {
     buckets
 }
 
-/// Counts an event if a range of a permanent bucket is moving. Takes no time and draws no random number.
+/// Whether a range of a permanent bucket is moving. Takes no time and draws no random number.
+pub(super) fn is_moving(world: &World) -> bool {
+    let has_move = |bucket: &BucketInfo| current_map(world, bucket).current_move().is_some();
+    world.params.has(Feature::Shards) && permanent_buckets(world).iter().any(has_move)
+}
+
+/// Counts an event if a range of a permanent bucket is moving.
 pub(super) fn count_if_moving(world: &World, event: &'static str) {
-    let is_moving = |bucket: &BucketInfo| current_map(world, bucket).current_move().is_some();
-    if world.params.has(Feature::Shards) && permanent_buckets(world).iter().any(is_moving) {
+    if is_moving(world) {
         world.counters.count(event);
     }
 }

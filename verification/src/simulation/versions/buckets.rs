@@ -12,6 +12,7 @@ use crate::history::Condition;
 use crate::history::versions::Attributes;
 use crate::simulation::clients::session::{ObjectPath, Size};
 use crate::simulation::clients::transient::BucketLookup;
+use crate::simulation::config::forced::Choice;
 use crate::simulation::lifecycle::{self, EXPIRING};
 use crate::simulation::reads::consistency;
 use crate::simulation::{Feature, World};
@@ -63,7 +64,7 @@ pub(super) async fn create(operator: &Requester) -> Buckets {
     if world.params.has(Feature::Locks) {
         let bucket = locked.insert(create_with_objects(operator, "locked").await);
         // Under faults, enabling Object Lock can take most of a run, so it is usually done before they start.
-        if world.sim.percent(80) {
+        if world.sim.decide(Choice::EarlySetup, 80) {
             enable_object_lock(operator, bucket, world.sim.now() + SETUP_TIMEOUT).await;
         }
     }

@@ -10,6 +10,7 @@ use super::{Requester, Workload};
 use crate::history::Condition;
 use crate::history::versions::{Attributes, Content, Id, Outcome};
 use crate::simulation::clients::session::{ObjectPath, Size, WaitMode};
+use crate::simulation::config::forced::Choice;
 use crate::simulation::lifecycle::EXPIRING;
 use crate::simulation::{Feature, World};
 
@@ -132,6 +133,7 @@ impl Client {
             self.requester.log.recent_versions(path, RECENT_RESPONSES),
         );
         match recent_versions.first() {
+            _ if sim.choose(Choice::NullVersion, false) => Id::Null,
             Some((latest, _)) if sim.percent(40) => *latest,
             Some(_) if sim.percent(85) => sim.pick(&recent_versions).0,
             Some(_) | None => Id::Null,
