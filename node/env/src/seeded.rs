@@ -103,7 +103,7 @@ impl trellis_spec::flaw::Rules for NodeRules {
 #[cfg(not(any(debug_assertions, feature = "seeded-bugs")))]
 pub type NodeRules = trellis_spec::flaw::Sound;
 
-// A build for deployment runs the sound rules. `.ci/run sound-rules` compiles this assertion.
+// A build for deployment runs the sound rules. `.ci/run lints` compiles this assertion.
 #[cfg(not(any(debug_assertions, feature = "seeded-bugs")))]
 const _: NodeRules = {
     assert!(!IS_SELECTABLE);
