@@ -45,7 +45,7 @@ fn assert_bugs_detected(runs: impl Fn(Claim) -> Runs) {
 fn local_reads_satisfy_their_claims_under_faults() {
     let options = format!(
         "--profile reads --clients-max 4 --without corruption --spare clocks --spare disks {CHEAP} pace=varied \
-         max-stale-s=2 offline-s=3 think-time-ms=80 key-period-ms=2000 fault-gap-ms=2000 downtime-ms=200 \
+         max-stale-s=2 offline-s=3 clients=4 think-time-ms=50 key-period-ms=2000 fault-gap-ms=2000 downtime-ms=200 \
          crash-all=false link-fault-ms=300 layout-gap-ms=1500 limits.repair_interval_ms=2000 \
          limits.tombstone_age_s=1 limits.gc_interval_ms=1000 limits.shard_interval_ms=1000"
     );
@@ -57,7 +57,7 @@ fn local_reads_satisfy_their_claims_under_faults() {
         ),
         // Only a replica can serve offline reads, so every node must be one.
         &format!(
-            "{options} outage=true versions-workload=true reads-workload=true --nodes 3 --safety-max-s 3 \
+            "{options} outage=true versions-workload=true reads-workload=true --nodes 3 --safety-max-s 4 \
              --with versions --without shards,layouts"
         ),
     ]));

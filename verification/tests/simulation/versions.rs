@@ -32,7 +32,8 @@ fn versioned_buckets_satisfy_their_claims_under_faults() {
         "{SHORT} --with layouts --without corruption --spare clocks --spare disks {CHEAP} pace=varied \
          early-setup=true null-version=true,false,false clients=5 keys=2 key-period-ms=1000 partitions=2 \
          think-time-ms=60 fault-gap-ms=2000 downtime-ms=200 link-fault-ms=300 layout-gap-ms=3000 \
-         limits.tombstone_age_s=1 limits.request_deadline_ms=500 limits.gc_interval_ms=1000"
+         limits.tombstone_age_s=1 limits.request_deadline_ms=500 limits.gc_interval_ms=1000 \
+         locked-write=true retention-ms=10800000,600000,10000"
     );
     Runs::forced([&options]).assert_pass_with(EVENTS);
 }

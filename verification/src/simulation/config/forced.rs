@@ -93,6 +93,10 @@ pub(crate) enum Choice {
     EarlySetup,
     /// Whether a request for a version names the null version.
     NullVersion,
+    /// Whether a new version in a bucket with Object Lock is locked.
+    LockedWrite,
+    /// The length of a retention period.
+    RetentionMs,
     /// The delay before a bucket is deleted in a race with the insertion of a K2V item.
     DeletionDelayMs,
     /// Whether a run with versions and local reads has the workload for versions.
@@ -188,6 +192,7 @@ impl Choice {
             | Choice::FaultGapMs
             | Choice::DowntimeMs
             | Choice::DeletionDelayMs
+            | Choice::RetentionMs
             | Choice::LinkFaultMs
             | Choice::BurstDelayMs
             | Choice::LayoutGapMs
@@ -195,6 +200,7 @@ impl Choice {
             Choice::CrashAll
             | Choice::CrashAtPoll
             | Choice::NullVersion
+            | Choice::LockedWrite
             | Choice::ReadBeforeMatch
             | Choice::RestartAfterDates
             | Choice::RivalLayout

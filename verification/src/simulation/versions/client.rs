@@ -152,7 +152,7 @@ impl Client {
     fn attributes(&self, path: &ObjectPath) -> Attributes {
         let (sim, log) = (&self.world.sim, &self.requester.log);
         // The S3 server accepts a lock only in a bucket with Object Lock.
-        let is_locked = log.has_object_lock(&path.bucket) && sim.percent(25);
+        let is_locked = log.has_object_lock(&path.bucket) && sim.decide(Choice::LockedWrite, 25);
         Attributes {
             tags: sim.percent(30).then(|| self.tags()),
             lock: Lock {
@@ -170,7 +170,7 @@ impl Client {
         let (sim, now_ms) = (&self.world.sim, self.world.cluster.correct_time_us() / 1000);
         Retention {
             mode: *sim.pick(&[Mode::Governance, Mode::Compliance]),
-            until: Timestamp::from_ms(now_ms + sim.pick(&RETENTIONS_MS)),
+            until: Timestamp::from_ms(now_ms + sim.choose(Choice::RetentionMs, *sim.pick(&RETENTIONS_MS))),
         }
     }
 
