@@ -487,6 +487,6 @@ mod extended {
 
     #[test]
     fn crash_during_collection_neither_loses_nor_leaks_blocks() {
-        super::crash_during_collection(4..24);
+        crash_during_collection(4..24);
     }
 }
