@@ -151,6 +151,11 @@ impl DiskRows {
         self.engine.wasted_bytes()
     }
 
+    /// The bytes that compaction is going to free because the disk is full, each with the estimated time until then.
+    pub fn reclaimable(&self) -> Vec<(Duration, u64)> {
+        self.engine.reclaimable()
+    }
+
     fn join(&self) {
         let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {

@@ -10,12 +10,14 @@
 //! From the first corrupt group on, the rows of a segment are [found through the index](super::corrupt) instead.
 //!
 //! Each pass over the log frees at least as much as it copies, so on average a byte is copied at most once. On a nearly
-//! full disk, cleaning starts with less garbage.
+//! full disk, cleaning [starts with less garbage](super::reclaim).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::reclaim::{FINISH_MARGIN_STEPS, START_MARGIN_STEPS};
 use super::{Engine, Position, RowsError, SpaceClass, State, Step, Table, WriteAdmission};
 use crate::fault::StorageFault;
 use crate::index::{Index, IndexError};
@@ -26,6 +28,8 @@ use crate::rows::{Batch, Change};
 /// The maximum bytes that one step copies and reads. A step may exceed them by one group.
 pub(super) const COPY_BYTES: usize = 256 << 10;
 pub(super) const READ_BYTES: u64 = 4 << 20;
+/// The interval at which the cleaner retries on a full disk. Space that other files release causes no notification.
+const FULL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of the cleaner.
 #[derive(Clone)]
@@ -111,26 +115,17 @@ impl Engine {
     /// Starts cleaning the oldest segment, if there is enough garbage and all of its batches are indexed.
     fn choose_segment(&self) -> Option<Cleaning> {
         let segments = self.log.segments();
-        let [oldest, second, ..] = segments.as_slice() else {
-            return None;
+        let oldest = segments.first()?;
+        let is_in_pass = oldest.header.segment <= self.plan_pass(&segments);
+        let Some(second) = segments.get(1) else {
+            return (is_in_pass && self.start_successor(oldest)).then_some(Cleaning::Idle);
         };
         let total: u64 = segments.iter().map(|segment| segment.used()).sum();
         let live: u64 = segments.iter().map(|segment| segment.live()).sum();
-        let (indexed, admission) = {
-            let table = self.table.lock();
-            (table.dirty.indexed(), table.admission)
-        };
-        let wasted = total.saturating_sub(live);
-        let is_worthwhile = match admission {
-            WriteAdmission::Everything => wasted > live.max(self.config.waste_bytes),
-            // Space is scarce, so copy up to four bytes for each byte that is freed.
-            WriteAdmission::Upkeep | WriteAdmission::Nothing => {
-                wasted > (live / 4).max(self.config.log_segment_bytes()) || oldest.live() < oldest.used() / 4 * 3
-            }
-        };
+        let is_worthwhile = is_in_pass || total.saturating_sub(live) > live.max(self.config.waste_bytes);
         let next = oldest.header.first;
         let end = second.header.first;
-        (is_worthwhile && end <= indexed.0 + 1).then(|| {
+        (is_worthwhile && end <= self.indexed().0 + 1).then(|| {
             let offset = format::SEGMENT_HEADER_BYTES as u64;
             Cleaning::Copying(Copying {
                 segment: oldest.clone(),
@@ -143,11 +138,42 @@ impl Engine {
         })
     }
 
+    /// Ends the only segment, so that it can be cleaned. Returns whether an empty batch was queued to start the next.
+    fn start_successor(&self, only: &Segment) -> bool {
+        if !self
+            .free_bytes()
+            .is_ok_and(|free| self.can_copy(only, free, START_MARGIN_STEPS))
+        {
+            return false;
+        }
+        self.tail.lock().end_segment(only.header.segment);
+        let mut table = self.table.lock();
+        let is_idle = table.state == State::Open && table.dirty.indexed() == table.dirty.visible();
+        if is_idle {
+            table.dirty.copy(Batch::new());
+            self.to_write.notify_one();
+        }
+        is_idle
+    }
+
     /// Reads the next groups, and appends their live rows. Does nothing until earlier copies are indexed, so that
     /// client writes never queue behind more than one batch of copies.
     fn copy(&self, mut copying: Copying) -> Result<Option<Cleaning>, RowsError> {
         if self.table.lock().dirty.indexed() < copying.copied {
             return Ok(None);
+        }
+        if copying.segment.live() > 0 {
+            let is_started = copying.offset > format::SEGMENT_HEADER_BYTES as u64 || copying.sweep_key.is_some();
+            let margin_steps = if is_started {
+                FINISH_MARGIN_STEPS
+            } else {
+                START_MARGIN_STEPS
+            };
+            let free = self.free_bytes()?;
+            if !self.can_copy(&copying.segment, free, margin_steps) {
+                return Ok(None);
+            }
+            self.keep_restart_possible(free);
         }
         if let Some(from) = &copying.sweep_key {
             let (candidates, next) = self.rescue_rows(copying.segment.header.segment, from)?;
@@ -175,7 +201,7 @@ impl Engine {
             copying.offset += GROUP_HEADER_BYTES as u64 + u64::from(header.payload_bytes);
             copying.next = header.last() + 1;
         }
-        copying.copied = self.rewrite_rows(candidates)?;
+        copying.copied = self.read(|| self.append_unchanged(&candidates))?;
         Ok(Some(Cleaning::Copying(copying)))
     }
 
@@ -187,7 +213,7 @@ impl Engine {
         candidates: Vec<Candidate>,
         sweep_key: Option<Bytes>,
     ) -> Result<Cleaning, RowsError> {
-        copying.copied = self.rewrite_rows(candidates)?;
+        copying.copied = self.read(|| self.append_unchanged(&candidates))?;
         if sweep_key.is_some() {
             return Ok(Cleaning::Copying(Copying { sweep_key, ..copying }));
         }
@@ -237,6 +263,9 @@ impl Engine {
     }
 
     fn append_unchanged(&self, candidates: &[Candidate]) -> Result<Position, RowsError> {
+        if candidates.is_empty() {
+            return Ok(Position::default());
+        }
         let mut table = self.open_table()?;
         let batch = match self.filter_unchanged(&table, candidates) {
             Ok(batch) => batch,
@@ -270,10 +299,21 @@ impl Engine {
 
     /// Removes the segment once everything up to the barrier is indexed (and hence durable).
     fn remove_segment(&self, segment: Arc<Segment>, barrier: Position) -> Result<Option<Cleaning>, RowsError> {
-        if self.table.lock().dirty.indexed() < barrier {
+        let number = segment.header.segment;
+        let (indexed, is_stalled) = {
+            let table = self.table.lock();
+            (table.dirty.indexed(), table.is_stalled)
+        };
+        // A stalled writer may need this segment's space to reach the barrier. Only durable rows are indexed, so a
+        // segment without live rows is obsolete as soon as the log continues after it.
+        let is_continued = || {
+            self.log
+                .segment(number + 1)
+                .is_some_and(|next| next.header.first <= indexed.0)
+        };
+        if indexed < barrier && !(is_stalled && segment.live() == 0 && is_continued()) {
             return Ok(None);
         }
-        let number = segment.header.segment;
         if segment.live() != 0 {
             return Err(self.fail(format!(
                 "log segment {number} is still needed after cleaning; this is a bug"
@@ -287,10 +327,15 @@ impl Engine {
     }
 
     /// Waits until the indexed position or the index's merge budget (how much it may merge to speed up scans) differs
-    /// from `last_progress`. Returns whether there may be more to do.
+    /// from `last_progress`, or until a retry is due on a full disk. Returns whether there may be more
+    /// to do.
     fn await_cleaner_work(&self, last_progress: (Position, u64)) -> bool {
         let mut table = self.table.lock();
         while table.state == State::Open && (table.dirty.indexed(), self.index.merge_budget()) == last_progress {
+            if table.admission != WriteAdmission::Everything {
+                table = self.to_clean.wait_timeout(table, FULL_RETRY_INTERVAL);
+                break;
+            }
             table = self.to_clean.wait(table);
         }
         table.state == State::Open

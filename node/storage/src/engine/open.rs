@@ -148,6 +148,7 @@ impl Engine {
             admission: WriteAdmission::Everything,
             is_stalled: false,
             fault: None,
+            pass_end: 0,
         };
         let engine = Self {
             starts: report.start_counter,

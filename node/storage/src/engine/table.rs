@@ -55,6 +55,8 @@ pub(super) struct Table {
     pub(super) is_stalled: bool,
     /// Why that group is waiting, unless the disk is full.
     pub(super) fault: Option<StorageFault>,
+    /// The last segment of the latest [pass](super::reclaim) on a full disk, or zero.
+    pub(super) pass_end: u64,
 }
 
 impl Engine {

@@ -53,6 +53,8 @@ pub(crate) struct Segment {
     pub end: AtomicU64,
     /// Bytes of row records that the index points to.
     pub live: AtomicU64,
+    /// Bytes of group headers, batch headers and parity that this process has appended.
+    pub framing: AtomicU64,
 }
 
 impl RecordLocation {
@@ -72,6 +74,15 @@ impl Segment {
     /// Bytes of row records that the index points to.
     pub(crate) fn live(&self) -> u64 {
         self.live.load(Ordering::Relaxed)
+    }
+
+    /// The bytes that cleaning frees: the obsolete records, and their share of the framing. Copies of the live rows
+    /// need framing again. The framing that an earlier process wrote is unknown, so all of it counts.
+    pub(crate) fn garbage(&self) -> u64 {
+        let groups = self.used().saturating_sub(SEGMENT_HEADER_BYTES as u64);
+        let records = groups.saturating_sub(self.framing.load(Ordering::Relaxed));
+        let obsolete = records.saturating_sub(self.live());
+        groups.saturating_mul(obsolete).checked_div(records).unwrap_or(0)
     }
 
     /// The group at `offset`, if it is intact.
@@ -296,6 +307,7 @@ impl Log {
             file,
             end,
             live: AtomicU64::new(0),
+            framing: AtomicU64::new(0),
         });
         self.segments.write().insert(header.segment, segment.clone());
         Ok(segment)

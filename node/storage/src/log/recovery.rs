@@ -273,6 +273,7 @@ impl<'a> Reader<'a> {
                     file,
                     end,
                     live: AtomicU64::new(0),
+                    framing: AtomicU64::new(0),
                 }))
             }
             Ok(_) => self
@@ -388,6 +389,7 @@ impl<'a> Reader<'a> {
             file,
             end: AtomicU64::new(old.used()),
             live: AtomicU64::new(old.live()),
+            framing: AtomicU64::new(0),
         })
     }
 

@@ -40,6 +40,8 @@ pub(crate) struct Tail {
     pub next: u64,
     pub starts: u64,
     segment_bytes: u64,
+    /// The number of a segment that counts as full whatever its length, or zero.
+    ended: u64,
     random: Arc<dyn Random>,
     group: Vec<u8>,
 }
@@ -71,6 +73,7 @@ impl Tail {
             next,
             starts,
             segment_bytes,
+            ended: 0,
             random,
             group: Vec::new(),
         })
@@ -84,7 +87,7 @@ impl Tail {
     ) -> Result<Vec<AppendedRow>, AppendError> {
         self.rotate_if_full(log)?;
         let start = self.segment.used();
-        let mut appended_rows = Vec::new();
+        let (mut appended_rows, mut record_bytes) = (Vec::new(), 0);
         self.group.clear();
         self.group.resize(GROUP_HEADER_BYTES, 0);
         let (mut parity, mut last_batch) = (Parity::new(self.segment_bytes), 0);
@@ -98,6 +101,7 @@ impl Tail {
                     offset - GROUP_HEADER_BYTES,
                     bytes,
                 );
+                record_bytes += u64::from(bytes);
                 let location = RecordLocation::new(self.segment.header.segment, start, offset, bytes)?;
                 appended_rows.push(AppendedRow {
                     key: key.clone(),
@@ -109,7 +113,14 @@ impl Tail {
         let extend = |key: Bytes| format::extend_batch(last_batch, &key, &Change::Remove, &mut self.group);
         let parity_bytes = parity.finish().map_or(0, extend);
         self.write_group(log, GroupKind::Rows { batches }, parity_bytes)?;
+        let framing = self.group.len() as u64 - record_bytes;
+        self.segment.framing.fetch_add(framing, Ordering::Relaxed);
         Ok(appended_rows)
+    }
+
+    /// Makes the next group start a new segment, if `segment` is still the newest one.
+    pub(crate) fn end_segment(&mut self, segment: u64) {
+        self.ended = segment;
     }
 
     /// Appends a *start* record, which counts this opening of the store.
@@ -225,7 +236,7 @@ impl Tail {
     /// Starts a new segment if the current one is full.
     fn rotate_if_full(&mut self, log: &Log) -> Result<(), AppendError> {
         let end = self.segment.used();
-        if end < self.segment_bytes {
+        if end < self.segment_bytes && self.segment.header.segment != self.ended {
             return Ok(());
         }
         self.is_recorded = false;

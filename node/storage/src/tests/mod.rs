@@ -17,6 +17,7 @@ mod index;
 mod inode_order;
 mod power_cut;
 mod pressure;
+mod reclaim;
 mod residency;
 mod subjects;
 mod temporary_faults;

@@ -112,8 +112,9 @@ impl StorageMonitor {
         let now_us = components.env.clock.wall_us();
         let mut by_time = components.coordinator.replica.repairs().reclaimable.by_time();
         if admission != WriteAdmission::Everything {
-            // When space is short, the log is compacted immediately.
-            *by_time.entry(now_us).or_default() += components.rows.wasted_bytes();
+            for (delay, bytes) in components.rows.reclaimable() {
+                *by_time.entry(now_us + delay.as_secs() * 1_000_000).or_default() += bytes;
+            }
         }
         StorageStatus {
             start_counter: components.opened.start_counter,
