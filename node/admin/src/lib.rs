@@ -67,7 +67,7 @@ pub use api::operations::backups::{Backup, CompleteRun, check_backup_name};
 pub use api::operations::bandwidth::{BandwidthChange, BandwidthReport, NodeBandwidth};
 pub use api::operations::clock::ConfirmedDate;
 pub use api::operations::cluster_secret::{
-    ClusterSecretReport, ExportedSecret, OutdatedCredential, PreviewRotation, RotateSecret, RotationPreview,
+    ClusterSecretReport, ExportedSecret, OutdatedCredential, PreviewRotation, QuorumLoss, RotateSecret, RotationPreview,
 };
 pub use api::operations::forget::{ForgetNode, ForgottenNode};
 pub use api::operations::healing::{NewHealingPeriod, NewHold};

@@ -57,6 +57,9 @@ pub(super) struct Revoke {
     /// The nodes to revoke, each as its ID, a unique prefix of its ID, or its name in `trellis status`.
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
+    /// Revoke the nodes even if the remaining ones permanently lose a quorum, which only `trellis layout force` restores.
+    #[arg(long)]
+    allow_quorum_loss: bool,
     #[command(flatten)]
     options: RotationArgs,
 }
@@ -92,7 +95,7 @@ struct RotationArgs {
 impl ClusterSecret {
     pub(super) fn run(self) -> CliResult {
         match self {
-            ClusterSecret::Rotate(Rotate { options }) => options.rotate(&[]),
+            ClusterSecret::Rotate(Rotate { options }) => options.rotate(&[], false),
             ClusterSecret::Status(Status { admin }) => admin.with_node(async |mut node| {
                 let report: ClusterSecretReport = node.get("/v1/cluster-secret").await?;
                 admin.print(&report, |report| format_report(report, &admin.options()))
@@ -107,12 +110,12 @@ impl ClusterSecret {
 
 impl Revoke {
     pub(super) fn run(self) -> CliResult {
-        self.options.rotate(&self.nodes)
+        self.options.rotate(&self.nodes, self.allow_quorum_loss)
     }
 }
 
 impl RotationArgs {
-    fn rotate(&self, revoke: &[String]) -> CliResult {
+    fn rotate(&self, revoke: &[String], allow_quorum_loss: bool) -> CliResult {
         self.admin.with_node(async |mut node: Client| {
             let mut request = PreviewRotation::default();
             for name in revoke {
@@ -132,7 +135,11 @@ impl RotationArgs {
                 );
             }
             let RotationPreview { members, revoke, .. } = preview;
-            let request = RotateSecret { members, revoke };
+            let request = RotateSecret {
+                members,
+                revoke,
+                allow_quorum_loss,
+            };
             let report: ClusterSecretReport =
                 (node.post_within(ROTATION_TIMEOUT, "/v1/cluster-secret/rotate", &request)).await?;
             self.admin.print(&report, |report| {
@@ -183,11 +190,14 @@ fn format_preview(preview: &RotationPreview, nodes: &[NodeStatus]) -> String {
         text += "\nEvery existing access key and token will count as known to a revoked node, including those that you \
                  replaced after an earlier run of this command.";
     }
-    if preview.unavailable_partitions > 0 {
-        text += &format!(
-            "\nwarning: {} partitions will have no quorum until the offline nodes return",
-            preview.unavailable_partitions
-        );
+    if let Some(loss) = preview.quorum_loss.describe() {
+        text += &format!("\nwarning: {loss}");
+    }
+    let waiting = preview
+        .unavailable_partitions
+        .saturating_sub(preview.quorum_loss.partitions);
+    if waiting > 0 {
+        text += &format!("\nwarning: {waiting} partitions will have no quorum until the offline nodes return");
     }
     text
 }
@@ -211,7 +221,13 @@ fn format_report(report: &ClusterSecretReport, options: &str) -> String {
             short_id(id)
         )
     }));
-    steps.extend(report.revoked_with_role.iter().map(|id| {
+    let loss = report.quorum_loss.describe();
+    steps.extend(
+        loss.iter()
+            .map(|loss| format!("Declare the revoked nodes lost: {loss}.")),
+    );
+    let replaceable = report.revoked_with_role.iter().filter(|_| loss.is_none());
+    steps.extend(replaceable.map(|id| {
         let id = short_id(id);
         format!("Replace node {id}, or remove it with `trellis layout remove {id}{options}`.")
     }));

@@ -1,5 +1,6 @@
 //! `trellis node revoke` and `trellis cluster-secret`, with separate server processes whose secret is in a variable.
 
+mod quorum;
 mod recovery;
 
 use std::fs;

@@ -44,6 +44,35 @@ pub struct RotationPreview {
     pub left_out: Vec<String>,
     /// The number of partitions that would have no quorum among the members that are connected now.
     pub unavailable_partitions: u64,
+    /// The quorums that would not return with the offline nodes. Its partitions are among `unavailable_partitions`.
+    #[serde(default)]
+    pub quorum_loss: QuorumLoss,
+}
+
+/// The quorums that are permanently lost without the revoked nodes. Only a forced layout restores them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct QuorumLoss {
+    /// The number of partitions with too few remaining replicas.
+    pub partitions: u64,
+    /// Whether too few storage nodes remain to agree on a new layout.
+    pub layout_changes: bool,
+}
+
+impl QuorumLoss {
+    /// Describes the loss and its remedy. `None` if no quorum is lost.
+    pub fn describe(self) -> Option<String> {
+        let subject = match self.partitions {
+            0 if self.layout_changes => "layout changes have".to_owned(),
+            0 => return None,
+            1 => "1 partition has".to_owned(),
+            count => format!("{count} partitions have"),
+        };
+        Some(format!(
+            "without the revoked nodes, {subject} no quorum, PERMANENTLY. The only remedy is `trellis layout force`, \
+             which can lose recent writes (docs/operate/disaster-recovery.md)"
+        ))
+    }
 }
 
 /// A request to rotate the cluster secret.
@@ -56,6 +85,9 @@ pub struct RotateSecret {
     /// The IDs of the nodes to revoke.
     #[serde(default)]
     pub revoke: Vec<String>,
+    /// Revoke the nodes even if a quorum is permanently lost as a result.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_quorum_loss: bool,
 }
 
 /// The state of the cluster secret, and the work that remains after a rotation.
@@ -74,6 +106,9 @@ pub struct ClusterSecretReport {
     pub revoked: Vec<String>,
     /// The IDs of the revoked nodes that still have a role.
     pub revoked_with_role: Vec<String>,
+    /// The quorums that are permanently lost without the revoked nodes.
+    #[serde(default)]
+    pub quorum_loss: QuorumLoss,
     /// The IDs of the nodes of active layouts that are not known to have switched. They still admit revoked nodes.
     pub not_switched: Vec<String>,
     /// The encryption keys that have no version under the current secret, because a rotation was interrupted.
@@ -117,6 +152,7 @@ pub(crate) fn preview(context: &AdminContext, request: &PreviewRotation) -> Resu
     let unavailable_partitions = check(context, &members, &revoke)?;
     let known = context.membership().known_peers().into_iter().map(|peer| peer.name);
     Ok(RotationPreview {
+        quorum_loss: quorum_loss(context, &revoke),
         left_out: ids(known.filter(|name| !members.contains(name) && !is_revoked(name))),
         members: ids(members),
         revoke: ids(revoke),
@@ -127,6 +163,19 @@ pub(crate) fn preview(context: &AdminContext, request: &PreviewRotation) -> Resu
 pub(crate) async fn rotate(context: &AdminContext, request: RotateSecret) -> Result<ClusterSecretReport, AdminError> {
     let (members, revoke) = (resolve(context, &request.members)?, resolve(context, &request.revoke)?);
     check(context, &members, &revoke)?;
+    let loss = quorum_loss(context, &revoke);
+    // A loss that an earlier revocation caused has already been accepted.
+    if !request.allow_quorum_loss
+        && loss != quorum_loss(context, &BTreeSet::new())
+        && let Some(loss) = loss.describe()
+    {
+        let message = format!(
+            "nothing was changed: {loss}. If the nodes are still under your control, first remove them with `trellis \
+             layout remove` and `trellis layout apply --wait`. To revoke them now, add --allow-quorum-loss \
+             (`allow_quorum_loss` in the admin API)"
+        );
+        return Err(admin_error(StatusCode::CONFLICT, message));
+    }
     let membership = Membership {
         members: keys(&members),
         revoked: keys(&revoke),
@@ -189,6 +238,7 @@ pub(crate) fn local_report(context: &AdminContext) -> ClusterSecretReport {
         is_pending: !state.secrets.proposals().is_empty(),
         revoked: history.revoked().iter().map(|key| PeerId(*key).to_string()).collect(),
         revoked_with_role: ids(with_role.map(NodeName::of).filter(is_revoked)),
+        quorum_loss: quorum_loss(context, &BTreeSet::new()),
         not_switched: match history.is_rotated() {
             true => ids(active_members(knowledge).into_iter().filter(is_behind)),
             false => Vec::new(),
@@ -225,6 +275,13 @@ fn check(context: &AdminContext, members: &BTreeSet<NodeName>, revoke: &BTreeSet
                 .to_owned(),
         ),
     }
+}
+
+/// The quorums that are lost without these nodes and those that were revoked earlier.
+fn quorum_loss(context: &AdminContext, revoke: &BTreeSet<NodeName>) -> QuorumLoss {
+    let mut revoked = keys(revoke);
+    revoked.extend(context.store().keychain().state().history().revoked());
+    context.quorum_loss_without(&revoked)
 }
 
 /// The nodes of all active layouts, except those that were declared lost.

@@ -10,11 +10,13 @@ use trellis_cluster::folder::NodeName;
 use trellis_cluster::in_use;
 use trellis_link::{PeerId, PeerStatus};
 use trellis_locks::{Mutex, MutexGuard};
+use trellis_spec::layout::Member;
+use trellis_spec::quorum::majority;
 use trellis_spec::secret::NodeKey;
 
 use super::AdminContext;
 use super::serving::missing_system_replicas;
-use crate::api::operations::cluster_secret::{self, ClusterSecretReport, OutdatedCredential};
+use crate::api::operations::cluster_secret::{self, ClusterSecretReport, OutdatedCredential, QuorumLoss};
 use crate::status::NodeStatus;
 use crate::status::verdict::REVOKED;
 
@@ -53,6 +55,26 @@ impl AdminContext {
         missing_system_replicas(&snapshot, &connected)
             .is_empty()
             .then_some(partitions)
+    }
+
+    /// The quorums that are impossible without these nodes, even if all other nodes are online.
+    pub(crate) fn quorum_loss_without(&self, excluded: &BTreeSet<NodeKey>) -> QuorumLoss {
+        if excluded.is_empty() {
+            return QuorumLoss::default();
+        }
+        let snapshot = self.layouts();
+        let knowledge = &snapshot.peer.knowledge;
+        let remains = |member: &&Member| !excluded.contains(&member.key);
+        let members = knowledge.newest_first().flat_map(|layout| &layout.members);
+        let remaining = members.filter(remains).map(|member| PeerId(member.key)).collect();
+        let unavailable = self.unavailable_partitions(&snapshot, &remaining);
+        QuorumLoss {
+            partitions: unavailable.map_or(0, |unavailable| unavailable.partitions as u64),
+            layout_changes: knowledge.newest().is_some_and(|newest| {
+                let electors = newest.members.iter().filter(|member| member.role.stores());
+                electors.clone().filter(remains).count() < majority(electors.count())
+            }),
+        }
     }
 
     /// Reports the revocation as the reason why a node is not connected, so that nothing advises reconnecting it.
@@ -175,7 +197,10 @@ fn describe(report: &ClusterSecretReport) -> Vec<String> {
              anyone who has the earlier one, so keep its peer port firewalled"
         )
     }));
-    warnings.extend(report.revoked_with_role.iter().map(|id| {
+    let loss = report.quorum_loss.describe();
+    warnings.extend(loss.clone());
+    let replaceable = report.revoked_with_role.iter().filter(|_| loss.is_none());
+    warnings.extend(replaceable.map(|id| {
         format!(
             "node {id:.16} is revoked, but still has a role. Run `trellis node replace {id:.16} NEW` or `trellis layout \
              remove {id:.16}`, and then `trellis layout apply`"
