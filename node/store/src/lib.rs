@@ -80,7 +80,10 @@ pub use api::entries::StoredEntry;
 pub use buckets::exposure::PublicObjects;
 pub use buckets::permissions::{RightChange, RightsError};
 pub use data::object::OpenObject;
-pub use data::restore::{RestoreExpiry, RestoreFailure, RestoreGroup, RestorePage, RestoreRequest, RestoreTotals};
+pub use data::restore::{
+    AmbiguousVersion, RestoreExpiry, RestoreFailure, RestoreGroup, RestorePage, RestoreRequest, RestoreTotals,
+    restore_timestamp,
+};
 pub use data::uploads::idle::UnfinishedUploads;
 pub use data::versions::locked::LockedVersion;
 pub use encryption::keyring::{SecretError, SecretSummary};

@@ -197,7 +197,9 @@ export function versionChecks(browser, page, address, run) {
         return Date.parse(text.match(/<LastModified>(.*?)</)[1]);
       };
       // The later writes usually fall within the same second, but must have a later millisecond.
-      const moment = await tick();
+      let moment = await tick();
+      // A whole second would be ambiguous.
+      while (moment % 1000 === 0) moment = await tick();
       while ((await tick()) === moment);
       for (const key of ["docs/changed", "docs/<b>new", "docs-outside"]) await put(key, "after");
       await s3("DELETE", BUCKET, "docs/deleted");

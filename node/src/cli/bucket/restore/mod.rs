@@ -47,7 +47,8 @@ pub(in crate::cli) struct Restore {
     #[arg(value_name = "BUCKET[/PREFIX]")]
     target: String,
     /// The time to restore to: a duration ago, such as `90m`, `2h` or `3d`, or an RFC 3339 timestamp with an offset, such as
-    /// `2026-01-31T09:00:00Z`.
+    /// `2026-01-31T09:00:00Z`. A whole second is rejected if objects were written during it; the error lists
+    /// their exact times.
     #[arg(long, value_name = "TIME", value_parser = RestoreTime::parse)]
     to: RestoreTime,
     /// Keep objects that did not exist at that time, instead of hiding them.
@@ -112,6 +113,9 @@ impl Job<'_> {
     async fn run(&self, node: &mut Client, now_ms: u64) -> CliResult {
         let mut preview = Summary::default();
         self.pass(node, Pass::Preview, &mut preview).await?;
+        if let Some(message) = preview.totals.ambiguity() {
+            return Err(format!("{message}. Nothing was changed").into());
+        }
         self.show_preview(&preview, now_ms);
         self.warn_of_expiry(preview.totals.expiring.iter());
         let changes = preview.totals.changes();

@@ -2,6 +2,7 @@
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+pub(super) use trellis_store::restore_timestamp as timestamp;
 
 use crate::cli::terminal::admin::seconds;
 
@@ -28,7 +29,11 @@ impl RestoreTime {
     /// The time in milliseconds since the Unix epoch. It must not be in the future.
     pub(super) fn resolve(self, now_ms: u64) -> Result<u64, String> {
         match self {
-            RestoreTime::SecondsAgo(seconds) => now_ms.checked_sub(seconds * 1000).ok_or(BEFORE_1970.to_owned()),
+            RestoreTime::SecondsAgo(seconds) => {
+                // A whole second could be rejected as ambiguous.
+                let ago_ms = seconds * 1000 + u64::from(now_ms.is_multiple_of(1000));
+                now_ms.checked_sub(ago_ms).ok_or(BEFORE_1970.to_owned())
+            }
             RestoreTime::UnixMs(unix_ms) if unix_ms <= now_ms => Ok(unix_ms),
             RestoreTime::UnixMs(unix_ms) => Err(format!(
                 "{} is in the future (it is now {}); check the offset, or use a duration such as `--to 2h`",
@@ -41,13 +46,6 @@ impl RestoreTime {
 
 const BEFORE_1970: &str = "the time to restore to is before 1970; specify a later time";
 
-/// A time in the form that `--to` accepts, without loss of precision.
-pub(super) fn timestamp(unix_ms: u64) -> String {
-    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000).ok();
-    let text = time.and_then(|time| time.format(&Rfc3339).ok());
-    text.unwrap_or_else(|| format!("{unix_ms} ms after 1970"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -56,6 +54,11 @@ mod tests {
 
     fn resolve(text: &str) -> Result<String, String> {
         RestoreTime::parse(text)?.resolve(NOW_MS).map(timestamp)
+    }
+
+    #[test]
+    fn duration_never_resolves_to_a_whole_second() {
+        assert_eq!(RestoreTime::SecondsAgo(2).resolve(5000), Ok(2999));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use trellis_s3api::store::scan::Page;
 use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionScan};
 use trellis_spec::register::Fetch;
 
+use super::ambiguity::AmbiguousVersion;
 use crate::ClusterStore;
 use crate::data::object::import::written_ms;
 use crate::data::versions::convert::stored_id;
@@ -22,6 +23,7 @@ pub(super) struct KeyHistory {
 }
 
 /// Lists one page of versions, and returns each key for which that page shows the version at `restore_time`.
+/// Adds the versions that make this time [ambiguous](super::ambiguity) to `ambiguous`.
 pub(super) async fn scan(
     store: &ClusterStore,
     bucket: &BucketInfo,
@@ -29,6 +31,7 @@ pub(super) async fn scan(
     from: VersionBound,
     restore_time: Timestamp,
     limit: usize,
+    ambiguous: &mut Vec<AmbiguousVersion>,
 ) -> Result<Page<KeyHistory, VersionBound>, StoreError> {
     let mut keys = Vec::new();
     if let VersionBound::After(key, _) = &from {
@@ -48,6 +51,21 @@ pub(super) async fn scan(
             continue;
         }
         let has_existed = existed_at(store, bucket, &version, restore_time).await?;
+        if restore_time.ms().is_multiple_of(1000)
+            && version.modified > restore_time
+            && existed_at(
+                store,
+                bucket,
+                &version,
+                Timestamp::from_ms(restore_time.ms().saturating_add(999)),
+            )
+            .await?
+        {
+            ambiguous.push(AmbiguousVersion {
+                modified_ms: version.modified.ms(),
+                key: version.key.to_string(),
+            });
+        }
         let earlier = has_existed.then(|| version.clone());
         match last {
             Some(last) => last.earlier = earlier,

@@ -3,6 +3,7 @@
 //! A restore only adds versions and delete markers, so it is safe to interrupt, and a later restore can undo it. It
 //! keeps no state on the node. Keys that are already restored are recognised by comparing their versions.
 
+mod ambiguity;
 pub mod cursor;
 mod history;
 mod report;
@@ -29,6 +30,7 @@ use trellis_s3api::tags::Tags;
 use crate::ClusterStore;
 use crate::buckets::versioning::VersionedBucket;
 use crate::common::support::CoordinatorExt;
+pub use ambiguity::{AmbiguousVersion, restore_timestamp};
 use cursor::Cursor;
 use history::KeyHistory;
 use report::Change;
@@ -134,7 +136,24 @@ struct Outcome {
 impl Restore<'_> {
     async fn page(&self, from: VersionBound, limit: usize) -> Result<RestorePage, StoreError> {
         let (prefix, restore_time) = (&self.request.prefix, Timestamp::from_ms(self.request.to_ms));
-        let listing = history::scan(self.store, self.bucket, prefix, from, restore_time, limit).await?;
+        let mut ambiguous = Vec::new();
+        let listing = history::scan(
+            self.store,
+            self.bucket,
+            prefix,
+            from,
+            restore_time,
+            limit,
+            &mut ambiguous,
+        )
+        .await?;
+        ambiguity::condense(&mut ambiguous);
+        // The keys of earlier pages have no write in that second, so they are correct for any time within it.
+        if !self.request.dry_run
+            && let Some(message) = ambiguity::explain(&ambiguous)
+        {
+            return Err(StoreError::InvalidRequest(message));
+        }
         let keys = &listing.entries;
 
         let clock = &self.store.coordinator.env.clock;
@@ -155,6 +174,7 @@ impl Restore<'_> {
             cursor: next.map(|from| Cursor { started, from }.to_string()),
             ..RestorePage::default()
         };
+        page.totals.ambiguous = ambiguous;
         for (history, outcome) in keys.iter().zip(outcomes) {
             let key = &history.current.key;
             match outcome {

@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 
+use super::ambiguity::{self, AmbiguousVersion};
+
 /// The maximum number of sample keys in a group.
 const SAMPLE_KEYS: usize = 5;
 
@@ -57,6 +59,10 @@ pub struct RestoreTotals {
     /// The lifecycle rules that will expire objects which are current after the restore. A restore does not change the rules.
     #[serde(default)]
     pub expiring: Vec<RestoreExpiry>,
+    /// If `to_ms` is a whole second, the first nine writes during that second and the last one. Unless this is empty,
+    /// the request is rejected without `dry_run`.
+    #[serde(default)]
+    pub ambiguous: Vec<AmbiguousVersion>,
 }
 
 /// The objects that one lifecycle rule will expire after a restore.
@@ -139,6 +145,13 @@ impl RestoreTotals {
         self.keep.add(page.keep);
         self.unchanged.add(page.unchanged);
         page.expiring.into_iter().for_each(|expiry| self.record_expiry(expiry));
+        self.ambiguous.extend(page.ambiguous);
+        ambiguity::condense(&mut self.ambiguous);
+    }
+
+    /// An error message that names the exact times, if the time of the restore is ambiguous.
+    pub fn ambiguity(&self) -> Option<String> {
+        ambiguity::explain(&self.ambiguous)
     }
 
     /// The number of objects that get a new version or a delete marker.

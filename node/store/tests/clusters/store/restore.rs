@@ -18,7 +18,7 @@ use trellis_s3api::settings::versioning::{DefaultRetention, ObjectLock, Period, 
 use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionScan};
 use trellis_s3api::store::{ObjectStore, PutObject};
 use trellis_store::common::support::CoordinatorExt;
-use trellis_store::{RestoreGroup, RestorePage, RestoreRequest};
+use trellis_store::{RestoreGroup, RestorePage, RestoreRequest, restore_timestamp};
 
 use super::collection::{Cluster, bytes};
 use crate::fixtures::key;
@@ -366,6 +366,43 @@ fn restore_requires_enabled_versioning_and_a_time_in_the_past() {
                 .await
                 .unwrap_err();
             assert!(error.to_string().contains(problem), "{error}");
+        }
+    });
+}
+
+#[test]
+fn whole_second_with_writes_is_rejected_with_their_exact_times() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::with_restorable_bucket(simulation).await;
+        let now_ms = cluster.stores[0].coordinator.now_ms();
+        cluster.sleep(Duration::from_millis(2100 - now_ms % 1000)).await;
+        for number in 10..22 {
+            cluster.put(&number.to_string(), b"x").await.unwrap();
+            cluster.sleep(Duration::from_millis(2)).await;
+        }
+        cluster.sleep(Duration::from_secs(2)).await;
+        let before = cluster.every_version().await;
+        let (first_ms, second_ms) = (before[0].modified.ms(), before[0].modified.seconds() * 1000);
+        let request = |to_ms, dry_run| RestoreRequest {
+            to_ms,
+            dry_run,
+            ..RestoreRequest::default()
+        };
+        let writes = cluster.restore_all(&request(second_ms, true)).await.totals.ambiguous;
+        assert_eq!(
+            (writes.len(), writes[0].modified_ms, writes[9].key.as_str()),
+            (10, first_ms, "21")
+        );
+        let result = cluster.stores[0]
+            .restore_page(&cluster.bucket, &request(second_ms, false))
+            .await;
+        assert!(result.unwrap_err().to_string().contains(&restore_timestamp(first_ms)));
+        assert_eq!(cluster.every_version().await, before);
+        for (to_ms, hidden) in [(second_ms + 1000, 0), (first_ms, 11), (second_ms - 1000, 1)] {
+            assert_eq!(
+                cluster.restore_all(&request(to_ms, false)).await.totals.hide.objects,
+                hidden
+            );
         }
     });
 }

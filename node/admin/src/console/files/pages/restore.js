@@ -9,13 +9,15 @@ import { useEffect, useRef, useState } from "../vendor/hooks.mjs";
  * @typedef {{ objects: number, bytes: number, sample: string[] }} Group
  * @typedef {{ key: string, message: string }} Failure
  * @typedef {{ rule: string, objects: number, first_ms: number }} Expiry
- * @typedef {{ groups: Record<string, Group>, expiring: Expiry[], failed: number, failures: Failure[], cursor: string | null, isComplete: boolean }} Report
+ * @typedef {{ key: string, modified_ms: number }} Write
+ * @typedef {{ groups: Record<string, Group>, expiring: Expiry[], ambiguous: Write[], failed: number, failures: Failure[], cursor: string | null, isComplete: boolean }} Report
  *   The sum of the pages so far. `failures` has only the first few.
  */
 
 const HOUR_MS = 3600 * 1000;
 const EXAMPLES_MAX = 3;
 const FAILURES_MAX = 10;
+const WRITES_MAX = 10;
 const GROUPS = [
   { name: "roll_back", title: "Rolled back to an earlier version", isChange: true },
   { name: "undelete", title: "Undeleted", isChange: true },
@@ -25,7 +27,7 @@ const GROUPS = [
 ];
 
 /** @type {Report} */
-const EMPTY = { groups: {}, expiring: [], failed: 0, failures: [], cursor: null, isComplete: false };
+const EMPTY = { groups: {}, expiring: [], ambiguous: [], failed: 0, failures: [], cursor: null, isComplete: false };
 
 /** Adds a response of the admin API to a report. @param {Report} report @param {any} page @returns {Report} */
 function add(report, page) {
@@ -39,7 +41,9 @@ function add(report, page) {
     const before = expiring.get(rule) ?? { objects: 0, first_ms };
     expiring.set(rule, { rule, objects: before.objects + objects, first_ms: Math.min(before.first_ms, first_ms) });
   }
+  const writes = [...report.ambiguous, ...page.ambiguous].sort((a, b) => a.modified_ms - b.modified_ms);
   return {
+    ambiguous: writes.filter((_, index) => index < WRITES_MAX - 1 || index === writes.length - 1),
     expiring: [...expiring.values()],
     groups: Object.fromEntries(GROUPS.map(({ name }) => [name, sum(page[name], report.groups[name])])),
     failed: report.failed + page.failures.length,
@@ -99,7 +103,10 @@ export function RestoreFolderDialog({ bucket, prefix, onChanged, onClose }) {
     setPreview(null);
   };
   const isFixed = isBusy || result !== null;
-  const changes = preview?.isComplete ? changesOf(preview) : 0;
+  const ambiguous = preview?.ambiguous ?? [];
+  const chooseExact = (/** @type {number} */ ms) =>
+    choose(setTime)(`${localInput(ms)}.${String(ms % 1000).padStart(3, "0")}`);
+  const changes = preview?.isComplete && !ambiguous.length ? changesOf(preview) : 0;
   const shown = result ?? preview;
   return html`<${Dialog} title="Restore folder to a point in time" isWide=${true} onClose=${onClose}>
     <form onSubmit=${submit}>
@@ -123,7 +130,8 @@ export function RestoreFolderDialog({ bucket, prefix, onChanged, onClose }) {
       <${Checkbox} label="Keep objects that did not exist at that time" checked=${keepsNewer} disabled=${isFixed} onChange=${choose(setKeepsNewer)} />
       <p role="status"><strong>${status(preview, result, isBusy, toMs)}</strong></p>
       ${preview && result && !result.isComplete && html`<progress aria-label="Objects checked" max=${checkedOf(preview)} value=${checkedOf(result)}></progress>`}
-      ${shown && html`<${Summary} report=${shown} />`}
+      ${!isBusy && ambiguous.length > 0 && html`<${Ambiguity} writes=${ambiguous} toMs=${toMs} onChoose=${chooseExact} />`}
+      ${shown && !ambiguous.length && html`<${Summary} report=${shown} />`}
       <${Problem} error=${error} />
       <footer>
         <button type="button" onClick=${cancel}>${isBusy ? "Stop" : result ? "Close" : "Cancel"}</button>
@@ -149,11 +157,24 @@ function status(preview, result, isBusy, toMs) {
   }
   if (!preview) return "";
   if (preview.isComplete) {
-    return changesOf(preview) || preview.failed
+    return changesOf(preview) || preview.failed || preview.ambiguous.length
       ? "Preview. Nothing has been changed yet."
       : "There is nothing to restore.";
   }
   return isBusy ? `Preview: ${some(checkedOf(preview), "object")} checked…` : "The preview is incomplete.";
+}
+
+/** @param {{ writes: Write[], toMs: number, onChoose: (ms: number) => void }} props */
+function Ambiguity({ writes, toMs, onChoose }) {
+  const choice = (/** @type {number} */ ms) =>
+    html`<button type="button" onClick=${() => onChoose(ms)}>${versionDate(ms)}</button>`;
+  return html`<div class="problem" role="alert">
+    This time is ambiguous, because objects were written during that second. Choose the last write to keep:
+    <ul class="names">
+      <li>${choice(toMs - 1)} No write from that second</li>
+      ${writes.map(({ key, modified_ms }) => html`<li>${choice(modified_ms)} <${Name} text=${key} /></li>`)}
+    </ul>
+  </div>`;
 }
 
 /** @param {{ report: Report }} props */
