@@ -56,11 +56,11 @@ pub mod admin {
         #[doc(hidden)]
         pub use trellis_admin::layout::OfflinePolicy as Away;
         pub use trellis_admin::layout::{
-            Applied, Apply, BucketLoss, CapacityCheck, CapacityShortfall, Change, Force, ForceReport, ForcedReport,
-            History, LayoutReport, LayoutState, LossOutcome, Losses, MigrationSize, NewRole, NodeMigration,
-            OfflinePolicy, Placement, Preview, PreviewNode, PreviewZone, Role, RoleReport, Staged, StagedError,
-            StagedNode, StagedReport, Stuck, Transition, VersionReport, apply, check, draft, force, history,
-            history_of, preview, preview_force, revert, show, stage,
+            Applied, Apply, BucketLoss, CapacityCheck, CapacityShortfall, Change, DiskCheck, Force, ForceReport,
+            ForcedReport, History, LayoutReport, LayoutState, LossOutcome, Losses, LowDisk, MigrationSize, NewRole,
+            NodeMigration, OfflinePolicy, Placement, Preview, PreviewNode, PreviewZone, Role, RoleReport, Staged,
+            StagedError, StagedNode, StagedReport, Stuck, Transition, VersionReport, apply, check, draft, force,
+            history, history_of, preview, preview_force, revert, show, stage,
         };
     }
 

@@ -63,6 +63,8 @@ fn offline_node_is_left_out_and_regains_its_role_when_it_returns() {
         let preview = trellis(&["layout", "preview", "--config", &servers.config(1)]).output();
         String::from_utf8(preview.unwrap().stdout).unwrap().contains("LEFT OUT")
     });
+    let preview = json(&["layout", "preview", "--json", "--config", &servers.config(1)]);
+    assert_eq!(preview["disk_space"]["unknown"], serde_json::json!([]));
     servers.assert_waits_for_fourth();
     servers.run_on(1, &["layout", "config", "--away", "keep"]);
     let error = fails(1, &["layout", "preview", "--config", &servers.config(1)]);

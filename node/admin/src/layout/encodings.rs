@@ -12,8 +12,8 @@ use trellis_spec::layout::assign::ZoneRedundancy;
 use trellis_strategies::{any_value, from_choices};
 
 use super::{
-    Applied, Apply, CapacityCheck, CapacityShortfall, Change, Force, ForceReport, History, LayoutReport, NewRole,
-    Preview, PreviewNode, Role, RoleReport, Staged, StagedNode, StagedReport, Stuck, VersionReport,
+    Applied, Apply, CapacityCheck, CapacityShortfall, Change, DiskCheck, Force, ForceReport, History, LayoutReport,
+    LowDisk, NewRole, Preview, PreviewNode, Role, RoleReport, Staged, StagedNode, StagedReport, Stuck, VersionReport,
 };
 use crate::encodings::node;
 
@@ -172,6 +172,15 @@ fn preview(choices: &mut Choices) -> Preview {
         copies: choices.any(),
         seconds_while_serving: choices.any(),
         bytes_to_move_at_most: choices.any(),
+        disk_space: DiskCheck {
+            low: choices.list_of(|choices: &mut Choices| LowDisk {
+                id: NodeName::arbitrary(choices),
+                holds: trellis_cluster::DiskContents::Blocks,
+                needed_bytes: choices.any(),
+                free_bytes: choices.any(),
+            }),
+            unknown: choices.list_of(NodeName::arbitrary),
+        },
         room: CapacityCheck {
             too_small: choices.list_of(shortfall),
             lacking_bytes_now: choices.any(),

@@ -5,6 +5,7 @@
 //! A preview computes the best layout for the staged changes, and applying proposes that layout in an election, a round
 //! of Paxos among the storage nodes. Nothing changes for the cluster until the election succeeds.
 
+pub mod adopt;
 #[cfg(test)]
 pub(crate) mod encodings;
 pub mod force;
@@ -35,7 +36,9 @@ use crate::status::redundancy::transition::{active_versions, roles};
 use messages::{explain_candidate_error, explain_capacity, join_short_ids};
 use preview::{plan_staged, planner};
 
-pub use crate::plan::{BucketLoss, CapacityCheck, CapacityShortfall, LossOutcome, Losses, MigrationSize, draft};
+pub use crate::plan::{
+    BucketLoss, CapacityCheck, CapacityShortfall, DiskCheck, LossOutcome, Losses, LowDisk, MigrationSize, draft,
+};
 pub use crate::status::redundancy::transition::{LayoutState, Role, RoleReport, Stuck, Transition};
 pub use force::{force, preview_force};
 pub use history::history_of;

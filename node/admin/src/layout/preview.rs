@@ -19,7 +19,7 @@ use super::staged::Staged;
 use super::{internal_error, known_nodes, newest};
 use crate::error::{AdminError, admin_error};
 use crate::plan::{
-    CapacityCheck, Draft, DraftError, PartitionSizes, Planned, Planner, RetainedNode, RetainedNodeReason,
+    CapacityCheck, DiskCheck, Draft, DraftError, PartitionSizes, Planned, Planner, RetainedNode, RetainedNodeReason,
 };
 use crate::status::context::AdminContext;
 use crate::status::redundancy::transition::Role;
@@ -42,7 +42,9 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
         let reason = match reason {
             RetainedNodeReason::NoLayout(DraftError::Assign(error)) => with_node_names(error, &node_names),
             RetainedNodeReason::NoLayout(error) => explain(error, staged, &node_names),
-            RetainedNodeReason::NoRoom => "the other nodes have no capacity for its data".to_owned(),
+            RetainedNodeReason::NoRoom => {
+                "the other nodes have no capacity or no free disk space for its data".to_owned()
+            }
             RetainedNodeReason::OthersAway => "its data would go to nodes that are also offline".to_owned(),
         };
         format!("{}: {reason}", join_short_ids(&[*node]))
@@ -109,6 +111,7 @@ impl Draft {
             seconds_while_serving: 0,
             bytes_to_move_at_most: plan.bytes_to_move_at_most,
             room: CapacityCheck::of(&self.newest, next, sizes),
+            disk_space: DiskCheck::of(self, sizes),
             left: plan.left.len(),
             nodes,
             zones: plan.zones.iter().map(zone).collect(),

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::{Missing, WorkerReport};
 use trellis_config::Redundancy;
 
-use crate::plan::{CapacityCheck, Losses, MigrationSize};
+use crate::plan::{CapacityCheck, DiskCheck, Losses, MigrationSize};
 use crate::status::NodeStatus;
 use crate::status::redundancy::transition::{LayoutState, Role, RoleReport, Stuck, Transition};
 
@@ -222,6 +222,9 @@ pub struct Preview {
     pub bytes_to_move_at_most: u64,
     /// Whether the stored data fits in the new layout.
     pub room: CapacityCheck,
+    /// Whether the data to copy fits in the free disk space.
+    #[serde(default)]
+    pub disk_space: DiskCheck,
     /// The number of partitions that cannot move until the current migration finishes.
     pub left: usize,
     /// The effects on each node.

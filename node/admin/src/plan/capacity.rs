@@ -61,18 +61,11 @@ impl CapacityCheck {
     pub fn of(newest: &Layout, next: &Layout, sizes: &PartitionSizes) -> Self {
         let rows = sizes.average(next.row_partitions());
         let blocks = sizes.average(next.block_partitions());
-        let size = |partition: Partition| {
-            let estimate = if next.is_block_partition(partition) {
-                blocks
-            } else {
-                rows
-            };
-            sizes.bytes(partition).or(estimate).unwrap_or(0)
-        };
+        let size = sizes.estimator(next);
         let uncounted = next.partitions().filter(|partition| sizes.bytes(*partition).is_none());
         CapacityCheck {
-            too_small: shortfalls(next, size),
-            lacking_bytes_now: total_shortfall(&shortfalls(newest, size)),
+            too_small: shortfalls(next, &size),
+            lacking_bytes_now: total_shortfall(&shortfalls(newest, &size)),
             uncounted: uncounted.count() as u64,
             is_known: rows.is_some() && blocks.is_some(),
         }

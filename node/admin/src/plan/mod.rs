@@ -5,6 +5,7 @@
 //! them. A node that was left out gets partitions again once it is back.
 
 mod capacity;
+mod disks;
 pub mod draft;
 pub mod losses;
 mod sizes;
@@ -22,6 +23,7 @@ use trellis_spec::layout::{Forced, Knowledge, Layout, LayoutRequirements, Member
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 
 pub use capacity::{CapacityCheck, CapacityError, CapacityShortfall};
+pub use disks::{DiskCheck, LowDisk};
 pub use draft::{Draft, DraftError, draft, draft_forced};
 pub use losses::{BucketLoss, LossOutcome, Losses, losses};
 pub use sizes::{MigrationSize, PartitionSizes};
@@ -58,7 +60,7 @@ pub struct RetainedNode {
 pub enum RetainedNodeReason {
     /// No layout is possible without the node.
     NoLayout(DraftError),
-    /// The other nodes do not have enough capacity.
+    /// The other nodes do not have enough capacity or free disk space.
     NoRoom,
     /// Some of the partitions would move to nodes that are also offline.
     OthersAway,
@@ -105,6 +107,7 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
                 Err(error @ DraftError::Interrupted(_)) => return (Err(error), retained),
                 Err(error) => RetainedNodeReason::NoLayout(error),
                 Ok(planned) if planned.draft.fits(&planned.stock).is_err() => RetainedNodeReason::NoRoom,
+                Ok(planned) if DiskCheck::of(&planned.draft, &planned.stock).overflows() => RetainedNodeReason::NoRoom,
                 Ok(planned) if self.moves_to_unreachable_node(&planned.draft) => RetainedNodeReason::OthersAway,
                 Ok(planned) => {
                     (left_out, best) = (excluded, Some(planned));

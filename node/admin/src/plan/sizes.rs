@@ -4,21 +4,29 @@
 //! are counted separately, as a *row partition* and a *block partition*.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
+use trellis_cluster::DiskReport;
 use trellis_cluster::common::amount::{Amount, Count};
 use trellis_cluster::coordinator::Coordinator;
 use trellis_cluster::health::census::census;
-use trellis_spec::layout::Partition;
+use trellis_cluster::health::condition::Inquiry;
+use trellis_spec::layout::{Layout, Member, Partition};
 use trellis_spec::quorum::NodeId;
 
 use super::draft::Draft;
 
-/// The row, block and byte counts of partitions.
+/// How long a preview waits for a node to report its disks.
+const DISKS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The row, block and byte counts of partitions, and the disks of the nodes that would receive them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PartitionSizes {
     counts: BTreeMap<Partition, Count>,
     now_us: u64,
+    disks: BTreeMap<NodeId, Vec<DiskReport>>,
 }
 
 /// The amount of data that a migration has to copy, based on recent counts of rows and blocks.
@@ -42,13 +50,51 @@ impl PartitionSizes {
         let pairs = draft.next.row_partitions().zip(draft.next.block_partitions());
         let interleaved = pairs.flat_map(|(rows, blocks)| [rows, blocks]);
         let interleaved = interleaved.filter(|partition| gained.contains(partition));
-        let counts = census(coordinator, interleaved.collect()).await;
-        PartitionSizes::of(counts, coordinator.env.clock.wall_us())
+        let query = |node: NodeId| async move {
+            let inquiry = Inquiry::Condition;
+            let reply = coordinator
+                .env
+                .timeout(DISKS_TIMEOUT, coordinator.calls.inquire(node, &inquiry))
+                .await
+                .ok()?;
+            Some((node, reply.condition()?.disks.clone()))
+        };
+        let queries: Vec<_> = draft.receivers().map(|member| query(member.id)).collect();
+        let (counts, disks) = join(census(coordinator, interleaved.collect()), join_all(queries)).await;
+        PartitionSizes::of(counts, coordinator.env.clock.wall_us()).with_disks(disks.into_iter().flatten().collect())
     }
 
     /// Wraps existing counts. Their age is measured from `now_us`.
     pub fn of(counts: BTreeMap<Partition, Count>, now_us: u64) -> Self {
-        PartitionSizes { counts, now_us }
+        PartitionSizes {
+            counts,
+            now_us,
+            disks: BTreeMap::new(),
+        }
+    }
+
+    /// Adds the disks that nodes have reported.
+    pub(crate) fn with_disks(self, disks: BTreeMap<NodeId, Vec<DiskReport>>) -> Self {
+        PartitionSizes { disks, ..self }
+    }
+
+    /// The disks of a node. Empty if it has not reported them.
+    pub(super) fn disks(&self, node: NodeId) -> &[DiskReport] {
+        self.disks.get(&node).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// A function that returns the size of a partition or, if it has not been counted, the average size of its kind.
+    pub(super) fn estimator(&self, layout: &Layout) -> impl Fn(Partition) -> u64 {
+        let rows = self.average(layout.row_partitions());
+        let blocks = self.average(layout.block_partitions());
+        move |partition| {
+            let average = if layout.is_block_partition(partition) {
+                blocks
+            } else {
+                rows
+            };
+            self.bytes(partition).or(average).unwrap_or(0)
+        }
     }
 
     /// The size of a partition, or `None` if it has not been counted.
@@ -82,8 +128,16 @@ impl PartitionSizes {
 }
 
 impl Draft {
+    /// The nodes that gain partitions.
+    pub(super) fn receivers(&self) -> impl Iterator<Item = &Member> {
+        self.next
+            .members
+            .iter()
+            .filter(|member| self.gained(member.id).next().is_some())
+    }
+
     /// The row and block partitions that the draft adds to a node.
-    fn gained(&self, node: NodeId) -> impl Iterator<Item = Partition> {
+    pub(super) fn gained(&self, node: NodeId) -> impl Iterator<Item = Partition> {
         let partitions = self.next.partitions();
         partitions.filter(move |partition| self.next.holds(node, *partition) && !self.newest.holds(node, *partition))
     }

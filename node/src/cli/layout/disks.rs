@@ -1,12 +1,14 @@
-//! Warns if the capacity assigned to the local node exceeds the size of its disks.
+//! Warns if the capacity assigned to the local node exceeds the size of its disks, or if a layout would fill disks.
 
 use std::path::Path;
 
-use trellis_admin::layout::{NewRole, PreviewNode, Role, StagedReport};
+use trellis_admin::layout::{DiskCheck, NewRole, PreviewNode, Role, StagedReport};
 use trellis_admin::{Client, Status};
+use trellis_cluster::DiskContents;
 use trellis_cluster::folder::disk_size::{excess, total_bytes};
+use trellis_spec::healing::USED_PERCENT_MAX;
 
-use crate::cli::terminal::output::{note, short_id};
+use crate::cli::terminal::output::{bytes, note, short_id};
 
 /// The ID of a node and its assigned capacity in bytes.
 type AssignedCapacity<'a> = (&'a str, u64);
@@ -52,4 +54,38 @@ pub(super) async fn warn(node: &mut Client, capacities: &[AssignedCapacity<'_>])
     {
         note(format!("warning: {warning}"));
     }
+}
+
+/// Warns about the disks that a migration would fill, and about nodes whose free space is unknown.
+pub(super) fn free_space_warnings(check: &DiskCheck) -> String {
+    let mut text = String::new();
+    for disk in &check.low {
+        let problem = match disk.overflows() {
+            true => "NOT ENOUGH DISK SPACE".to_owned(),
+            false => format!("AT LEAST {USED_PERCENT_MAX}% FULL afterwards"),
+        };
+        let directory = match disk.holds {
+            DiskContents::Blocks => "block directories",
+            DiskContents::Data | DiskContents::Other => "data directory",
+        };
+        let (id, needed, free) = (disk.id.to_string(), bytes(disk.needed_bytes), bytes(disk.free_bytes));
+        text += &format!(
+            "\n{problem}: {} must copy {needed}, and has {free} free in its {directory}.",
+            short_id(&id)
+        );
+    }
+    if check.overflows() {
+        text +=
+            "\nFull nodes reject uploads, and the migration waits for space. First delete data, or add disks or nodes.";
+    }
+    for id in &check.unknown {
+        text += &format!(
+            "\nNOT CHECKED: {} has not reported its disks.",
+            short_id(&id.to_string())
+        );
+    }
+    if !text.is_empty() {
+        text.push('\n');
+    }
+    text
 }

@@ -16,6 +16,7 @@ use trellis_admin::layout::{
 };
 use trellis_admin::{LinkState, NoRole, NodeRole, NodeStatus};
 
+use super::disks::free_space_warnings;
 use super::force;
 use super::format::{change, replication, role};
 use super::offline::{cannot_move, left_out, not_connected_warning, returned_nodes, waiting_for};
@@ -241,7 +242,7 @@ moves   {moves}{deferred}{proof_warning}
 {nodes}
 
 {zones}
-{fewer_zones}{fewer_replicas}{capacity}{unused}{partitions}{left_out}{warning}",
+{fewer_zones}{fewer_replicas}{capacity}{disk_space}{unused}{partitions}{left_out}{warning}",
         replication = replication(preview.replication_factor, preview.zone_redundancy),
         after = bytes(preview.usable_bytes_after),
         before = bytes(preview.usable_bytes_before),
@@ -255,6 +256,7 @@ moves   {moves}{deferred}{proof_warning}
         fewer_zones = fewer_zones_warning(&preview.zones),
         fewer_replicas = fewer_replicas_warning(preview),
         capacity = capacity_warnings(&preview.room),
+        disk_space = free_space_warnings(&preview.disk_space),
         unused = unused_nodes_warning(&preview.nodes),
         partitions = preview
             .partitions_warning

@@ -1,5 +1,7 @@
 //! Tests of the check that the stored data fits in a new layout.
 
+use trellis_cluster::{DiskContents, DiskReport, DiskState};
+
 use super::*;
 use crate::layout::messages::explain_capacity;
 
@@ -97,4 +99,38 @@ fn layout_that_reduces_an_existing_shortfall_is_accepted() {
         (vec![128 * GIB; 4], 3 * 512 * GIB)
     );
     assert_eq!(check_capacity(&draft, &sizes), Ok(()));
+}
+
+#[test]
+fn preview_compares_the_data_to_copy_with_the_free_space_of_each_kind_of_disk() {
+    use DiskContents::{Blocks, Data};
+    let draft = shrinking_draft();
+    let disk = |holds, free_gib: u64| DiskReport {
+        folder: String::new(),
+        holds,
+        size_bytes: Some(100 * GIB),
+        free_bytes: Some(free_gib * GIB),
+        state: DiskState::InUse,
+        why: None,
+    };
+    let read_only = DiskReport {
+        state: DiskState::ReadOnly,
+        ..disk(Blocks, 90)
+    };
+    // Each node gains 16 GiB of rows and 16 GiB of blocks.
+    for (disks, expected) in [
+        (vec![disk(Data, 48)], vec![]),
+        (vec![disk(Data, 46)], vec![(Data, false)]),
+        (vec![disk(Data, 31)], vec![(Data, true)]),
+        (vec![disk(Data, 32), disk(Blocks, 24), disk(Blocks, 24)], vec![]),
+        (vec![disk(Data, 15), disk(Blocks, 90)], vec![(Data, true)]),
+        (vec![disk(Data, 90), disk(Blocks, 15), read_only], vec![(Blocks, true)]),
+    ] {
+        let sizes = sizes_of(draft.next.partitions().map(|partition| (partition, GIB)));
+        let check = draft
+            .preview(&sizes.with_disks([(member(1).id, disks)].into()))
+            .disk_space;
+        let low: Vec<_> = check.low.iter().map(|disk| (disk.holds, disk.overflows())).collect();
+        assert_eq!((low, check.unknown.len()), (expected, 2));
+    }
 }

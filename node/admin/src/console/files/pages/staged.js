@@ -11,6 +11,7 @@ import { Blocking, inZones } from "./cluster.js";
  * @typedef {{ version: number, hash: string, usable_bytes_before: number, usable_bytes_after: number, moves: number,
  *   copies: { counted: { bytes: number }, uncounted: number }, seconds_while_serving: number, not_connected: string[], left_out: string[],
  *   stays: string | null, room: { too_small: { id: string, lacking_bytes: number }[] }, stuck: { partitions: number, of: number } | null,
+ *   disk_space: { low: { id: string, holds: string, needed_bytes: number, free_bytes: number }[], unknown: string[] },
  *   nodes: { id: string, zone: string, role: object | null, before: number, after: number }[] }} Preview
  */
 
@@ -72,6 +73,15 @@ function Effects({ preview, name }) {
     preview.stays,
     stuck && `${stuck.partitions} of ${stuck.of} partitions cannot be migrated because they have no quorum.`,
     ...room.too_small.map(({ id, lacking_bytes: lacking }) => `${name(id)} needs ${bytes(lacking)} more capacity.`),
+    ...preview.disk_space.low.map(({ id, holds, needed_bytes: needed, free_bytes: free }) => {
+      const directory = holds === "blocks" ? "block directories" : "data directory";
+      const effect =
+        needed > free
+          ? "The node would reject uploads, and the migration would wait. First delete data, or add disks or nodes."
+          : "At least 85% of that disk space would be in use.";
+      return `${name(id)} must copy ${bytes(needed)}, and has ${bytes(free)} free in its ${directory}. ${effect}`;
+    }),
+    preview.disk_space.unknown.length > 0 && `Free disk space is unknown for ${names(preview.disk_space.unknown)}.`,
   ].filter(Boolean);
   const amount = `${copies.uncounted ? "at least " : ""}${bytes(copies.counted.bytes)}`;
   return html`
