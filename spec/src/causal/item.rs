@@ -105,7 +105,8 @@ pub struct ItemRows<B> {
 pub struct ItemChange<B> {
     /// The new item row.
     pub item: Item,
-    /// The value rows to write. A tombstone has a row without content.
+    /// The value rows to write. A tombstone has a row without content. The row of a live value without content is
+    /// written as [corrupt](ValueRow::Corrupt).
     pub put: BTreeMap<Dot, Option<B>>,
     /// The value rows to delete.
     pub delete: Vec<Dot>,
@@ -148,8 +149,9 @@ impl<B: Clone> ItemRows<B> {
             self.values.remove(dot);
         }
         for (dot, bytes) in change.put {
-            self.values
-                .insert(dot, bytes.map_or(ValueRow::Present, ValueRow::Loaded));
+            let is_live = self.item.entries.get(&dot).is_some_and(|entry| entry.length.is_some());
+            let empty = if is_live { ValueRow::Corrupt } else { ValueRow::Present };
+            self.values.insert(dot, bytes.map_or(empty, ValueRow::Loaded));
         }
     }
 }

@@ -50,7 +50,7 @@ impl<'a, B: Clone, R: Rules> Merge<'a, B, R> {
         self.vector.contains(dot) || self.received.contains(dot)
     }
 
-    /// Adds a complete value unless it was replaced, and removes the values that it replaces.
+    /// Adds a value unless it was replaced, and removes the values that it replaces.
     pub(super) fn apply(&mut self, value: &Value<B>) {
         let dot = value.dot;
         if self.item.entries.contains_key(&dot) {

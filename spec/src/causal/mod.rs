@@ -65,6 +65,7 @@
 //! | `CancelledWithoutAllRejections` | A value that one replica has accepted, and that a read can return, disappears. |
 //! | `PurgedWithoutQuorum` | The only replica with a tombstone purges it. The item is read as empty, and then with its value again. |
 //! | `LostValueTakenForReplaced`, `LostValueNotReported` | A read or a sync spreads the loss of one row to other replicas. |
+//! | `IntactValueNotAwaited`, `LostValueLeftOut` | A layout transition abandons the last intact copy of a value, or makes a corrupt value look absent. See [`rescue`]. |
 //! | `VectorCommittedAlone`, `BatchNotDurable` | A crash loses an acknowledged value. |
 //! | `SourceVectorAppliesEarly` | Values that were not copied yet look replaced. |
 //! | `SourceVectorAppliesLate`, `SourceVectorNotMerged` | A delayed write restores a replaced value on a new owner. |
@@ -91,6 +92,7 @@ mod observed;
 mod operation;
 pub mod range;
 mod replica;
+pub mod rescue;
 mod round;
 pub mod sync;
 mod token;

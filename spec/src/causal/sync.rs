@@ -61,6 +61,27 @@ pub struct SourceRow<B> {
     pub(crate) lost: BTreeSet<Dot>,
 }
 
+impl<B> SourceRow<B> {
+    /// The values that the source cannot supply. A new owner must [rescue](super::rescue) them.
+    pub fn lost(&self) -> &BTreeSet<Dot> {
+        &self.lost
+    }
+
+    /// Whether joining this item needs no content that `rows` lack.
+    ///
+    /// A replica without free space joins only such items, and then abandons the sync. Items are independent, so that
+    /// equals a sync in another order of keys that was interrupted. Skipping a single value instead would remove the
+    /// values that it replaces, and leave nothing in their place.
+    pub fn adds_no_content(&self, rows: &ItemRows<B>) -> bool {
+        let is_stored = |dot| rows.item.entries.contains_key(dot) && rows.values.contains_key(dot);
+        self.lost.iter().all(is_stored)
+            && self
+                .values
+                .iter()
+                .all(|value| !value.is_live() || is_stored(&value.dot))
+    }
+}
+
 /// Consecutive items of a source.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(bound(deserialize = "K: Ord + Deserialize<'de>, B: Deserialize<'de>"))]

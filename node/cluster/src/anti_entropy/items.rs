@@ -7,8 +7,10 @@ use std::collections::BTreeSet;
 
 use trellis_env::boxed;
 use trellis_env::tags::table::{ITEM_VALUES, ITEM_VECTORS};
+use trellis_spec::causal::Dot;
 use trellis_spec::layout::Partition;
 use trellis_spec::row::RowKey;
+use trellis_storage::SpaceClass;
 
 use crate::common::keyspace::epoch_of;
 use crate::coordinator::Coordinator;
@@ -56,7 +58,7 @@ pub(super) async fn repair_row(coordinator: &Coordinator, physical_key: &[u8], a
     };
     let partition = epoch.partition;
     let repaired = match (table, split_value_key(physical_key)) {
-        (ITEM_VALUES, Some((key, _))) => restore_values(coordinator, partition, &key.to_vec()).await,
+        (ITEM_VALUES, Some((key, dot))) => restore_value(coordinator, partition, &key.to_vec(), dot).await,
         (ITEM_VECTORS, _) => {
             replica
                 .items()
@@ -72,17 +74,36 @@ pub(super) async fn repair_row(coordinator: &Coordinator, physical_key: &[u8], a
     }
 }
 
-/// Reads an item from a quorum, and stores the content that this replica has lost. An item that cannot be read is left
-/// for the next attempt.
-async fn restore_values(coordinator: &Coordinator, partition: Partition, key: &RowKey) -> Result<(), ReplicaError> {
+/// Reads an item from a quorum, and stores the content that this replica has lost. Returns whether the item could be
+/// read.
+async fn restore_values(coordinator: &Coordinator, partition: Partition, key: &RowKey) -> Result<bool, ReplicaError> {
     let Ok(siblings) = ItemClient::new(coordinator).read(key).await else {
+        return Ok(false);
+    };
+    let (items, values) = (coordinator.replica.items(), siblings.values().to_vec());
+    items
+        .restore_values(context(coordinator, partition), key, values)
+        .await?;
+    Ok(true)
+}
+
+/// Restores one value. A single intact copy is enough, even if there is no quorum or another value of the item is lost.
+async fn restore_value(
+    coordinator: &Coordinator,
+    partition: Partition,
+    key: &RowKey,
+    dot: Dot,
+) -> Result<(), ReplicaError> {
+    if restore_values(coordinator, partition, key).await? {
+        return Ok(());
+    }
+    let place = coordinator.place_of(partition, Spread::Majorities);
+    let copies = coordinator.item_copies(&place, key).await;
+    let Some(intact) = (copies.into_values().flatten()).find(|value| value.dot == dot && value.is_complete()) else {
         return Ok(());
     };
-    coordinator
-        .replica
-        .items()
-        .restore_values(context(coordinator, partition), key, siblings.values().to_vec())
-        .await
+    let items = coordinator.replica.items();
+    (items.adopt_values(place.sync_context(), key, &[intact], SpaceClass::Upkeep)).await
 }
 
 fn context(coordinator: &Coordinator, partition: Partition) -> RequestContext {

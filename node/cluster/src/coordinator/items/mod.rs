@@ -2,6 +2,7 @@
 //!
 //! `docs/design/k2v.md` describes the protocol. A *place* is a partition with its replicas in the active layouts.
 
+mod copies;
 mod dots;
 mod driver;
 mod index;

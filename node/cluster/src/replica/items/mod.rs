@@ -48,7 +48,7 @@ use message::{ItemCall, ItemMessage, ItemReply, ItemResponse, ScanRequest};
 use sums::Sums;
 use tables::Tables;
 use watches::{WatchId, Watched, Watches};
-use writer::{ItemWriter, PartitionItems};
+use writer::{ItemWriter, PartitionItems, space_class};
 
 /// The maximum size of a response on the control lane, which leaves room for the head of its message.
 const CONTROL_REPLY_MAX_BYTES: usize = Lane::Control.message_max_bytes() - 1024;
@@ -279,10 +279,11 @@ impl ItemReplica<'_> {
                 digests,
                 response: response.redact(),
             });
-            // Deletes, and the read repairs (*offers*) that reads depend on, may use the reserve of a disk that is
-            // nearly full.
-            let is_insert = matches!(request, Request::Write(value) if value.is_live());
-            writer.commit(&batch, if is_insert { SpaceClass::New } else { SpaceClass::Upkeep })?;
+            let for_content = match request {
+                Request::Write(_) => SpaceClass::New,
+                Request::Read(_) | Request::Offer(_) | Request::Watch(..) => SpaceClass::WriteBack,
+            };
+            writer.commit(&batch, space_class(&batch, for_content))?;
             let reply = match (response, watch) {
                 (Response::Watching, Some(id)) => {
                     ItemReply::Watching(self.watch(id, context, Watched::Item(key.clone())))

@@ -7,18 +7,19 @@
 //! (`docs/design/k2v.md`). Its *generation* rises when it removes dots, which restarts the syncs in progress.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use trellis_env::seeded::NodeRules;
-use trellis_spec::causal::sync::{SourcePage, SyncStep};
-use trellis_spec::causal::{ItemRows, VersionVector};
+use trellis_spec::causal::sync::{SourcePage, Summary, SyncStep};
+use trellis_spec::causal::{ItemRows, Value, VersionVector};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::row::{Blob, RowKey};
-use trellis_spec::trace::items::{Redact, Rule};
+use trellis_spec::trace::items::{Redact, ReplicaEvent, Rule};
 use trellis_storage::{SpaceClass, Versioned, cold};
 
 use super::message::{ItemReply, PullRequest, PulledItems, SourceState};
 use super::tables::{LoadedItem, LoadedPage, Tables};
-use super::writer::ItemWriter;
+use super::writer::{ItemWriter, space_class};
 use super::{ItemReplica, Served};
 use crate::common::amount::Amount;
 use crate::common::keyspace::CellsError;
@@ -42,6 +43,12 @@ impl Snapshot {
         digests.sort_unstable();
         let (from, to) = (self.from.clone(), self.page.next.clone());
         PullRequest { from, to, digests }
+    }
+
+    /// Starts the range at the receiver's first item. Returns `None` if it has none.
+    pub(crate) fn starting_at_first_item(self) -> Option<Self> {
+        let from = self.page.items.keys().next()?.clone();
+        Some(Snapshot { from, ..self })
     }
 }
 
@@ -140,7 +147,7 @@ impl ItemReplica<'_> {
             let before = writer.state.replica.clone();
             let step = match writer.state.replica.on_summary(id, from, summary) {
                 SyncStep::Send(id, _) if !has_differences => {
-                    (writer.join((id, from), &page, &BTreeMap::new())).map(|(step, _)| step)
+                    (writer.join((id, from), &page, &BTreeMap::new(), Some(SpaceClass::New))).map(|(step, _)| step)
                 }
                 step @ (SyncStep::Send(..) | SyncStep::Wait | SyncStep::Done) => Ok(step),
             };
@@ -168,6 +175,10 @@ impl ItemReplica<'_> {
         snapshot: &Snapshot,
         PulledItems { mut page, omitted }: PulledItems,
     ) -> Result<(SyncStep<RowKey>, Amount), ReplicaError> {
+        let for_content = match self.replica.is_syncing(context.partition) {
+            true => SpaceClass::Migration,
+            false => SpaceClass::New,
+        };
         self.update_items(context, |writer| {
             let (mut own_items, mut next) = (BTreeMap::new(), Some(snapshot.from.clone()));
             while let Some(from) = next {
@@ -193,7 +204,88 @@ impl ItemReplica<'_> {
                 }
             }
             let own_items = own_items.into_iter().map(|(key, loaded)| (key, loaded.rows)).collect();
-            writer.join(source, &page, &own_items)
+            writer.join(source, &page, &own_items, Some(for_content))
+        })
+        .await
+    }
+
+    /// Joins only the stored items of a page that [need no new content](trellis_spec::causal::sync::SourceRow), without
+    /// the source's vector. `summary` must have been read before the page. This abandons any sync in progress.
+    pub(crate) async fn import_deletions(
+        &self,
+        context: RequestContext,
+        (from, summary): (NodeId, &Summary),
+        snapshot: &Snapshot,
+        PulledItems { page, omitted }: &PulledItems,
+    ) -> Result<Amount, ReplicaError> {
+        self.update_items(context, |writer| {
+            let mut own_items = BTreeMap::new();
+            // With a bound, the page is not the last one, after which the vector would be merged.
+            let mut part = SourcePage {
+                rows: BTreeMap::new(),
+                bound: Some(RowKey::new()),
+                generation: page.generation,
+            };
+            let loaded = writer.tables.page(&snapshot.from, page.bound.as_deref(), PAGE_ITEMS)?;
+            for (key, LoadedItem { rows, .. }) in loaded.value.items {
+                let digest = snapshot.page.items.get(&key).and_then(LoadedItem::digest);
+                let is_omitted = digest.is_some_and(|digest| omitted.binary_search(&digest).is_ok());
+                let row = page.rows.get(&key);
+                if !is_omitted && row.is_none_or(|row| row.adds_no_content(&rows)) {
+                    writer.tables.preload(&key);
+                    part.rows.extend(row.map(|row| (key.clone(), row.clone())));
+                    own_items.insert(key, rows);
+                }
+            }
+            cold::check()?;
+            let id = writer.state.replica.start_sync(ReplicaSets::new(vec![vec![from]]));
+            let SyncStep::Send(id, _) = writer.state.replica.on_summary(id, from, summary.clone()) else {
+                unreachable!("a summary is followed by a page");
+            };
+            let joined = writer.join((id, from), &part, &own_items, None);
+            writer.state.replica.abandon_sync();
+            joined.map(|(_, amount)| amount)
+        })
+        .await
+    }
+
+    /// Postpones the next import of a source's deletions until at least `until`, and returns when it is due.
+    pub(crate) async fn postpone_deletions(
+        &self,
+        context: RequestContext,
+        source: NodeId,
+        until: Duration,
+    ) -> Result<Duration, ReplicaError> {
+        self.update_items(context, |writer| {
+            let due_at = writer.state.deletions_due_at.entry(source).or_default();
+            *due_at = until.max(*due_at);
+            Ok(*due_at)
+        })
+        .await
+    }
+
+    /// The writes that this replica has received.
+    pub(crate) async fn received_writes(&self, context: RequestContext) -> Result<VersionVector, ReplicaError> {
+        self.update_items(context, |writer| Ok(writer.state.replica.vector().clone()))
+            .await
+    }
+
+    /// Stores values that were [read from single replicas](trellis_spec::causal::rescue).
+    pub(crate) async fn adopt_values(
+        &self,
+        context: RequestContext,
+        key: &RowKey,
+        values: &[Value<Blob>],
+        for_content: SpaceClass,
+    ) -> Result<(), ReplicaError> {
+        self.update_items(context, |writer| {
+            let mut rows = writer.tables.rows_of(key)?;
+            writer.tables.load_values(key, &mut rows, |_| true)?;
+            writer.tables.preload(key);
+            cold::check()?;
+            writer.tracer.record(|| ReplicaEvent::Repaired);
+            let batch = writer.state.replica.adopt::<_, NodeRules>(key, &rows, values);
+            writer.commit(&batch, space_class(&batch, for_content))
         })
         .await
     }
@@ -213,11 +305,13 @@ impl ItemWriter<'_> {
         })
     }
 
+    /// `for_content` is the class of space for new values, or `None` if the page only deletes from stored items.
     fn join(
         &mut self,
         (id, from): (u64, NodeId),
         page: &SourcePage<RowKey, Blob>,
         own_items: &BTreeMap<RowKey, ItemRows<Blob>>,
+        for_content: Option<SpaceClass>,
     ) -> Result<(SyncStep<RowKey>, Amount), CellsError> {
         // The sync advances only once nothing can miss, so that the attempt can be repeated.
         let mut advanced = self.state.replica.clone();
@@ -243,12 +337,8 @@ impl ItemWriter<'_> {
             blocks: 0,
             bytes: contents.map(|bytes| bytes.len() as u64).sum(),
         };
-        let space_class = if amount.bytes > 0 {
-            SpaceClass::New
-        } else {
-            SpaceClass::Upkeep
-        };
-        self.commit_staged(&batch, staged, space_class)
+        let class = for_content.map_or(SpaceClass::Upkeep, |class| space_class(&batch, class));
+        self.commit_staged(&batch, staged, class)
             .inspect_err(|_| self.state.replica.abandon_sync())?;
         Ok((step, amount))
     }

@@ -11,9 +11,10 @@ use bytes::Bytes;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{ITEM_VECTORS, ITEMS};
 use trellis_spec::causal::{self, Dot, ItemChange, Run, VersionVector};
+use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{Blob, RowKey};
 use trellis_spec::trace::items::{Redact, ReplicaEvent};
-use trellis_storage::{Batch, Change, Position, SpaceClass};
+use trellis_storage::{Batch, CORRUPT_VALUE, Change, Position, SpaceClass, corrupt_key};
 
 use super::audit::Audit;
 use super::change_logs::ChangeLogs;
@@ -41,6 +42,8 @@ pub(super) struct PartitionItems {
     /// Whether the rows may differ from those of other replicas in a way that the vectors do not show.
     pub(super) needs_sync: bool,
     pub(super) rejected_writes: RejectedWrites,
+    /// When this replica may next import the deletions of each source while it is full, on the monotonic clock.
+    pub(super) deletions_due_at: BTreeMap<NodeId, Duration>,
 }
 
 impl PartitionItems {
@@ -54,6 +57,7 @@ impl PartitionItems {
             pulled_at: None,
             needs_sync: false,
             rejected_writes: RejectedWrites::default(),
+            deletions_due_at: BTreeMap::new(),
         })
     }
 }
@@ -187,8 +191,8 @@ impl ItemWriter<'_> {
         };
         let known_contents: BTreeMap<_, _> = before.item.entries.keys().zip(&before.contents).collect();
         let content = |dot| match (known_contents.get(dot), change.put.get(dot)) {
+            (_, Some(Some(bytes))) => digest(&[bytes]),
             (Some(content), _) => **content,
-            (None, Some(Some(bytes))) => digest(&[bytes]),
             (None, Some(None) | None) => 0,
         };
         let after = StoredItem {
@@ -196,8 +200,14 @@ impl ItemWriter<'_> {
             contents: change.item.entries.keys().map(content).collect(),
         };
         for (dot, entry) in &change.item.entries {
-            let row = change.put.get(dot).map(|bytes| Change::Put(encode(&(entry, bytes))));
-            changes.extend(row.map(|row| (self.tables.value_key(key, *dot), row)));
+            let Some(bytes) = change.put.get(dot) else { continue };
+            let value_key = self.tables.value_key(key, *dot);
+            if entry.length.is_some() && bytes.is_none() {
+                changes.push((corrupt_key(&value_key), Change::Put(Bytes::new())));
+                changes.push((value_key, Change::Put(Bytes::from_static(CORRUPT_VALUE))));
+            } else {
+                changes.push((value_key, Change::Put(encode(&(entry, bytes)))));
+            }
         }
         changes.extend((change.delete.iter()).map(|dot| (self.tables.value_key(key, *dot), Change::Remove)));
         let encoded = |stored: &StoredItem| (!stored.item.is_empty()).then(|| encode(stored));
@@ -246,6 +256,19 @@ impl ItemWriter<'_> {
         let start = |run: &Run| (run.by, run.first);
         let absorbed = (before.iter()).filter(|run| after.runs().binary_search_by_key(&start(run), start).is_err());
         absorbed.map(|run| (self.tables.run_key(run), Change::Remove)).collect()
+    }
+}
+
+/// The class of space that a batch may use. `for_content` applies if it stores the content of a value. The last part of
+/// the reserve is only for batches that remove a value from each of their items.
+pub(super) fn space_class(batch: &causal::Batch<RowKey, Blob>, for_content: SpaceClass) -> SpaceClass {
+    let changes = || batch.items.iter().map(|(_, change)| change);
+    if changes().any(|change| change.put.values().any(Option::is_some)) {
+        for_content
+    } else if changes().any(|change| change.delete.is_empty()) {
+        SpaceClass::Deletion
+    } else {
+        SpaceClass::Upkeep
     }
 }
 

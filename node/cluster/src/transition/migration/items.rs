@@ -7,16 +7,33 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
 use trellis_link::{Lane, SINCE_ITEM_CALLS};
+use trellis_spec::causal::rescue::{LostValues, Rescue};
 use trellis_spec::causal::sync::{Pull, SyncStep};
 use trellis_spec::digest::leaves::Digest;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
+use trellis_spec::row::RowKey;
+use trellis_storage::SpaceClass;
 
+use super::unavailable::names;
 use super::{Interrupted, PartitionSync, Scope};
+use crate::common::item_keys::bucket_in;
+use crate::common::row_names::describe_item;
+use crate::gc::missing::bucket_name;
 use crate::replica::Payload;
 use crate::replica::items::message::{ItemCall, ItemReply, SourceState};
 use crate::wire::encode;
+
+/// After a full replica has imported a source's deletions, it waits for this delay plus a multiple of the time that the
+/// import took. The source also sends the values that do not fit, so each import transfers those again.
+const DELETIONS_DELAY: Duration = Duration::from_secs(20);
+const DELETIONS_DELAY_FACTOR: u32 = 100;
+
+/// The values that sources could not supply, by item.
+type LostItems = BTreeMap<RowKey, LostValues>;
 
 impl<S: Scope> PartitionSync<'_, S> {
     /// Imports the items of a quorum of the sources. They are read one after another, so each item is transferred once.
@@ -27,17 +44,73 @@ impl<S: Scope> PartitionSync<'_, S> {
             return Ok(());
         }
         let id = replica.items().start_item_sync(context, sets.clone()).await?;
-        let mut sources = self.source_states(sets.members());
+        let (mut sources, mut lost) = (self.source_states(sets.members()), LostItems::new());
         while let Some((node, state)) = sources.next().await {
             self.check_view()?;
             let Some(state) = state else { continue };
-            match self.import_items(id, node, state).await {
-                Ok(true) => return Ok(replica.items().items_durable(context).await?),
+            match self.import_items(id, node, state, &mut lost).await {
+                Ok(true) => {
+                    drop(sources);
+                    self.rescue_values(lost).await?;
+                    return Ok(replica.items().items_durable(context).await?);
+                }
                 Ok(false) | Err(Interrupted::Unreached) => self.check_view()?,
                 Err(interrupted) => return Err(interrupted),
             }
         }
         Err(Interrupted::Unreached)
+    }
+
+    /// Copies the values that the sources could not supply from any other replica, or stores them as lost.
+    #[boxed]
+    async fn rescue_values(&self, mut lost: LostItems) -> Result<(), Interrupted> {
+        let (coordinator, context) = (self.coordinator, self.place.sync_context());
+        let received = coordinator.replica.items().received_writes(context).await?;
+        lost.retain(|_, values| {
+            values.retain(|dot, _| !received.contains(*dot));
+            !values.is_empty()
+        });
+        if lost.is_empty() {
+            return Ok(());
+        }
+        let mut rescue = Rescue {
+            sources: self.sources.pulled_sets().clone(),
+            vectors: BTreeMap::from([(coordinator.me(), received)]),
+            remaining: coordinator.remaining_replicas(self.place.partition),
+        };
+        rescue.remaining.retain(|node| *node != coordinator.me());
+        let mut states = self.source_states(coordinator.responsive_peers(&self.place));
+        while let Some((node, state)) = states.next().await {
+            rescue
+                .vectors
+                .extend(state.map(|state| (node, state.summary.vector().clone())));
+        }
+        let (items, mut first_waiting) = (coordinator.replica.items(), None);
+        for (key, values) in lost {
+            let copies = coordinator.item_copies(&self.place, &key).await;
+            self.check_view()?;
+            match rescue.decide::<_, NodeRules>(&values, &copies) {
+                Ok(values) => {
+                    items
+                        .adopt_values(context, &key, &values, SpaceClass::Migration)
+                        .await?
+                }
+                Err(silent) => first_waiting = first_waiting.or(Some((key, Vec::from_iter(silent)))),
+            }
+        }
+        let Some((key, silent)) = first_waiting else {
+            return Ok(());
+        };
+        let bucket = bucket_name(coordinator, bucket_in(&key)).await.ok().flatten();
+        Err(Interrupted::SetAside {
+            explanation: format!(
+                "no reachable node has an intact copy of a value of {}: waiting for {} to respond or to be removed from \
+                 the layout",
+                describe_item(&key, bucket.as_deref()),
+                names(coordinator, &silent)
+            ),
+            is_full: false,
+        })
     }
 
     /// Imports the items of each replica that has a write which this one is missing. Fails unless a quorum was
@@ -54,6 +127,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         }
         // Most differences are writes in flight.
         coordinator.straggler_timer(&self.place).await;
+        let mut result = Ok(());
         for (node, state) in sources {
             if !needs_sync && self.has_writes_of(&state).await {
                 continue;
@@ -62,13 +136,15 @@ impl<S: Scope> PartitionSync<'_, S> {
                 .items()
                 .start_item_sync(context, ReplicaSets::new(vec![vec![node]]))
                 .await?;
-            let imported = self.import_items(id, node, state).await;
+            // A value that this source has lost stays missing here, and is copied from another source.
+            let imported = self.import_items(id, node, state, &mut LostItems::new()).await;
             if !matches!(imported, Ok(true)) {
                 replica.items().set_items_need_sync(context, needs_sync).await?;
-                return imported.and(Err(Interrupted::Unreached));
+                result = result.and(imported).and(Err(Interrupted::Unreached));
             }
         }
-        Ok(replica.items().items_durable(context).await?)
+        replica.items().items_durable(context).await?;
+        result
     }
 
     /// The sources that have a write which this replica is missing.
@@ -141,8 +217,68 @@ impl<S: Scope> PartitionSync<'_, S> {
         (matches!(reply, CallReply::Leaves(_)) && !calls.supports(node, SINCE_ITEM_CALLS)).then(SourceState::default)
     }
 
-    /// Imports one source, and returns whether that completed the sync.
-    async fn import_items(&self, id: u64, node: NodeId, state: SourceState) -> Result<bool, Interrupted> {
+    /// Imports one source, and returns whether that completed the sync. If its values do not fit, this fails after
+    /// importing its deletions.
+    #[boxed]
+    async fn import_items(
+        &self,
+        id: u64,
+        node: NodeId,
+        state: SourceState,
+        lost: &mut LostItems,
+    ) -> Result<bool, Interrupted> {
+        let imported = self.import_pages(id, node, state, lost).await;
+        if imported.as_ref().is_err_and(Interrupted::is_full) {
+            let (items, context) = (self.coordinator.replica.items(), self.place.sync_context());
+            let clock = &self.coordinator.env.clock;
+            let started = clock.monotonic();
+            if items.postpone_deletions(context, node, started).await? == started {
+                let delay = match self.import_deletions(node).await {
+                    Ok(()) => clock.monotonic().saturating_sub(started) * DELETIONS_DELAY_FACTOR,
+                    Err(interrupted) => {
+                        tracing::debug!(%interrupted, "cannot import the deletions of items; it will be retried");
+                        Duration::ZERO
+                    }
+                };
+                let due_at = clock.monotonic() + DELETIONS_DELAY + delay;
+                items.postpone_deletions(context, node, due_at).await?;
+            }
+        }
+        imported
+    }
+
+    /// Removes the values of this replica that the source has deleted.
+    async fn import_deletions(&self, node: NodeId) -> Result<(), Interrupted> {
+        let (replica, context) = (&self.coordinator.replica, self.place.sync_context());
+        let state = self.source_state(node).await.ok_or(Interrupted::Unreached)?;
+        let (items, mut next) = (replica.items(), Some(RowKey::new()));
+        while let Some(from) = next {
+            let Some(snapshot) = items.snapshot_items(context, from).await?.starting_at_first_item() else {
+                break;
+            };
+            let reply = self.request_items(node, ItemCall::Pull(snapshot.request())).await;
+            let Some(ItemReply::Pulled(pulled)) = reply else {
+                return Err(Interrupted::Unreached);
+            };
+            replica.cells().ready().await?;
+            let source = (node, &state.summary);
+            let amount = items.import_deletions(context, source, &snapshot, &pulled).await?;
+            self.record_copy_and_wait(amount).await;
+            self.coordinator
+                .pace_background(node, encode(&pulled).len() as u64)
+                .await;
+            next = pulled.page.bound;
+        }
+        Ok(())
+    }
+
+    async fn import_pages(
+        &self,
+        id: u64,
+        node: NodeId,
+        state: SourceState,
+        lost: &mut LostItems,
+    ) -> Result<bool, Interrupted> {
         let (replica, context) = (&self.coordinator.replica, self.place.sync_context());
         let mut step = replica.items().import_summary(context, (id, node), state).await?;
         loop {
@@ -162,6 +298,11 @@ impl<S: Scope> PartitionSync<'_, S> {
                     let Some(ItemReply::Pulled(pulled)) = reply else {
                         return Err(Interrupted::Unreached);
                     };
+                    for (key, row) in &pulled.page.rows {
+                        for dot in row.lost() {
+                            lost.entry(key.clone()).or_default().insert(*dot, node);
+                        }
+                    }
                     let bytes = encode(&pulled).len() as u64;
                     replica.cells().ready().await?;
                     let (step, amount) = replica

@@ -4,6 +4,7 @@
 //! write replaces ([`trellis_spec::causal`]).
 
 mod clocks;
+mod lasting_faults;
 mod limits;
 mod polls;
 mod repairs;

@@ -28,13 +28,13 @@ const TOMBSTONE_AGE: Duration = Duration::from_secs(60);
 type ItemRow = (Bytes, Bytes, Bytes);
 
 impl Cluster {
-    fn physical_rows(&self, node: usize, table: u8) -> Vec<(Bytes, Bytes)> {
+    pub(crate) fn physical_rows(&self, node: usize, table: u8) -> Vec<(Bytes, Bytes)> {
         let rows = &self.nodes[node].coordinator.replica.cells().rows;
         rows.scan(&[table], &[table + 1], usize::MAX).unwrap().value
     }
 
     /// All rows of a node's items, apart from the bookkeeping row of each partition, which has no logical key.
-    fn item_rows(&self, node: usize) -> Vec<ItemRow> {
+    pub(super) fn item_rows(&self, node: usize) -> Vec<ItemRow> {
         let rows = ITEM_TABLES
             .into_iter()
             .flat_map(|table| self.physical_rows(node, table));
@@ -43,7 +43,7 @@ impl Cluster {
     }
 
     /// Applies a change to the first row of a table, to simulate disk corruption.
-    fn corrupt_first_row(&self, node: usize, table: u8, change: Change) {
+    pub(super) fn corrupt_first_row(&self, node: usize, table: u8, change: Change) {
         let (key, _) = self.physical_rows(node, table).remove(0);
         let rows = &self.nodes[node].coordinator.replica.cells().rows;
         rows.apply(vec![(key.clone(), change)]).unwrap();
@@ -60,7 +60,7 @@ impl Cluster {
     }
 }
 
-fn corrupt() -> Change {
+pub(super) fn corrupt() -> Change {
     Change::Put(Bytes::from_static(CORRUPT_VALUE))
 }
 

@@ -68,7 +68,7 @@ impl Cluster {
     }
 
     /// Elects the optimal layout for these nodes (numbered from 1), leaving out those that have been absent for long.
-    pub(super) async fn elect_members(&self, node_index: usize, nodes: &[u16]) {
+    pub(crate) async fn elect_members(&self, node_index: usize, nodes: &[u16]) {
         let layouts = self.nodes[node_index].coordinator.layouts().now();
         let knowledge = &layouts.peer.knowledge;
         let newest = knowledge.newest().unwrap();
