@@ -19,6 +19,7 @@ use trellis_spec::row::{BlockName, VersionId};
 use crate::common::keyspace::CellsError;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Spread;
+use crate::replica::references::LOOKUP_LIMIT;
 
 /// Copies the reference from another replica. If none has it, and those that replied form a majority together with this
 /// node, the reference is replaced by one that keeps the block permanently.
@@ -43,7 +44,7 @@ pub(super) async fn restore(
         let pull = Call::PullReferences {
             extent: Extent::Everything,
             after: Some((block, previous_version)),
-            limit: 1,
+            limit: LOOKUP_LIMIT,
         };
         let pulled = coordinator.call_member(&place, node, Lane::Bulk, pull);
         let pulled = coordinator.calls.transfer(node, Lane::Bulk, timeout, pulled);

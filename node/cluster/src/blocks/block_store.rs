@@ -23,7 +23,7 @@ use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
 use trellis_spec::row::{BlockName, BlockReference, VersionId};
 use trellis_spec::trace::{DeleteStep, Record, Release, ReleaseStep};
-use trellis_storage::{Block, Blocks, BlocksError, Rows};
+use trellis_storage::{Block, Blocks, BlocksError, Rows, SpaceClass};
 
 use super::presence::{LocalCopy, LocalReference};
 use super::references::{MarkedBlock, References};
@@ -111,9 +111,20 @@ impl BlockStore {
         reference: BlockReference,
         block: Option<Block>,
     ) -> Result<CallReply, BlockStoreError> {
+        self.store_within(partition, reference, block, SpaceClass::New).await
+    }
+
+    /// Like [`Self::store`], with this class of space for the reference.
+    pub(crate) async fn store_within(
+        &self,
+        partition: Partition,
+        reference: BlockReference,
+        block: Option<Block>,
+        class: SpaceClass,
+    ) -> Result<CallReply, BlockStoreError> {
         let (inner, env) = (self.inner.clone(), self.env.clone());
         self.run_to_completion("store a block locally", async move {
-            let result = inner.lock_and_store(partition, &reference, block).await;
+            let result = inner.lock_and_store(partition, &reference, block, class).await;
             if let Ok(reply) = &result {
                 inner.space.record(reply, env.clock.monotonic());
             }
@@ -275,10 +286,11 @@ impl Inner {
         partition: Partition,
         reference: &BlockReference,
         block: Option<Block>,
+        class: SpaceClass,
     ) -> Result<CallReply, BlockStoreError> {
         let _lock = self.locks.lock(&reference.block.0).await;
         self.suspects.storing(reference.block);
-        let result = self.store(partition, reference, block).await;
+        let result = self.store(partition, reference, block, class).await;
         match &result {
             Ok(CallReply::Stored) => self.suspects.remove(reference.block),
             Ok(_) | Err(_) => self.suspects.not_stored(reference.block),
@@ -292,6 +304,7 @@ impl Inner {
         partition: Partition,
         reference: &BlockReference,
         block: Option<Block>,
+        class: SpaceClass,
     ) -> Result<CallReply, BlockStoreError> {
         let payload = block.as_ref().map_or(StorePayload::Nothing, |_| StorePayload::Data);
         let mut block = block;
@@ -302,7 +315,8 @@ impl Inner {
             let event = match step {
                 StoreStep::Refer => {
                     self.rows.ready().await.map_err(CellsError::from)?;
-                    let position = read(&*self.rows, || self.references.refer(partition, reference)).await?;
+                    let refer = || self.references.refer_within(partition, reference, class);
+                    let position = read(&*self.rows, refer).await?;
                     self.durable(position).await?;
                     StoreEvent::Done(step)
                 }

@@ -87,6 +87,16 @@ impl References {
 
     /// Stores a reference, and removes the block's deletion mark.
     pub fn refer(&self, partition: Partition, reference: &BlockReference) -> Result<Position, CellsError> {
+        self.refer_within(partition, reference, SpaceClass::New)
+    }
+
+    /// Like [`Self::refer`], in this class of space.
+    pub(super) fn refer_within(
+        &self,
+        partition: Partition,
+        reference: &BlockReference,
+        class: SpaceClass,
+    ) -> Result<Position, CellsError> {
         let (key, mark) = (
             reference_key(partition, reference),
             mark_key(partition, reference.block),
@@ -97,7 +107,7 @@ impl References {
         }
         let mut trees = self.trees.lock(partition);
         let is_new = !self.exists(&key)?;
-        let position = self.rows.apply(batch)?;
+        let position = self.rows.apply_within(batch, class)?;
         if let Some(running_total) = trees.get_mut(&partition).filter(|_| is_new) {
             running_total.change(&key[PREFIX_BYTES..], position, |totals| totals.add(reference));
         }

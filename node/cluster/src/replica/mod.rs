@@ -21,7 +21,7 @@ mod partitions;
 mod payload;
 mod presence;
 mod reading;
-mod references;
+pub(crate) mod references;
 pub(crate) mod relay;
 pub mod rows;
 mod service;

@@ -15,6 +15,9 @@ use super::rows::pull::{BETWEEN_STEPS, STEP, STEPS_MAX};
 use crate::blocks::block_store::BlockStoreError;
 use crate::blocks::presence::LocalReference;
 
+/// The limit of a pull that looks for an intact copy of one reference. Syncs use larger pages.
+pub(crate) const LOOKUP_LIMIT: u32 = 1;
+
 impl Replica {
     /// Returns a page of references to another owner. A reference that is stored later under an older view is not
     /// acknowledged.
@@ -27,10 +30,14 @@ impl Replica {
     ) -> Result<CallReply, ReplicaError> {
         self.admit(context)?;
         self.durable(Position::default()).await?;
-        let limit = self.pull_limit(limit);
+        let (is_lookup, limit) = (limit == LOOKUP_LIMIT, self.pull_limit(limit));
         let result = self.pick_references(context.partition, extent, after, limit).await;
         self.admit(context)?;
-        let (references, next) = result?;
+        let (references, next) = match result {
+            // If a lookup failed, replicas that have lost the same reference would wait for each other forever.
+            Err(BlockStoreError::References(error)) if is_lookup && error.is_corrupt() => (Vec::new(), None),
+            result => result?,
+        };
         let references = references.into_iter().map(LocalReference::into_pulled).collect();
         Ok(CallReply::References {
             found: references,

@@ -2,6 +2,7 @@
 
 use trellis_spec::layout::Partition;
 use trellis_spec::row::BlockReference;
+use trellis_storage::SpaceClass;
 
 use super::BlockStore;
 use crate::common::keyspace::CellsError;
@@ -17,7 +18,9 @@ impl BlockStore {
         let _lock = self.inner.locks.lock(&reference.block.0).await;
         let references = &self.inner.references;
         let restore = || match references.is_corrupt(partition, reference) {
-            true => references.refer(partition, reference).map(drop),
+            true => references
+                .refer_within(partition, reference, SpaceClass::Upkeep)
+                .map(drop),
             false => Ok(()),
         };
         read(&*self.inner.rows, restore).await

@@ -13,7 +13,7 @@ use trellis_spec::block::{Data, PulledReference};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{BlockName, BlockReference, VersionId};
-use trellis_storage::{Block, BlocksError};
+use trellis_storage::{Block, BlocksError, SpaceClass};
 
 use super::unavailable::UnavailableBlock;
 use super::{Interrupted, PartitionSync, Purpose, Scope};
@@ -25,10 +25,12 @@ use crate::gc::blocks::is_dead;
 use crate::health::missing_blocks::is_live_reference;
 use crate::inventory::lost::LostBlocks;
 use crate::replica::Payload;
+use crate::replica::references::LOOKUP_LIMIT;
 use crate::wire::encode;
 
 /// The number of references in one page.
 const PAGE_REFERENCES: u32 = 500;
+const _: () = assert!(PAGE_REFERENCES > LOOKUP_LIMIT);
 /// The number of blocks that each partition's sync fetches concurrently.
 const CONCURRENT_BLOCKS: usize = 4;
 
@@ -160,12 +162,13 @@ impl<S: Scope> PartitionSync<'_, S> {
             return Ok(None);
         }
         // Data from an earlier layout may be deleted before the reference is stored, and is then fetched.
-        if is_here && block_store.store(partition, reference.clone(), None).await? == CallReply::Stored {
+        if is_here && self.store_reference(&reference, None).await? == CallReply::Stored {
             return Ok(None);
         }
-        // Avoids fetching data that cannot be stored.
+        // Avoids fetching data that cannot be stored. A reference without data, such as that of an upload that full
+        // disks rejected, needs no space for a block.
         block_store.check_open()?;
-        if !block_store.may_fetch() {
+        if !block_store.may_fetch() && !holders.is_empty() {
             return Err(Interrupted::Full);
         }
         // The hash makes any source safe, so those outside the first majority are used too, unless they are known to be
@@ -196,8 +199,8 @@ impl<S: Scope> PartitionSync<'_, S> {
             }
             let bytes = data.len();
             let permit = coordinator.replica.disk_permit().await;
-            let result = block_store
-                .store(partition, reference.clone(), Some(Block::received(name, data)))
+            let result = self
+                .store_reference(&reference, Some(Block::received(name, data)))
                 .await;
             drop(permit);
             match result {
@@ -211,6 +214,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                     return Ok(None);
                 }
                 Ok(CallReply::Full) => return Err(Interrupted::Full),
+                Err(error) if error.is_full() => return Err(Interrupted::Full),
                 Ok(_) => {}
                 // The local disks are unavailable, so another holder's copy could not be stored either.
                 Err(error @ BlockStoreError::Blocks(BlocksError::Away { .. } | BlocksError::Closed(_))) => {
@@ -233,7 +237,10 @@ impl<S: Scope> PartitionSync<'_, S> {
         // A reference without data is valid. Data that no node of a majority has was never acknowledged, unless a disk
         // lost it. In that case the row refers to it, and an unreachable node may still have it. A repair must detect
         // every such loss.
-        block_store.store(partition, reference.clone(), None).await?;
+        match self.store_reference(&reference, None).await {
+            Err(error) if refers && error.is_full() => {}
+            stored => _ = stored?,
+        }
         let may_others_have_it = !unreachable.is_empty() || !failing.is_empty();
         let is_missing = has_holders
             || match S::PURPOSE {
@@ -252,6 +259,22 @@ impl<S: Scope> PartitionSync<'_, S> {
             unreachable,
             failing,
         }))
+    }
+
+    /// Stores a reference, and its data if it is supplied. Only a transition may use the reserve of the row store.
+    async fn store_reference(
+        &self,
+        reference: &BlockReference,
+        block: Option<Block>,
+    ) -> Result<CallReply, BlockStoreError> {
+        let class = match S::PURPOSE {
+            Purpose::Transition => SpaceClass::Migration,
+            Purpose::Repair => SpaceClass::New,
+        };
+        let block_store = self.block_store();
+        block_store
+            .store_within(self.place.partition, reference.clone(), block, class)
+            .await
     }
 
     /// Whether a repair must skip this missing reference, because its version is dead.
