@@ -10,6 +10,7 @@
 //! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use trellis_env::boxed;
@@ -18,6 +19,7 @@ use trellis_link::Lane;
 use trellis_spec::layout::Pulled;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
+use trellis_spec::register::corrupt::restores;
 use trellis_spec::register::{Accepted, SettleOutcome};
 use trellis_spec::row::{Row, RowKey};
 use trellis_spec::shard::{
@@ -35,6 +37,7 @@ use crate::coordinator::fetching::SizedReply;
 use crate::coordinator::routing::place::Spread;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::replica::cells::counters::UsageCounters;
+use crate::replica::shards::lost::declaring_lost;
 use crate::replica::shards::sizes::row_size;
 use crate::wire::encode;
 
@@ -157,14 +160,44 @@ impl ShardClient<'_> {
                     let failed = BTreeMap::from_iter(self.copy(moving, rows.clone(), &holders).await?);
                     rows.retain(|(key, _)| failed.contains_key(key));
                 }
-                if !rows.is_empty() {
-                    return Err(ClusterError::Unreached);
+                for row in rows {
+                    self.merge_unfetched(moving, row).await?;
                 }
                 let Some(bound) = page.bound else { break };
                 from = bound;
             }
         }
         Ok(())
+    }
+
+    /// Copies a row of a frozen range whose body the source's quorum did not supply. If no remaining replica has the
+    /// body, only the metadata is copied, because no client could delete the row to let the rebuild finish.
+    async fn merge_unfetched(self, moving: &Move, (key, head): SourceRow) -> Result<(), ClusterError> {
+        let coordinator = self.coordinator;
+        let place = coordinator.place_shard(moving.source, Spread::Majorities);
+        let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
+        let (mut intact, mut have_all_replied) = (None, true);
+        for node in coordinator.remaining_replicas(place.partition) {
+            let fetch = self.fetch(moving, node, std::slice::from_ref(&key));
+            let reply = coordinator.calls.transfer(node, Lane::Bulk, timeout, fetch).await;
+            match reply.and_then(|(mut rows, _)| rows.pop()) {
+                Some(copy) => intact = intact.or(copy.filter(|copy| restores(&head, copy))),
+                None => have_all_replied = false,
+            }
+        }
+        let rows = match intact {
+            Some(Accepted { content, .. }) => vec![(key, Accepted { content, ..head })],
+            None if have_all_replied => {
+                tracing::warn!(key = %key.escape_ascii(), "merging a row whose body no remaining replica has");
+                declaring_lost((key, head))
+            }
+            None => return Err(ClusterError::Unreached),
+        };
+        let results = self.offer(moving, rows).await?;
+        match results.iter().all(|result| result.is_copied) {
+            true => Ok(()),
+            false => Err(ClusterError::Unreached),
+        }
     }
 
     /// A page of the source, and what each replica returned for it.

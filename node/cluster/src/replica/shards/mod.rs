@@ -6,6 +6,7 @@
 //!
 //! A partition's *epoch* is the layout in which this node last became its replica.
 
+pub(crate) mod lost;
 mod moves;
 mod removal;
 pub mod sizes;

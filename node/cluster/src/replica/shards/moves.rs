@@ -12,6 +12,7 @@ use trellis_spec::shard::{CopyResult, Request, Response};
 use trellis_storage::Position;
 
 use super::ShardReplica;
+use super::lost::declares_lost;
 use crate::common::keyspace::PartitionEpoch;
 use crate::replica::cells::Range;
 use crate::replica::fencing::{ReplicaError, RequestContext};
@@ -117,6 +118,10 @@ impl ShardReplica<'_> {
             for (key, accepted) in chunk {
                 results.push(match self.replica.rows().copy(context, key, accepted).await? {
                     CopyOutcome::AlreadyStored | CopyOutcome::Stored => CopyResult::Stored,
+                    CopyOutcome::NeedsBody if declares_lost(context, rows) => {
+                        self.merge_without_body(context, key, accepted).await?;
+                        CopyResult::Stored
+                    }
                     CopyOutcome::NeedsBody => CopyResult::NeedsBody,
                     CopyOutcome::Promised(_) => CopyResult::Promised,
                 });

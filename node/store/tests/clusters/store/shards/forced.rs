@@ -8,6 +8,7 @@
 mod clocks;
 mod in_flight;
 mod losses;
+mod lost_bodies;
 mod pauses;
 mod uploads;
 
