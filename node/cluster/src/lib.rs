@@ -75,6 +75,7 @@ pub use health::format::{
 };
 pub use health::local::{read_stale, stale_system_table};
 pub use health::lost::{LostObject, LostObjects, lost_objects};
+pub use health::lost_rows::LostRow;
 pub use health::missing::{AffectedBucket, AffectedRange, LossReport, report_losses};
 pub use health::reason::Reason;
 pub use health::redundancy::{

@@ -52,11 +52,13 @@ pub(super) struct Scrub {
     options: RunOptions,
 }
 
-/// List the objects and incomplete multipart uploads that need a block which no node has. They still appear in
-/// listings, but reading them fails. After a forced layout, also list missing objects and the affected key ranges.
+/// List the objects and incomplete multipart uploads that need a block which no node has, and the corrupt objects,
+/// K2V items and other records of which no node has an intact copy. Reading them fails.
+/// After a forced layout, also list missing objects and the affected key ranges.
 ///
 /// Lost blocks are detected by anti-entropy repair. To detect them immediately after a failure, run `trellis repair
-/// compare --wait` on each node. After a forced layout, the nodes check all objects, and `trellis status` shows the progress.
+/// compare --wait` on each node. Corrupt records are detected by reads and by `trellis repair scrub`.
+/// After a forced layout, the nodes check all objects, and `trellis status` shows the progress.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -75,7 +77,10 @@ impl LostList {
             admin.print(&report, |report| {
                 let (missing, affected) = (format_missing(report), format_affected(report));
                 let incomplete = report.is_incomplete.then(|| INCOMPLETE.to_owned());
-                let sections = [Some(format_lost(&report.blocks)), missing, affected, incomplete];
+                let corrupt = format_corrupt(report);
+                let shows_blocks = corrupt.is_none() || !report.blocks.objects.is_empty();
+                let blocks = shows_blocks.then(|| format_lost(&report.blocks));
+                let sections = [blocks, corrupt, missing, affected, incomplete];
                 sections.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
             })
         })
@@ -124,6 +129,28 @@ fn format_lost(lost: &LostObjects) -> String {
             .to_owned(),
     );
     lines.join("\n")
+}
+
+fn format_corrupt(report: &LossReport) -> Option<String> {
+    if report.corrupt.is_empty() {
+        return None;
+    }
+    let mut lines = vec!["Corrupt, without an intact copy:".to_owned()];
+    for row in &report.corrupt {
+        lines.push(match row.is_confirmed {
+            true => format!("  {}", row.description),
+            false => format!("  {} (an unreachable node may have a copy)", row.description),
+        });
+    }
+    if report.corrupt_is_truncated {
+        lines.push("  and more, which will be listed once these are restored or deleted".to_owned());
+    }
+    lines.push(
+        "Bring back any offline node first. Otherwise overwrite objects and items from a backup, or delete them; see \
+         docs/operate/corrupt-files.md."
+            .to_owned(),
+    );
+    Some(lines.join("\n"))
 }
 
 fn format_missing(report: &LossReport) -> Option<String> {

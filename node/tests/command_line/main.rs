@@ -23,6 +23,7 @@ mod joining;
 mod layout_commands;
 mod left_out;
 mod local_reads;
+mod lost_rows;
 mod machines;
 mod no_mutants;
 mod notebook;

@@ -15,6 +15,7 @@ use trellis_spec::row::VersionedKey;
 use trellis_storage::FOLDER_FORMAT;
 
 use crate::coordinator::quorum::calls::Calls;
+use crate::inventory::corrupt::LostKey;
 use crate::inventory::disks::{DiskReport, DiskState};
 use crate::inventory::repair_state::assigned_partitions;
 use crate::inventory::workers::WorkProgress;
@@ -41,6 +42,9 @@ pub enum Inquiry {
     /// A query for the keys that the node has recorded as missing after this one, which has a separate reply
     /// ([`super::missing`]).
     MissingKeys(Option<VersionedKey>),
+    /// A query for the node's corrupt rows without an intact copy after this one, which has a separate reply
+    /// ([`super::lost_rows`]).
+    LostRows(Option<LostKey>),
 }
 
 /// The condition of a node, as reported by that node.
@@ -105,6 +109,7 @@ impl StatusServer<'_> {
         match inquiry {
             Inquiry::Lost(from) => self.lost_page(from),
             Inquiry::MissingKeys(after) => self.missing_keys_page(after.as_ref()),
+            Inquiry::LostRows(after) => self.lost_rows_page(after.as_ref()),
             Inquiry::Healing => self.healing_reply().await,
             Inquiry::Traffic => self.traffic_reply(),
             Inquiry::Condition | Inquiry::Probe | Inquiry::Missed(_) | Inquiry::MissedBy(..) => {

@@ -1,11 +1,12 @@
-//! The report of `trellis repair lost`: lost blocks, and the rows that forced layouts have lost or may have lost.
+//! The report of `trellis repair lost`: lost blocks, corrupt rows without an intact copy, and the rows that forced
+//! layouts have lost or may have lost.
 //!
 //! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use trellis_env::{Boxed, boxed};
@@ -16,9 +17,11 @@ use trellis_spec::row::{BucketId, VersionedKey};
 
 use super::condition::{Inquiry, StatusServer, decode_status, encode_status};
 use super::lost::{LostObjects, lost_objects};
+use super::lost_rows::{LostRow, describe_rows, recorded_rows};
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::gc::missing::{bucket_name, is_missing};
+use crate::inventory::corrupt::{LOST_ROWS_MAX, LostKey};
 use crate::layouts::losses::{BucketDamage, LossRecords};
 use crate::wire::{decode, encode};
 
@@ -49,6 +52,12 @@ pub struct LossReport {
     /// Whether this node is still searching for the losses of a forced layout.
     #[serde(default)]
     pub is_incomplete: bool,
+    /// The corrupt records of which no reachable node has an intact copy. Sorted by bucket and key.
+    #[serde(default)]
+    pub corrupt: Vec<LostRow>,
+    /// Whether more records are corrupt than `corrupt` lists.
+    #[serde(default)]
+    pub corrupt_is_truncated: bool,
 }
 
 /// An object that no longer appears in listings.
@@ -129,10 +138,15 @@ impl Calls {
 pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport {
     let is_incomplete =
         coordinator.recovery.now().is_pending() || coordinator.replica.repairs().recovery.report().is_some();
-    let blocks = lost_objects(coordinator, max).await;
+    let (blocks, rows) = join(lost_objects(coordinator, max), recorded_rows(coordinator)).await;
+    let buckets = rows.keys().filter_map(LostKey::bucket).collect();
+    let corrupt = describe_rows(&rows, &names_of(coordinator, buckets).await);
+    let corrupt_is_truncated = rows.len() > LOST_ROWS_MAX;
     if coordinator.recovery.now().forced == LayoutVersion::default() {
         return LossReport {
             blocks,
+            corrupt,
+            corrupt_is_truncated,
             ..LossReport::default()
         };
     }
@@ -167,6 +181,8 @@ pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport 
         affected_buckets,
         may_lack_buckets: coordinator.recovery.metadata_lost() != LayoutVersion::default(),
         is_incomplete,
+        corrupt,
+        corrupt_is_truncated,
     }
 }
 

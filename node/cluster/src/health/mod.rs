@@ -11,6 +11,7 @@ pub mod format;
 pub mod healing;
 pub(crate) mod local;
 pub mod lost;
+pub mod lost_rows;
 pub(crate) mod misses;
 pub mod missing;
 pub(crate) mod missing_blocks;

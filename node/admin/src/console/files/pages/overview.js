@@ -4,7 +4,7 @@ import { describeContent } from "../counts.js";
 import { amount, called, isUp, POLL_SECONDS, VERDICTS, verdictOf } from "../health.js";
 import { admin } from "../session.js";
 import { bytes, duration, percent, sentence, shortId, some } from "../text.js";
-import { html, Live, Meter, useLoad } from "../ui.js";
+import { html, Live, Meter, Names, useLoad } from "../ui.js";
 import { TrafficCharts } from "./traffic.js";
 import { ZoneMap } from "./zones.js";
 
@@ -17,6 +17,7 @@ import { ZoneMap } from "./zones.js";
 /** Listing all buckets costs more than the status, so their sizes are polled less often. */
 const USAGE_POLL_SECONDS = 30;
 const TRAFFIC_POLL_SECONDS = 10;
+const LOSSES_POLL_SECONDS = 60;
 
 /** The totals of all buckets, or null if the usage of any bucket is unknown. @returns {Promise<Usage | null>} */
 async function loadUsage() {
@@ -42,6 +43,7 @@ export function Overview({ status }) {
       ${
         status.value &&
         html`<${Verdict} status=${status.value} shown=${verdictOf(status)} />
+          ${status.value.overall.state === "degraded" && html`<${Losses} />`}
           <div class="cards quarters">
             <${Totals} usage=${usage} />
             ${layout.value && html`<${Capacity} status=${status.value} layout=${layout.value} used=${usage?.bytes ?? null} />`}
@@ -55,6 +57,25 @@ export function Overview({ status }) {
       }
     <//>
   `;
+}
+
+/** The data of which no reachable node has an intact copy, if there is any. */
+function Losses() {
+  /** @type {{ objects: { bucket: string | null, key: string }[], corrupt: { description: string }[] } | null} */
+  const report = useLoad(() => admin("GET", "/v1/lost"), [], LOSSES_POLL_SECONDS).value;
+  const names = [
+    ...(report?.corrupt ?? []).map(({ description }) => description),
+    ...(report?.objects ?? []).map(({ bucket, key }) => (bucket ? `s3://${bucket}/${key}` : key)),
+  ];
+  if (names.length === 0) return null;
+  return html`<section class="card">
+    <h3>Data without an intact copy</h3>
+    <${Names} names=${[...new Set(names)]} />
+    <p class="hint">
+      Bring back any offline node first. Otherwise restore this data from a backup, or delete it. For the full list,
+      run <code>trellis repair lost</code>.
+    </p>
+  </section>`;
 }
 
 /** @param {{ usage: Usage | null }} props */
