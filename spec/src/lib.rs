@@ -20,8 +20,8 @@
 //!
 //! | Module | Protocol | Claims in the model |
 //! |---|---|---|
-//! | [`register`] | Reads, writes and compare-and-swap on one row | C1 to C5 |
-//! | [`layout`] | Reconfiguration and placement | C6 to C8, C13 |
+//! | [`register`] | Reads, writes and compare-and-swap on one row | C1 to C5, C15, `lost-rows` |
+//! | [`layout`] | Reconfiguration and placement | C6 to C8, C13, `full-replicas`, `adoption` |
 //! | [`healing`] | Layouts that restore redundancy without an operator | `healing` |
 //! | [`recovery`] | Reconciling buckets after a forced layout | C13 |
 //! | [`tombstone`] | Purging deleted rows | C9 |

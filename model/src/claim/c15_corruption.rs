@@ -10,7 +10,8 @@ use trellis_spec::register::WriteMode;
 
 use super::layout::c6_transition::{ABC_THEN_ADE, ABC_THEN_BCD};
 use super::{Claim, Mutant, Size};
-use crate::worlds::rows::{Disk, DiskLoss, State, World};
+use crate::operations::coordinator::{CallReply, PullReply};
+use crate::worlds::rows::{Disk, DiskLoss, Slot, State, World};
 
 pub(super) fn claim() -> Claim {
     Claim {
@@ -42,6 +43,20 @@ pub(super) fn claim() -> Claim {
             )
             .took(1),
             Size::walk("W;R|W;R", "ABC, then ADE, one corrupt row", 1_000, 54_259, abc_then_ade).took(1),
+            Size::walk(
+                "W;R|INM;R",
+                "ABC, then BCD, a corrupt row is pulled",
+                400,
+                20_061,
+                |world| pulled(world, abc_then_bcd),
+            ),
+            Size::walk(
+                "W;DEL;R|W",
+                "ABC, then ADE, a corrupt row is pulled",
+                400,
+                20_963,
+                |world| pulled(world, abc_then_ade),
+            ),
             Size::large("W;R|INM", "strict, one corrupt row", 886_525, corrupt_and_replaced),
             Size::long_breadth_first("INM|INM|R", "strict, one corrupt row", corrupt),
         ],
@@ -100,6 +115,24 @@ fn available(world: &mut World) {
 fn paged(world: &mut World) {
     available(world);
     world.page_limit = 1;
+}
+
+/// Applies `configure`, and lets pulls return a promise in place of the corrupt row.
+fn pulled(world: &mut World, configure: fn(&mut World)) {
+    configure(world);
+    world.pulls_corrupt_rows = true;
+    world.claims.push(Property::sometimes(
+        "a sync has pulled a corrupt row",
+        |_, state: &State| {
+            let mut slots = state.columns.iter().flat_map(|column| &column.slots);
+            slots.any(|slot| {
+                let Slot::Answered(CallReply::Pulled(PullReply::Rows(page))) = slot else {
+                    return false;
+                };
+                page.rows.iter().any(|(_, cell)| cell.promised.time == 0)
+            })
+        },
+    ));
 }
 
 fn abc_then_bcd(world: &mut World) {

@@ -161,6 +161,18 @@ pub(super) fn version_pages() -> Claim {
     }
 }
 
+pub(super) fn lost_values() -> Claim {
+    let flaws = [Flaw::IntactValueNotAwaited, Flaw::LostValueLeftOut];
+    Claim {
+        name: "lost-values",
+        sentence: "A new owner finishes its sync without the content of an acknowledged K2V value only if no remaining \
+                   node has an intact copy, and never treats the value as absent. It waits for no other node.",
+        source: "own",
+        sizes: vec![size(Topic::LostValues, "WCS", 43)],
+        mutants: flaws.map(|flaw| mutant(flaw, Topic::LostValues, "WCS")).into(),
+    }
+}
+
 pub(super) fn cleanup() -> Claim {
     Claim {
         name: "cleanup",
@@ -242,7 +254,31 @@ pub(super) fn healing() -> Claim {
     }
 }
 
-fn size(topic: Topic, script: &'static str, states: usize) -> Size {
+pub(super) fn lost_rows() -> Claim {
+    let size = |script, states| size(Topic::LostRows, script, states);
+    let mutant = |flaw, script| mutant(flaw, Topic::LostRows, script);
+    Claim {
+        name: "lost-rows",
+        sentence: "An acknowledged row is never read as absent or older, unless a layout is forced, however many of its \
+                   replicas are corrupt. A value is declared lost only if no remaining replica has an intact \
+                   copy. The row can then be settled, unless that would expose or replace another replica's value.",
+        source: "own",
+        sizes: vec![
+            size("2xx:WXLSR", 346),
+            size("xxx:WXLSR", 6_451),
+            size("rxx:WXLSR", 3_285),
+            size("rfxx:WXLSR", 6_054),
+        ],
+        mutants: vec![
+            mutant(Flaw::LostBeforeAllReplied, "x:WXL"),
+            mutant(Flaw::LostDespiteQuorum, "x:WXL"),
+            mutant(Flaw::LostDespiteCopy, "rx:WXL"),
+            mutant(Flaw::LostRowReverts, "rx:WXLR"),
+        ],
+    }
+}
+
+pub(super) fn size(topic: Topic, script: &'static str, states: usize) -> Size {
     let description = match topic {
         Topic::Lifecycle => "lifecycle rules",
         Topic::Emptiness => "versions and items",
@@ -254,8 +290,11 @@ fn size(topic: Topic, script: &'static str, states: usize) -> Size {
         Topic::Pages => "two keys",
         Topic::Tenures => "four layouts",
         Topic::Upkeep => "one row",
+        Topic::LostValues => "one value",
         Topic::HealingTimers => "timing",
         Topic::HealingGuards => "placement",
+        Topic::Resumed => "a snapshot includes memory",
+        Topic::LostRows => "corrupt replicas",
     };
     Size {
         particulars: WorldConfig::Decision(topic),
@@ -277,6 +316,6 @@ fn nearest(topic: Topic, script: &'static str) -> Size {
     }
 }
 
-fn mutant(flaw: Flaw, topic: Topic, script: &'static str) -> Mutant {
+pub(super) fn mutant(flaw: Flaw, topic: Topic, script: &'static str) -> Mutant {
     Mutant::rule(flaw, nearest(topic, script))
 }

@@ -1,10 +1,12 @@
 //! `stale-copy`: a data directory that was restored from a snapshot is rejected permanently, and no other directory is.
 //!
 //! The letters of a script are the [events](crate::worlds::stale_copy::Event) that happen, in any order.
+//! `worlds/decisions/resumed.rs` explains the scripts with a colon.
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Mutant, Size};
+use super::{Claim, Mutant, Size, decisions};
+use crate::worlds::decisions::Topic;
 use crate::worlds::exception::Exception;
 
 const RESTORED: &str = "a snapshot is restored between writes and restarts";
@@ -17,7 +19,8 @@ pub(super) fn claim() -> Claim {
         name: "stale-copy",
         sentence: "A node never serves a peer to which it has reported a write that its log no longer contains, however often it \
                    restarts and whatever it writes. Once it has checked the position that such a peer has stored, it serves no \
-                   peer again. Until then, it can serve the others. A directory that was not restored is never rejected.",
+                   peer again. Until then, it can serve the others. A directory that was not restored is never rejected. \
+                   The snapshot can include memory, unless the resumed process restarts before it has sealed its last report.",
         source: "own",
         sizes: vec![
             Size::stale_copy("WWSSSR", RESTORED, 36_980),
@@ -28,6 +31,9 @@ pub(super) fn claim() -> Claim {
                 "no snapshot, but the history and a peer's positions are lost",
                 4_256,
             ),
+            decisions::size(Topic::Resumed, "wsr:EGN", 10_205),
+            decisions::size(Topic::Resumed, "wwsr:EGN", 71_694),
+            decisions::size(Topic::Resumed, "wssbr:EGN", 160_177),
             Size::stale_copy("WSR", RESTORED, None).expects(Exception::UndetectedStaleCopy),
         ],
         mutants: vec![
@@ -37,6 +43,9 @@ pub(super) fn claim() -> Claim {
             mutant(Flaw::UnknownIncarnationAccepted, "WWSSSR", RESTORED),
             mutant(Flaw::UnconfirmedHistoryPruned, "WWSSR", RESTORED),
             mutant(Flaw::UnrecordedStartRejected, "SO", NOT_RESTORED),
+            decisions::mutant(Flaw::RunningIncarnationTrusted, Topic::Resumed, "wwr:EGN"),
+            decisions::mutant(Flaw::ConnectionUnchecked, Topic::Resumed, "wwr:EGN"),
+            decisions::mutant(Flaw::ReportUnchecked, Topic::Resumed, "wwr:EGN"),
         ],
     }
 }

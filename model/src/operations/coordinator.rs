@@ -62,6 +62,8 @@ pub enum CallReply {
     Pulled(PullReply),
     /// The replica rejected the request because of its layout state, without executing it.
     Refused(Refusal),
+    /// The reply to a sync's [`Call::Row`] from a full replica, which has not stored its vote.
+    Unstored(Reply<RowValue>),
 }
 
 /// The consequences of a newer view for a coordinator.
@@ -348,7 +350,7 @@ where
                 let step = self.attempt.on_reply(round, from, reply);
                 self.next_move(step)
             }
-            CallReply::Scanned(_) | CallReply::Pulled(_) | CallReply::Refused(_) => Move::Wait,
+            CallReply::Scanned(_) | CallReply::Pulled(_) | CallReply::Refused(_) | CallReply::Unstored(_) => Move::Wait,
         }
     }
 

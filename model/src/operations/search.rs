@@ -121,7 +121,14 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for Find<R> {
     fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
         let chunks = match (&reply, self.next) {
             (CallReply::Scanned(page), Some(next)) if round == self.round => Some(self.chunks(next, page)),
-            (CallReply::Scanned(_) | CallReply::Row(_) | CallReply::Pulled(_) | CallReply::Refused(_), _) => None,
+            (
+                CallReply::Scanned(_)
+                | CallReply::Row(_)
+                | CallReply::Pulled(_)
+                | CallReply::Refused(_)
+                | CallReply::Unstored(_),
+                _,
+            ) => None,
         };
         let Phase::Searching(search) = &mut self.phase else {
             return self.drive_pages(|pages| pages.on_answer(round, from, reply));

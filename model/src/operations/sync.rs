@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use trellis_spec::digest::comparison::Summary;
 use trellis_spec::digest::leaves::{Leaf, LeafSet, Tree};
 use trellis_spec::flaw::Rules;
-use trellis_spec::layout::{DigestComparison, GatedRow, Pulled, Sync, SyncStep};
-use trellis_spec::quorum::NodeId;
-use trellis_spec::register::Audience;
+use trellis_spec::layout::{DigestComparison, GatedRow, Pulled, Sync, SyncInput, SyncStep};
+use trellis_spec::machine::Machine;
+use trellis_spec::quorum::{NodeId, Verdict, Vote};
+use trellis_spec::register::{Audience, Reply};
 use trellis_spec::stamp::Stamp;
 
 use super::coordinator::{
@@ -81,6 +82,16 @@ impl<R: Rules> Syncer<R> {
         Move::Raise(floor)
     }
 
+    /// Counts a full replica's vote, and sets the row aside if the replicas with space are no quorum.
+    fn on_unstored(&mut self, round: u32, from: NodeId, reply: Reply<RowValue>) -> Move {
+        let step = self.sync.on(SyncInput::Unstored(round, from, reply));
+        let sets = self.sync.settling_sets();
+        match sets.is_some_and(|sets| sets.verdict(|_| Vote::Yes) != Verdict::Reached) {
+            true => to_move(self.sync.on(SyncInput::SetAside)),
+            false => to_move(step),
+        }
+    }
+
     /// Keeps only the rows in the leaves that remain to be pulled, as a real source does.
     fn retain_remaining(&self, pulled: Pulled<Key, RowValue>) -> Pulled<Key, RowValue> {
         let Comparison::Done(Remaining::Leaves(leaves)) = &self.comparison else {
@@ -143,6 +154,7 @@ impl<R: Rules + Send + std::marker::Sync + 'static> Coordinator for Syncer<R> {
                 to_move(self.sync.on_pulled(round, from, pulled))
             }
             CallReply::Row(reply) => to_move(self.sync.on_reply(round, from, reply)),
+            CallReply::Unstored(reply) => self.on_unstored(round, from, reply),
             CallReply::Scanned(_) | CallReply::Refused(_) => Move::Wait,
         }
     }

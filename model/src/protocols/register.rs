@@ -177,7 +177,10 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
                 Reply::Accept | Reply::Nack { .. } | Reply::Gated | Reply::TooFarAhead => false,
             },
             Message::Ask(_, Call::Scan(_) | Call::Pull(_)) => false,
-            Message::Answer(_, CallReply::Scanned(_) | CallReply::Pulled(_) | CallReply::Refused(_)) => false,
+            Message::Answer(
+                _,
+                CallReply::Scanned(_) | CallReply::Pulled(_) | CallReply::Refused(_) | CallReply::Unstored(_),
+            ) => false,
         };
         usize::from(has_value)
     }

@@ -26,6 +26,8 @@ pub(crate) struct RowStore<'a, V> {
     pub(crate) floor: Stamp,
     /// The ceiling of the row, if it is corrupt.
     pub(crate) corrupt_ceiling: Option<Stamp>,
+    /// Whether only the head of the row can be read.
+    pub(crate) has_corrupt_body: bool,
     pub(crate) is_sole_replica: bool,
 }
 
@@ -38,6 +40,7 @@ impl<'a, V: Value> RowStore<'a, V> {
             openness: OPEN,
             floor: Stamp::ZERO,
             corrupt_ceiling: None,
+            has_corrupt_body: false,
             is_sole_replica: false,
         }
     }
@@ -87,9 +90,10 @@ impl<V: Value> Store for RowStore<'_, V> {
         Ok(self.gate)
     }
 
-    fn row(&mut self, _: RowRef, _: Fetch) -> Loaded<Cell<V>> {
+    fn row(&mut self, _: RowRef, fetch: Fetch) -> Loaded<Cell<V>> {
         match self.corrupt_ceiling {
             Some(_) => Err(Unreadable::Corrupt),
+            None if self.has_corrupt_body && fetch == Fetch::Full => Err(Unreadable::Corrupt),
             None => Ok(self.cell.clone()),
         }
     }

@@ -223,7 +223,7 @@ impl<'a> Mapping<'a> {
                 let rows = replica.snapshot.as_ref().unwrap_or(&replica.rows);
                 (cell, floor) = (rows[usize::from(self.key.0)].clone(), summary.floor);
             }
-            CallReply::Row(_) | CallReply::Scanned(_) | CallReply::Refused(_) => return None,
+            CallReply::Row(_) | CallReply::Scanned(_) | CallReply::Refused(_) | CallReply::Unstored(_) => return None,
         }
         Some(Reply {
             node,

@@ -15,9 +15,12 @@ mod healing_timers;
 mod idle;
 mod key;
 mod lifecycle;
+mod lost_rows;
+mod lost_values;
 mod modes;
 mod pages;
 mod parts;
+mod resumed;
 mod tenures;
 mod upkeep;
 
@@ -147,6 +150,12 @@ topics! {
     HealingTimers: healing_timers::Cluster,
     /// The placement of automatic layouts.
     HealingGuards: healing_guards::Cluster,
+    /// The detection of a snapshot that includes memory.
+    Resumed: resumed::Pair,
+    /// The loss of a corrupt row.
+    LostRows: lost_rows::Row,
+    /// The sync of a K2V value with corrupt copies.
+    LostValues: lost_values::Sources,
 }
 
 /// A topic, a script, and the guard that is missing, if any.

@@ -190,4 +190,6 @@ pub enum DiskLoss {
     Noticed,
     /// The first row becomes corrupt on one disk, and its node notices.
     CorruptRow,
+    /// No disk loses data, but some fill up.
+    Full,
 }

@@ -158,6 +158,10 @@ pub struct World {
     pub sorted: bool,
     /// The properties that are checked in addition to the specification.
     pub claims: Vec<Property<World>>,
+    /// The replicas whose disks can fill up under [`DiskLoss::Full`].
+    pub(crate) small_disks: Vec<u8>,
+    /// Whether a pull returns a promise in place of a corrupt row. Earlier releases return no page.
+    pub(crate) pulls_corrupt_rows: bool,
     /// The exception that this world does not tolerate.
     expected_exception: Option<Exception>,
     admitted: Admitted,
@@ -209,6 +213,8 @@ impl World {
             page_limit: usize::MAX,
             sorted: true,
             claims: Vec::new(),
+            small_disks: Vec::new(),
+            pulls_corrupt_rows: false,
             expected_exception: None,
             admitted,
             knowledge_by_view: Arc::new(knowledge_by_view),
@@ -327,10 +333,12 @@ impl Model for World {
             Clocks::InOrder => vec![(0..stamped).collect()],
             Clocks::AnyOrder => permutations(stamped),
         };
-        orders
+        let states: Vec<State> = orders
             .iter()
             .map(|order| self.after_prelude(self.initial_state(&self.clocks_of(order))))
-            .collect()
+            .collect();
+        let full = states.iter().flat_map(|state| self.with_one_full_disk(state));
+        states.iter().cloned().chain(full).collect()
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {

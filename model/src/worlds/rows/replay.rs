@@ -304,7 +304,7 @@ impl World {
             node: node_number(names.of(column)),
             asked: summarize(call.expect("an operation that is served has a request")),
             said: match &reply {
-                CallReply::Row(row_reply) => ReplySummary::of(row_reply),
+                CallReply::Row(row_reply) | CallReply::Unstored(row_reply) => ReplySummary::of(row_reply),
                 CallReply::Scanned(_) | CallReply::Pulled(_) => ReplySummary::Rows,
                 CallReply::Refused(_) => ReplySummary::Refused,
             },

@@ -103,10 +103,18 @@ impl World {
             }
             Action::Drop { column } => format!("{} drops its rows", names.of(column)),
             Action::Inform { op, column } => format!("#{op}'s coordinator learns the layouts of {}", names.of(column)),
+            Action::Decide if self.adoption().is_some() => "the backups are restored and adopted".to_owned(),
+            Action::Snapshot { column } if self.adoption().is_some() => format!("{} is backed up", names.of(column)),
             Action::Decide => "the next layout is elected".to_owned(),
             Action::Snapshot { column } => format!("{} reads its rows for a later reply", names.of(column)),
             Action::LoseDisk { column } if self.disk_loss == DiskLoss::CorruptRow => {
                 format!("the row of {} becomes corrupt", names.of(column))
+            }
+            Action::LoseDisk { column } if self.disk_loss == DiskLoss::Full => {
+                format!(
+                    "the disk of {} fills up, or regains space if it was full",
+                    names.of(column)
+                )
             }
             Action::LoseDisk { column } => format!("the disk of {} loses everything", names.of(column)),
             Action::GoOn { op } => format!("#{op} continues after raising its node's purge watermark"),
@@ -163,6 +171,7 @@ pub(crate) fn show_reply(reply: &CallReply) -> String {
         CallReply::Row(Reply::Nack { seen }) => format!("rejected for {}", show_stamp(*seen)),
         CallReply::Row(Reply::Gated) => "the gate is closed".to_owned(),
         CallReply::Row(Reply::TooFarAhead) => "too far ahead".to_owned(),
+        CallReply::Unstored(vote) => format!("{} (not stored)", show_reply(&CallReply::Row(vote.clone()))),
         CallReply::Refused(refusal) => show_refusal(refusal),
         CallReply::Pulled(PullReply::Summary(summary)) => {
             let Digest([first, second, ..]) = summary.tree.root();

@@ -29,7 +29,7 @@ pub struct State {
     pub crashes: u8,
     /// The number of layouts that are decided.
     pub decided: u8,
-    /// The number of disks that have lost data.
+    /// The number of disks that have lost data, filled up or regained space.
     pub lost: u8,
     /// The operations whose outcome a forced layout may have undone, as a bit set.
     pub forgiven: u16,
@@ -110,6 +110,8 @@ pub enum Disk {
     Damaged,
     /// The first row is corrupt. It is stored as the placeholder that `spec` defines for a corrupt row.
     CorruptRow,
+    /// The disk is intact, but has no space.
+    Full,
 }
 
 /// One replica, with the messages between it and the operations.
@@ -121,7 +123,7 @@ pub struct Column {
     pub seat: LayoutState,
     /// The knowledge that survives a crash; `None` if changes are durable immediately.
     pub durable_seat: Option<LayoutState>,
-    /// Rows that it has read in advance for a later reply.
+    /// Rows that it has read in advance for a later reply, or its backup.
     pub snapshot: Option<Vec<Cell<RowValue>>>,
     /// Its rows as requests see them.
     pub rows: Vec<Cell<RowValue>>,

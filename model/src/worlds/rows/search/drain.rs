@@ -18,7 +18,7 @@ use stateright::Model;
 use trellis_spec::layout::LayoutVersion;
 
 use crate::operations::coordinator::Outcome;
-use crate::worlds::rows::{Action, Column, Fusion, Learning, Progress, Resend, Restamp, Settlers, State, World};
+use crate::worlds::rows::{Action, Column, Disk, Fusion, Learning, Progress, Resend, Restamp, Settlers, State, World};
 
 // Names from earlier releases.
 #[doc(hidden)]
@@ -72,10 +72,20 @@ fn run_pass(world: &World, state: &mut State) {
     let is_selected = |action: &Action| matches!(action, Action::Learn { .. } | Action::Decide);
     run_while_enabled(world, state, is_selected);
     for op in (0..state.ops.len()).rev() {
-        run_to_completion(world, state, op as u8);
+        // The sync of a full node can set a row aside again and again.
+        if !world
+            .sync_column(op)
+            .is_some_and(|column| is_full(&state.columns[column]))
+        {
+            run_to_completion(world, state, op as u8);
+        }
     }
     let is_selected = |action: &Action| matches!(action, Action::Retire { .. } | Action::Drop { .. });
     run_while_enabled(world, state, is_selected);
+}
+
+fn is_full(column: &Column) -> bool {
+    column.seat.standing == Disk::Full
 }
 
 fn run_while_enabled(world: &World, state: &mut State, is_selected: impl Fn(&Action) -> bool) {
@@ -95,7 +105,7 @@ fn run_while_enabled(world: &World, state: &mut State, is_selected: impl Fn(&Act
 fn has_finished_transition(world: &World, state: &State) -> bool {
     let last = LayoutVersion(world.layouts.len() as u64);
     let is_up_to_date = |(index, column): (usize, &Arc<Column>)| {
-        let is_current = column.seat.view.lo == last && column.seat.synced == last;
+        let is_current = column.seat.view.lo == last && (column.seat.synced == last || is_full(column));
         column.dead || !world.is_replica_in(last, index) || is_current
     };
     state.has_finished() && state.columns.iter().enumerate().all(is_up_to_date)

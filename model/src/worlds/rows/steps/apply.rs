@@ -50,9 +50,9 @@ pub enum Action {
     Inform { op: u8, column: u8 },
     /// The next layout is elected.
     Decide,
-    /// A source reads its rows in advance of a pull.
+    /// A source reads its rows in advance of a pull, or a replica is backed up.
     Snapshot { column: u8 },
-    /// A disk loses its rows, or one row becomes corrupt.
+    /// A disk loses its rows, fills up or regains space, or one row becomes corrupt.
     LoseDisk { column: u8 },
     /// A sync continues after it has raised its node's purge watermark.
     GoOn { op: u8 },
@@ -249,7 +249,9 @@ impl World {
     ) {
         let running = state.running(op);
         let has_effect = running.is_none_or(|running| !self.is_futile(state, running));
-        if self.has_transitions() && has_effect {
+        // A full replica of an older layout does not store its promise to a sync.
+        let is_binding = !state.ops[op].is_sync || self.small_disks.is_empty();
+        if self.has_transitions() && has_effect && is_binding {
             let previous_call = running.and_then(|running| running.call.clone());
             state.ghost.record_request(previous_call.as_ref(), &call);
         }

@@ -33,16 +33,25 @@ impl World {
     }
 
     /// Whether the replica sends no reply to this call. That includes a request for a page or a digest that covers the
-    /// corrupt row.
+    /// corrupt row, unless pulls return a [substitute](pulled_cell).
     pub(super) fn abstains(&self, index: usize, replica: &Column, view: View, call: &Call) -> bool {
         replica.seat.standing == Disk::CorruptRow
             && match call {
                 Call::Row(key, request) => {
                     self.serve_row(index, &mut replica.clone(), view, *key, request) == Err(Rejection::CORRUPT)
                 }
+                Call::Pull(Pull::Rows(_)) if self.pulls_corrupt_rows => false,
                 Call::Scan(from) | Call::Pull(Pull::Rows(from)) if *from > Key(0) => false,
                 Call::Scan(_) | Call::Pull(_) => abstains::<RowValue, MutantRules>(&Request::Read(Fetch::Head)),
             }
+    }
+}
+
+/// The cell that a pull returns for a corrupt row. Its promise makes the sync settle the row.
+pub(super) fn pulled_cell() -> Cell<RowValue> {
+    Cell {
+        promised: Stamp::new(0, 1),
+        accepted: None,
     }
 }
 

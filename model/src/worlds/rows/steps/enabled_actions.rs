@@ -49,6 +49,9 @@ impl World {
 
     pub(super) fn operation_actions(&self, state: &State, op: usize, actions: &mut Vec<Action>) {
         let Some(running) = state.running(op) else { return };
+        if self.awaits_adoption(state, op) {
+            return;
+        }
         let op_number = op as u8;
         if running.raised {
             actions.push(Action::GoOn { op: op_number });
@@ -67,11 +70,10 @@ impl World {
             if !can_reply(column) || !self.is_recipient(running, index) || self.is_twin(state, index) {
                 continue;
             }
-            if running
-                .call
-                .as_ref()
-                .is_some_and(|call| self.abstains(index, column, running.view, call))
-            {
+            if running.call.as_ref().is_some_and(|call| {
+                self.abstains(index, column, running.view, call)
+                    || self.lacks_space(op, index, column, running.view, call)
+            }) {
                 continue;
             }
             let is_pull = matches!(running.call, Some(Call::Pull(_)));
@@ -141,6 +143,7 @@ impl World {
             }
         }
         self.corruption_actions(state, column, actions);
+        self.full_disk_actions(state, column, actions);
         if self.entropy == AntiEntropy::Off {
             return;
         }

@@ -28,7 +28,7 @@ use crate::worlds::rules::MutantRules;
 pub struct Force {
     /// The layout's version.
     pub layout: u8,
-    /// The replicas that it declares lost.
+    /// The replicas that it declares lost. A layout without any is an adoption.
     pub lost: Vec<u8>,
 }
 
@@ -107,6 +107,9 @@ impl World {
         let Some(force) = self.force.as_ref().filter(|force| force.layout == state.decided) else {
             return;
         };
+        if force.lost.is_empty() {
+            return self.restore_backups(state);
+        }
         let have_stopped = self.expected_exception != Some(Exception::RunningLostNodes);
         for column in force.lost.iter().filter(|_| have_stopped) {
             let replica = state.column(usize::from(*column));
@@ -132,7 +135,7 @@ impl World {
     }
 
     /// Allows acknowledged values to be lost, except for the newest value among the survivors of layout `lo`.
-    fn allow_loss(&self, state: &mut State, lo: LayoutVersion) {
+    pub(super) fn allow_loss(&self, state: &mut State, lo: LayoutVersion) {
         let survivors = state.columns.iter().enumerate();
         let survivors = survivors.filter(|(index, replica)| !replica.dead && self.is_replica_in(lo, *index));
         let survivors: Vec<_> = survivors.map(|(_, replica)| replica.clone()).collect();

@@ -22,6 +22,7 @@ use trellis_spec::replica::{Adoption, Fencing, Interruption, Rejection, admit};
 use trellis_spec::stamp::Stamp;
 
 use super::apply::flush;
+use super::full::toggle_full;
 use crate::operations::coordinator::Call;
 use crate::operations::value::{Key, RowValue};
 use crate::worlds::key_store::{fencing, single_layout};
@@ -47,8 +48,9 @@ pub(crate) fn knowledge(replicas: u8, layouts: &[Vec<u8>], force: Option<&Force>
         let force = force.filter(|force| u64::from(force.layout) == version.0);
         let forced = force.zip(previous_knowledge.as_ref());
         let layout = Layout {
-            forced: forced.map(|(force, previous_knowledge)| {
-                Forced::assess(previous_knowledge, Epoch(1), force.lost_nodes().collect())
+            forced: forced.map(|(force, previous_knowledge)| match force.lost.is_empty() {
+                true => Forced::adoption(previous_knowledge),
+                false => Forced::assess(previous_knowledge, Epoch(1), force.lost_nodes().collect()),
             }),
             version,
             previous,
@@ -216,13 +218,16 @@ impl World {
     }
 
     /// Whether a predicate holds on a majority of the oldest active layout. If only a minority survives, one survivor
-    /// is enough, because every quorum then includes all survivors.
+    /// is enough, because every quorum then includes all survivors. That also applies after an adoption.
     pub(crate) fn on_majority(&self, state: &State, holds: impl Fn(&Column) -> bool) -> bool {
         let lo = oldest_needed(state);
         let owners: Vec<usize> = (0..state.columns.len())
             .filter(|index| self.is_replica_in(lo, *index))
             .collect();
         let satisfies = |index: &&usize| holds(&state.columns[**index]);
+        if self.is_adopted(state, lo) {
+            return owners.iter().any(|index| satisfies(&index));
+        }
         match self.survivor_level(state, lo) {
             SurvivorLevel::Enough => owners.iter().filter(satisfies).count() >= majority(owners.len()),
             SurvivorLevel::TooFew => owners
@@ -248,7 +253,10 @@ impl World {
             return;
         }
         let decided = LayoutVersion(state.decided.into());
-        if usize::from(state.decided) < self.layouts.len() && self.may_decide(state, decided) {
+        if usize::from(state.decided) < self.layouts.len()
+            && self.may_decide(state, decided)
+            && !self.delays_adoption(state)
+        {
             actions.push(Action::Decide);
         }
         for (index, replica) in state.columns.iter().enumerate().filter(|(_, replica)| !replica.dead) {
@@ -295,7 +303,7 @@ impl World {
         if loses_disks && state.lost == 0 && replica.rows.iter().any(|cell| *cell != Cell::default()) {
             actions.push(Action::LoseDisk { column });
         }
-        if self.snapshots != Snapshots::AfterFence && replica.snapshot.is_none() {
+        if (self.snapshots != Snapshots::AfterFence || self.is_before_adoption(state)) && replica.snapshot.is_none() {
             actions.push(Action::Snapshot { column });
         }
     }
@@ -352,6 +360,7 @@ impl World {
             Action::LoseDisk { column } if self.disk_loss == DiskLoss::CorruptRow => {
                 self.corrupt_row(state, column.into())
             }
+            Action::LoseDisk { column } if self.disk_loss == DiskLoss::Full => toggle_full(state, column),
             Action::LoseDisk { column } => self.lose_disk(state, column.into()),
             Action::Deliver { .. }
             | Action::Serve { .. }

@@ -14,7 +14,8 @@ use trellis_spec::register::{Accepted, Audience, Cell, Fetch, Reply, Request, Se
 use trellis_spec::replica::{self, CopyOutcome, Fencing, Operation, Rejection};
 use trellis_spec::stamp::Stamp;
 
-use super::corruption::{ceiling, is_corrupt};
+use super::corruption::{ceiling, is_corrupt, pulled_cell};
+use super::full::{NO_SPACE, fits};
 use crate::operations::coordinator::{Call, CallReply, Outcome, Pull, PullReply};
 use crate::operations::operation::gate_row;
 use crate::operations::value::{Body, Key, RowValue};
@@ -39,6 +40,9 @@ impl World {
         }
         let (view, audience) = (running.view, running.audience);
         let call = running.call.clone().expect("an operation that is served has a request");
+        if self.votes_unstored(op.into(), &state.columns[usize::from(column)], view) {
+            return self.serve_unstored(column.into(), state.column(column.into()), view, call);
+        }
         let with_body = audience != Audience::All || column == 0;
         self.serve_call(column.into(), state.column(column.into()), view, call, with_body)
     }
@@ -119,6 +123,12 @@ impl World {
         let rows = snapshot.unwrap_or(&replica.rows);
         let is_excluded = |key: &Key| !self.gates_are_pulled && *key == gate_row(self.script.keys());
         let rows = (0..).map(Key).zip(rows.iter().cloned());
+        let rows = rows.map(
+            |(key, cell)| match self.pulls_corrupt_rows && is_corrupt(replica, key) {
+                true => (key, pulled_cell()),
+                false => (key, cell),
+            },
+        );
         let requested = rows.filter(|(key, _)| *key >= from && !is_excluded(key));
         pulled_rows(requested, replica.floor, self.page_limit)
     }
@@ -151,6 +161,9 @@ impl World {
         }
         let step = |replica: &Column, fencing| self.call_step(replica, fencing, key, Operation::Row(request));
         let served = self.with_view(index, replica, (view, true), step)?;
+        if served.transaction.is_some() && !fits(replica, request) {
+            return Err(NO_SPACE);
+        }
         let replica::Reply::Row(reply, _) = commit(replica, key, served) else {
             unreachable!("the request is for a single row");
         };
@@ -168,6 +181,10 @@ impl World {
         let (view, operation) = (replica.seat.view, Operation::Copy { value, mover: None });
         let step = |replica: &Column, fencing| self.call_step(replica, fencing, key, operation);
         let served = self.with_view(index, replica, (view, false), step)?;
+        if served.transaction.is_some() && !fits(replica, &Request::Write(value.clone())) {
+            // The sync settles the row instead, and then sets it aside.
+            return Ok(CopyOutcome::Promised(value.ballot));
+        }
         let replica::Reply::Copied(outcome) = commit(replica, key, served) else {
             unreachable!("the request is a copy");
         };
@@ -187,6 +204,7 @@ impl World {
             openness: self.openness(replica),
             floor: replica.floor,
             corrupt_ceiling: is_corrupt(replica, key).then(|| ceiling(replica)),
+            has_corrupt_body: false,
             is_sole_replica: self.replicas == 1,
         };
         store.serve::<MutantRules>(fencing, operation)

@@ -57,7 +57,7 @@ impl World {
     fn view_change(&self, view: View, column: usize, replica: &Column) -> ViewChange {
         let knowledge = self.knowledge(view);
         let health = match replica.seat.standing {
-            Disk::Whole | Disk::CorruptRow => Health::Whole,
+            Disk::Whole | Disk::CorruptRow | Disk::Full => Health::Whole,
             Disk::Damaged => Health::Damaged,
         };
         ViewChange {
