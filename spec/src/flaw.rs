@@ -784,6 +784,30 @@ flaws! {
     WithheldProposalReplaced,
     /// A rotation that finishes an earlier one continues with its own secret.
     EarlierRunTakenAsResult,
+    /// A position of the running incarnation is accepted only if this process has reported it.
+    RunningIncarnationTrusted,
+    /// A node checks the position that a peer has stored on every new connection.
+    ConnectionUnchecked,
+    /// A node checks the position that a peer has stored before it reports a later one.
+    ReportUnchecked,
+    /// A vote that a full replica has not stored does not count in the newest layout.
+    UnstoredVoteCounts,
+    /// A sync that has set a row aside does not finish.
+    SetAsideRowSkipped,
+    /// A row is declared lost only after every remaining replica has replied.
+    LostBeforeAllReplied,
+    /// A row is not declared lost while its intact replicas are a quorum.
+    LostDespiteQuorum,
+    /// A body is not declared lost while a replica has it.
+    LostDespiteCopy,
+    /// Only a forced layout lets a row whose metadata is lost revert to the state of other replicas.
+    LostRowReverts,
+    /// After an adoption, the quorum of each older layout consists of all its replicas.
+    AdoptionTrustsMajority,
+    /// A new owner finishes without the content of a K2V value only after every remaining node has replied.
+    IntactValueNotAwaited,
+    /// A new owner stores the entry of a K2V value whose content is lost.
+    LostValueLeftOut,
 }
 
 /// Selects the guards that are removed from the protocols.

@@ -9,6 +9,10 @@
 //! directory. Before it reports to a peer, it fetches the position that the peer has stored, and checks that its log
 //! [contains](History::contains) that position. A failed check is recorded in the history, and is final.
 //!
+//! A snapshot that includes memory resumes the same incarnation, so the history cannot reveal it, and further commits
+//! soon make its log as long as the lost one. But the snapshot also restores the last position that the process had
+//! reported to each peer. A peer that has stored a later one has [received it from a lost run](was_reported).
+//!
 //! Earlier releases do not record their starts, and the history can be lost. The check then uses an upper bound for the
 //! end of an incarnation, so it can miss a stale copy, but never rejects a directory that is current.
 
@@ -98,7 +102,8 @@ impl History {
         prunes
     }
 
-    /// Whether the log contains a position that a peer has stored for this node.
+    /// Whether the log contains a position that a peer has stored for this node, provided that it [was
+    /// reported](was_reported).
     pub fn contains<R: Rules>(&self, position: Position) -> bool {
         let Some(running) = self.starts.last() else { return true };
         let is_reporter = |start: &Start| u64::from(start.nonce) == position.incarnation & u64::from(u32::MAX);
@@ -139,6 +144,27 @@ impl History {
         let gap = pairs.rfind(|pair| pair[0].number.checked_add(1) != Some(pair[1].number));
         gap.map_or(self.starts[0], |pair| pair[1])
     }
+}
+
+/// Whether this node can have reported the position that a peer has stored. `last_reports` has the last report to that
+/// peer of the running incarnation, and of each earlier one that has persisted it.
+pub fn was_reported<R: Rules>(last_reports: impl IntoIterator<Item = Position>, stored: Position) -> bool {
+    let is_exceeded = |last: Position| last.incarnation == stored.incarnation && last.commits < stored.commits;
+    !last_reports.into_iter().any(is_exceeded) || R::lacks(Flaw::RunningIncarnationTrusted)
+}
+
+/// Whether a new connection to or from a peer suspends voting with it until its stored position has been checked. A
+/// rollback breaks the connections that were in use, and the process notices nothing else.
+pub fn checks_new_connection<R: Rules>() -> bool {
+    !R::lacks(Flaw::ConnectionUnchecked)
+}
+
+/// Whether the position that a peer has stored must be checked before `commits` is reported to it.
+///
+/// Otherwise, a process that was rolled back would raise `last_reported` by a report on a connection that is already
+/// broken. The caller reads `commits` before the check, so that any snapshot after the check contains it.
+pub fn checks_before_report<R: Rules>(last_reported: u64, commits: u64) -> bool {
+    commits > last_reported && !R::lacks(Flaw::ReportUnchecked)
 }
 
 /// The position that a peer stores after a report by an incarnation whose log ended at `opened_at` when it started.
@@ -190,6 +216,15 @@ mod tests {
         let history = history(&[(2, 5), (4, 13), (5, 50)]);
         assert_eq!(last_accepted(&history, RECORDED_TAG << 32 | 9), Some(4));
         assert_eq!(last_accepted(&history, 0x1234_5678_0000_0009), Some(12));
+    }
+
+    #[test]
+    fn position_beyond_the_last_report_of_its_incarnation_is_rejected() {
+        let at = |incarnation, commits| Position { incarnation, commits };
+        let verdicts = [at(1, 5), at(1, 6), at(2, 9), at(2, 10), at(3, 99)]
+            .map(|stored| was_reported::<Sound>([at(1, 5), at(2, 9)], stored));
+        assert_eq!(verdicts, [true, false, true, false, true]);
+        assert!(checks_before_report::<Sound>(5, 6) && !checks_before_report::<Sound>(5, 5));
     }
 
     #[test]

@@ -110,6 +110,12 @@ impl ReplicaSet {
         Some(ReplicaSet { nodes, needed })
     }
 
+    /// The same replicas, all of which must reply.
+    pub(crate) fn unanimous(self) -> Self {
+        let needed = self.nodes.len();
+        ReplicaSet { needed, ..self }
+    }
+
     /// The replicas, in the order in which they were given.
     pub fn nodes(&self) -> &[NodeId] {
         &self.nodes
@@ -162,6 +168,13 @@ impl ReplicaSets {
     /// The sets, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &ReplicaSet> {
         self.0.iter()
+    }
+
+    /// Removes a node from the last `count` sets, whose quorum sizes are unchanged.
+    pub(crate) fn exclude_from_last(&mut self, count: usize, node: NodeId) {
+        for set in self.0.iter_mut().rev().take(count) {
+            set.nodes.retain(|member| *member != node);
+        }
     }
 
     /// Keeps only the newest set. Only flawed rules use this.

@@ -60,6 +60,14 @@ pub enum NodeFlaw {
     FullUnseen,
     /// A transfer of blocks times out only when it makes no progress, however long it takes.
     FixedBlockDeadline,
+    /// The data that reads write back leaves most of the reserve of a full disk free.
+    WriteBacksUseReserve,
+    /// A sync counts the vote of a full replica in the older layouts.
+    FullReplicaBlocksSync,
+    /// A sync sets a failing row aside, and continues.
+    SyncStopsAtFirstRow,
+    /// A row of which no remaining replica has an intact copy is declared lost.
+    LossNeverDeclared,
 }
 
 /// Why defects could not be selected. The process has none of them.

@@ -10,6 +10,10 @@
 //! fewer survive, all of them must reply, because an acknowledged value may be on only one of them, or only on lost
 //! nodes. A set without survivors is skipped. The [other steps of a transition](super) work as usual.
 //!
+//! An *adoption* is a forced layout that declares no node lost, and every partition doubtful. It accepts data
+//! directories that were restored from backups. Any of them may have forgotten an acknowledged value, so all replicas of
+//! the older layouts must reply.
+//!
 //! This is correct only if the lost nodes have really stopped. If both parts of a cluster keep running, they become two
 //! clusters whose layouts have the same versions and differ only in their hashes. The higher epoch wins ([`Decree`]),
 //! and nodes that followed the lower one can rejoin only as new nodes.
@@ -18,7 +22,7 @@ use alloc::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::table::{LayoutHash, Partition};
+use super::table::{Layout, LayoutHash, Partition};
 use super::view::Knowledge;
 use crate::quorum::{NodeId, SurvivorLevel};
 
@@ -81,10 +85,35 @@ impl Forced {
         forced
     }
 
+    /// The adoption that follows the layouts in `knowledge`.
+    pub fn adoption(knowledge: &Knowledge) -> Self {
+        let partitions = knowledge.newest().into_iter().flat_map(Layout::partitions);
+        Forced {
+            epoch: Epoch(knowledge.epoch().0.saturating_add(1)),
+            doubtful: partitions.collect(),
+            ..Forced::default()
+        }
+    }
+
+    /// Whether this layout adopts restored data directories.
+    pub fn is_adoption(&self) -> bool {
+        self.lost.is_empty() && !self.doubtful.is_empty()
+    }
+
     /// The released name of [`assess`](Self::assess).
     #[doc(hidden)]
     pub fn judge(knowledge: &Knowledge, epoch: Epoch, lost: BTreeSet<NodeId>) -> Self {
         Self::assess(knowledge, epoch, lost)
+    }
+
+    /// Also marks as doubtful the partitions whose transition still involves a lost node. A row there whose metadata is
+    /// corrupt may then [revert](crate::register::loss::Loss::Revert).
+    #[must_use]
+    pub fn with_stalled_transitions(mut self, knowledge: &Knowledge) -> Self {
+        let partitions = knowledge.newest().into_iter().flat_map(Layout::partitions);
+        let stalled = partitions.filter(|partition| is_in_older_layout(knowledge, *partition, &self.lost));
+        self.doubtful.extend(stalled);
+        self
     }
 
     /// Whether the forced layout may have lost data in this partition.

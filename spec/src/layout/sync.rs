@@ -20,6 +20,9 @@
 //!
 //! An owner that already holds some of the partition first determines what it can skip ([`Sources::compare`]).
 //!
+//! A row that is corrupt or does not fit is *set aside*. The sync continues with the other rows, and then starts again
+//! instead of finishing.
+//!
 //! If the view rises, the sync restarts, because a reply under the older view may have been outdated by an operation
 //! that needed fewer majorities.
 //!
@@ -27,12 +30,12 @@
 //! node. A write could combine the node's reply from before the loss with a reply that another replica sends after the
 //! sync has read it. The model has a counterexample. Such a node is replaced by a new one in a new layout.
 
+mod steps;
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::marker::PhantomData;
 use core::ops::Range;
-
-use serde::{Deserialize, Serialize};
 
 use super::retire::Announcement;
 use super::sync_pages::{Pages, Pulled, RowState, common_bound, keys, newest_gate, row_state};
@@ -40,9 +43,10 @@ use super::sync_sources::{Health, Sources};
 use super::table::LayoutVersion;
 use crate::flaw::{Flaw, Rules};
 use crate::machine::Machine;
-use crate::quorum::{NodeId, Verdict, Vote};
-use crate::register::{Accepted, Attempt, Reply, RoundRequest, Settle, SettleOutcome, Step, Value};
+use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
+use crate::register::{Attempt, Reply, Settle, SettleOutcome, Step, Value};
 use crate::stamp::Stamp;
+pub use steps::{GatedRow, SyncInput, SyncStep};
 
 /// The sync of one partition on one new owner. Its state is not durable, and it can be restarted at any time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -54,6 +58,8 @@ pub struct Sync<K, V, R> {
     floor: Option<Stamp>,
     /// The start and the end of the keys of gates and fences, until the node is open.
     gates: Option<(K, K)>,
+    /// Whether a row has been set aside since the first page.
+    is_incomplete: bool,
     phase: Phase<K, V, R>,
     rules: PhantomData<R>,
 }
@@ -87,70 +93,6 @@ struct Page<K> {
     bound: Option<K>,
 }
 
-/// The next action of a sync's driver. `D` is the result: a proof on a node, and only the announcement in a trace.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum SyncStep<K, V, D = Synced> {
-    /// Wait for more replies.
-    Wait,
-    /// Request a page of rows from every node in [`Sources::pulled`], which can include this node.
-    Pull {
-        /// The number to pass back with the replies.
-        round: u32,
-        /// The first key, or `None` for the start of the partition.
-        from: Option<K>,
-    },
-    /// Durably raise the node's floor to at least this stamp, and then call [`Sync::on_raised`]. From then on, the node
-    /// is open ([`is_open`]).
-    Raise(Stamp),
-    /// Durably store these rows with [`Cell::copy`](crate::register::Cell::copy), and then call [`Sync::on_copied`].
-    Copy(Vec<(K, Accepted<V>)>),
-    /// Send this request for the row to every node in [`Sources::settled`], including this node.
-    Ask(K, RoundRequest<V>),
-    /// Call [`Sync::again`] with a fresh stamp, after a backoff if there is contention.
-    Again {
-        /// The highest stamp seen, which the fresh stamp must exceed.
-        above: Stamp,
-    },
-    /// A live row cannot be settled, because its bucket is being deleted or has been. Call [`Sync::on_gated`], after a
-    /// backoff if the bucket still exists. The driver must take over an abandoned deletion, or the sync waits forever.
-    Gated(K),
-    /// Persist the announcement, and then send it to the other nodes.
-    Done(D),
-}
-
-/// The state of the bucket whose closed gate prevents a row from being settled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum GatedRow {
-    /// The bucket exists, or its deletion is undecided.
-    BucketThere,
-    /// The bucket is permanently deleted, so no client will read the row.
-    BucketGone,
-}
-
-/// An event for a sync. Most variants correspond to a method of [`Sync`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SyncInput<K, V> {
-    /// Starts the sync.
-    Start,
-    /// A source's reply to the pull of this round.
-    Pulled(u32, NodeId, Pulled<K, V>),
-    /// The node has raised its floor.
-    Raised,
-    /// The node has copied the rows, except for these, which it rejected because it has promised the given stamps.
-    Copied(Vec<(K, Stamp)>),
-    /// The fresh stamp that [`SyncStep::Again`] requested.
-    Again(Stamp),
-    /// A replica's reply to the settling request of this round.
-    Reply(u32, NodeId, Reply<V>),
-    /// The straggler timeout expired.
-    Patience,
-    /// The state of the bucket of the row that is being settled.
-    Gated(GatedRow),
-    /// The row that is being settled belongs to a shard, and the driver has handled it instead
-    /// ([`repair_route`](crate::shard::ShardMap::repair_route)).
-    Rerouted,
-}
-
 impl<K: Ord + Clone, V: Value, R: Rules> Machine<SyncInput<K, V>> for Sync<K, V, R> {
     type Step = SyncStep<K, V>;
 
@@ -165,6 +107,8 @@ impl<K: Ord + Clone, V: Value, R: Rules> Machine<SyncInput<K, V>> for Sync<K, V,
             SyncInput::Patience => self.on_patience(),
             SyncInput::Gated(row) => self.on_gated(row),
             SyncInput::Rerouted => self.next_row(),
+            SyncInput::Unstored(round, from, reply) => self.on_unstored(round, from, reply),
+            SyncInput::SetAside => self.set_aside(),
         }
     }
 }
@@ -193,6 +137,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
             from: None,
             floor: None,
             gates: None,
+            is_incomplete: false,
             phase: Phase::Pulling(BTreeMap::new()),
             rules: PhantomData,
         }
@@ -219,6 +164,14 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
             Phase::Settling { key, .. } => Some(key),
             Phase::Pulling(_) | Phase::Copying(_) | Phase::StoringGates { .. } | Phase::Opening | Phase::Done => None,
         }
+    }
+
+    /// The sets whose quorums the row that is being settled needs.
+    pub fn settling_sets(&self) -> Option<&ReplicaSets> {
+        let Phase::Settling { settle, .. } = &self.phase else {
+            return None;
+        };
+        Some(&settle.sets)
     }
 
     /// Starts the sync.
@@ -304,6 +257,31 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         }
         let step = settle.on_reply(round, from, reply);
         self.on_settle(step)
+    }
+
+    /// Counts a vote that a full replica could not store, but only in the older layouts.
+    ///
+    /// The vote still reports the replica's value, and shows that its promise and its gate admit the request. It need
+    /// not bind the replica: the pull has ended all operations under older views, and every other operation needs a
+    /// majority of the newest layout, whose votes are stored. So is this node's own, which keeps a tombstone from being
+    /// purged between two promises.
+    fn on_unstored(&mut self, round: u32, from: NodeId, reply: Reply<V>) -> SyncStep<K, V> {
+        if let Phase::Settling { settle, .. } = &mut self.phase
+            && round == settle.rounds()
+            && !R::lacks(Flaw::UnstoredVoteCounts)
+        {
+            // The last two sets are the newest layout and this node.
+            settle.sets.exclude_from_last(2, from);
+        }
+        self.on_reply(round, from, reply)
+    }
+
+    fn set_aside(&mut self) -> SyncStep<K, V> {
+        let Phase::Settling { .. } = self.phase else {
+            return SyncStep::Wait;
+        };
+        self.is_incomplete = !R::lacks(Flaw::SetAsideRowSkipped);
+        self.next_row()
     }
 
     /// Handles the expiry of the straggler timeout.
@@ -426,6 +404,10 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         match page.bound {
             Some(bound) if !R::lacks(Flaw::SyncCutShort) => {
                 self.from = Some(bound);
+                self.pull()
+            }
+            Some(_) | None if self.is_incomplete => {
+                (self.from, self.is_incomplete) = (None, false);
                 self.pull()
             }
             Some(_) | None => self.done(),

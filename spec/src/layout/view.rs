@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::fencing::{FencingState, Tenure};
-use super::force::{Decree, Epoch};
+use super::force::{Decree, Epoch, Forced};
 use super::retire::Certificate;
 use super::table::{Layout, LayoutVersion, Partition};
 use crate::flaw::{Flaw, Rules};
@@ -216,10 +216,25 @@ impl Knowledge {
     /// The surviving replicas in one layout, or `None` if there are none.
     pub(super) fn set<R: Rules>(&self, layout: &Layout, partition: Partition) -> Option<ReplicaSet> {
         let replicas = layout.replicas(partition);
-        if self.lost.is_empty() {
-            return Some(ReplicaSet::all(replicas));
-        }
-        ReplicaSet::survivors_of::<R>(replicas, |node| self.lost.contains(&node))
+        let set = match self.lost.is_empty() {
+            true => ReplicaSet::all(replicas),
+            false => ReplicaSet::survivors_of::<R>(replicas, |node| self.lost.contains(&node))?,
+        };
+        let may_be_restored = self.forced_after(layout.version).any(Forced::is_adoption);
+        Some(match may_be_restored && !R::lacks(Flaw::AdoptionTrustsMajority) {
+            true => set.unanimous(),
+            false => set,
+        })
+    }
+
+    fn forced_after(&self, version: LayoutVersion) -> impl Iterator<Item = &Forced> {
+        self.since(version.next()).filter_map(|layout| layout.forced.as_ref())
+    }
+
+    /// Whether the partition is in transition to a forced layout that declares that it may lose data.
+    pub fn accepts_loss_in(&self, partition: Partition) -> bool {
+        let mut forced = self.forced_after(self.view(partition).lo);
+        forced.any(|forced| forced.may_have_lost_data(partition))
     }
 
     /// The replicas of a partition in every layout of a view, including lost nodes.

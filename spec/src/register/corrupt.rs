@@ -14,7 +14,8 @@
 //!
 //! If a layout has one replica, every quorum includes it, and its abstention would block the row forever. It therefore
 //! [promises without a lost body](promises_without_body), and lets a version whose metadata is lost be
-//! [discarded](discards_version). Other replicas must do neither, because an intact copy can exist.
+//! [discarded](discards_version). Other replicas must do neither, because an intact copy can exist. They promise
+//! without a body only after it has been [declared lost](super::loss).
 //!
 //! A row's [head](Value::head) is its value without the inline body.
 

@@ -17,6 +17,7 @@ mod attempt;
 mod cell;
 mod conditional;
 pub mod corrupt;
+pub mod loss;
 mod message;
 mod read;
 mod settle;

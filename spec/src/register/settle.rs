@@ -29,7 +29,7 @@ pub enum SettleOutcome<V> {
 /// An attempt to settle one row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Settle<V, R> {
-    sets: ReplicaSets,
+    pub(crate) sets: ReplicaSets,
     rounds: u32,
     ballot: Stamp,
     phase: Phase<V>,

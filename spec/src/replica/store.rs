@@ -51,6 +51,8 @@ pub trait Store {
     /// The [ceiling](crate::register::corrupt) of a corrupt row. A read does not request it.
     fn ceiling(&mut self, row: RowRef) -> Loaded<Stamp>;
     /// Whether no other replica can replace this one in a quorum.
+    ///
+    /// This also holds if the last load failed on a body that has been [declared lost](crate::register::loss).
     fn is_sole_replica(&mut self) -> bool;
     /// The replica's wall clock.
     fn clock(&mut self) -> Clock;

@@ -160,6 +160,8 @@ impl<R: Rules> RecordsInput<Sync<RowKey, Row, R>, Input<RowKey, Row>> for SyncRu
             Input::Patience => Input::Patience,
             Input::Gated(row) => Input::Gated(*row),
             Input::Rerouted => Input::Rerouted,
+            Input::Unstored(round, from, reply) => Input::Unstored(*round, *from, sync_reply(reply)),
+            Input::SetAside => Input::SetAside,
         }
     }
 

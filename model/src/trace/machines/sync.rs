@@ -109,7 +109,7 @@ impl Driver<'_> {
                     false => invalid(&format!("a stamp above {}", describe::stamp(above))),
                 }
             }
-            (Some(SyncStep::Again { .. }), SyncInput::Rerouted) => Ok(()),
+            (Some(SyncStep::Again { .. }), SyncInput::Rerouted | SyncInput::SetAside) => Ok(()),
             (Some(SyncStep::Again { .. }), _) => invalid("a retry first"),
             (Some(SyncStep::Gated(_)), SyncInput::Gated(_)) => Ok(()),
             (Some(SyncStep::Gated(_)), _) => invalid("the state of the bucket first"),
@@ -122,7 +122,9 @@ impl Driver<'_> {
     /// Checks that `input` is valid while the sync waits for replies.
     fn check_input_while_waiting(&mut self, input: &SyncInput) -> Result<(), Mismatch> {
         let invalid = |requirement: &str| Err(self.replayer.invalid_input(&describe_input(input), requirement));
-        if let SyncInput::Pulled(round, from, _) | SyncInput::Reply(round, from, _) = input
+        if let SyncInput::Pulled(round, from, _)
+        | SyncInput::Reply(round, from, _)
+        | SyncInput::Unstored(round, from, _) = input
             && !self.outstanding.remove(&(*round, *from))
         {
             return invalid("replies only from nodes queried in that round, and one from each");
@@ -139,6 +141,7 @@ impl Driver<'_> {
                 }
             }
             SyncInput::Reply(..) | SyncInput::Patience | SyncInput::Rerouted => Ok(()),
+            SyncInput::Unstored(..) | SyncInput::SetAside => Ok(()),
             SyncInput::Start | SyncInput::Raised | SyncInput::Copied(_) => invalid("only requested rows"),
             SyncInput::Again(_) | SyncInput::Gated(_) => invalid("only requested rows"),
         }
@@ -177,6 +180,10 @@ fn describe_input(input: &SyncInput) -> String {
             )
         }
         SyncInput::Raised => "the purge watermark is raised".to_owned(),
+        SyncInput::SetAside => "the row is set aside".to_owned(),
+        SyncInput::Unstored(round, from, _) => {
+            format!("{} cannot store its vote in round {round}", describe::node(*from))
+        }
         SyncInput::Rerouted => "the row was settled through the shard map".to_owned(),
         SyncInput::Copied(blocked) => format!("the rows are copied, except {}", blocked.len()),
         SyncInput::Again(stamp) => format!("continue under {}", describe::stamp(*stamp)),

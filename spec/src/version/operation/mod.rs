@@ -184,19 +184,24 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
 
     /// Reports that the current round cannot reach a quorum, because replicas have declined to respond.
     ///
-    /// A sole replica abstains from reading a row whose inline body is lost, but still
-    /// [promises](register::corrupt::promises_without_body). Reconciliation therefore settles the row, and continues
-    /// without the inline body. In any other case, the operation finishes as it does at its deadline.
+    /// With a sole replica, the operation [settles instead](Self::settle_instead) if it can. In any other case, it
+    /// finishes as it does at its deadline.
     pub fn on_abstention(&mut self) -> Step<P> {
+        let has_sole_replica = self.sets.iter().any(|set| set.nodes().len() == 1);
+        let step = has_sole_replica.then(|| self.settle_instead()).flatten();
+        step.unwrap_or_else(|| Step::Done(self.outcome_at_deadline()))
+    }
+
+    /// Settles the row that the reconciliation is reading. Returns `None` if there is none, or it has done so already.
+    ///
+    /// A replica abstains from reading a row whose inline body is lost, but can still
+    /// [promise](register::corrupt::promises_without_body). The reconciliation then continues without the body.
+    pub fn settle_instead(&mut self) -> Option<Step<P>> {
         let is_repair = matches!(
             self.phase,
             Phase::Reading(_, ReadGoal::Repair | ReadGoal::Confirm(_) | ReadGoal::SetCurrent(_), _)
         );
-        let has_sole_replica = self.sets.iter().any(|set| set.nodes().len() == 1);
-        if is_repair && has_sole_replica && !core::mem::replace(&mut self.settles_instead, true) {
-            return self.need_stamp(Stamp::ZERO, false);
-        }
-        Step::Done(self.outcome_at_deadline())
+        (is_repair && !core::mem::replace(&mut self.settles_instead, true)).then(|| self.need_stamp(Stamp::ZERO, false))
     }
 
     fn start(&mut self) -> Step<P> {

@@ -1,0 +1,106 @@
+//! When a replica declares a [corrupt](super::corrupt) row lost (model-checked as claim `lost-rows`).
+//!
+//! If the intact replicas of a row are no quorum, the corrupt one's abstention blocks the row, its page of a listing and
+//! any layout change. The replica waits as long as a *remaining* replica, one that the operator has not removed, may
+//! have the data. After that, it gives up the lost part and votes again. The row's head then replicates without a body,
+//! so the row is listed, keeps its lock and can be deleted, but is never read as absent.
+
+use alloc::collections::BTreeMap;
+
+use super::cell::{Accepted, Value};
+use super::corrupt::restores;
+use crate::flaw::{Flaw, Rules};
+use crate::quorum::{NodeId, ReplicaSet, ReplicaSets, Verdict, Vote, majority};
+
+/// A replica's reply about the part of a row that is corrupt on the requesting replica.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Holding<V> {
+    /// The replica's value, if it has one.
+    Intact(Option<Accepted<V>>),
+    /// The replica has this head, but its body is corrupt or lost too.
+    Bodiless(Accepted<V>),
+    /// That part is corrupt on this replica too, and its value is unknown.
+    Corrupt,
+}
+
+/// How a replica replaces a row that cannot be repaired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Loss {
+    /// It keeps the head, and [promises without the body](super::corrupt::promises_without_body).
+    Body,
+    /// No replica has any value. It stores a placeholder without a body, and promises its ceiling.
+    Row,
+    /// It stores only the promise of its ceiling, so that the newest value of the other replicas is chosen.
+    Revert,
+}
+
+/// The replies of a row's replicas to a corrupt one.
+#[derive(Clone, Copy, Debug)]
+pub struct Survey<'a, V> {
+    /// The replicas in every active layout.
+    pub sets: &'a ReplicaSets,
+    /// The replicas that are connected, or are members of the newest layout.
+    pub remaining: &'a [NodeId],
+    /// The replies, including that of the corrupt replica.
+    pub replies: &'a BTreeMap<NodeId, Holding<V>>,
+}
+
+impl<V: Value> Survey<'_, V> {
+    /// Whether neither waiting nor [settling](super::Settle) can repair the row.
+    pub fn is_blocked<R: Rules>(&self) -> bool {
+        let have_all_replied = self.remaining.iter().all(|node| self.replies.contains_key(node));
+        let vote = |node| match self.replies.get(&node) {
+            Some(Holding::Intact(_)) => Vote::Yes,
+            Some(Holding::Bodiless(_) | Holding::Corrupt) | None => Vote::No,
+        };
+        // A quorum knows the acknowledged value. The corrupt one may be from a failed write, and must not replace it.
+        let has_quorum = self.sets.verdict(vote) == Verdict::Reached && !R::lacks(Flaw::LostDespiteQuorum);
+        !has_quorum && (have_all_replied || R::lacks(Flaw::LostBeforeAllReplied))
+    }
+
+    /// The loss of a row whose head is intact, or `None` if its body may still be repaired.
+    pub fn loss_of_body<R: Rules>(&self, head: &Accepted<V>) -> Option<Loss> {
+        let has_copy = self.values().any(|value| restores(head, value)) && !R::lacks(Flaw::LostDespiteCopy);
+        (self.is_blocked::<R>() && !has_copy && !self.would_displace_chosen::<R>(head)).then_some(Loss::Body)
+    }
+
+    /// Whether `head` is from a write that no quorum has accepted, and would replace an intact value.
+    fn would_displace_chosen<R: Rules>(&self, head: &Accepted<V>) -> bool {
+        let is_older = |value: &Accepted<V>| value.ballot < head.ballot && value.op != head.op;
+        let may_have_accepted = |node: &&NodeId| match self.replies.get(node) {
+            Some(Holding::Intact(None)) => false,
+            Some(Holding::Intact(Some(value)) | Holding::Bodiless(value)) => !is_older(value),
+            Some(Holding::Corrupt) | None => true,
+        };
+        let may_be_chosen =
+            |set: &ReplicaSet| set.nodes().iter().filter(may_have_accepted).count() >= majority(set.nodes().len());
+        self.values()
+            .any(|value| is_older(value) && value.content.live().is_some())
+            && !self.sets.iter().any(may_be_chosen)
+            && !R::lacks(Flaw::LostDespiteQuorum)
+    }
+
+    /// The loss of a row whose head is corrupt, or `None` if it must stay corrupt. `has_placeholder` is whether a
+    /// placeholder can stand for this kind of row, and `is_forced` whether an operator has [accepted a loss of
+    /// data](crate::layout::Knowledge::accepts_loss_in).
+    ///
+    /// The replica acts only on replies that are promises above its ceiling, so that no delayed older write can replace
+    /// the placeholder.
+    pub fn loss_of_head<R: Rules>(&self, has_placeholder: bool, is_forced: bool) -> Option<Loss> {
+        if !self.is_blocked::<R>() {
+            return None;
+        }
+        if has_placeholder && self.values().next().is_none() {
+            return Some(Loss::Row);
+        }
+        // The other values may be older than the lost one, and nothing would show that to a client.
+        (is_forced || R::lacks(Flaw::LostRowReverts)).then_some(Loss::Revert)
+    }
+
+    fn values(&self) -> impl Iterator<Item = &Accepted<V>> {
+        self.replies.values().filter_map(|holding| match holding {
+            Holding::Intact(value) => value.as_ref(),
+            Holding::Bodiless(_) | Holding::Corrupt => None,
+        })
+    }
+}
