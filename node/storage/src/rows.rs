@@ -76,8 +76,14 @@ pub type Batch = Vec<(Bytes, Change)>;
 pub enum SpaceClass {
     /// New data may use only the space above `min_free_bytes`.
     New,
-    /// Writes that are needed to read or delete data on a full cluster may also use the reserve below `min_free_bytes`.
+    /// Writes that replace or remove existing data may use all of the reserve below `min_free_bytes`.
     Upkeep,
+    /// Data that a read writes back, and small new rows, may use a quarter of the reserve.
+    WriteBack,
+    /// Data that a layout change copies may use half of the reserve.
+    Migration,
+    /// The deletion of a row that the replica does not have may use three quarters of the reserve.
+    Deletion,
 }
 
 /// Which writes a store currently accepts, given its free space.
@@ -158,9 +164,8 @@ pub trait Rows: Send + Sync {
     fn apply(&self, batch: Batch) -> Result<Position, RowsError>;
     /// Like [`apply`](Self::apply), but specifies which space the batch may use. A store without a disk has no reserve.
     fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
-        match class {
-            SpaceClass::New | SpaceClass::Upkeep => self.apply(batch),
-        }
+        let _ = class;
+        self.apply(batch)
     }
     /// The number of times that the store has been opened, including this time. It is 0 for a store without a disk.
     fn starts(&self) -> u64 {

@@ -54,7 +54,9 @@ impl Engine {
         if matches!(table.state, State::Closed(_)) {
             return None;
         }
-        Some(table.dirty.take_group(GROUP_MAX_BYTES)).filter(|group| !group.is_empty())
+        // The space that is kept free for the cleaner assumes that no group is much larger than a segment.
+        let max_bytes = self.config.log_segment_bytes().min(GROUP_MAX_BYTES as u64) as usize;
+        Some(table.dirty.take_group(max_bytes)).filter(|group| !group.is_empty())
     }
 
     /// Appends a group and syncs it.

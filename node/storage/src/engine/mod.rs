@@ -22,6 +22,7 @@ mod convert;
 mod corrupt;
 mod gather;
 mod open;
+mod reclaim;
 mod replay;
 mod space;
 mod table;
@@ -110,14 +111,17 @@ impl RowsConfig {
 
     /// The free space that a write of this kind requires.
     pub fn least_free_bytes(&self, class: SpaceClass) -> u64 {
+        let reserved = self.reserve_bytes.min(self.min_free_bytes / 4 * 3);
+        // The cleaner may have to copy an entire segment before it can remove one.
+        let needed_for_cleaning = self.cleaning_headroom_bytes() + self.log_segment_bytes();
+        let lowest = (self.min_free_bytes - reserved).max(needed_for_cleaning.min(self.min_free_bytes / 2));
+        let quarter = (self.min_free_bytes - lowest) / 4;
         match class {
             SpaceClass::New => self.min_free_bytes,
-            SpaceClass::Upkeep => {
-                let reserved = self.reserve_bytes.min(self.min_free_bytes / 4 * 3);
-                // The cleaner may have to copy an entire segment before it can remove one.
-                let needed_for_cleaning = self.cleaning_headroom_bytes() + self.log_segment_bytes();
-                (self.min_free_bytes - reserved).max(needed_for_cleaning.min(self.min_free_bytes / 2))
-            }
+            SpaceClass::WriteBack => lowest + 3 * quarter,
+            SpaceClass::Migration => lowest + 2 * quarter,
+            SpaceClass::Deletion => lowest + quarter,
+            SpaceClass::Upkeep => lowest,
         }
     }
 

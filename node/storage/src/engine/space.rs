@@ -1,6 +1,6 @@
 //! How the row store behaves on a full or nearly full disk.
 //!
-//! Below `min_free_bytes`, new data is rejected. Once the reserve is also used up, all writes are rejected. Free space
+//! Below `min_free_bytes`, new data is rejected. Each other [`SpaceClass`] may use a part of the reserve. Free space
 //! is checked after every commit, and before every batch while it is low. This leaves space for the writes in flight
 //! and for the cleaner.
 //!
@@ -66,15 +66,21 @@ impl Engine {
 
     /// Rejects a batch if the disk has too little free space for its kind.
     pub(super) fn check_space(&self, table: &mut MutexGuard<'_, Table>, class: SpaceClass) -> Result<(), RowsError> {
-        if table.admission != WriteAdmission::Everything {
-            let free = self.free_bytes()?;
-            self.update_admission(table, free);
+        if table.admission == WriteAdmission::Everything {
+            return Ok(());
         }
-        match (table.admission, class) {
-            (WriteAdmission::Everything, SpaceClass::New | SpaceClass::Upkeep)
-            | (WriteAdmission::Upkeep, SpaceClass::Upkeep) => Ok(()),
-            (WriteAdmission::Upkeep, SpaceClass::New)
-            | (WriteAdmission::Nothing, SpaceClass::New | SpaceClass::Upkeep) => Err(self.full_error(class)),
+        let free = self.free_bytes()?;
+        self.update_admission(table, free);
+        // Concurrent batches must not all be admitted into the last bytes of a part of the reserve.
+        let queued = match class {
+            SpaceClass::New | SpaceClass::Upkeep => 0,
+            SpaceClass::WriteBack | SpaceClass::Migration | SpaceClass::Deletion => {
+                table.dirty.unindexed_bytes() as u64
+            }
+        };
+        match table.is_stalled || free.saturating_sub(queued) < self.config.least_free_bytes(class) {
+            true => Err(self.full_error(class)),
+            false => Ok(()),
         }
     }
 
