@@ -223,6 +223,7 @@ async fn use_connection(shared: &Shared, peer: &Peer, address: Option<String>, l
     let version = handshake::version(&stream);
     let connection = shared.connection(peer.id, lane, version, Side::Dialer);
     let calling = Arc::new(Calling::new(connection, version));
+    shared.service.connected(peer.id);
     let stop = peer.set_connected(lane, Arc::clone(&calling), address.clone());
     shared.roster.changed();
     match address.as_deref() {

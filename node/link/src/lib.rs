@@ -211,4 +211,7 @@ pub trait Service: Send + Sync + 'static {
     fn serve_versioned(&self, from: PeerId, _version: u16, message: Message) -> Boxed<'static, Message> {
         self.serve(from, message)
     }
+
+    /// Called for each new connection to or from a peer, before it carries a request.
+    fn connected(&self, _peer: PeerId) {}
 }

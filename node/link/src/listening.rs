@@ -150,6 +150,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, peer: PeerId, lane: Lane, from: S
             .incoming
             .log_rejection(&shared, from, "too many open connections");
     }
+    shared.service.connected(peer);
     let (service, backlog) = (Arc::clone(&shared.service), Arc::clone(&shared.backlog));
     let serving = Serving::new(Arc::clone(&connection), peer, version, service, backlog);
     let running = connection.run(stream, &serving, &entry.stop, shared.finish.cancelled());

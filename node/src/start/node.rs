@@ -302,6 +302,8 @@ impl Node {
             .clone()
             .run(mesh.clone(), status_interval, needed_peers, discovery_callback(node));
         spawn_worker(env, "membership", &stop, discovering);
+        let withdrawal = membership.clone().yield_to_real_node(mesh.clone(), peer_trust.clone());
+        spawn_worker(env, "withdrawal", &stop, withdrawal);
         let watching = membership.clone().watch_connections(mesh.clone());
         spawn_worker(env, "connections", &stop, watching);
         let exchange = membership.clone().exchange_settings(mesh.clone());

@@ -290,6 +290,15 @@ fn node_reports_a_duplicate_that_runs_on_a_copy_of_its_directory() {
     let status_output = trellis(&["status", "--config", &cluster.config(2)]).output().unwrap();
     let status_output = String::from_utf8(status_output.stdout).unwrap();
     assert!(status_output.contains("- duplicate node"), "{status_output}");
+    original.wait_for_log("this rejected copy disconnects");
+    original.wait_until("it has no connections", || {
+        status()["nodes"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|node| node["state"] != "connected")
+    });
+    copy.wait_until_healthy(&format!("http://127.0.0.1:{ports}"));
     stop(original);
     let mut original = cluster.spawn(2);
     original.wait_until("/health reports it after a restart", reports_duplicate);

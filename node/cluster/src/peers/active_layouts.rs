@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use trellis_link::PeerId;
-use trellis_spec::layout::{Layout, LayoutVersion};
+use trellis_spec::layout::{Forced, Layout, LayoutVersion};
 
 use super::trust::PeerTrust;
 use crate::layouts::{LayoutSnapshot, Layouts};
 
-/// Updates the peers that must accept this node whenever the active layouts change.
+/// Updates the peers that must accept this node whenever the active layouts change, and applies adoptions.
 pub async fn depend_on_active_layouts(trust: Arc<PeerTrust>, layouts: Arc<Layouts>, me: PeerId) {
     let (mut changes, mut previous_sets) = (layouts.changes(), Vec::new());
     loop {
@@ -18,8 +18,20 @@ pub async fn depend_on_active_layouts(trust: Arc<PeerTrust>, layouts: Arc<Layout
             trust.depend_on(sets.clone());
             previous_sets = sets;
         }
+        // A restored directory may serve only under the adoption, so a crash must not lose that layout.
+        let adoption = last_adoption(&layouts.now());
+        if let Some(version) = adoption
+            && layouts.durable().await.is_ok()
+        {
+            trust.adopt(version);
+        }
         changes.changed().await;
     }
+}
+
+fn last_adoption(snapshot: &LayoutSnapshot) -> Option<LayoutVersion> {
+    let is_adoption = |layout: &&Layout| layout.forced.as_ref().is_some_and(Forced::is_adoption);
+    Some(snapshot.peer.knowledge.newest_first().find(is_adoption)?.version)
 }
 
 /// A predicate for whether a peer is a member of the newest layout or of one that is still active.

@@ -19,6 +19,7 @@ use trellis_locks::MutexGuard;
 use trellis_spec::incarnation::{Position, updated_position};
 
 use super::history::{self, StoredHistory};
+use super::reports::{self, StoredReports};
 
 /// The maximum number of recorded peers, not counting members of active layouts.
 pub const PEERS_MAX: usize = 4_096;
@@ -47,6 +48,8 @@ pub struct PeerLogs {
     pub is_duplicate_unsaved: bool,
     /// The history of this node's process starts, against which it checks the positions that its peers have recorded.
     pub history: StoredHistory,
+    /// The last positions that this node reported to the peers that it cannot reach.
+    pub reports: StoredReports,
 }
 
 /// The file that records the commit which a copy of the data directory reported. It is next to the file of positions.
@@ -55,6 +58,7 @@ const COPY_FILE: &str = "copy-elsewhere";
 impl PeerLogs {
     /// Sets the members of the active layouts.
     pub fn set_needed(&mut self, needed: BTreeSet<PeerId>) {
+        self.reports.unseal(|peer| !needed.contains(peer));
         self.needed = needed;
     }
 
@@ -100,6 +104,7 @@ impl PeerLogs {
             peers: peers.ok_or_else(malformed)?,
             needed: BTreeSet::new(),
             history: StoredHistory::load(&file)?,
+            reports: StoredReports::load(&file),
             file: Some(file),
             changed: false,
             duplicate_commit,
@@ -191,6 +196,7 @@ pub(crate) async fn persist_periodically(logs: Weak<PeerLogsLock>, env: Env, int
             }
         }
         history::save_in_background(&logs).await;
+        reports::save(&logs).await;
         drop(logs);
         env.clock.sleep(interval).await;
     }

@@ -2,11 +2,12 @@
 //! theirs.
 //!
 //! A node serves a peer only after that peer has confirmed that the node has not lost state. A node that has lost state
-//! never serves again.
+//! never serves again, unless an operator adopts it.
 
 pub mod active_layouts;
 pub(crate) mod clock;
 pub mod history;
 pub mod logs;
 pub mod refusal;
+pub mod reports;
 pub mod trust;

@@ -13,14 +13,14 @@ use std::sync::Arc;
 use trellis_link::PeerId;
 
 /// The reason why this node must not serve, if there is one.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Refusal {
     /// The commit position that each rejecting peer has recorded for this node.
     recorded_commits: BTreeMap<PeerId, u64>,
     reason: Option<Reason>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Reason {
     text: Arc<str>,
     cause: Cause,
@@ -42,8 +42,8 @@ impl Cause {
     pub fn summary(self) -> &'static str {
         match self {
             Cause::OlderCopy => {
-                "this node can never serve again: its data directory is an older copy than its peers have seen. Replace \
-                 it with a new node: `trellis join --help`"
+                "this node has stopped serving: its data directory is an older copy than its peers have seen. Run \
+                 `trellis status` for the next steps"
             }
             Cause::Duplicate => {
                 "this node has stopped serving: another process runs with a copy of its data directory, and the other \
@@ -148,7 +148,8 @@ const OLDER_COPY_INSTRUCTIONS: &str = "It may have lost acknowledged writes, so 
                         change that. Stop it, keep the directory, and check whether the node is still running where \
                         the copy was taken. If so, keep using that instance. If not, continue with the other nodes: \
                         this machine can rejoin only as a new node with an empty data directory, which replaces the \
-                        old node: `trellis node replace --help`";
+                        old node: `trellis node replace --help`. If most nodes were restored, erase nothing: start all \
+                        of them, and run `trellis layout adopt`";
 
 fn older_copy_message(peer: PeerId, missing: u64) -> String {
     format!(

@@ -4,8 +4,8 @@
 //! restarts without a commit that a peer has recorded runs on an older copy of its disk, and never serves again
 //! ([`trellis_spec::incarnation`]). Until a peer has accepted this incarnation of a node, the node does not serve that
 //! peer. It serves its own requests only once the peers that have accepted it form a majority with it in every active
-//! layout. Nodes without a role greet and are accepted too, but no node waits for them. Commits after the last greeting
-//! are not covered.
+//! layout. Each new connection repeats the check (`connections`). Nodes without a role greet and are accepted too, but no
+//! node waits for them. Commits after the last greeting are not covered.
 //!
 //! The reply to a greeting also contains the sender's clock, for the `CheckedClock`, and whether the sender is serving
 //! clients, so that other nodes can throttle their copying.
@@ -14,6 +14,7 @@
 
 mod acceptance;
 mod activity;
+mod connections;
 pub mod rotation;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +37,9 @@ use super::refusal::Refusal;
 use crate::changes::Signal;
 use crate::common::limits::Limits;
 use crate::wire::{decode, encode};
+pub(crate) use acceptance::{Standing, decode_recall, recall_query};
 use activity::Activity;
+pub use connections::TrustSnapshot;
 use rotation::{Greeter, Prompts, Report};
 
 /// The timeout for the reply to a greeting, and for a request that waits until its sender has accepted this node.
@@ -68,10 +71,8 @@ pub struct IncarnationState {
 /// Tracks whether the peers trust this node, and whether they confirm its clock.
 pub struct PeerTrust {
     env: Env,
-    incarnation: u64,
     /// Whether this incarnation is the last one in the history of starts.
     is_tracked: bool,
-    opened_at: u64,
     peer_logs: Arc<PeerLogsLock>,
     clock: Arc<CheckedClock>,
     state: Mutex<TrustState>,
@@ -103,8 +104,14 @@ impl EventTime {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct TrustState {
+    incarnation: u64,
+    opened_at: u64,
+    /// The last commit that this process has reported to each peer.
+    reported: BTreeMap<PeerId, u64>,
+    /// The peers that have connected since their stored position was checked, and how often.
+    unchecked: BTreeMap<PeerId, u64>,
     /// The other storage nodes of each active layout.
     sets: Vec<Vec<PeerId>>,
     /// Whether `sets` is from the active layouts, rather than from the initial one.
@@ -163,6 +170,8 @@ impl PeerTrust {
             tracing::error!("{explanation}");
         }
         let mut state = TrustState {
+            incarnation,
+            opened_at,
             refusal,
             ..TrustState::default()
         };
@@ -170,10 +179,8 @@ impl PeerTrust {
         let clock = CheckedClock::new(env.clone(), skew_max_us, peers.clone());
         state.depend_on(vec![peers]);
         Arc::new(PeerTrust {
-            incarnation,
             is_tracked,
             env,
-            opened_at,
             peer_logs,
             clock,
             state: Mutex::new(state),
@@ -248,7 +255,7 @@ impl PeerTrust {
 
     /// Waits briefly for a peer to accept this node. Returns whether this node may serve that peer.
     pub async fn is_accepted_by(&self, peer: PeerId) -> bool {
-        let is_accepted = |state: &TrustState| state.accepted_by.contains(&peer);
+        let is_accepted = |state: &TrustState| state.is_current_for(peer);
         self.greet_unless_accepted(peer);
         self.wait(is_accepted).await
     }
@@ -317,11 +324,7 @@ impl PeerTrust {
     }
 
     async fn greet_once(&self, network: Arc<dyn Network>, peer: PeerId, report: Report) -> Option<()> {
-        let greeting = Greeting {
-            life: self.incarnation,
-            opened_at: self.opened_at,
-            commits: report.commits,
-        };
+        let greeting = self.record_report(peer, report.commits);
         let mut head = BytesMut::from(&[GREETING][..]);
         // Earlier releases ignore the flag that follows the greeting.
         head.put(encode(&(greeting, report.is_active)));

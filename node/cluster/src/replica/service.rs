@@ -138,6 +138,12 @@ impl ReplicaService {
 }
 
 impl Service for ReplicaService {
+    fn connected(&self, peer: PeerId) {
+        if let Some(trust) = self.0.peer_trust() {
+            trust.connected(peer);
+        }
+    }
+
     fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message> {
         self.serve_versioned(from, VERSION, message)
     }

@@ -15,6 +15,7 @@ mod peer_settings;
 mod recipients;
 #[cfg(test)]
 mod tests;
+mod withdrawal;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -426,6 +427,10 @@ struct GossipService {
 }
 
 impl Service for GossipService {
+    fn connected(&self, peer: PeerId) {
+        self.inner.connected(peer);
+    }
+
     fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message> {
         self.serve_versioned(from, trellis_link::VERSION, message)
     }

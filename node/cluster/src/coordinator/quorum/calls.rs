@@ -178,6 +178,15 @@ impl Calls {
         };
         let mut was_lost = false;
         loop {
+            // This node may have been rolled back, in which case its own vote must not be combined with the peer's.
+            if let Some(trust) = self.replica.peer_trust().filter(|trust| trust.awaits_check(peer))
+                && !Box::pin(trust.is_accepted_by(peer)).await
+            {
+                match trust.is_refused() {
+                    true => return (CallReply::Failed, Bytes::new()),
+                    false => continue,
+                }
+            }
             let call = match holding.filter(|_| self.network.version(peer) >= SINCE_HOLDS) {
                 Some(holding) => self.network.call_since(SINCE_HOLDS, peer, lane, holding.clone()),
                 None => self.network.call(peer, lane, message.clone()),

@@ -6,11 +6,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use trellis_env::Env;
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_env::tags::message::RECALL;
 use trellis_link::{Lane, Message, Network, PeerId, SINCE_RECALL};
-use trellis_spec::incarnation::{Position, Start};
+use trellis_spec::incarnation::{History, Position, Start, checks_before_report, was_reported};
+use trellis_spec::layout::LayoutVersion;
 
 use super::rotation::Report;
 use super::{IncarnationState, PeerTrust, REPLY_TIMEOUT};
@@ -23,6 +25,29 @@ use crate::wire::{decode, encode};
 /// The number of starts that the history always keeps. A restored snapshot may not know the newer nodes that would
 /// detect it, so acceptance by all known nodes does not prove that the data directory is current.
 const STARTS_KEPT: usize = 1_000;
+
+/// The state of the replying node, which follows the position in a reply to [`recall_query`]. Earlier releases neither
+/// send nor read it.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Standing {
+    /// The last adoption that the node has applied, or zero.
+    adoption: LayoutVersion,
+    pub(crate) is_older_copy: bool,
+}
+
+/// The query for the position that a peer has stored for this node.
+pub(crate) fn recall_query() -> Message {
+    Message {
+        head: Bytes::from_static(&[RECALL]),
+        body: Bytes::new(),
+    }
+}
+
+pub(crate) fn decode_recall(reply: &Message) -> Option<(Option<Position>, Option<Standing>)> {
+    let encoded = reply.head.strip_prefix(&[RECALL])?;
+    let standing = decode::<(Option<Position>, Standing)>(encoded).ok();
+    Some((decode(encoded).ok()?, standing.map(|(_, standing)| standing)))
+}
 
 /// The refusal that an earlier incarnation has recorded, if any.
 pub(super) fn recorded_refusal(logs: &PeerLogs) -> Refusal {
@@ -61,6 +86,15 @@ impl PeerTrust {
         matches!(self.refusal_cause(), Some(Cause::OlderCopy | Cause::Duplicate))
     }
 
+    /// Waits until this node is rejected as an older copy or as a duplicate.
+    #[doc(hidden)]
+    pub async fn until_stale(&self) {
+        let mut changes = self.changes.subscribe();
+        while !self.is_stale() {
+            changes.changed().await;
+        }
+    }
+
     /// Stops serving, because this node has taken the address of a node of another cluster.
     pub fn refuse_as_wrong_cluster(&self, explanation: &str) {
         tracing::error!("{explanation}");
@@ -74,38 +108,99 @@ impl PeerTrust {
             return None;
         }
         self.greet_unless_accepted(from);
+        // An adoption clears the positions, so one that is read later is never from before the reported adoption.
+        let standing = self.standing();
         let position = self.peer_logs().position_of(from);
         Some(Message {
-            head: [&[RECALL][..], &encode(&position)[..]].concat().into(),
+            head: [&[RECALL][..], &encode(&(position, standing))[..]].concat().into(),
             body: Bytes::new(),
         })
     }
 
-    /// Greets a peer. A greeting replaces the position that the peer has recorded, so the first one follows a check of
-    /// that position. Returns `None` if the peer did not reply.
-    pub(super) async fn check_and_greet(&self, network: Arc<dyn Network>, peer: PeerId, report: Report) -> Option<()> {
-        let is_accepted = self.state().accepted_by.contains(&peer);
-        if is_accepted || !self.is_tracked || network.version(peer) < SINCE_RECALL {
-            return self.greet_once(network, peer, report).await;
+    pub(crate) fn standing(&self) -> Standing {
+        let adoption = self.peer_logs().reports.adoption();
+        let is_older_copy = self.refusal_cause() == Some(Cause::OlderCopy);
+        Standing {
+            adoption,
+            is_older_copy,
         }
-        let query = Message {
-            head: Bytes::from_static(&[RECALL]),
-            body: Bytes::new(),
+    }
+
+    /// Applies an adoption once: forgets the peers' positions, and that this directory was rejected.
+    pub(crate) fn adopt(&self, version: LayoutVersion) {
+        let mut logs = self.peer_logs();
+        if !logs.reports.record_adoption(version) {
+            return;
+        }
+        logs.peers.clear();
+        logs.changed = true;
+        logs.history.update(|history| {
+            *history = History::new(history.starts().to_vec(), None);
+            true
+        });
+        drop(logs);
+        let mut state = self.state();
+        if state.refusal.cause() == Some(Cause::OlderCopy) {
+            tracing::warn!(layout = version.0, "this node's restored data directory was adopted");
+            state.refusal = Refusal::default();
+        }
+        // Every peer is greeted again, which also replaces the position that it has forgotten.
+        state.accepted_by.clear();
+        state.update_majority();
+    }
+
+    /// Greets a peer. A greeting replaces the position that the peer has recorded, so it follows a check of that
+    /// position unless it repeats the previous one. Returns `None` if it must be retried.
+    pub(super) async fn check_and_greet(&self, network: Arc<dyn Network>, peer: PeerId, report: Report) -> Option<()> {
+        let (connections, needs_check) = {
+            let state = self.state();
+            let is_later = checks_before_report::<NodeRules>(state.last_report(peer).commits, report.commits);
+            let needs_check = is_later || !state.is_current_for(peer) || state.refusal.is_some();
+            (state.unchecked.get(&peer).copied(), needs_check)
         };
-        let pending_reply = network.call(peer, Lane::Control, query);
+        let can_check = self.is_tracked && network.version(peer) >= SINCE_RECALL;
+        let pending_reply = (needs_check && can_check).then(|| network.call(peer, Lane::Control, recall_query()));
         // Waiting for the reply must not prevent the network from being dropped at shutdown.
         let weak = Arc::downgrade(&network);
         drop(network);
-        let reply = self.env.timeout(REPLY_TIMEOUT, pending_reply).await.ok()?.ok()?;
-        let position: Option<Position> = decode(reply.head.strip_prefix(&[RECALL])?).ok()?;
-        let missing = position.filter(|position| !self.peer_logs().history.get().contains::<NodeRules>(*position));
-        match missing.filter(|_| !lacks(NodeFlaw::OldCopyUnnoticed)) {
-            Some(missing) => self.record_and_refuse(peer, missing.commits).await,
-            // This directory is a stale copy. If the peer recorded its position, the peer would reject the real
-            // directory once that is restored.
-            None if self.is_refused() => {}
-            None => self.greet_once(weak.upgrade()?, peer, report).await?,
+        if let Some(pending_reply) = pending_reply {
+            let reply = self.env.timeout(REPLY_TIMEOUT, pending_reply).await.ok()?.ok()?;
+            self.check_stored_position(peer, &reply).await?;
         }
+        // If the peer recorded the position of a stale copy, it would reject the real directory once that is restored.
+        if self.is_refused() {
+            return Some(());
+        }
+        self.record_check(peer, connections);
+        self.greet_once(weak.upgrade()?, peer, report).await
+    }
+
+    /// Stops serving unless the log contains the position in a peer's reply. Returns `None` if that is undecided.
+    async fn check_stored_position(&self, peer: PeerId, reply: &Message) -> Option<()> {
+        let (stored, standing) = decode_recall(reply)?;
+        let last = self.state().last_report(peer);
+        let is_contained = |stored: &Position| {
+            let logs = self.peer_logs();
+            was_reported::<NodeRules>(logs.reports.sealed(peer).chain([last]), *stored)
+                && logs.history.get().contains::<NodeRules>(*stored)
+        };
+        let Some(missing) = stored.filter(|stored| !is_contained(stored) && !lacks(NodeFlaw::OldCopyUnnoticed)) else {
+            return Some(());
+        };
+        if let Some(Standing { adoption, .. }) = standing {
+            let reports = &mut self.peer_logs().reports;
+            // The peer forgets the position as soon as it learns of the adoption.
+            if adoption < reports.adoption() {
+                return None;
+            }
+            // The position is from after the peer's last adoption, which therefore does not cover this directory.
+            reports.record_adoption(adoption);
+        }
+        if missing.incarnation == last.incarnation {
+            // This process was rolled back. The acceptance that it remembers is no sign of a second process.
+            self.state().accepted_by.remove(&peer);
+        }
+        self.record_and_refuse(peer, missing.commits).await;
         Some(())
     }
 
@@ -126,11 +221,8 @@ impl PeerTrust {
     pub fn refuse(&self, peer: PeerId, missing: u64) {
         let is_duplicate = {
             let mut state = self.state();
-            let was_accepted = state.accepted_by.contains(&peer);
-            let Some(explanation) = state
-                .refusal
-                .record_rejection(peer, missing, self.opened_at, was_accepted)
-            else {
+            let (was_accepted, opened_at) = (state.accepted_by.contains(&peer), state.opened_at);
+            let Some(explanation) = state.refusal.record_rejection(peer, missing, opened_at, was_accepted) else {
                 return;
             };
             tracing::error!("{explanation}");

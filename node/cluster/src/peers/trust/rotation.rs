@@ -65,16 +65,12 @@ impl PeerTrust {
         commits: Arc<dyn Fn() -> u64 + Send + Sync>,
         interval: Duration,
     ) {
-        // A rejected node must not greet, because peers would take its newer incarnation for the valid one.
-        if !self.is_refused() {
-            let network = Arc::downgrade(network);
-            // A process has only one network.
-            let _ = self.greeter.set(Greeter {
-                network,
-                commits,
-                interval,
-            });
-        }
+        // A process has only one network.
+        let _ = self.greeter.set(Greeter {
+            network: Arc::downgrade(network),
+            commits,
+            interval,
+        });
         let peers = self.state().others.clone();
         self.add_peers(peers);
         if self.peer_logs().is_persistent() {
@@ -109,6 +105,13 @@ impl PeerTrust {
         drop(state);
         let greeted = self.greeted.lock();
         if let Some(prompts) = greeted.get(&peer).filter(|_| is_large(greeted.len())) {
+            prompts.now.notify_one();
+        }
+    }
+
+    /// Greets a peer immediately.
+    pub(super) fn greet_now(&self, peer: PeerId) {
+        if let Some(prompts) = self.greeted.lock().get(&peer) {
             prompts.now.notify_one();
         }
     }
@@ -163,9 +166,11 @@ async fn greet_peer(trust: Weak<PeerTrust>, greeter: Greeter, peer: PeerId, posi
         let (clock, peers) = (trust.env.clock.clone(), trust.greeted.lock().len());
         let (now, commits) = (clock.monotonic(), (greeter.commits)());
         let is_active = trust.was_active_since(greeted_at, commits, greeter.interval);
-        let is_accepted = |trust: &PeerTrust| trust.state().accepted_by.contains(&peer);
+        let is_accepted = |trust: &PeerTrust| trust.state().is_current_for(peer);
+        let has_unreported_commits = commits > trust.state().last_report(peer).commits;
         let is_due = is_active
             || is_prompted
+            || has_unreported_commits
             || schedule.failures > 0
             || !is_accepted(&trust)
             || now.saturating_sub(greeted_at) >= idle_interval(greeter.interval, peers)
@@ -181,6 +186,7 @@ async fn greet_peer(trust: Weak<PeerTrust>, greeter: Greeter, peer: PeerId, posi
         {
             (greeted_at, schedule.failures) = (now, 0);
         } else {
+            trust.seal_last_report(peer, commits);
             schedule.failures = schedule.failures.saturating_add(1);
         }
         let delay = schedule.delay(clock.monotonic(), peers, is_accepted(&trust));

@@ -98,6 +98,20 @@ fn stale_node_stops_when_the_witness_returns_despite_its_writes_and_restarts() {
 }
 
 #[test]
+fn new_connections_do_not_reject_a_current_node() {
+    Simulation::run(5, |simulation| async move {
+        let cluster = Cluster::three_nodes(&simulation).await;
+        cluster.nodes[ABSENT].process.crash();
+        for round in 0..RESTARTS {
+            let (node, peer) = (&cluster.nodes[round % 2], &cluster.nodes[1 - round % 2]);
+            node.trust.connected(PeerId(peer.member.key));
+            cluster.put(RESTORED, "object", &NEW).await.unwrap();
+        }
+        assert!(!cluster.is_older_copy(RESTORED) && !cluster.is_older_copy(WITNESS));
+    });
+}
+
+#[test]
 fn current_node_is_accepted_after_crashes_and_the_loss_of_its_history() {
     Simulation::run(3, |simulation| async move {
         let mut cluster = Cluster::three_nodes(&simulation).await;

@@ -1,0 +1,50 @@
+//! Disconnects a rejected copy of a node that is running elsewhere.
+//!
+//! Peers keep only the newest connection from each key, so the two processes would displace each other indefinitely. A
+//! rejected node without such a rival stays connected, so that its peers can report and adopt it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use trellis_cluster::PeerTrust;
+use trellis_link::Mesh;
+
+use super::Membership;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// This many new connections to one peer within the window also indicate a rival. Gossip reveals only a rival that
+/// announces other addresses, but usually does so sooner, and names them.
+const DISPLACEMENTS_MIN: u64 = 8;
+const WINDOW_CHECKS: u32 = 120;
+
+impl Membership {
+    /// Closes all peer connections once this node is rejected, and another process uses its key.
+    #[doc(hidden)]
+    pub async fn yield_to_real_node(self: Arc<Self>, mesh: Arc<Mesh>, trust: Arc<PeerTrust>) {
+        loop {
+            trust.until_stale().await;
+            // The node may have been adopted meanwhile.
+            if self.has_rival(&mesh).await && trust.refusal_cause().is_some() {
+                tracing::error!("this node also runs elsewhere, so this rejected copy disconnects; stop it");
+                return mesh.close().await;
+            }
+        }
+    }
+
+    async fn has_rival(&self, mesh: &Mesh) -> bool {
+        let connections = || {
+            mesh.status()
+                .into_iter()
+                .map(|peer| (peer.peer, peer.control.connections))
+        };
+        let before: BTreeMap<_, _> = connections().collect();
+        for _ in 0..WINDOW_CHECKS {
+            if self.duplicate().is_some() {
+                return true;
+            }
+            self.env.clock.sleep(CHECK_INTERVAL).await;
+        }
+        connections().any(|(peer, count)| count >= before.get(&peer).unwrap_or(&0) + DISPLACEMENTS_MIN)
+    }
+}
