@@ -113,6 +113,9 @@ pub(crate) async fn route(
         (Method::GET, ["v1", "layout", "preview"]) => Ok(to_json(&layout::preview(context).await?)),
         (Method::POST, ["v1", "layout", "check"]) => Ok(to_json(&layout::check(context, parse_body(body)?).await?)),
         (Method::POST, ["v1", "layout", "apply"]) => Ok(to_json(&layout::apply(context, parse_body(body)?).await?)),
+        (Method::POST, ["v1", "layout", "adopt"]) => {
+            Ok(to_json(&layout::adopt::adopt(context, parse_body(body)?).await?))
+        }
         (Method::POST, ["v1", "layout", "force", "preview"]) => {
             Ok(to_json(&layout::preview_force(context, parse_body(body)?).await?))
         }

@@ -102,7 +102,10 @@ async fn draft_forced_layout(context: &AdminContext, force: &Force, staged: &Sta
     let node_names = known_nodes(context, knowledge);
     let lost = lost_nodes(context, force, staged, &node_names)?;
     let ids = lost.iter().map(NodeName::id).collect();
-    let forced = Forced::assess(knowledge, Epoch(force.epoch), ids);
+    let mut forced = Forced::assess(knowledge, Epoch(force.epoch), ids);
+    if require_force_needed(knowledge, &forced).is_err() {
+        forced = forced.with_stalled_transitions(knowledge);
+    }
     require_force_needed(knowledge, &forced)?;
     let requirements = staged.requirements(newest(&planner.known)?);
     let draft = planner.plan_forced(requirements, forced).await.map_err(|error| {
@@ -129,6 +132,11 @@ fn lost_nodes(
 ) -> Result<BTreeSet<NodeName>, AdminError> {
     let matches = force.lost.iter().map(|prefix| staged.find(node_names, prefix));
     let lost: BTreeSet<NodeName> = matches.collect::<Result<_, _>>().map_err(bad_request)?;
+    if lost.is_empty() {
+        return Err(conflict(
+            "no node is declared lost, so nothing has to be forced".to_owned(),
+        ));
+    }
     let own_name = context.membership().own_contact().name;
     let knowledge = &context.layouts().peer.knowledge;
     for node in &lost {

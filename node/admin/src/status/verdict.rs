@@ -21,6 +21,12 @@ const ID_DIGITS: usize = 16;
 /// The `problem` of a node that is revoked.
 pub(super) const REVOKED: &str = "the node is revoked";
 
+/// The reason why a cluster does not serve if its rejected nodes cannot be replaced.
+const MOSTLY_RESTORED: &str =
+    "too many nodes are rejected, because their data directories are older copies than their peers have seen";
+const ADOPTION_ADVICE: &str =
+    "erase nothing. Start all nodes, and run `trellis layout adopt`, which first shows what may be lost";
+
 /// The verdict, and the problems that lead to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -93,6 +99,8 @@ pub(super) struct Outage {
     pub system_replicas: Vec<String>,
     /// A description of the writes that have no quorum.
     pub writes: Option<String>,
+    /// Whether the nodes that are rejected as older copies cannot be replaced.
+    pub needs_adoption: bool,
 }
 
 /// The verdict under the names that the JSON field `verdict` has always used.
@@ -150,6 +158,12 @@ impl Assessment {
         }
     }
 
+    /// Whether the cluster waits for `trellis layout adopt`.
+    #[doc(hidden)]
+    pub fn needs_adoption(&self) -> bool {
+        self.problems.iter().any(|problem| problem.summary == MOSTLY_RESTORED)
+    }
+
     /// Assesses a status, whose fields `overall` and `verdict` are ignored.
     pub(super) fn during(status: &Status, outage: Outage) -> Self {
         let warning = |text: &String| Problem::new(ProblemKind::Warning, Some(&status.id), text.clone());
@@ -204,6 +218,11 @@ pub(super) fn node_label(nodes: &[NodeStatus], id: &str) -> String {
 }
 
 fn not_serving(status: &Status, outage: Outage) -> Option<Problem> {
+    if outage.needs_adoption {
+        return Some(
+            Problem::new(ProblemKind::NotServing, None, MOSTLY_RESTORED.to_owned()).with_action(ADOPTION_ADVICE),
+        );
+    }
     if status.health.state == HealthState::Well {
         let problem = Problem::new(ProblemKind::NotServing, None, outage.writes?);
         return Some(problem.with_action("resolve the problems with nodes and disks; reads continue"));

@@ -109,7 +109,11 @@ pub async fn force(coordinator: &Coordinator, next: &Layout) -> Result<ElectionR
 }
 
 /// The current knowledge, if `next` may be forced as its successor and loses no more than it declares.
-fn check_force(coordinator: &Coordinator, next: &Layout, forced: &Forced) -> Result<Arc<LayoutSnapshot>, ElectError> {
+pub(super) fn check_force(
+    coordinator: &Coordinator,
+    next: &Layout,
+    forced: &Forced,
+) -> Result<Arc<LayoutSnapshot>, ElectError> {
     let snapshot = coordinator.layouts().now();
     if let Some(fenced) = snapshot.fenced() {
         return Err(ElectError::Fenced(fenced));
@@ -124,7 +128,7 @@ fn check_force(coordinator: &Coordinator, next: &Layout, forced: &Forced) -> Res
 }
 
 /// Runs the election between `next` and any competing proposals among the nodes of the newest layout.
-async fn run_election(
+pub(super) async fn run_election(
     coordinator: &Coordinator,
     knowledge: &Knowledge,
     next: &Layout,
@@ -139,7 +143,7 @@ async fn run_election(
     election_result(coordinator, next)
 }
 
-async fn store_elected(coordinator: &Coordinator, elected: &Layout) -> Result<(), ElectError> {
+pub(super) async fn store_elected(coordinator: &Coordinator, elected: &Layout) -> Result<(), ElectError> {
     let decided_ms = Some(coordinator.env.clock.wall_us() / 1000);
     coordinator
         .layouts()

@@ -212,6 +212,9 @@ fn objects_lost(bucket: &BucketLoss) -> String {
 
 /// Describes the data that a forced layout may lose.
 pub(super) fn format_forced(forced: &ForcedReport, partitions: usize) -> String {
+    if forced.lost.is_empty() {
+        return "Restored data directories were adopted: changes that none of the nodes had are lost.".to_owned();
+    }
     let lost: Vec<&str> = forced.lost.iter().map(|id| short_id(id)).collect();
     let partition_count = |count: usize| counted(count as u64, "partition", "partitions");
     let mut lines = vec![format!("Declared permanently lost: {}.", lost.join(", "))];

@@ -1,5 +1,6 @@
 //! `trellis layout`.
 
+mod adopt;
 mod disks;
 mod force;
 mod format;
@@ -13,6 +14,7 @@ use trellis_admin::layout::{History as Layouts, LayoutReport};
 
 use super::CliResult;
 use super::terminal::admin::AdminArgs;
+use adopt::Adopt;
 use force::Force;
 use healing::Hold;
 use steps::{Apply, Assign, Config, Preview, Remove, Revert};
@@ -42,6 +44,7 @@ pub(super) enum Layout {
     History(History),
     Hold(Hold),
     Force(Force),
+    Adopt(Adopt),
 }
 
 /// Show the current layout, the staged changes, and the nodes without a role.
@@ -82,6 +85,7 @@ impl Layout {
             Layout::Revert(command) => command.run(),
             Layout::Hold(command) => command.run(),
             Layout::Force(command) => command.run(),
+            Layout::Adopt(command) => command.run(),
         }
     }
 }

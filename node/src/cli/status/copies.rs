@@ -143,6 +143,7 @@ fn format_missing_data(entry: &NodeMissingData, status: &Status, names: &Names<'
     let cause = reason.description();
     let explanation = match reason {
         Reason::Away => offline_advice(entry, &status.nodes, options),
+        Reason::OldCopy if status.overall.needs_adoption() => format!("{cause}; see `trellis layout adopt{options}`"),
         Reason::OldCopy => format!("{cause}; {}", replacement_advice(node, options)),
         Reason::Syncing => format!("{cause}; see `trellis layout history{options}`"),
         Reason::DiskAway => format!("{cause}; run `trellis status` on that node for details"),

@@ -213,6 +213,7 @@ pub(super) const ADMIN_ROUTES: &[Rule] = &[
         "DELETE /v1/layout/staged",
         "POST /v1/layout/check",
         "POST /v1/layout/apply",
+        "POST /v1/layout/adopt",
         "POST /v1/layout/force/preview",
         "POST /v1/layout/force",
         "POST /v1/layout/healing",

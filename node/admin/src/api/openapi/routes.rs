@@ -27,6 +27,7 @@ use crate::api::operations::cluster_secret::{
     ClusterSecretReport, ExportedSecret, PreviewRotation, RotateSecret, RotationPreview,
 };
 use crate::api::operations::traffic::Traffic;
+use crate::layout::adopt::{Adopt, AdoptionReport};
 use crate::layout::{Applied, Apply, Change, Force, ForceReport, History, LayoutReport, Preview, StagedReport};
 use crate::schemas::{Consistency, Quota, Rate};
 use crate::status::peers::settings::NodeListeners;
@@ -271,7 +272,7 @@ fn cluster() -> Vec<Route> {
         get::<Vec<WorkerReport>>("/v1/workers/all", "List all background workers of the node"),
         get::<LossReport>(
             "/v1/lost",
-            "List objects that have lost blocks, and the losses of forced layouts",
+            "List objects that have lost blocks, corrupt data without an intact copy, and the losses of forced layouts",
         ),
         get::<Vec<NodeListeners>>("/v1/listeners", "List the last known listen addresses of the nodes"),
         get::<Vec<NodeStatus>>("/v1/nodes", "List known nodes, with or without a role"),
@@ -315,6 +316,7 @@ fn cluster() -> Vec<Route> {
         )
         .body::<Vec<Change>>(),
         post::<Applied>("/v1/layout/apply", "Apply the staged changes").body::<Apply>(),
+        post::<AdoptionReport>("/v1/layout/adopt", "Adopt restored data directories").body::<Adopt>(),
         post::<ForceReport>("/v1/layout/force/preview", "Preview a forced layout").body::<Force>(),
         post::<ForceReport>("/v1/layout/force", "Force a layout that excludes lost nodes").body::<Force>(),
         post::<HealingReport>("/v1/layout/healing", "Turn automatic re-replication on or off")

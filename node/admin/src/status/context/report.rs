@@ -1,7 +1,10 @@
 //! Assembles the [`Status`] of a node.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::{join, join3};
 use trellis_cluster::folder::NodeName;
+use trellis_cluster::transition::adoption::are_irreplaceable;
 use trellis_cluster::{self as cluster, Reason, Redundancy};
 use trellis_config::partitions;
 use trellis_env::boxed;
@@ -75,8 +78,15 @@ impl AdminContext {
         let (snapshot, nodes) = (self.layouts(), self.nodes());
         let rank = |disks: &NodeDisks| nodes.iter().position(|node| node.id == disks.id);
         disks.sort_by_key(rank);
+        let rejected: BTreeSet<_> = (replication.lacks.iter())
+            .filter(|missing| missing.why == Reason::OldCopy)
+            .filter_map(|missing| Some(missing.id.parse::<NodeName>().ok()?.id()))
+            .collect();
+        let needs_adoption = !rejected.is_empty() && are_irreplaceable(&snapshot.peer.knowledge, &rejected);
         let mut warnings: Vec<String> = self
             .rejection_reason()
+            // It would advise a replacement.
+            .filter(|_| !needs_adoption)
             .into_iter()
             .chain(self.warnings().await)
             .collect();
@@ -109,6 +119,7 @@ impl AdminContext {
             verdict: LegacyVerdict::default(),
         };
         let outage = Outage {
+            needs_adoption,
             system_replicas: self.system_outage(),
             writes: write_outage(&status, |can_write| {
                 let name = |node| member(&snapshot, node).map(|member| NodeName::of(member).to_string());

@@ -1,0 +1,69 @@
+//! `trellis layout adopt`.
+
+use clap::Args;
+use trellis_admin::layout::adopt::{self, AdoptionReport};
+
+use crate::cli::CliResult;
+use crate::cli::terminal::admin::AdminArgs;
+use crate::cli::terminal::output::short_id;
+
+const EFFECTS: &str = "\
+Each object, bucket and access key gets the newest state that any node has.
+  - Changes since the backups ARE LOST, unless a node that was not restored has them.
+  - Objects, keys and permissions that were deleted since the backups may reappear.
+  - Lifecycle rules are paused until you confirm them, because they may be outdated.
+  - Requests need all replicas until the nodes have exchanged their data.";
+
+/// Return a cluster to service after most nodes were restored from backups. Data may be lost.
+///
+/// Restored nodes are rejected as older copies. If too few others remain to replace them, start all nodes, and run this
+/// command on any one. It keeps every data directory, and merges their contents. Without --yes-lose-data, the command
+/// only shows the effects.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  trellis layout adopt\n  trellis layout adopt --yes-lose-data\n  trellis wait")]
+pub(in crate::cli) struct Adopt {
+    /// Proceed although storage nodes have failed permanently. Then declare them lost with `trellis layout force`.
+    #[arg(long)]
+    allow_offline: bool,
+    /// Adopt the directories. Without this option, the command only shows the effects.
+    #[arg(long)]
+    yes_lose_data: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+impl Adopt {
+    pub(super) fn run(self) -> CliResult {
+        let request = adopt::Adopt {
+            confirm: self.yes_lose_data,
+            allow_offline: self.allow_offline,
+        };
+        let admin = self.admin;
+        admin.with_node(async |mut node| {
+            let report: AdoptionReport = node.post("/v1/layout/adopt", &request).await?;
+            admin.print(&report, |report| format_report(report, &request, &admin.options()))
+        })
+    }
+}
+
+fn format_report(report: &AdoptionReport, request: &adopt::Adopt, options: &str) -> String {
+    let list = |ids: &[String]| ids.iter().map(|id| short_id(id)).collect::<Vec<_>>().join(", ");
+    let offline = match report.offline.is_empty() {
+        true => String::new(),
+        false => format!(
+            "\n  - Requests fail until these nodes return or are declared lost (`trellis layout force --help`): {}.",
+            list(&report.offline)
+        ),
+    };
+    let (version, rejected) = (report.version, list(&report.rejected));
+    if request.confirm {
+        return format!(
+            "Layout {version} adopts the nodes {rejected}.\n\n{EFFECTS}{offline}\n\nNext: trellis wait{options}"
+        );
+    }
+    let flag = if request.allow_offline { " --allow-offline" } else { "" };
+    format!(
+        "Rejected as older copies: {rejected}.\n\n{EFFECTS}{offline}\n\nNothing has changed yet. If the current directory of \
+         one of these nodes still exists, start that instead. Otherwise run:\n  trellis layout adopt{flag} --yes-lose-data{options}"
+    )
+}
