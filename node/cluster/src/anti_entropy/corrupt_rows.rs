@@ -18,7 +18,7 @@ use trellis_spec::row::{Address, RowKey, bucket_of};
 use trellis_spec::shard::{Fence, shard_of_row};
 use trellis_spec::stamp::Stamp;
 
-use super::{derived_rows, items, references};
+use super::{derived_rows, intact_copies, items, lost_rows, references};
 use crate::blocks::references::referenced_by;
 use crate::common::item_keys::bucket_in;
 use crate::common::keyspace::{CellsError, PartitionEpoch, epoch_of};
@@ -26,7 +26,7 @@ use crate::common::row_names::{describe, describe_item};
 use crate::coordinator::routing::place::{Place, Spread, Target};
 use crate::coordinator::{Contention, Coordinator};
 use crate::health::absence::absent_nodes;
-use crate::inventory::corrupt::CorruptRows;
+use crate::inventory::corrupt::{CorruptRows, LOST_ROWS_MAX, LostRows};
 use crate::replica::items::tables::{ITEM_TABLES, item_of};
 use crate::replica::rows::corrupt::{Corrupt, register_of};
 
@@ -51,6 +51,7 @@ pub(super) async fn run(coordinator: &Coordinator) {
 #[boxed]
 pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
     let (mut unrepaired, mut partitions, mut after) = (CorruptRows::default(), BTreeSet::new(), None);
+    let mut lost = LostRows::new();
     let partition_of_key = |physical_key: &Bytes| {
         let is_item_row = physical_key.first().is_some_and(|table| ITEM_TABLES.contains(table));
         Some(
@@ -77,8 +78,15 @@ pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
         let mut audited = BTreeSet::new();
         for key in &keys {
             items::repair_row(coordinator, key, &mut audited).await;
-            if !matches!(repair(coordinator, key).await, Ok(Corrupt::Resolved)) {
-                remaining.push(key);
+            let state = repair(coordinator, key).await;
+            if matches!(state, Ok(Corrupt::Resolved)) {
+                continue;
+            }
+            remaining.push(key);
+            if let Ok(state) = state
+                && lost.len() <= LOST_ROWS_MAX
+            {
+                lost.extend(intact_copies::check(coordinator, key, &state).await);
             }
         }
         partitions.extend(remaining.iter().copied().filter_map(partition_of_key));
@@ -89,6 +97,7 @@ pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
         if keys.len() < PAGE_KEYS {
             let count = unrepaired.count;
             coordinator.replica.repairs().corrupt.set(unrepaired, partitions);
+            coordinator.replica.repairs().corrupt.set_lost(lost);
             return count;
         }
         after = keys.last().cloned();
@@ -140,15 +149,22 @@ async fn repair(coordinator: &Coordinator, physical_key: &[u8]) -> Result<Corrup
         replica
             .read(|| replica.versions().reset_current_row(epoch, key, above))
             .await?;
-    } else if !is_restored {
+    }
+    if !is_restored && place.sets.members().len() > 1 {
         update_fence(coordinator, &place, key).await;
-        let (place, key) = coordinator.place_stored(epoch.partition, key, Spread::Majorities);
-        if coordinator
-            .settle(place.clone(), &key, above, Contention::Expected)
-            .await
-            == SettleOutcome::Gated
-        {
-            coordinator.discard_if_bucket_deleted(&place, &key, above).await;
+        let head = if let Corrupt::Body(_, _, head) = &corruption {
+            Some(head.clone())
+        } else {
+            None
+        };
+        if lost_rows::resolve(coordinator, epoch, key, head, above).await? {
+            let (place, key) = coordinator.place_stored(epoch.partition, key, Spread::Majorities);
+            let outcome = coordinator
+                .settle(place.clone(), &key, above, Contention::Expected)
+                .await;
+            if outcome == SettleOutcome::Gated {
+                coordinator.discard_if_bucket_deleted(&place, &key, above).await;
+            }
         }
     }
     let state_after = replica.read(examine).await?;
@@ -167,7 +183,7 @@ async fn update_fence(coordinator: &Coordinator, place: &Place, key: &RowKey) {
     let (me, absent) = (coordinator.me(), absent_nodes(coordinator));
     let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
     let others = place.sets.members().into_iter();
-    for node in others.filter(|node| *node != me && !absent.contains_key(node)) {
+    for node in others.filter(|node| *node != me && !absent.contains_key(node) && coordinator.is_connected(*node)) {
         if let Some(fence) = coordinator.fetch_stored(place, node, &fence_key, timeout).await
             && let Err(error) = (coordinator
                 .replica
@@ -189,7 +205,7 @@ async fn restore_body(
 ) -> Result<bool, CellsError> {
     let (me, absent) = (coordinator.me(), absent_nodes(coordinator));
     let mut others = coordinator.nearest_first(place.sets.members());
-    others.retain(|node| *node != me);
+    others.retain(|node| *node != me && coordinator.is_connected(*node));
     others.sort_by_key(|node| absent.contains_key(node));
     let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
     let replica = &coordinator.replica;

@@ -15,7 +15,9 @@
 mod corrupt_rows;
 mod derived_rows;
 mod fingerprints;
+mod intact_copies;
 pub mod items;
+mod lost_rows;
 pub mod references;
 pub(crate) mod scrub;
 pub mod scrub_log;

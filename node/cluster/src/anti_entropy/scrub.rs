@@ -155,7 +155,7 @@ impl Scrubber {
                     match error {
                         // The row store has failed, so the other partitions cannot be read either.
                         CellsError::Rows(_) if !error.is_corrupt() => return,
-                        CellsError::Rows(_) | CellsError::Damaged(_) | CellsError::NoBody => {
+                        CellsError::Rows(_) | CellsError::Damaged(_) | CellsError::NoBody | CellsError::LostBody => {
                             replica.digests().discard_totals(partition)
                         }
                     }

@@ -19,6 +19,8 @@ pub enum CellsError {
     Damaged(#[from] DecodeError),
     #[error("the row store contains the metadata of a row but not its body")]
     NoBody,
+    #[error("no remaining replica has the body of a row")]
+    LostBody,
 }
 
 impl CellsError {
@@ -31,7 +33,10 @@ impl CellsError {
     pub fn is_corrupt(&self) -> bool {
         matches!(
             self,
-            CellsError::Rows(RowsError::Corrupt) | CellsError::NoBody | CellsError::Damaged(DecodeError::Corrupt)
+            CellsError::Rows(RowsError::Corrupt)
+                | CellsError::NoBody
+                | CellsError::LostBody
+                | CellsError::Damaged(DecodeError::Corrupt)
         )
     }
 

@@ -6,10 +6,13 @@
 //!
 //! A partition's *epoch* is the layout in which this node last became its replica.
 
+use bytes::Bytes;
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_spec::layout::{Admitted, LayoutMark, LayoutVersion, Partition, Refusal, View, is_open};
 use trellis_spec::peer::{CallReply, Envelope};
+use trellis_spec::register::Reply;
 use trellis_spec::replica::{Adoption, Fencing, Interruption, Rejection, Unreadable, admit};
+use trellis_spec::row::Row;
 use trellis_spec::shard::{Fence, ShardId};
 use trellis_spec::trace::{FencingInput, FencingRejection, Openness, Record, RefusedStep};
 use trellis_storage::{Position, Rows, RowsError, StorageFault};
@@ -19,7 +22,10 @@ use crate::blocks::block_store::BlockStoreError;
 use crate::common::disk_queue::Overloaded;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::layouts::{LayoutSnapshot, LayoutsError};
-use crate::wire::DecodeError;
+use crate::wire::{DecodeError, encode};
+
+/// The body of the reply with which a replica abstains from a corrupt row. Earlier releases send none, and ignore it.
+pub(crate) const CORRUPT_ROW: &[u8] = b"corrupt";
 
 /// The parts of a request that epoch fencing checks.
 #[derive(Debug, Clone, Copy)]
@@ -125,6 +131,9 @@ pub enum ReplicaError {
     Resharded(Box<Fence>),
     #[error("this replica is not ready for the request")]
     Declined,
+    /// The vote that the replica has no space for, and the log position of the state that it reports.
+    #[error("the disk is full")]
+    Unstored(Box<Reply<Row>>, Position),
     #[error(transparent)]
     Overloaded(#[from] Overloaded),
     #[error(transparent)]
@@ -156,6 +165,7 @@ impl ReplicaError {
     /// Whether the cause is a full disk.
     pub fn is_full(&self) -> bool {
         match self {
+            ReplicaError::Unstored(..) => true,
             ReplicaError::Cells(error) => error.is_full(),
             ReplicaError::Layouts(error) => matches!(error, LayoutsError::Rows(RowsError::Full { .. })),
             ReplicaError::BlockStore(error) => error.is_full(),
@@ -166,6 +176,11 @@ impl ReplicaError {
             | ReplicaError::Overloaded(_)
             | ReplicaError::Resharded(_) => false,
         }
+    }
+
+    /// Whether the cause is a corrupt row.
+    pub(crate) fn is_corrupt(&self) -> bool {
+        matches!(self, ReplicaError::Cells(error) if error.is_corrupt())
     }
 
     /// The fault of a disk, if that is the cause. The row store reports its faults as lack of space.
@@ -186,6 +201,7 @@ impl ReplicaError {
             ReplicaError::Layouts(error) => matches!(error, LayoutsError::Rows(error) if error.is_stopping()),
             ReplicaError::BlockStore(error) => error.is_stopping(),
             ReplicaError::StaleView(_)
+            | ReplicaError::Unstored(..)
             | ReplicaError::OtherLayouts
             | ReplicaError::ScanRunning
             | ReplicaError::Declined
@@ -255,6 +271,7 @@ impl Replica {
             ReplicaError::ScanRunning
             | ReplicaError::Declined
             | ReplicaError::Resharded(_)
+            | ReplicaError::Unstored(..)
             | ReplicaError::Overloaded(_) => return,
             ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::BlockStore(_) => return,
         };
@@ -277,9 +294,19 @@ impl Replica {
         Ok(self.cells.durable(position).await?)
     }
 
-    /// The reply to a request that was not served. If a disk has a fault, the body names it.
+    /// The reply to a request that was not served. Its body names the fault of a disk or a corrupt row, or holds an
+    /// unstored vote.
     pub(super) async fn reject(&self, rejection: ReplicaError) -> ReplyWithBody {
         let fault = rejection.fault(self.cells.rows.as_ref());
+        if rejection.is_corrupt() {
+            // The replica abstains. The row store has logged the row, and its repair is in progress.
+            return (CallReply::Failed, Bytes::from_static(CORRUPT_ROW));
+        }
+        if let (ReplicaError::Unstored(vote, written_at), None) = (&rejection, fault)
+            && self.durable(*written_at).await.is_ok()
+        {
+            return (CallReply::Full, encode(vote));
+        }
         let reply = match fault.is_some() && rejection.is_full() {
             // The row store has logged the fault.
             true => CallReply::Failed,
@@ -304,8 +331,7 @@ impl Replica {
                 shard: fence.shard,
                 version: fence.version,
             },
-            // The replica abstains. The row store has logged the row, and its repair is in progress.
-            ReplicaError::Cells(error) if error.is_corrupt() => CallReply::Failed,
+            ReplicaError::Unstored(..) => CallReply::Full,
             rejection @ (ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::BlockStore(_))
                 if rejection.is_full() =>
             {

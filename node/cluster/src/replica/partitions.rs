@@ -35,6 +35,13 @@ impl Replica {
         newest.is_some_and(|newest| newest.is_block_partition(partition))
     }
 
+    /// Whether a layout change has yet to copy the partition to this node.
+    pub(crate) fn is_syncing(&self, partition: Partition) -> bool {
+        let snapshot = self.layouts.now();
+        snapshot.synced(partition, snapshot.peer.me) < snapshot.newest()
+            && (snapshot.peer.knowledge.newest()).is_some_and(|newest| newest.holds(snapshot.peer.me, partition))
+    }
+
     /// Whether no other replica of the partition can replace this one in a quorum.
     pub(crate) fn is_sole_replica(&self, partition: Partition) -> bool {
         self.sole_replica(partition) == Some(self.layouts.now().peer.me)

@@ -6,6 +6,7 @@
 //! An *attempt* is one run of a protocol's state machine from `trellis-spec`. A *straggler* is a replica that replies
 //! later than the others. A *place* is a partition with its replicas under one view.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -22,10 +23,11 @@ use trellis_spec::row::RowKey;
 use trellis_storage::StorageFault;
 
 use super::misses::{PendingAcks, ack_of};
-use super::replies::{Rejections, ReplyTracker, RoundReply};
+use super::replies::{Rejections, ReplyTracker, RoundReply, repairs_row};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Place;
 use crate::coordinator::routing::route::is_redirection;
+use crate::replica::fencing::CORRUPT_ROW;
 
 /// The outcome of an attempt, and what the replies showed about gates and disks.
 pub struct AttemptResult<O> {
@@ -83,6 +85,12 @@ pub(in crate::coordinator) struct Quorum<'a> {
     pub retries_rejections: bool,
     /// The memory that outstanding proposals hold after the attempt has ended.
     pub proposal_bytes: usize,
+    /// Whether the attempt has tried to write back or settle a value.
+    is_repairing: bool,
+    /// Whether a replica has abstained from a corrupt row.
+    has_met_corruption: bool,
+    /// If set, only these full replicas are asked for their values.
+    sources: Option<BTreeSet<NodeId>>,
 }
 
 impl<'a> Quorum<'a> {
@@ -97,6 +105,9 @@ impl<'a> Quorum<'a> {
             stragglers: None,
             has_strict_deadline: false,
             retries_rejections: false,
+            is_repairing: false,
+            has_met_corruption: false,
+            sources: None,
             proposal_bytes: coordinator.limits.inline_max_bytes,
         }
     }
@@ -119,13 +130,23 @@ impl<'a> Quorum<'a> {
     ) {
         self.tracker.next_round(round, is_proposal);
         self.stragglers = None;
-        let (nodes, with_body) = self.coordinator.recipients(&self.place, audience);
+        let (mut nodes, with_body) = self.coordinator.recipients(&self.place, audience);
+        if let Some(sources) = self
+            .sources
+            .as_ref()
+            .filter(|_| !is_proposal && audience == Audience::All)
+        {
+            nodes.retain(|node| sources.contains(node));
+        }
         for (rank, node) in nodes.into_iter().enumerate() {
             let call = call_for(node, rank < with_body);
+            self.is_repairing |= repairs_row(&call);
             let pending = self.coordinator.call_member(&self.place, node, Lane::Control, call);
             self.add_call(Box::pin(async move {
                 let (reply, body) = pending.await;
-                RoundReply::new(round, node, reply, StorageFault::decode(&body))
+                let mut received = RoundReply::new(round, node, reply, StorageFault::decode(&body));
+                received.is_corrupt = body == CORRUPT_ROW;
+                received
             }));
         }
     }
@@ -158,8 +179,18 @@ impl<'a> Quorum<'a> {
             {
                 return Event::View(self.move_to(new_place));
             }
+            self.has_met_corruption |= received.is_corrupt;
             if self.tracker.record(&received) {
                 return Event::Reply(received.round, received.node, received.reply);
+            }
+            // A write that failed on a full quorum has left its value on the other replicas, and that value cannot be
+            // written back. The attempt starts again as if those replicas were slow, which any result must allow for.
+            if self.is_repairing
+                && self.sources.is_none()
+                && let Some(full) = self.tracker.full_quorum(&self.place.sets)
+            {
+                self.sources = Some(full);
+                return Event::View(self.place.sets.clone());
             }
             if self.should_give_up() {
                 return Event::Rejected;
@@ -179,6 +210,11 @@ impl<'a> Quorum<'a> {
         .await
     }
 
+    /// Whether a round is late or has failed, after a replica has abstained from a corrupt row.
+    pub(in crate::coordinator) fn is_held_up_by_corruption(&self, event: &Event) -> bool {
+        self.has_met_corruption && matches!(event, Event::Rejected | Event::Timeout(Timeout::Stragglers))
+    }
+
     /// Stops both timers.
     pub(in crate::coordinator) fn stop_timers(&mut self) {
         (self.deadline, self.stragglers) = (Deadline::Stopped, None);
@@ -192,6 +228,7 @@ impl<'a> Quorum<'a> {
 
     fn move_to(&mut self, place: Place) -> ReplicaSets {
         let holder = self.place.holder.take();
+        self.sources = None;
         self.place = Place { holder, ..place };
         self.place.sets.clone()
     }

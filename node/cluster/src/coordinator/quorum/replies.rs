@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_spec::gate::Gate;
-use trellis_spec::peer::CallReply;
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
-use trellis_spec::register::{Reply, Request};
-use trellis_spec::version::Response;
+use trellis_spec::register::{Purpose, Reply, Request};
+use trellis_spec::version::{self, Response};
 use trellis_storage::StorageFault;
 
 use super::misses::ack_of;
@@ -27,6 +27,8 @@ pub struct RoundReply {
     pub reply: CallReply,
     /// The fault for which the replica stored nothing, if it named one.
     fault: Option<StorageFault>,
+    /// Whether the replica has abstained from a corrupt row.
+    pub(super) is_corrupt: bool,
 }
 
 impl RoundReply {
@@ -36,6 +38,7 @@ impl RoundReply {
             node,
             reply,
             fault,
+            is_corrupt: false,
         }
     }
 }
@@ -105,6 +108,22 @@ pub(in crate::coordinator) fn proposes<V>(request: &Request<V>) -> bool {
     }
 }
 
+/// Whether a call writes back or starts to settle an existing value.
+pub(super) fn repairs_row(call: &Call) -> bool {
+    fn is_repair<V>(request: &Request<V>) -> bool {
+        matches!(
+            request,
+            Request::WriteBack(_)
+                | Request::Prepare {
+                    purpose: Purpose::Settle,
+                    ..
+                }
+        )
+    }
+    matches!(call, Call::Row { request, .. } if is_repair(request))
+        || matches!(call, Call::Key { request: version::Request::Row(_, request), .. } if is_repair(request))
+}
+
 impl ReplyTracker {
     pub fn next_round(&mut self, round: u32, is_proposal: bool) {
         self.round = round;
@@ -143,6 +162,13 @@ impl ReplyTracker {
             self.rejecting.insert(node);
         }
         false
+    }
+
+    /// The replicas that could not store this round, if they are a quorum, and there are others.
+    pub(super) fn full_quorum(&self, sets: &ReplicaSets) -> Option<BTreeSet<NodeId>> {
+        let vote = |node| if self.full.contains(&node) { Vote::Yes } else { Vote::No };
+        let is_quorum = self.fault.is_none() && sets.verdict(vote) == Verdict::Reached;
+        (is_quorum && self.full.len() < sets.members().len()).then(|| self.full.clone())
     }
 
     /// Whether any round has carried a value.

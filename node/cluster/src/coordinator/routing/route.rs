@@ -85,7 +85,7 @@ impl Place {
     }
 
     /// Whether requests need the quorums of two shards.
-    pub(in crate::coordinator) fn is_joint(&self) -> bool {
+    pub(crate) fn is_joint(&self) -> bool {
         self.route.as_ref().is_some_and(|route| route.destination.is_some())
     }
 

@@ -8,7 +8,7 @@ use trellis_env::Boxed;
 use trellis_spec::hold::Escalation;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Fetch, Input, Request, Step};
+use trellis_spec::register::{Audience, Fetch, Input, Request, Step};
 use trellis_spec::row::Row;
 use trellis_spec::shard::shard_of_row;
 use trellis_spec::stamp::Stamp;
@@ -52,10 +52,14 @@ impl Coordinator {
         let mut retries = Retries::new(self.env.clock.monotonic());
         let mut escalation = Escalation::new(row.hold.is_some_and(Hold::is_placed));
         let (mut stamp, mut step) = (first_stamp, attempt.on(Input::Start(first_stamp)));
+        // Whether the attempt needs only the head, and whether it is fetching the body in order to write it back.
+        let is_head_read = matches!(&step, Step::Ask(first) if matches!(first.request, Request::Read(Fetch::Head)));
+        let mut is_fetching = false;
         loop {
             let input = match step {
                 Step::Done(outcome) => return quorum.finish(outcome),
                 Step::Ask(broadcast) => {
+                    is_fetching = is_head_read && broadcast.audience != Audience::All;
                     let is_deferred = self.defers(&quorum.place, &broadcast.request) && shard_of_row(row.key).is_some();
                     if is_deferred && self.await_reconciliation().await.is_err() {
                         Some(Input::Deadline)
@@ -97,7 +101,7 @@ impl Coordinator {
                         false => Some(Input::Again(stamp)),
                     }
                 }
-                Step::Wait => self.next_input(&mut quorum, row, &mut ready).await,
+                Step::Wait => self.next_input(&mut quorum, row, &mut ready, is_fetching).await,
             };
             step = input.map_or(Step::Wait, |input| attempt.on(input));
         }
@@ -109,6 +113,7 @@ impl Coordinator {
         quorum: &mut Quorum<'_>,
         row: Subject<'_>,
         ready: &mut Option<Boxed<'_, ControlFlow<()>>>,
+        is_fetching: bool,
     ) -> Option<Input<Row>> {
         let event = match ready.take() {
             None => quorum.next(&|| row.key.clone()).await,
@@ -121,6 +126,10 @@ impl Coordinator {
                 }
             },
         };
+        if is_fetching && quorum.is_held_up_by_corruption(&event) {
+            // A row whose body is lost cannot be written back, but it can be settled.
+            return Some(Input::Again(self.stamp(Stamp::ZERO)));
+        }
         match event {
             Event::Reply(round, node, CallReply::Row { reply, .. }) => {
                 self.observe(&reply);

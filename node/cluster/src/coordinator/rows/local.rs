@@ -140,10 +140,6 @@ impl Coordinator {
         nodes
     }
 
-    fn is_connected(&self, node: NodeId) -> bool {
-        node == self.me() || self.round_trip_to(node).is_some()
-    }
-
     /// Runs `quorum`, an operation on this row, and tries `offline` if no quorum can be reached. That is usually known
     /// from the connections, long before the operation's deadline.
     pub async fn or_offline<T>(

@@ -6,3 +6,4 @@ pub(crate) mod inquiry;
 pub(crate) mod local;
 pub(crate) mod operations;
 pub(crate) mod stored;
+pub(crate) mod survey;

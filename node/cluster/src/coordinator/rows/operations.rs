@@ -18,6 +18,7 @@ use trellis_spec::row::{Row, gate_of};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::StorageFault;
 
+use crate::common::keyspace::CellsError;
 use crate::coordinator::quorum::hold::Hold;
 use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::{Place, Spread, Subject, Target};
@@ -122,9 +123,11 @@ impl Coordinator {
         row.is_err_and(|error| error.is_corrupt())
     }
 
-    /// Whether this node is the sole replica of a corrupt row.
+    /// Whether this node is the sole replica of a corrupt row, or has declared its body lost.
     pub fn is_lost_here(&self, target: &Target) -> bool {
-        self.replica.is_sole_replica(self.place_at(&target.address).partition) && self.is_corrupt_here(target)
+        let is_sole_replica = || self.replica.is_sole_replica(self.place_at(&target.address).partition);
+        let row = self.local_row(&target.address, Fetch::Full);
+        row.is_err_and(|error| matches!(error, CellsError::LostBody) || (error.is_corrupt() && is_sole_replica()))
     }
 
     /// A read that waits for every replica, and writes the newest value back to all of them.

@@ -382,6 +382,11 @@ impl<'a> Driver<'a> {
     }
 
     fn on_event(&mut self, event: Event) -> Step<Object> {
+        if self.quorum.is_held_up_by_corruption(&event)
+            && let Some(step) = self.operation.settle_instead()
+        {
+            return step;
+        }
         match event {
             Event::Reply(round, node, CallReply::Key { response, .. }) => {
                 if let Response::Current { reply, .. } | Response::Version { reply, .. } = &response {

@@ -16,19 +16,21 @@
 pub mod counters;
 pub mod object_counts;
 pub(super) mod reserve;
+pub(super) mod substitutes;
 pub mod summary;
 pub mod totals;
 pub(crate) mod writer;
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use trellis_env::tags::table::{FLOORS, HEADS, INLINE_BODIES};
 use trellis_spec::layout::Partition;
 use trellis_spec::register::{Cell, Fetch};
 use trellis_spec::row::{Blob, BlockName, Row, RowKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
-use trellis_storage::{Position, Rows, Versioned};
+use trellis_storage::{Position, Rows, RowsError, Versioned, corrupt_key};
 
 use super::items::tables::ITEM_TABLES;
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, epoch_of, physical};
@@ -98,8 +100,7 @@ impl Cells {
         };
         let mut cell: Cell<Row> = decode(&head)?;
         if fetch == Fetch::Full && has_separate_body(&cell) {
-            let body = self.rows.get(&physical(INLINE_BODIES, epoch, key))?.value;
-            let body = body.ok_or(CellsError::NoBody)?;
+            let body = self.load_body(&physical(INLINE_BODIES, epoch, key), &cell)?;
             if let Some(row) = live_mut(&mut cell) {
                 row.attach(Blob::from(&body[..]));
             }
@@ -108,6 +109,18 @@ impl Cells {
             value: cell,
             written_at,
         })
+    }
+
+    fn load_body(&self, body_key: &[u8], cell: &Cell<Row>) -> Result<Bytes, CellsError> {
+        let error = match self.rows.get(body_key).map(|body| body.value) {
+            Ok(Some(body)) => return Ok(body),
+            // Compaction removes a corrupt body.
+            Ok(None) => CellsError::NoBody,
+            Err(RowsError::Corrupt) => RowsError::Corrupt.into(),
+            Err(error) => return Err(error.into()),
+        };
+        let is_lost = self.rows.get(&corrupt_key(body_key))?.value == Some(loss_marker(cell));
+        Err(if is_lost { CellsError::LostBody } else { error })
     }
 
     /// The purge watermark of the epoch; `None` if it was never raised.
@@ -244,6 +257,12 @@ pub(crate) fn live_mut(cell: &mut Cell<Row>) -> Option<&mut Row> {
 /// The digest of the row's inline body, if it has one.
 pub(super) fn body_digest(cell: &Cell<Row>) -> Option<BlockName> {
     cell.accepted.as_ref()?.content.live()?.body_digest()
+}
+
+/// The value under which an inline body is listed as corrupt once it has been declared lost: its digest. Other entries
+/// of that list are empty, and earlier releases ignore the value.
+pub(super) fn loss_marker(cell: &Cell<Row>) -> Bytes {
+    Bytes::copy_from_slice(&body_digest(cell).unwrap_or_default().0)
 }
 
 /// Whether the row has an inline body that is stored under a separate key.

@@ -1,51 +1,85 @@
-//! Decides which changes may use the reserve of a disk that is nearly full.
+//! Decides how much of the reserve of a nearly full disk a change may use.
+//!
+//! The other replicas keep accepting writes, so there is no limit to the rows that a full replica is missing. Changes
+//! that add such rows get only a part of the reserve, and leave the rest to those that remove data.
 
-use trellis_spec::register::{Accepted, Cell, Request};
-use trellis_spec::replica::{Change, RowRef};
-use trellis_spec::row::Row;
-use trellis_spec::version::RowId;
+use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_spec::register::{Accepted, Cell, Purpose, Request};
+use trellis_spec::replica::{Change, Changes, Operation, RowRef};
+use trellis_spec::row::{Object, Row, bucket_of, is_purgeable};
+use trellis_spec::version::{self, RowId};
 use trellis_storage::SpaceClass;
 
-/// The class of space that a request may use. A nearly full disk rejects new objects, parts and manifests. Promises and
-/// write-backs may use the reserve, so that rows stay readable; for other values, [`for_value`] decides.
-pub(crate) fn for_request(request: &Request<Row>, before: &Cell<Row>) -> SpaceClass {
-    match request {
-        Request::Read(_) | Request::Prepare { .. } | Request::WriteBack(_) => SpaceClass::Upkeep,
-        Request::Write(new) | Request::Accept(new) => for_value(new, before),
+/// The class of space for the changes of an operation on the row `key`, which is `None` for a versioned key.
+/// `is_syncing` returns whether a layout change is copying the partition to this node.
+pub(in crate::replica) fn space_class(
+    operation: Operation<'_, Row, Object>,
+    key: Option<&[u8]>,
+    changes: &Changes<Row>,
+    is_syncing: impl Fn() -> bool,
+) -> SpaceClass {
+    let is_migrated =
+        || matches!(operation, Operation::Copy { .. } | Operation::Row(Request::Accept(_))) && is_syncing();
+    let has_new_data = match changes {
+        Changes::Row(change) => adds_data(change),
+        Changes::Key(changes) => changes.iter().any(adds_version),
+    };
+    if has_new_data {
+        let is_write_back = matches!(
+            operation,
+            Operation::Row(Request::WriteBack(_)) | Operation::Key(_, version::Request::Row(_, Request::WriteBack(_)))
+        );
+        return match is_write_back {
+            true if lacks(NodeFlaw::WriteBacksUseReserve) => SpaceClass::Upkeep,
+            true => SpaceClass::WriteBack,
+            false if is_migrated() => SpaceClass::Migration,
+            false => SpaceClass::New,
+        };
+    }
+    // Buckets, access keys, gates and fences are few, and deletions depend on them.
+    let is_numerous = key.is_none_or(|key| is_purgeable(key) || bucket_of(key).is_some());
+    let changes = changes.as_slice();
+    if !is_numerous || changes.iter().any(|change| change.before.accepted.is_some()) {
+        return SpaceClass::Upkeep;
+    }
+    let precedes_data = matches!(
+        operation,
+        Operation::Row(Request::Prepare {
+            purpose: Purpose::Propose,
+            ..
+        })
+    ) || changes
+        .iter()
+        .any(|change| live(&change.after).and_then(Row::upload).is_some());
+    // The garbage collector proposes entries of attempt logs.
+    let is_attempt_log = key.is_some_and(|key| key.starts_with(b"l"));
+    match precedes_data && !is_attempt_log && !is_migrated() {
+        true => SpaceClass::WriteBack,
+        false => SpaceClass::Deletion,
     }
 }
 
-/// Whether a request can carry new data, rather than a promise or a value that is written back.
-pub(in crate::replica) fn proposes_new_value<V>(request: &Request<V>) -> bool {
-    matches!(request, Request::Write(_) | Request::Accept(_))
+fn live(cell: &Cell<Row>) -> Option<&Row> {
+    cell.accepted.as_ref()?.content.live()
 }
 
-/// The class of space that a value may use.
-///
-/// Deletes, gates and the small rows of buckets, uploads and access keys may use the reserve, so that the disk can be
-/// emptied. So may the same value under a higher ballot. New data may not, even if a repair copies it, because it would
-/// exhaust the reserve before anything could be deleted.
-pub(crate) fn for_value(new: &Accepted<Row>, before: &Cell<Row>) -> SpaceClass {
+/// Whether a change stores an object, a part, a manifest or an annotation that the row did not have.
+fn adds_data(Change { before, after, .. }: &Change<Row>) -> bool {
     // A read of an annotation can have to store the same text again under another operation ID (*sealing*).
     let text = |row: &Accepted<Row>| Some(row.content.live()?.annotation()?.text.version);
-    let is_same =
-        |accepted: &Accepted<Row>| accepted.op == new.op || (text(accepted).is_some() && text(accepted) == text(new));
-    let is_already_stored = before.accepted.as_ref().is_some_and(is_same);
+    let is_already_stored = (before.accepted.as_ref().zip(after.accepted.as_ref()))
+        .is_some_and(|(old, new)| old.op == new.op || (text(old).is_some() && text(old) == text(new)));
     let is_data = |row: &Row| {
         let is_page = matches!(row, Row::Manifest(_) | Row::Page(_));
         is_page || row.object().is_some() || row.part().is_some() || row.annotation().is_some()
     };
-    if !is_already_stored && new.content.live().is_some_and(is_data) {
-        SpaceClass::New
-    } else {
-        SpaceClass::Upkeep
-    }
+    !is_already_stored && live(after).is_some_and(is_data)
 }
 
 /// Whether a change creates the row of an object version. Changes to existing versions, and to the row that holds a
-/// copy of the key's current version, may use the reserve, because reads and deletions depend on them.
-pub(in crate::replica) fn adds_version(change: &Change<Row>) -> bool {
-    let object = |cell: &Cell<Row>| Some(cell.accepted.as_ref()?.content.live()?.object()?.version);
+/// copy of the key's current version, do not count, because reads and deletions depend on them.
+fn adds_version(change: &Change<Row>) -> bool {
+    let object = |cell: &Cell<Row>| Some(live(cell)?.object()?.version);
     let after = object(&change.after);
     change.row != RowRef::OfKey(RowId::Current) && after.is_some() && after != object(&change.before)
 }

@@ -15,14 +15,15 @@ use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::local::Ledger;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Cell, Fetch};
-use trellis_spec::row::{BucketId, Row, RowKey, VersionedKey};
+use trellis_spec::row::{BlockName, BucketId, Row, RowKey, VersionedKey};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::{Batch, Change, Position, SpaceClass, Versioned, cold, corrupt_key};
 
 use super::counters::EpochCounters;
 use super::object_counts::{ObjectCounts, ShadowChanges};
+use super::substitutes::unmatched_row;
 use super::totals::{EpochTotals, RowSum};
-use super::{Cells, body_digest, has_separate_body, live_mut};
+use super::{Cells, body_digest, has_separate_body, live_mut, loss_marker};
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
 use crate::common::running_total::{ExclusiveGuard, ScanProgress};
 use crate::replica::items::tables::ITEM_TABLES;
@@ -145,18 +146,18 @@ impl<'a> Writer<'a> {
         let body = live_mut(after).and_then(Row::detach);
         let same_value = before.ballot() == after.ballot();
         match body {
-            Some(body) if !same_value => {
+            Some(body) if !same_value && !self.has_body_of(epoch, key, before, after)? => {
                 batch.push((
                     physical(INLINE_BODIES, epoch, key),
                     Change::Put(Bytes::copy_from_slice(&body)),
                 ));
             }
-            // The new value comes without its body, because the sole replica has lost it. The body of an earlier value
+            // The new value comes without its body, because that has been declared lost. The body of an earlier value
             // must not take its place.
             None if !same_value && has_separate_body(after) => {
                 if body_digest(before) != body_digest(after) {
                     let body = physical(INLINE_BODIES, epoch, key);
-                    batch.push((corrupt_key(&body), Change::Put(Bytes::new())));
+                    batch.push((corrupt_key(&body), Change::Put(loss_marker(after))));
                     batch.push((body, Change::Remove));
                 }
             }
@@ -167,6 +168,24 @@ impl<'a> Writer<'a> {
         }
         batch.push((physical(HEADS, epoch, key), Change::Put(encode(after))));
         Ok(())
+    }
+
+    /// Whether `after` only settles a value whose body is stored intact. Rewriting the body would use up the reserve of
+    /// a full disk.
+    fn has_body_of(
+        &self,
+        epoch: PartitionEpoch,
+        key: &[u8],
+        before: &Cell<Row>,
+        after: &Cell<Row>,
+    ) -> Result<bool, CellsError> {
+        let identity = |cell: &Cell<Row>| Some((cell.accepted.as_ref()?.op, body_digest(cell)));
+        if identity(before) != identity(after) {
+            return Ok(false);
+        }
+        let stored = self.cells.rows.get(&physical(INLINE_BODIES, epoch, key));
+        cold::check()?;
+        Ok(stored.is_ok_and(|stored| stored.value.map(|body| BlockName::of(&body)) == body_digest(after)))
     }
 
     /// Applies the batch that stores these rows, and updates the stamp ceiling and the counters in the same batch.
@@ -369,7 +388,7 @@ impl<'a> Writer<'a> {
         let _ = self.counters(epoch, &[]);
         cold::check()?;
         let totals = self.state.totals.entry(epoch).or_default();
-        let rows = cells.scan(epoch, totals.next(), None, SCAN_STEP_ROWS, usize::MAX)?;
+        let rows = cells.scan_substituting(epoch, totals.next(), (SCAN_STEP_ROWS, usize::MAX), &unmatched_row())?;
         let shadowed = cells.shadowed_among(epoch, &rows.value.cells, |key| totals.may_have_counterpart(key))?;
         let progress = totals.add_step(rows, &shadowed, periods, periods.kept_since(now_us));
         if let Some(recounted) = totals.counters().filter(|_| progress != ScanProgress::More) {

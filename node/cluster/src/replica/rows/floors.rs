@@ -53,8 +53,12 @@ impl ActivePulls {
         }
     }
 
+    pub(crate) fn includes(&self, partition: Partition) -> bool {
+        self.0.lock().contains_key(&partition)
+    }
+
     fn of(&self, partition: Partition) -> SyncActivity {
-        match self.0.lock().contains_key(&partition) {
+        match self.includes(partition) {
             true => SyncActivity::Pulling,
             false => SyncActivity::Quiet,
         }

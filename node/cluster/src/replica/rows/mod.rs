@@ -3,6 +3,7 @@
 pub(crate) mod corrupt;
 pub(crate) mod floors;
 pub(crate) mod local;
+pub(crate) mod lost;
 pub(crate) mod pull;
 pub(crate) mod scan;
 pub(crate) mod search;

@@ -25,6 +25,7 @@ use super::RowReplica;
 use super::scan::Page;
 use crate::common::keyspace::PartitionEpoch;
 use crate::replica::cells::Range;
+use crate::replica::cells::substitutes::unsettled_row;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::replica::step::StepRequest;
 use crate::wire::encode;
@@ -56,7 +57,7 @@ impl RowReplica<'_> {
         let range = match extent {
             Extent::Everything => {
                 let max_bytes = self.replica.limits.scan_max_bytes;
-                let scan = |limit| Ok(self.replica.cells.scan(epoch, &from, None, limit, max_bytes)?);
+                let scan = |limit| self.scan_for_pull(epoch, &from, limit, max_bytes);
                 self.replica.serve_page(limit, scan).await?
             }
             Extent::Leaves(leaves) => self.scan_leaves(epoch, leaves, from, limit).await?,
@@ -72,7 +73,10 @@ impl RowReplica<'_> {
             bound: bound.filter(|_| sends_rows),
             floor: floor.value.unwrap_or_default(),
         };
-        if let Some(page_recorder) = &page_recorder {
+        // A replay compares the page with the stored rows, which a substitute does not match.
+        if let Some(page_recorder) = &page_recorder
+            && pulled.rows.iter().all(|(_, cell)| *cell != unsettled_row())
+        {
             let page = Page {
                 from: &first,
                 limit,
@@ -84,6 +88,17 @@ impl RowReplica<'_> {
             step.into_iter().for_each(|step| page_recorder.record(step));
         }
         Ok(CallReply::Pulled(pulled))
+    }
+
+    fn scan_for_pull(
+        &self,
+        epoch: PartitionEpoch,
+        from: &[u8],
+        limit: usize,
+        max_bytes: usize,
+    ) -> Result<Versioned<Range>, ReplicaError> {
+        let cells = &self.replica.cells;
+        Ok(cells.scan_substituting(epoch, from, (limit, max_bytes), &unsettled_row())?)
     }
 
     /// The rows in the given leaves, starting at `from`.
@@ -98,7 +113,7 @@ impl RowReplica<'_> {
         let (mut bound, mut written_at) = (Some(from), Position::default());
         'steps: for _ in 0..STEPS_MAX {
             let Some(from) = bound.take() else { break };
-            let scan = |limit| Ok(self.replica.cells.scan(epoch, &from, None, limit, usize::MAX)?);
+            let scan = |limit| self.scan_for_pull(epoch, &from, limit, usize::MAX);
             let step = self.replica.serve_page(STEP, scan).await?;
             (bound, written_at) = (step.value.bound, written_at.max(step.written_at));
             for (key, cell) in step.value.cells {

@@ -11,6 +11,7 @@ pub(super) use stored::Location;
 use std::ops::ControlFlow;
 
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
+use trellis_spec::local;
 use trellis_spec::peer::CallReply;
 use trellis_spec::register::{self, Accepted};
 use trellis_spec::replica::{
@@ -19,8 +20,7 @@ use trellis_spec::replica::{
 use trellis_spec::row::{Address, Object, Row, VersionedKey};
 use trellis_spec::shard::{Fence, Header};
 use trellis_spec::trace::{RecordingStore, Replacement};
-use trellis_spec::{local, version};
-use trellis_storage::{Position, SpaceClass, Versioned, cold};
+use trellis_storage::{Position, Versioned, cold};
 
 use super::Replica;
 use super::cells::writer::{Mark, RowChange, Writer};
@@ -146,7 +146,10 @@ impl Replica {
                     let change = &transaction.changes.as_slice()[0];
                     (change.row, body_digest(&change.after).is_some())
                 });
-                let position = self.commit(writer, epoch, &keys, request.operation, transaction)?;
+                let position = match self.commit(writer, epoch, &keys, request, transaction) {
+                    Ok(position) => position,
+                    Err(error) => return Err(unstored(error, request.context, served.reply, written_at)),
+                };
                 (record.iter_mut()).for_each(|record| record.set(Replacement::Replaced(position.0)));
                 written_at = written_at.max(position);
                 if let Some((row, has_body)) = corrupt_row {
@@ -165,11 +168,17 @@ impl Replica {
         writer: &mut Writer<'_>,
         epoch: PartitionEpoch,
         keys: &Keys<'_>,
-        operation: Operation<'_, Row, Object>,
+        request: &StepRequest<'_>,
         transaction: Transaction<Row>,
     ) -> Result<Position, CellsError> {
         let Transaction { changes, mark, .. } = transaction;
-        let space_class = space_class(operation, &changes);
+        let row = match request.location {
+            Location::Row(key) => Some(key),
+            Location::Key(_) => None,
+        };
+        // The proposal of a sync looks like that of a conditional write, so it is recognised by the running sync.
+        let is_syncing = || self.active_pulls.includes(epoch.partition) && self.is_syncing(epoch.partition);
+        let space_class = reserve::space_class(request.operation, row, &changes, is_syncing);
         let new_rows = changes.as_slice().iter().map(|change| &change.after);
         let newest = new_rows.clone().map(|after| after.promised).max();
         let mut values = new_rows.filter_map(|after| after.accepted.as_ref()?.content.live());
@@ -237,17 +246,19 @@ impl<'a> StepRequest<'a> {
     }
 }
 
-/// The class of space that the changes of an operation may use.
-fn space_class(operation: Operation<'_, Row, Object>, changes: &Changes<Row>) -> SpaceClass {
-    let is_new_value = match (operation, changes) {
-        (Operation::Row(request), Changes::Row(change)) => return reserve::for_request(request, &change.before),
-        (Operation::Copy { value, .. }, Changes::Row(change)) => return reserve::for_value(value, &change.before),
-        (Operation::Row(request), _) => reserve::proposes_new_value(request),
-        (Operation::Key(_, version::Request::Row(_, request)), _) => reserve::proposes_new_value(request),
-        (Operation::Key(..) | Operation::Copy { .. } | Operation::Enter | Operation::Report(_), _) => false,
-    };
-    match is_new_value && changes.as_slice().iter().any(reserve::adds_version) {
-        true => SpaceClass::New,
-        false => SpaceClass::Upkeep,
+/// The error for a vote that could not be stored. During a transition, a sync can still [count
+/// it](trellis_spec::layout::SyncInput::Unstored).
+fn unstored(
+    error: CellsError,
+    context: RequestContext,
+    vote: Reply<Row, Object>,
+    written_at: Position,
+) -> ReplicaError {
+    if let Reply::Row(reply, _) = vote
+        && error.is_full()
+        && context.view.lo < context.view.hi
+    {
+        return ReplicaError::Unstored(Box::new(reply), written_at);
     }
+    error.into()
 }

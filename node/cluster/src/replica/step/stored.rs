@@ -285,7 +285,7 @@ impl Store for StoredKey<'_> {
     }
 
     fn is_sole_replica(&mut self) -> bool {
-        self.replica.is_sole_replica(self.epoch.partition)
+        matches!(self.failure, Some(CellsError::LostBody)) || self.replica.is_sole_replica(self.epoch.partition)
     }
 
     fn clock(&mut self) -> Clock {

@@ -6,15 +6,14 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::layout::{Partition, Sync, SyncInput, SyncStep};
+use trellis_spec::peer::Call;
 use trellis_spec::register::Accepted;
 use trellis_spec::replica::CopyOutcome;
 use trellis_spec::row::{Row, RowKey, gate_and_fence_keys};
-use trellis_spec::shard::RepairRouter;
 
-use super::own_page::OwnPage;
+use super::rows::Pass;
 use super::{Everything, Interrupted, Migrator, PartitionSync, Scope};
 use crate::common::amount::Amount;
 use crate::coordinator::quorum::recorded;
@@ -36,25 +35,17 @@ impl<S: Scope> PartitionSync<'_, S> {
         }
         let sync = Sync::entering(self.sources.clone(), gate_and_fence_keys());
         let mut protocol = recorded::sync(replica.recorder(), sync, Extent::Everything);
-        let (mut calls, mut page_rows) = (FuturesUnordered::new(), FIRST_PAGE_ROWS);
+        let (mut pass, mut page_rows) = (Pass::default(), FIRST_PAGE_ROWS);
         let mut step = protocol.on(SyncInput::Start);
         loop {
             step = match step {
                 SyncStep::Pull { round, from } => {
-                    (calls, _) = self.pull_from_all(round, Extent::Everything, from.as_ref(), page_rows, timeout);
+                    let (extent, limit) = (Extent::Everything, page_rows);
+                    self.pull_from_all(&mut pass, round, &Call::Pull { extent, from, limit }, timeout);
                     page_rows = page_rows.saturating_mul(PAGE_GROWTH).min(self.page_limit());
                     SyncStep::Wait
                 }
-                SyncStep::Wait => {
-                    self.next_step(
-                        &mut protocol,
-                        &mut calls,
-                        &mut RepairRouter::default(),
-                        &mut OwnPage::Delayed,
-                        timeout,
-                    )
-                    .await?
-                }
+                SyncStep::Wait => self.next_step(&mut protocol, &mut pass, timeout).await?,
                 SyncStep::Copy(gates) => {
                     self.store_gates(&gates).await?;
                     protocol.on(SyncInput::Copied(Vec::new()))

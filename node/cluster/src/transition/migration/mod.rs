@@ -13,13 +13,16 @@
 //! announcement.
 
 pub(crate) mod blocks;
+mod copying;
 mod entering;
+mod error;
 pub(crate) mod items;
 mod leave;
 mod own_page;
 pub(crate) mod rate_limiter;
 mod rows;
 mod scope;
+mod set_aside;
 mod sharded;
 mod unavailable;
 
@@ -33,79 +36,24 @@ use trellis_env::{Boxed, boxed};
 use trellis_locks::Mutex;
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::LeafSet;
-use trellis_spec::layout::{
-    Announcement, DigestComparison, GatedRow, Health, LayoutVersion, Partition, Refusal, Sources,
-};
+use trellis_spec::layout::{Announcement, DigestComparison, GatedRow, Health, LayoutVersion, Partition, Sources};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::row::BucketId;
 
-use crate::blocks::block_store::BlockStoreError;
 use crate::common::amount::Amount;
-use crate::common::keyspace::CellsError;
 use crate::comparison::{compare_now, compare_to_sync};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
 use crate::inventory::copy_counter::CopyCounter;
-use crate::inventory::lost::LostBlocks;
 use crate::inventory::workers::{Worker, Workers};
-use crate::layouts::{LayoutSnapshot, LayoutsError};
-use crate::replica::fencing::ReplicaError;
+use crate::layouts::LayoutSnapshot;
+pub(crate) use error::Interrupted;
 use rate_limiter::RateLimiter;
 use scope::{Everything, Purpose, RemainingLeaves, Scope, SuspectLeaves};
+use set_aside::Backoffs;
 
 /// The first link version whose nodes serve blocks and inline bodies of partitions that they have left.
 const SINCE_FORMER_OWNERS: u16 = 16;
-
-/// The reason why a sync did not finish. It will be retried.
-#[derive(Debug, thiserror::Error)]
-pub enum Interrupted {
-    #[error("a newer layout arrived or an older one was retired; the sync will restart")]
-    ViewChanged,
-    #[error("too few nodes respond")]
-    Unreached,
-    /// No reachable node has a block that was, or may have been, acknowledged.
-    #[error("{explanation}")]
-    BlockMissing {
-        /// An explanation for the operator.
-        explanation: String,
-        /// The blocks that no node has, reachable or not.
-        lost: LostBlocks,
-    },
-    #[error("the disk is full")]
-    Full,
-    #[error("a row belongs to a bucket that is being deleted")]
-    Gated,
-    #[error(transparent)]
-    Cells(#[from] CellsError),
-    #[error(transparent)]
-    BlockStore(#[from] BlockStoreError),
-    #[error(transparent)]
-    Refused(#[from] ReplicaError),
-    #[error(transparent)]
-    Layouts(#[from] LayoutsError),
-}
-
-impl Interrupted {
-    /// Whether the view has changed. During a copy, this node's own replica detects that first.
-    fn is_view_change(&self) -> bool {
-        matches!(
-            self,
-            Interrupted::ViewChanged | Interrupted::Refused(ReplicaError::StaleView(Refusal::Stale(_)))
-        )
-    }
-
-    /// Whether the cause is a full disk.
-    pub fn is_full(&self) -> bool {
-        match self {
-            Interrupted::Full => true,
-            Interrupted::Cells(error) => error.is_full(),
-            Interrupted::BlockStore(error) => error.is_full(),
-            Interrupted::Refused(error) => error.is_full(),
-            Interrupted::ViewChanged | Interrupted::Unreached | Interrupted::BlockMissing { .. } => false,
-            Interrupted::Gated | Interrupted::Layouts(_) => false,
-        }
-    }
-}
 
 /// Resolves bucket deletions that block a sync.
 pub trait Gatekeeper: Send + Sync {
@@ -119,6 +67,7 @@ pub struct Migrator {
     coordinator: Arc<Coordinator>,
     gatekeeper: Arc<dyn Gatekeeper>,
     rate_limiter: Arc<RateLimiter>,
+    backoffs: Backoffs,
     /// Keeps a sync and a repair of one partition apart, because both would fetch the same data.
     partition_locks: Arc<Mutex<BTreeMap<Partition, Arc<tokio::sync::Mutex<()>>>>>,
     counter: Arc<CopyCounter>,
@@ -130,6 +79,7 @@ struct PartitionSync<'a, S> {
     coordinator: &'a Coordinator,
     gatekeeper: &'a dyn Gatekeeper,
     rate_limiter: &'a RateLimiter,
+    backoffs: &'a Backoffs,
     counter: &'a CopyCounter,
     worker: Worker,
     sources: Sources,
@@ -144,6 +94,7 @@ impl Migrator {
             coordinator,
             gatekeeper,
             rate_limiter: Arc::default(),
+            backoffs: Backoffs::default(),
             partition_locks: Arc::default(),
             counter: Arc::default(),
             worker: Worker::Migration,
@@ -156,6 +107,7 @@ impl Migrator {
             coordinator: self.coordinator.clone(),
             gatekeeper: self.gatekeeper.clone(),
             rate_limiter: self.rate_limiter.clone(),
+            backoffs: Backoffs::default(),
             partition_locks: self.partition_locks.clone(),
             counter,
             worker,
@@ -217,6 +169,12 @@ impl Migrator {
         }
         let mut remaining = due.len() - synced;
         self.end(&due, remaining);
+        // A restored directory may have the last copy of a partition that the node has left since the backup.
+        if let Some(trust) = self.coordinator.replica.peer_trust()
+            && !trust.is_accepted().await
+        {
+            return remaining + 1;
+        }
         if let Err(error) = self.leave().await {
             tracing::warn!(%error, "cannot yet remove the data of partitions that this node has left");
             remaining += 1;
@@ -297,20 +255,24 @@ impl Migrator {
             return Err(Interrupted::Unreached);
         }
         sync.measure().await;
-        if !self.coordinator.replica.is_block_partition(partition) {
-            sync.take_over_items().await?;
-        }
-        let Some(compared) = sync.compare().await? else {
-            return sync.run().await;
+        let items = match self.coordinator.replica.is_block_partition(partition) {
+            true => Ok(()),
+            false => sync.take_over_items().await,
         };
-        match compared.on_raised() {
-            Some(synced) => Ok(synced.announcement()),
-            None => {
-                sync.with_scope(RemainingLeaves(*compared.remaining_leaves()))
-                    .run()
-                    .await
-            }
-        }
+        sync.check_view()?;
+        // The rows are copied even if some items are not, but the announcement needs both.
+        let announcement = match sync.compare().await? {
+            None => sync.run().await?,
+            Some(compared) => match compared.on_raised() {
+                Some(synced) => synced.announcement(),
+                None => {
+                    sync.with_scope(RemainingLeaves(*compared.remaining_leaves()))
+                        .run()
+                        .await?
+                }
+            },
+        };
+        items.map(|()| announcement)
     }
 
     async fn lock(&self, partition: Partition) -> tokio::sync::OwnedMutexGuard<()> {
@@ -330,6 +292,7 @@ impl Migrator {
             coordinator: &self.coordinator,
             gatekeeper: &*self.gatekeeper,
             rate_limiter: &self.rate_limiter,
+            backoffs: &self.backoffs,
             counter: &self.counter,
             worker: self.worker,
             sources,
@@ -346,6 +309,7 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
             coordinator: self.coordinator,
             gatekeeper: self.gatekeeper,
             rate_limiter: self.rate_limiter,
+            backoffs: self.backoffs,
             counter: self.counter,
             worker: self.worker,
             sources: self.sources,
@@ -370,9 +334,13 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
         if replica.is_block_partition(partition) {
             return self.sync_blocks().await;
         }
+        let clock = &self.coordinator.env.clock;
+        let started_at = clock.monotonic();
+        self.backoffs.check(&self.place, started_at)?;
         // No tombstone may be purged while older pulled values can still be copied.
         let _pull_guard = replica.active_pulls.begin(partition);
-        self.sync_rows().await
+        let result = self.sync_rows().await;
+        result.inspect_err(|error| self.backoffs.record(&self.place, error, started_at, clock.monotonic()))
     }
 
     /// Compares digests with the sources, and adopts their purge watermarks. Returns the leaves to pull, or `None` if

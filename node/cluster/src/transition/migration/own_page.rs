@@ -12,8 +12,10 @@ use trellis_spec::row::{Row, RowKey};
 type Page = Pulled<RowKey, Row>;
 
 /// The state of this node's page in the current round of pulls. It is counted at most once.
+#[derive(Default)]
 pub(super) enum OwnPage {
     /// It is counted when this node's delayed reply arrives.
+    #[default]
     Delayed,
     /// It has been read in advance, and is counted early if it has a newer value than another page.
     Held(Page),

@@ -1,122 +1,199 @@
 //! Drives [`trellis_spec::layout::Sync`] for one partition of rows.
 //!
-//! Sources send only metadata. An inline body is fetched separately, and only if this node is missing the row.
-//!
 //! The *sources* are the replicas that this node copies from.
 //!
 //! A *place* is a partition with its replicas in the active layouts.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio::sync::mpsc;
 use trellis_env::Boxed;
+use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_link::Lane;
 use trellis_locks::Mutex;
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::layout::{GatedRow, Sync, SyncInput, SyncStep};
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Accepted, Audience, RoundRequest};
-use trellis_spec::replica::CopyOutcome;
-use trellis_spec::row::{Row, RowKey, bucket_of, gate_of};
+use trellis_spec::quorum::{NodeId, Verdict, Vote};
+use trellis_spec::register::{Audience, Fetch, Request, RoundRequest};
+use trellis_spec::row::{BucketId, Row, RowKey, bucket_of, gate_of};
 use trellis_spec::shard::RepairRouter;
 use trellis_spec::stamp::Stamp;
 
 use super::own_page::OwnPage;
-use super::sharded::redirects;
+use super::set_aside::{Obstacle, Obstacles, SetAside, explain};
+use super::sharded::{Routed, redirects};
 use super::{Interrupted, PartitionSync, Purpose, Scope};
-use crate::bandwidth::ReadKind;
-use crate::common::amount::Amount;
 use crate::coordinator::Contention;
-use crate::coordinator::fetching::SizedReply;
 use crate::coordinator::quorum::recorded::{self, RecordedSync};
 use crate::coordinator::quorum::retry::Retries;
-use crate::replica::Payload;
-use crate::wire::encode;
+use crate::coordinator::routing::place::Place;
+use crate::replica::ReplyWithBody;
+use crate::wire::{decode, encode};
 
 type Step = SyncStep<RowKey, Row>;
-type SourceReply = (u32, NodeId, CallReply);
+/// A round, a replica, and its reply unless the call has timed out.
+type SourceReply = (u32, NodeId, Option<ReplyWithBody>);
 /// The sources whose pull has ended, and the size of each reply.
-pub(super) type PageSizes = Arc<Mutex<Vec<(NodeId, u64)>>>;
-type Calls = FuturesUnordered<Boxed<'static, SourceReply>>;
+type PageSizes = Arc<Mutex<Vec<(NodeId, u64)>>>;
 
-/// The number of inline bodies that are fetched concurrently.
-const CONCURRENT_BODIES: usize = 8;
+/// The state of the driver during one pass over a partition.
+#[derive(Default)]
+pub(super) struct Pass {
+    calls: FuturesUnordered<Boxed<'static, SourceReply>>,
+    round: u32,
+    /// The replicas that have not served the current page or row.
+    obstacles: Obstacles,
+    pages: PageSizes,
+    own_page: OwnPage,
+    router: RepairRouter,
+    /// The bucket and the shard of the row that is being settled, if it is in one.
+    shard: Option<(BucketId, Place)>,
+    /// The last row whose request a replica has rejected because of its shard map.
+    redirected: Option<RowKey>,
+    /// The rows of the current page whose copies did not fit.
+    without_space: BTreeSet<RowKey>,
+    set_aside: SetAside,
+}
 
 impl<S: Scope> PartitionSync<'_, S> {
     /// Pulls, settles and copies the rows, page by page.
     pub(super) async fn sync_rows(&self) -> Result<S::Outcome, Interrupted> {
         let (recorder, extent) = (self.coordinator.replica.recorder(), self.scope.extent());
         let mut protocol = recorded::sync(recorder, Sync::new(self.sources.clone()), extent);
-        let (mut calls, mut pages) = (Calls::new(), PageSizes::default());
+        let mut pass = Pass::default();
         let mut retries = Retries::new(self.coordinator.env.clock.monotonic());
         let (mut stamp, mut previous_key) = (Stamp::ZERO, None);
-        let (mut router, mut own_page) = (RepairRouter::default(), OwnPage::Delayed);
         let mut step = protocol.on(SyncInput::Start);
         loop {
             self.check_view()?;
             step = match step {
                 SyncStep::Done(synced) => {
-                    calls.clear();
-                    self.pace_pages(&pages).await;
+                    pass.calls.clear();
+                    self.pace_pages(&pass.pages).await;
                     self.check_view()?;
                     return Ok(self.scope.outcome(synced.announcement()));
                 }
                 SyncStep::Pull { round, from } => {
-                    router.on_page();
-                    calls.clear();
-                    self.pace_pages(&pages).await;
-                    own_page = self.pull_own_page(round, extent, from.as_ref()).await;
-                    (calls, pages) =
-                        self.pull_from_all(round, extent, from.as_ref(), self.page_limit(), self.step_timeout());
+                    pass.router.on_page();
+                    pass.calls.clear();
+                    self.pace_pages(&pass.pages).await;
+                    // After rows were set aside, the protocol starts again. That is left to the next run.
+                    if from.is_none() {
+                        pass.set_aside.check(self.coordinator, &self.place).await?;
+                    }
+                    pass.own_page = self.pull_own_page(round, extent, from.as_ref()).await;
+                    let pull = Call::Pull {
+                        extent,
+                        from,
+                        limit: self.page_limit(),
+                    };
+                    self.pull_from_all(&mut pass, round, &pull, self.step_timeout());
                     SyncStep::Wait
                 }
                 SyncStep::Ask(key, round_request) => {
-                    calls.extend(self.settle_at_all(&key, &round_request));
+                    self.settle_at_all(&mut pass, &key, &round_request);
                     SyncStep::Wait
                 }
                 SyncStep::Raise(floor) => {
                     self.raise(floor).await?;
                     protocol.on(SyncInput::Raised)
                 }
-                SyncStep::Copy(rows) => protocol.on(SyncInput::Copied(self.copy_all(rows).await?)),
+                SyncStep::Copy(rows) => {
+                    let uncopied = self.copy_all(rows, pass.set_aside.is_full).await?;
+                    pass.without_space = uncopied.without_space;
+                    protocol.on(SyncInput::Copied(uncopied.blocked))
+                }
                 SyncStep::Again { above } => {
                     let settling = protocol.settling().cloned();
-                    if let Some(key) = &settling
-                        && self.settle_sharded(&mut router, key, above.max(stamp)).await?
-                    {
-                        step = protocol.on(SyncInput::Rerouted);
-                        continue;
-                    }
-                    if settling == previous_key {
-                        self.coordinator.back_off(&mut retries, Contention::Expected).await;
-                    } else {
+                    let is_retry = settling == previous_key;
+                    if !is_retry {
                         // This is a different row, with no known contention.
                         retries = Retries::new(self.coordinator.env.clock.monotonic());
                         previous_key = settling;
+                        pass.obstacles.clear();
+                    }
+                    if let Some(next) = self.divert(&mut protocol, &mut pass, above.max(stamp)).await? {
+                        step = next;
+                        continue;
+                    }
+                    if is_retry {
+                        self.coordinator.back_off(&mut retries, Contention::Expected).await;
                     }
                     stamp = self.coordinator.stamp(above.max(stamp));
                     protocol.on(SyncInput::Again(stamp))
                 }
-                SyncStep::Gated(key) => match self.bucket_state(&key).await {
-                    GatedRow::BucketGone => protocol.on(SyncInput::Gated(GatedRow::BucketGone)),
-                    // Other partitions are synced until the deletion is decided.
-                    GatedRow::BucketThere => return Err(Interrupted::Gated),
-                },
-                SyncStep::Wait => {
-                    self.next_step(
-                        &mut protocol,
-                        &mut calls,
-                        &mut router,
-                        &mut own_page,
-                        self.step_timeout(),
-                    )
-                    .await?
+                SyncStep::Gated(key) => {
+                    let bucket = pass.shard.as_ref().map(|(bucket, _)| *bucket).or(bucket_of(&key));
+                    match self.gatekeeper.behind_gate(bucket.ok_or(Interrupted::Gated)?).await {
+                        GatedRow::BucketGone => protocol.on(SyncInput::Gated(GatedRow::BucketGone)),
+                        // Other partitions are synced until the deletion is decided.
+                        GatedRow::BucketThere => return Err(Interrupted::Gated),
+                    }
                 }
+                SyncStep::Wait => self.next_step(&mut protocol, &mut pass, self.step_timeout()).await?,
             };
         }
+    }
+
+    /// Returns the next step if the row that is about to be settled is set aside, or is handled through its shard map.
+    async fn divert(
+        &self,
+        protocol: &mut RecordedSync<'_>,
+        pass: &mut Pass,
+        above: Stamp,
+    ) -> Result<Option<Step>, Interrupted> {
+        let Some(key) = protocol.settling().cloned() else {
+            return Ok(None);
+        };
+        // Settling a row that does not fit would only rewrite it on the other replicas.
+        if pass.without_space.remove(&key) || (pass.set_aside.is_full && !self.has_live_value(&key).await) {
+            pass.obstacles.insert(self.coordinator.me(), Obstacle::Full);
+        }
+        if self.is_obstructed(protocol, pass) {
+            return self.set_aside(protocol, pass).map(Some);
+        }
+        let is_redirected = pass.redirected.as_ref() == Some(&key);
+        pass.shard = match self.route_sharded(&mut pass.router, &key, above, is_redirected).await? {
+            Routed::Here(shard) => shard,
+            Routed::Handled => return Ok(Some(protocol.on(SyncInput::Rerouted))),
+            Routed::Failed(obstacle) => {
+                pass.obstacles
+                    .extend(obstacle.map(|obstacle| (self.coordinator.me(), obstacle)));
+                return self.set_aside(protocol, pass).map(Some);
+            }
+        };
+        Ok(None)
+    }
+
+    async fn has_live_value(&self, key: &RowKey) -> bool {
+        let replica = &self.coordinator.replica;
+        let Some(epoch) = replica.epoch(self.place.partition) else {
+            return false;
+        };
+        let cell = replica.read(|| replica.cells().load(epoch, key, Fetch::Head)).await;
+        cell.is_ok_and(|cell| cell.value.accepted.is_some_and(|value| value.content.live().is_some()))
+    }
+
+    /// Whether some replica has rejected the row that is being settled, and the other connected ones are no quorum.
+    fn is_obstructed(&self, protocol: &RecordedSync<'_>, pass: &Pass) -> bool {
+        let vote = |node| match pass.obstacles.get(&node) {
+            None | Some(Obstacle::Unstored) if self.coordinator.is_connected(node) => Vote::Open,
+            None | Some(_) => Vote::No,
+        };
+        !pass.obstacles.is_empty()
+            && (protocol.settling_sets()).is_some_and(|sets| sets.verdict(vote) == Verdict::Impossible)
+    }
+
+    fn set_aside(&self, protocol: &mut RecordedSync<'_>, pass: &mut Pass) -> Result<Step, Interrupted> {
+        let key = protocol.settling().filter(|_| !lacks(NodeFlaw::SyncStopsAtFirstRow));
+        let (key, obstacles) = (key.ok_or(Interrupted::Unreached)?, std::mem::take(&mut pass.obstacles));
+        pass.set_aside.add(self.coordinator.me(), key.clone(), obstacles);
+        Ok(protocol.on(SyncInput::SetAside))
     }
 
     /// Reads this node's page for a repair, which may [count it early](OwnPage::Held).
@@ -126,7 +203,8 @@ impl<S: Scope> PartitionSync<'_, S> {
         }
         let (from, limit) = (from.cloned(), self.page_limit());
         let (me, pull) = (self.coordinator.me(), Call::Pull { extent, from, limit });
-        let (.., CallReply::Pulled(page)) = self.call(round, me, Lane::Bulk, pull, self.step_timeout()).await else {
+        let reply = self.call(&self.place, (round, me), Lane::Bulk, pull, self.step_timeout());
+        let (.., Some((CallReply::Pulled(page), _))) = reply.await else {
             return OwnPage::Delayed;
         };
         OwnPage::Held(page)
@@ -145,9 +223,7 @@ impl<S: Scope> PartitionSync<'_, S> {
     pub(super) async fn next_step(
         &self,
         protocol: &mut RecordedSync<'_>,
-        calls: &mut Calls,
-        router: &mut RepairRouter,
-        own_page: &mut OwnPage,
+        pass: &mut Pass,
         timeout: Duration,
     ) -> Result<Step, Interrupted> {
         let mut deadline = self.coordinator.env.clock.sleep(timeout);
@@ -155,28 +231,49 @@ impl<S: Scope> PartitionSync<'_, S> {
         loop {
             let step = tokio::select! {
                 biased;
-                Some((round, node, reply)) = calls.next() => match redirects(router, protocol.settling(), &reply) {
-                    true => SyncStep::Again { above: Stamp::ZERO },
-                    false => self.on_reply(protocol, own_page, (round, node, reply)),
-                },
+                Some(reply) = pass.calls.next() => self.on_reply(protocol, pass, reply),
                 () = &mut straggler_timeout => {
                     straggler_timeout = self.coordinator.straggler_timer(&self.place);
                     protocol.on(SyncInput::Patience)
                 }
-                () = &mut deadline, if calls.is_empty() => return Err(Interrupted::Unreached),
+                () = &mut deadline, if pass.calls.is_empty() => return Err(match pass.obstacles.is_empty() {
+                    true => Interrupted::Unreached,
+                    false => Interrupted::Rejected(explain(self.coordinator, &self.place, &pass.obstacles)),
+                }),
             };
             self.check_view()?;
             if step != SyncStep::Wait {
                 return Ok(step);
             }
+            if self.is_obstructed(protocol, pass) {
+                return self.set_aside(protocol, pass);
+            }
         }
     }
 
-    fn on_reply(&self, protocol: &mut RecordedSync<'_>, own_page: &mut OwnPage, reply: SourceReply) -> Step {
-        let (round, node, reply) = reply;
+    fn on_reply(&self, protocol: &mut RecordedSync<'_>, pass: &mut Pass, reply: SourceReply) -> Step {
+        let (round, node, Some((reply, body))) = reply else {
+            return SyncStep::Wait;
+        };
+        if round == pass.round && redirects(&mut pass.router, protocol.settling(), &reply) {
+            // The shard map is read again.
+            pass.router.on_page();
+            pass.redirected = protocol.settling().cloned();
+            return SyncStep::Again { above: Stamp::ZERO };
+        }
+        if let Some(obstacle) = Obstacle::of(&reply, &body).filter(|_| round == pass.round) {
+            if obstacle == Obstacle::Full
+                && !lacks(NodeFlaw::FullReplicaBlocksSync)
+                && let Ok(vote) = decode(&body)
+            {
+                pass.obstacles.insert(node, Obstacle::Unstored);
+                return protocol.on(SyncInput::Unstored(round, node, vote));
+            }
+            pass.obstacles.insert(node, obstacle);
+        }
         match reply {
             CallReply::Pulled(pulled) => {
-                let pages = own_page.on_page(self.coordinator.me(), node, pulled).into_iter();
+                let pages = pass.own_page.on_page(self.coordinator.me(), node, pulled).into_iter();
                 let mut steps = pages.map(|(node, page)| protocol.on(SyncInput::Pulled(round, node, page)));
                 steps.find(|step| *step != SyncStep::Wait).unwrap_or(SyncStep::Wait)
             }
@@ -210,25 +307,17 @@ impl<S: Scope> PartitionSync<'_, S> {
         u32::try_from(self.coordinator.limits.scan_max_rows).unwrap_or(u32::MAX)
     }
 
-    /// Requests a page from every source, and returns the calls and the sizes of their replies so far.
-    /// `timeout` limits the time without progress.
-    pub(super) fn pull_from_all(
-        &self,
-        round: u32,
-        extent: Extent,
-        from: Option<&RowKey>,
-        limit: u32,
-        timeout: Duration,
-    ) -> (Calls, PageSizes) {
+    /// Requests a page from every source. `timeout` limits the time without progress.
+    pub(super) fn pull_from_all(&self, pass: &mut Pass, round: u32, pull: &Call, timeout: Duration) {
         let (me, sources) = (self.coordinator.me(), self.sources.pull_nodes());
         let page_sizes = PageSizes::default();
         let pull = |&node: &NodeId| -> Boxed<'static, SourceReply> {
-            let (from, page_sizes) = (from.cloned(), page_sizes.clone());
-            let pending_reply = self.call(round, node, Lane::Bulk, Call::Pull { extent, from, limit }, timeout);
+            let page_sizes = page_sizes.clone();
+            let pending_reply = self.call(&self.place, (round, node), Lane::Bulk, pull.clone(), timeout);
             if node != me || self.sources.is_only_source() {
                 return Box::pin(async move {
                     let reply = pending_reply.await;
-                    let bytes = encode(&reply.2).len() as u64;
+                    let bytes = reply.2.as_ref().map_or(0, |(page, _)| encode(page).len() as u64);
                     page_sizes.lock().push((node, bytes));
                     reply
                 });
@@ -246,119 +335,67 @@ impl<S: Scope> PartitionSync<'_, S> {
                 pending_reply.await
             })
         };
-        let calls = sources.iter().map(pull).collect();
-        (calls, page_sizes)
+        pass.calls = sources.iter().map(pull).collect();
+        (pass.round, pass.pages, pass.obstacles) = (round, page_sizes, Obstacles::new());
     }
 
-    fn settle_at_all(&self, key: &RowKey, round_request: &RoundRequest<Row>) -> Vec<Boxed<'static, SourceReply>> {
-        let nodes = match round_request.audience {
+    fn settle_at_all(&self, pass: &mut Pass, key: &RowKey, round_request: &RoundRequest<Row>) {
+        let RoundRequest {
+            round,
+            audience,
+            request,
+        } = round_request;
+        let nodes = match *audience {
             Audience::All => self.sources.settle_nodes(),
             Audience::One(node) => vec![node],
         };
-        let settle = |node: NodeId| {
-            let call = Call::Row {
-                key: key.clone(),
-                gate: gate_of(key),
-                request: round_request.request.clone(),
-            };
-            self.call(round_request.round, node, Lane::Control, call, self.step_timeout())
-        };
-        nodes.into_iter().map(settle).collect()
-    }
-
-    fn call(&self, round: u32, node: NodeId, lane: Lane, call: Call, timeout: Duration) -> Boxed<'static, SourceReply> {
-        let envelope = self.place.envelope(call);
-        let pending = self.coordinator.call(node, lane, envelope, Payload::Nothing);
-        let pending = self.coordinator.calls.transfer(node, lane, timeout, pending);
-        Box::pin(async move { (round, node, pending.await.map_or(CallReply::Failed, |(reply, _)| reply)) })
-    }
-
-    /// Stores settled rows locally. Returns those that a promise rejects, which must be settled above that promise.
-    async fn copy_all(&self, rows: Vec<(RowKey, Accepted<Row>)>) -> Result<Vec<(RowKey, Stamp)>, Interrupted> {
-        let copies = rows.into_iter().map(|(key, accepted)| self.copy(key, accepted));
-        let mut copied = futures_util::stream::iter(copies).buffer_unordered(CONCURRENT_BODIES);
-        let mut blocked = Vec::new();
-        while let Some(rejected) = copied.next().await {
-            blocked.extend(rejected?);
-        }
-        // The copies must be durable before the protocol continues.
-        self.coordinator.replica.rows().copies_durable().await?;
-        Ok(blocked)
-    }
-
-    async fn copy(&self, key: RowKey, accepted: Accepted<Row>) -> Result<Option<(RowKey, Stamp)>, Interrupted> {
-        match self.store_locally(&key, &accepted).await? {
-            CopyOutcome::AlreadyStored => Ok(None),
-            CopyOutcome::Stored => {
-                self.record_copy_and_wait(Amount::row(&key, &accepted)).await;
-                Ok(None)
-            }
-            CopyOutcome::Promised(above) => Ok(Some((key, above))),
-            CopyOutcome::NeedsBody => match self.fetch_body(&key, &accepted).await {
-                Some(with_body) => match self.store_locally(&key, &with_body).await? {
-                    CopyOutcome::AlreadyStored | CopyOutcome::NeedsBody => Ok(None),
-                    CopyOutcome::Stored => {
-                        self.record_copy_and_wait(Amount::row(&key, &with_body)).await;
-                        Ok(None)
+        let place = pass.shard.as_ref().map_or(&self.place, |(_, place)| place);
+        // Any quorum of promises is correct, but one that omits the only holder of a value replaces it with a tombstone.
+        // That holder may have the last copy, if another replica was restored unnoticed. Every quorum includes this
+        // node, so its promise is held back until the sources of the page have replied, or are late.
+        let awaits_sources = S::PURPOSE == Purpose::Repair && matches!(request, Request::Prepare { .. });
+        let (outstanding, replied) = mpsc::channel::<()>(1);
+        let mut replied = awaits_sources.then_some(replied);
+        for node in nodes {
+            let (key, gate, request) = (key.clone(), gate_of(key), request.clone());
+            let call = Call::Row { key, gate, request };
+            let pending_reply = self.call(place, (*round, node), Lane::Control, call, self.step_timeout());
+            if let Some(mut replied) = replied.take_if(|_| node == self.coordinator.me()) {
+                let timer = self.coordinator.straggler_timer(&self.place);
+                pass.calls.push(Box::pin(async move {
+                    let reply = pending_reply.await;
+                    tokio::select! {
+                        biased;
+                        _ = replied.recv() => reply,
+                        () = timer => reply,
                     }
-                    CopyOutcome::Promised(above) => Ok(Some((key, above))),
-                },
-                // The value has been replaced since it was pulled, so the row is settled like any row in flight.
-                None => Ok(Some((key, accepted.ballot))),
-            },
-        }
-    }
-
-    pub(super) async fn store_locally(
-        &self,
-        key: &RowKey,
-        accepted: &Accepted<Row>,
-    ) -> Result<CopyOutcome, Interrupted> {
-        let rows = self.coordinator.replica.rows();
-        Ok(rows.copy(self.place.sync_context(), key, accepted).await?)
-    }
-
-    /// Fetches the same value with its inline body from any node that still has it.
-    async fn fetch_body(&self, key: &RowKey, accepted: &Accepted<Row>) -> Option<Accepted<Row>> {
-        let coordinator = self.coordinator;
-        let mut others = self.sources.pull_nodes();
-        others.retain(|node| *node != coordinator.me());
-        others.extend(self.former_owners());
-        let sources = coordinator.rank_sources(others, |_| true);
-        let bytes = accepted.content.live().map_or(0, Row::inline_bytes);
-        let mut fetch = coordinator
-            .fetch_in_background(sources, bytes, |node| Box::pin(self.request_body(node, key)))
-            .await;
-        while let Some((source, fetched)) = fetch.next_reply().await {
-            if let Some(fetched) = fetched
-                && fetched.ballot == accepted.ballot
-                && fetched.op == accepted.op
-                && fetched.content.is_whole()
-            {
-                drop(fetch);
-                self.rate_limiter.record_read(coordinator, source, ReadKind::Row).await;
-                return Some(fetched);
+                }));
+            } else {
+                let has_sent_page = pass
+                    .pages
+                    .lock()
+                    .iter()
+                    .any(|&(source, bytes)| source == node && bytes > 0);
+                let guard = (has_sent_page && self.coordinator.is_connected(node)).then(|| outstanding.clone());
+                pass.calls.push(Box::pin(async move {
+                    let _guard = guard;
+                    pending_reply.await
+                }));
             }
         }
-        None
+        pass.round = *round;
     }
 
-    async fn request_body(&self, node: NodeId, key: &RowKey) -> SizedReply<Option<Accepted<Row>>> {
-        let (coordinator, place, timeout) = (self.coordinator, &self.place, self.step_timeout());
-        let fetched = match self.sources.pull_nodes().contains(&node) {
-            true => coordinator.fetch_stored(place, node, key, timeout).await,
-            false => coordinator.fetch_unfenced(place, node, key, timeout).await,
-        };
-        let row = fetched.as_ref().and_then(|fetched| fetched.content.live());
-        let bytes = row.map_or(0, Row::inline_bytes);
-        (fetched, bytes)
-    }
-
-    /// Whether the bucket still exists whose gate prevents this row from being settled.
-    async fn bucket_state(&self, key: &RowKey) -> GatedRow {
-        match bucket_of(key) {
-            Some(bucket) => self.gatekeeper.behind_gate(bucket).await,
-            None => GatedRow::BucketThere,
-        }
+    fn call(
+        &self,
+        place: &Place,
+        (round, node): (u32, NodeId),
+        lane: Lane,
+        call: Call,
+        timeout: Duration,
+    ) -> Boxed<'static, SourceReply> {
+        let pending = self.coordinator.call_member(place, node, lane, call);
+        let pending = self.coordinator.calls.transfer(node, lane, timeout, pending);
+        Box::pin(async move { (round, node, pending.await) })
     }
 }

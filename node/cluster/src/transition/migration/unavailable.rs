@@ -63,7 +63,7 @@ impl UnavailableBlock {
 }
 
 /// The abbreviated IDs of the nodes, separated by commas.
-fn names(coordinator: &Coordinator, nodes: &[NodeId]) -> String {
+pub(super) fn names(coordinator: &Coordinator, nodes: &[NodeId]) -> String {
     let snapshot = coordinator.layouts().now();
     let name = |node: &NodeId| {
         let mut layouts = snapshot.peer.knowledge.newest_first();

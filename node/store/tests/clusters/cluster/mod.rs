@@ -6,6 +6,7 @@
 //! This file tests corrupt, full and stale disks.
 
 mod background_limits;
+mod block_syncs;
 mod bucket_deletions;
 mod clocks;
 mod content_addressing;
@@ -19,7 +20,9 @@ mod events;
 mod idle;
 mod items;
 mod large;
+mod lasting_faults;
 mod lost;
+mod lost_reports;
 mod misses;
 mod object_counts;
 mod older_peers;

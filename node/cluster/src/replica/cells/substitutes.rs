@@ -1,0 +1,74 @@
+//! Scans that continue past rows whose metadata is corrupt, without reporting them as absent.
+
+use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::tags::table::HEADS;
+use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
+use trellis_spec::row::{Manifest, Row, gate_and_fence_keys};
+use trellis_spec::stamp::Stamp;
+use trellis_storage::Versioned;
+
+use super::{Cells, Range};
+use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical};
+use crate::wire::encode;
+
+/// Stands for a corrupt row in a page of a sync. Its open promise makes a sync of any release settle the row, from which
+/// this replica abstains.
+pub(in crate::replica) fn unsettled_row() -> Cell<Row> {
+    Cell {
+        promised: Stamp::new(1, 0),
+        accepted: None,
+    }
+}
+
+/// Stands for a corrupt row in a digest. It matches no intact row, and no absent one.
+pub(super) fn unmatched_row() -> Cell<Row> {
+    Cell {
+        accepted: Some(Accepted {
+            ballot: Stamp::ZERO,
+            op: OpId([0xff; 16]),
+            base: None,
+            content: Content::Value(Row::Manifest(Manifest::Blocks(Vec::new()))),
+        }),
+        ..unsettled_row()
+    }
+}
+
+impl Cells {
+    /// Like [`Self::scan`] to the end of the epoch, but returns `substitute` for each corrupt row. The rows may then be
+    /// from different snapshots.
+    pub(in crate::replica) fn scan_substituting(
+        &self,
+        epoch: PartitionEpoch,
+        from: &[u8],
+        (limit, max_bytes): (usize, usize),
+        substitute: &Cell<Row>,
+    ) -> Result<Versioned<Range>, CellsError> {
+        match self.scan(epoch, from, None, limit, max_bytes) {
+            Err(error) if error.is_corrupt() && !lacks(NodeFlaw::SyncStopsAtFirstRow) => {}
+            scanned => return scanned,
+        }
+        let (start, end) = (physical(HEADS, epoch, from), end_of(&physical(HEADS, epoch, &[])));
+        let Versioned { value, mut written_at } = self.rows.keys(&start, &end, limit + 1)?;
+        let mut keys = value.iter().map(|key| key[PREFIX_BYTES..].to_vec());
+        let (mut cells, mut bytes) = (Vec::new(), 0);
+        while cells.len() < limit
+            && bytes <= max_bytes
+            && let Some(key) = keys.next()
+        {
+            let cell = match self.load(epoch, &key, Fetch::Head) {
+                // Gates and fences are never settled. The replica derives them again from the bucket's row.
+                Err(error) if error.is_corrupt() && !gate_and_fence_keys().contains(&key) => substitute.clone(),
+                loaded => {
+                    let loaded = loaded?;
+                    written_at = written_at.max(loaded.written_at);
+                    loaded.value
+                }
+            };
+            bytes += key.len() + encode(&cell).len();
+            cells.push((key, cell));
+        }
+        let bound = keys.next();
+        let value = Range { cells, bound };
+        Ok(Versioned { value, written_at })
+    }
+}

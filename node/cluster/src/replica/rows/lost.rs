@@ -1,0 +1,114 @@
+//! Stores the decision that a corrupt row is [lost](trellis_spec::register::loss).
+//!
+//! A lost row is a head whose inline body has a [`loss_marker`]. It stays listed as corrupt until it is overwritten or
+//! deleted, or until a replica supplies the body after all.
+
+use std::collections::BTreeMap;
+
+use trellis_env::tags::table::INLINE_BODIES;
+use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
+use trellis_spec::row::{self, BlockName, Body, Inline, Object, Row, VersionedKey, gate_of};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::{RowId, Version};
+use trellis_storage::{Change, SpaceClass, cold, corrupt_key};
+
+use super::corrupt::RowRepair;
+use crate::common::keyspace::{CellsError, PartitionEpoch, physical};
+use crate::replica::cells::loss_marker;
+use crate::replica::cells::writer::{Mark, RowChange};
+use crate::replica::versions::convert::row_of;
+
+/// The operation ID of all placeholders.
+const PLACEHOLDER: OpId = OpId(*b"metadata is lost");
+
+/// The value that stands for an object or a version whose metadata is lost; `None` for any other row.
+pub(crate) fn placeholder(key: &[u8], ballot: Stamp, now_ms: u64) -> Option<Accepted<Row>> {
+    let (_, RowId::Version(id)) = VersionedKey::of_row(key, 0)? else {
+        return None;
+    };
+    let object = Object {
+        version: row::VersionId::default(),
+        modified_ms: now_ms,
+        // A client might copy an empty object without reading it.
+        size: 1,
+        etag: "0".repeat(32),
+        headers: BTreeMap::new(),
+        body: Body::Inline(Inline {
+            digest: BlockName::default(),
+            bytes: None,
+        }),
+    };
+    let version = Version {
+        id,
+        stamp: id.stamp().unwrap_or_default(),
+        ..Version::legacy(object)
+    };
+    Some(Accepted {
+        ballot,
+        op: PLACEHOLDER,
+        base: None,
+        content: Content::Value(row_of(version)),
+    })
+}
+
+pub(crate) fn is_placeholder(value: &Accepted<Row>) -> bool {
+    value.op == PLACEHOLDER
+}
+
+impl RowRepair<'_> {
+    /// Marks the corrupt body of a row as lost, if the row still has this head. Returns whether it did.
+    pub(crate) fn give_up_body(
+        &self,
+        epoch: PartitionEpoch,
+        key: &[u8],
+        head: &Accepted<Row>,
+    ) -> Result<bool, CellsError> {
+        let cells = &self.replica.cells;
+        let _rows = cells.lock(epoch.partition);
+        let error = cells.load(epoch, key, Fetch::Full).err();
+        let is_undeclared = error.is_some_and(|error| error.is_corrupt() && !matches!(error, CellsError::LostBody));
+        let cell = cells.load(epoch, key, Fetch::Head)?.value;
+        cold::check()?;
+        if !is_undeclared || cell.accepted.as_ref() != Some(head) {
+            return Ok(false);
+        }
+        let entry = (
+            corrupt_key(&physical(INLINE_BODIES, epoch, key)),
+            Change::Put(loss_marker(&cell)),
+        );
+        cells.rows.apply_within(vec![entry], SpaceClass::Upkeep)?;
+        log_loss(key);
+        Ok(true)
+    }
+
+    /// Replaces a row whose metadata is still corrupt. `promised` must exceed every ballot that it has promised.
+    pub(crate) fn give_up_head(
+        &self,
+        epoch: PartitionEpoch,
+        key: &[u8],
+        accepted: Option<Accepted<Row>>,
+        promised: Stamp,
+    ) -> Result<(), CellsError> {
+        let mut rows = self.replica.cells.lock(epoch.partition);
+        let is_lost = self.replica.versions().has_lost_head(epoch, key);
+        let gate = self.replica.gate(epoch, gate_of(key).as_deref())?.value.gate;
+        cold::check()?;
+        if !is_lost {
+            return Ok(());
+        }
+        let is_versioned = gate.is_versioned() || !key.starts_with(b"o");
+        let versioned = VersionedKey::of_row(key, 0).filter(|_| is_versioned);
+        let mark = versioned.as_ref().map(|(key, _)| Mark::disagreeing(key));
+        let change = RowChange::new(key, Cell::default(), Cell { promised, accepted });
+        self.replica.record_replacement(epoch, key);
+        rows.replace_all(epoch, vec![change], mark, SpaceClass::Upkeep)?;
+        rows.clean_up_corrupt(epoch, key, false)?;
+        self.replica.repairs.report_loss(&[epoch.partition]);
+        log_loss(key);
+        Ok(())
+    }
+}
+
+fn log_loss(key: &[u8]) {
+    tracing::error!(key = %key.escape_ascii(), "a corrupt row cannot be repaired from the remaining nodes; see `trellis repair lost`");
+}

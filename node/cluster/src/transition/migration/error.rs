@@ -1,0 +1,72 @@
+//! The errors of a sync.
+
+use trellis_spec::layout::Refusal;
+
+use crate::blocks::block_store::BlockStoreError;
+use crate::common::keyspace::CellsError;
+use crate::inventory::lost::LostBlocks;
+use crate::layouts::LayoutsError;
+use crate::replica::fencing::ReplicaError;
+
+/// The reason why a sync did not finish. It will be retried.
+#[derive(Debug, thiserror::Error)]
+pub enum Interrupted {
+    #[error("a newer layout arrived or an older one was retired; the sync will restart")]
+    ViewChanged,
+    #[error("too few nodes respond")]
+    Unreached,
+    /// No reachable node has a block that was, or may have been, acknowledged.
+    #[error("{explanation}")]
+    BlockMissing {
+        /// An explanation for the operator.
+        explanation: String,
+        /// The blocks that no node has, reachable or not.
+        lost: LostBlocks,
+    },
+    /// So many sources reject requests that the others are no quorum.
+    #[error("{0}")]
+    Rejected(String),
+    /// Everything was copied, except for some data that is corrupt or does not fit.
+    #[error("{explanation}")]
+    SetAside {
+        /// An explanation for the operator.
+        explanation: String,
+        /// Whether this node's disk is full.
+        is_full: bool,
+    },
+    #[error("the disk is full")]
+    Full,
+    #[error("a row belongs to a bucket that is being deleted")]
+    Gated,
+    #[error(transparent)]
+    Cells(#[from] CellsError),
+    #[error(transparent)]
+    BlockStore(#[from] BlockStoreError),
+    #[error(transparent)]
+    Refused(#[from] ReplicaError),
+    #[error(transparent)]
+    Layouts(#[from] LayoutsError),
+}
+
+impl Interrupted {
+    /// Whether the view has changed. During a copy, this node's own replica detects that first.
+    pub(super) fn is_view_change(&self) -> bool {
+        matches!(
+            self,
+            Interrupted::ViewChanged | Interrupted::Refused(ReplicaError::StaleView(Refusal::Stale(_)))
+        )
+    }
+
+    /// Whether the cause is a full disk.
+    pub fn is_full(&self) -> bool {
+        match self {
+            Interrupted::Full => true,
+            Interrupted::SetAside { is_full, .. } => *is_full,
+            Interrupted::Cells(error) => error.is_full(),
+            Interrupted::BlockStore(error) => error.is_full(),
+            Interrupted::Refused(error) => error.is_full(),
+            Interrupted::ViewChanged | Interrupted::Unreached | Interrupted::BlockMissing { .. } => false,
+            Interrupted::Gated | Interrupted::Rejected(_) | Interrupted::Layouts(_) => false,
+        }
+    }
+}

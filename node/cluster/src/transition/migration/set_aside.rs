@@ -1,0 +1,155 @@
+//! The rows that a sync cannot settle or store, and the reason that is reported for them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use trellis_locks::Mutex;
+use trellis_spec::layout::{Partition, View};
+use trellis_spec::peer::CallReply;
+use trellis_spec::quorum::NodeId;
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Address, RowKey, bucket_of};
+
+use super::Interrupted;
+use super::unavailable::names;
+use crate::common::row_names::describe;
+use crate::coordinator::Coordinator;
+use crate::coordinator::routing::place::{Place, Target};
+use crate::replica::fencing::CORRUPT_ROW;
+
+/// A pass that has set rows aside is repeated after this multiple of its duration, up to the maximum. The cause can
+/// last for months, and each pass transfers the metadata again.
+const BACKOFF_FACTOR: u32 = 4;
+const BACKOFF_MAX: Duration = Duration::from_secs(1800);
+
+/// Why a replica that responds does not serve a request of a sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    Full,
+    /// The replica is full, but its vote counts in the older layouts.
+    Unstored,
+    Corrupt,
+    Failing,
+}
+
+pub(super) type Obstacles = BTreeMap<NodeId, Obstacle>;
+
+impl Obstacle {
+    pub(super) fn of(reply: &CallReply, body: &[u8]) -> Option<Self> {
+        if *reply == CallReply::Full {
+            return Some(Obstacle::Full);
+        }
+        let obstacle = if body == CORRUPT_ROW {
+            Obstacle::Corrupt
+        } else {
+            Obstacle::Failing
+        };
+        (*reply == CallReply::Failed).then_some(obstacle)
+    }
+
+    pub(super) fn is_full(self) -> bool {
+        matches!(self, Obstacle::Full | Obstacle::Unstored)
+    }
+}
+
+/// Describes the replicas that have not served a request, each with the operator's next step.
+pub(super) fn explain(coordinator: &Coordinator, place: &Place, obstacles: &Obstacles) -> String {
+    let remaining = coordinator.remaining_members(place);
+    let cause = |node: NodeId| {
+        let name = names(coordinator, &[node]);
+        Some(match obstacles.get(&node) {
+            Some(Obstacle::Full | Obstacle::Unstored) => {
+                format!("the disk of node {name} is full (delete data, or add capacity)")
+            }
+            Some(Obstacle::Corrupt) => {
+                format!("the copy on node {name} is corrupt (see docs/operate/corrupt-files.md)")
+            }
+            Some(Obstacle::Failing) => format!("node {name} rejects requests (run `trellis status` there)"),
+            None if coordinator.is_connected(node) => return None,
+            None if remaining.contains(&node) => format!("node {name} is offline (start or replace it)"),
+            None => format!("the removed node {name} is offline"),
+        })
+    };
+    let causes: Vec<String> = place.sets.members().into_iter().filter_map(cause).collect();
+    match causes.is_empty() {
+        true => "its replicas did not agree on it in time".to_owned(),
+        false => causes.join("; "),
+    }
+}
+
+/// The rows that one pass over a partition has set aside.
+#[derive(Default)]
+pub(super) struct SetAside {
+    count: u64,
+    first: Option<(RowKey, Obstacles)>,
+    /// Whether a row did not fit on this node.
+    pub(super) is_full: bool,
+}
+
+impl SetAside {
+    pub(super) fn add(&mut self, me: NodeId, key: RowKey, obstacles: Obstacles) {
+        self.count += 1;
+        self.is_full |= obstacles.get(&me).is_some_and(|obstacle| obstacle.is_full());
+        self.first.get_or_insert((key, obstacles));
+    }
+
+    /// Fails if any row was set aside.
+    pub(super) async fn check(&self, coordinator: &Coordinator, place: &Place) -> Result<(), Interrupted> {
+        let Some((key, obstacles)) = &self.first else {
+            return Ok(());
+        };
+        let key = coordinator.logical_key(place.partition, key);
+        let mut bucket_name = None;
+        if let Some(bucket) = bucket_of(&key) {
+            let found = coordinator
+                .read_row(&Target::of(Address::bucket(bucket)), Fetch::Head)
+                .await;
+            bucket_name = found.ok().and_then(|found| Some(found.live()?.bucket()?.name.clone()));
+        }
+        let row = describe(Some(&key), bucket_name.as_deref());
+        let others = match self.count - 1 {
+            0 => String::new(),
+            others => format!(" and {others} more"),
+        };
+        Err(Interrupted::SetAside {
+            explanation: format!("cannot copy {row}{others}: {}", explain(coordinator, place, obstacles)),
+            is_full: self.is_full,
+        })
+    }
+}
+
+/// The partitions whose last pass has set rows aside.
+#[derive(Default)]
+pub(super) struct Backoffs(Mutex<BTreeMap<Partition, Backoff>>);
+
+struct Backoff {
+    view: View,
+    until: Duration,
+    explanation: String,
+    is_full: bool,
+}
+
+impl Backoffs {
+    /// Repeats the error of the last pass, until the next one is due or the view changes.
+    pub(super) fn check(&self, place: &Place, now: Duration) -> Result<(), Interrupted> {
+        match self.0.lock().get(&place.partition) {
+            Some(last) if last.view == place.view && now < last.until => Err(Interrupted::SetAside {
+                explanation: last.explanation.clone(),
+                is_full: last.is_full,
+            }),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    pub(super) fn record(&self, place: &Place, error: &Interrupted, started_at: Duration, now: Duration) {
+        if let Interrupted::SetAside { explanation, is_full } = error {
+            let backoff = Backoff {
+                view: place.view,
+                until: now + ((now - started_at) * BACKOFF_FACTOR).min(BACKOFF_MAX),
+                explanation: explanation.clone(),
+                is_full: *is_full,
+            };
+            self.0.lock().insert(place.partition, backoff);
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Rows under faults that do not end: full disks, dead nodes, and corruption without an intact copy.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use trellis_env::simulation::Simulation;
+use trellis_env::tags::table::{HEADS, INLINE_BODIES};
+use trellis_s3api::error::StoreError;
+
+use super::Cluster;
+
+const BODY: Bytes = Bytes::from_static(&[7; 3000]);
+const NAMES: [&str; 3] = ["first", "middle", "stern"];
+const SECOND: Duration = Duration::from_secs(1);
+const HALF_MINUTE: Duration = Duration::from_secs(30);
+/// Free space in the last quarter of the reserve, which extends from 256 KiB to 1 MiB on a simulated disk.
+const LAST_QUARTER_BYTES: u64 = 440 << 10;
+
+async fn put_all(simulation: &Simulation, cluster: &Cluster) {
+    for name in NAMES {
+        cluster.put(0, name, &BODY).await.unwrap();
+    }
+    simulation.sleep(SECOND).await;
+}
+
+/// Leaves only enough space for changes that remove data.
+async fn fill(simulation: &Simulation, cluster: &Cluster, nodes: &[usize]) {
+    for node in nodes {
+        cluster.nodes[*node].durable.rows.set_free(LAST_QUARTER_BYTES);
+    }
+    // A store notices the free space after its next commit.
+    cluster.delete(0, "absent").await.unwrap();
+    simulation.sleep(SECOND).await;
+}
+
+fn bodies(cluster: &Cluster, node: usize) -> usize {
+    cluster.physical_rows(node, INLINE_BODIES).len()
+}
+
+fn corrupt_middle(cluster: &Cluster, table: u8) {
+    assert_eq!(
+        cluster.corrupt_on_node(0, |key| key[0] == table && key.ends_with(b"middle")),
+        1
+    );
+}
+
+async fn is_unreadable(cluster: &Cluster, node: usize) -> bool {
+    matches!(cluster.get(node, "middle").await, Err(StoreError::Unavailable(_)))
+}
+
+/// Node 0 has the only reachable copies of the objects, one of which is corrupt. Node 1 is offline.
+async fn with_one_corrupt_copy(simulation: &Simulation, table: u8) -> Cluster {
+    let mut cluster = Cluster::start(simulation, 4, 3).await;
+    simulation.sleep(SECOND).await;
+    cluster.nodes[2].process.crash();
+    put_all(simulation, &cluster).await;
+    cluster.nodes[1].process.crash();
+    corrupt_middle(&cluster, table);
+    simulation.sleep(HALF_MINUTE).await;
+    for node in [0, 2] {
+        cluster.restart(node, cluster.nodes[node].durable.rows.clone());
+    }
+    simulation.sleep(4 * HALF_MINUTE).await;
+    cluster
+}
+
+#[test]
+fn repair_continues_past_a_corrupt_row_which_waits_for_the_offline_replica() {
+    for table in [INLINE_BODIES, HEADS] {
+        Simulation::run(1, move |simulation| async move {
+            let mut cluster = with_one_corrupt_copy(&simulation, table).await;
+            assert_eq!(bodies(&cluster, 2), 2);
+            assert!(is_unreadable(&cluster, 2).await);
+            cluster.restart(1, cluster.nodes[1].durable.rows.clone());
+            simulation.sleep(HALF_MINUTE).await;
+            assert_eq!(cluster.get(2, "middle").await, Ok(BODY));
+        });
+    }
+}
+
+#[test]
+fn row_without_an_intact_copy_stays_listed_after_a_replacement_until_it_is_deleted() {
+    for table in [INLINE_BODIES, HEADS] {
+        Simulation::run(2, move |simulation| async move {
+            let cluster = with_one_corrupt_copy(&simulation, table).await;
+            cluster.elect_members(0, &[1, 3, 4]).await;
+            cluster.await_transition(&simulation, 0).await;
+            simulation.sleep(HALF_MINUTE).await;
+            assert_eq!(cluster.listed_keys().await.unwrap(), NAMES);
+
+            cluster.nodes[0].process.crash();
+            assert_eq!(cluster.get(3, "stern").await, Ok(BODY));
+            assert!(is_unreadable(&cluster, 3).await);
+            cluster.delete(3, "middle").await.unwrap();
+            simulation.sleep(HALF_MINUTE).await;
+            assert_eq!(cluster.nodes[3].coordinator.repairs().corrupt.get().count, 0);
+        });
+    }
+}
+
+#[test]
+fn unconfirmed_copy_replaces_lost_metadata_only_after_a_force() {
+    Simulation::run(3, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        put_all(&simulation, &cluster).await;
+        cluster.nodes[1].process.crash();
+        corrupt_middle(&cluster, HEADS);
+        let coordinator = &cluster.nodes[0].coordinator;
+        cluster.elect_owners(0, &[1, 3, 4]).await;
+        simulation.sleep(4 * HALF_MINUTE).await;
+        assert_eq!(bodies(&cluster, 3), 2);
+        assert!(is_unreadable(&cluster, 3).await);
+
+        let mut next = cluster.forced_layout(0, 1, &[1], &[1, 3, 4]);
+        let layouts = coordinator.layouts().now();
+        next.forced = (next.forced).map(|forced| forced.with_stalled_transitions(&layouts.peer.knowledge));
+        trellis_cluster::force(coordinator, &next).await.unwrap();
+        cluster.await_transition(&simulation, 0).await;
+        assert_eq!(cluster.get(3, "middle").await, Ok(BODY));
+    });
+}
+
+#[test]
+fn dead_node_is_replaced_while_a_full_one_cannot_even_store_promises() {
+    Simulation::run(4, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        fill(&simulation, &cluster, &[2]).await;
+        put_all(&simulation, &cluster).await;
+        assert_eq!(cluster.get(2, "first").await, Ok(BODY));
+        cluster.nodes[1].process.crash();
+        cluster.elect_members(0, &[1, 3, 4]).await;
+        cluster.await_transition(&simulation, 0).await;
+        assert_eq!([0, 2, 3].map(|node| bodies(&cluster, node)), [3, 0, 3]);
+        cluster.put(0, "new", &BODY).await.unwrap();
+
+        cluster.nodes[2].durable.rows.set_free(1 << 30);
+        simulation.sleep(4 * HALF_MINUTE).await;
+        assert_eq!(bodies(&cluster, 2), 4);
+    });
+}
+
+#[test]
+fn failed_writes_on_a_full_majority_do_not_prevent_reads_listings_or_deletes() {
+    Simulation::run(5, |simulation| async move {
+        let cluster = Cluster::three_nodes(&simulation).await;
+        put_all(&simulation, &cluster).await;
+        fill(&simulation, &cluster, &[1, 2]).await;
+        for name in ["first", "new"] {
+            assert!(cluster.put(0, name, &Bytes::from_static(b"failed")).await.is_err());
+        }
+        assert_eq!(cluster.get(0, "first").await, Ok(BODY));
+        assert_eq!(cluster.listed_keys().await.unwrap(), NAMES);
+        cluster.delete(0, "first").await.unwrap();
+    });
+}
