@@ -12,7 +12,7 @@ use trellis_spec::flaw::Flaw;
 use crate::cluster::CLOCK_SKEW_VARIABLE;
 use crate::workload::seeded::BUG_VARIABLE;
 
-const DRIVER_FLAWS: [NodeFlaw; 11] = [
+const DRIVER_FLAWS: [NodeFlaw; 15] = [
     NodeFlaw::AnswersBeforeDurable,
     NodeFlaw::PromisesForgotten,
     NodeFlaw::ChangesLost,
@@ -24,6 +24,10 @@ const DRIVER_FLAWS: [NodeFlaw; 11] = [
     NodeFlaw::OldCopyUnnoticed,
     NodeFlaw::FullUnseen,
     NodeFlaw::FixedBlockDeadline,
+    NodeFlaw::WriteBacksUseReserve,
+    NodeFlaw::FullReplicaBlocksSync,
+    NodeFlaw::SyncStopsAtFirstRow,
+    NodeFlaw::LossNeverDeclared,
 ];
 
 /// Why the defects could not be selected.
@@ -78,7 +82,7 @@ fn parse_skew_us(milliseconds: String) -> Result<i64, DefectError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::simulation::{SEEDED_READ_BUGS, SEEDED_TRANSFER_BUG};
+    use crate::simulation::{SEEDED_LASTING_BUGS, SEEDED_READ_BUGS, SEEDED_TRANSFER_BUG};
     use crate::workload::seeded::BUGS;
 
     #[test]
@@ -97,6 +101,7 @@ mod tests {
     #[test]
     fn some_workload_searches_for_every_flaw_of_the_driver() {
         let names = BUGS.iter().map(|bug| bug.name).chain([SEEDED_TRANSFER_BUG]);
+        let names = names.chain(SEEDED_LASTING_BUGS);
         let searched: Vec<Bug> = names.map(|name| parse_bug(name.to_owned()).unwrap()).collect();
         for flaw in DRIVER_FLAWS {
             assert!(searched.contains(&Bug::Driver(flaw)), "{flaw:?}");

@@ -17,6 +17,8 @@ use trellis_spec::row::{Blob, Block, BlockName, Body, Row, VersionId};
 
 /// The table of the rows.
 pub(crate) const ROWS: u8 = b'h';
+/// The table of the bodies of small objects.
+const INLINE_BODIES: u8 = b'i';
 /// The table of the values of K2V items.
 const ITEM_VALUES: u8 = b'V';
 /// The table of the purge watermarks.
@@ -34,6 +36,11 @@ const ENTERED: std::ops::Range<usize> = 3..11;
 /// The key of a row.
 pub(crate) fn row(partition: Partition, entered: LayoutVersion, key: &[u8]) -> Vec<u8> {
     physical(ROWS, partition, entered, key)
+}
+
+/// The key of a row's inline body.
+pub(crate) fn inline_body(partition: Partition, entered: LayoutVersion, key: &[u8]) -> Vec<u8> {
+    physical(INLINE_BODIES, partition, entered, key)
 }
 
 /// The key of a partition's purge watermark.

@@ -8,6 +8,8 @@ pub mod ports;
 
 /// The page cache of a simulated disk.
 pub mod disk {
+    #[doc(hidden)]
+    pub use trellis_storage::CORRUPT_VALUE;
     pub use trellis_storage::ColdCache;
 }
 
@@ -15,6 +17,12 @@ pub mod disk {
 #[doc(hidden)]
 pub mod keychain {
     pub use trellis_link::{Keychain, KeychainState, KeychainStore, SaveError};
+}
+
+/// The part of a simulated node's memory that a snapshot restores.
+#[doc(hidden)]
+pub mod memory {
+    pub use trellis_cluster::peers::trust::TrustSnapshot;
 }
 
 /// A network in simulated time.

@@ -31,6 +31,7 @@ mod healing;
 mod inspection;
 mod interceptor;
 mod items;
+mod lasting;
 mod lifecycle;
 mod reads;
 mod records;
@@ -80,6 +81,7 @@ pub use config::setup::{FaultClass, Scale, Setup};
 pub use config::shrink::shrink;
 pub use healing::guards::healing_scenarios;
 pub use items::ITEM_OPERATIONS;
+pub use lasting::SEEDED_LASTING_BUGS;
 pub use reads::SEEDED_READ_BUGS;
 pub use records::counters::Counters;
 pub use records::coverage::Pairs;
@@ -186,6 +188,10 @@ async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run
     }
     if setup.profile == FaultProfile::HealingGuards {
         Box::pin(healing::guards::run(&world, setup.healing_scenario())).await;
+        return conclude(setup, &simulation, &world, &workloads);
+    }
+    if let Some(plan) = world.params.lasting {
+        Box::pin(lasting::run(&world, plan)).await;
         return conclude(setup, &simulation, &world, &workloads);
     }
     if world.params.pace == Pace::Uplinks {

@@ -6,11 +6,14 @@
 //! While no witness is reachable, the node and the unaware peers may form a majority with stale data. A run that
 //! includes this case has no clients at that time, and checks only that the node is rejected once a witness returns. In
 //! all other runs, no client may notice anything.
+//!
+//! If the snapshot includes memory, the node continues as the incarnation that its peers have already accepted.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use trellis_node::link::VERSION;
+use trellis_node::testing::memory::TrustSnapshot;
 use trellis_spec::quorum::NodeId;
 
 use super::clients::session::{ObjectPath, Session, Size, WaitMode};
@@ -46,6 +49,10 @@ struct Restore<'a> {
     unaware: Vec<usize>,
     /// The machine that has been restored.
     restored: Cell<Option<NodeId>>,
+    /// The memory in the snapshot, until the node has resumed with it.
+    memory: Cell<Option<TrustSnapshot>>,
+    /// The node's last commit before it was restored.
+    last_commit: Cell<u64>,
 }
 
 /// Restores one node, the victim, from a snapshot, and replaces it once it has been rejected. Returns whether the data
@@ -91,6 +98,8 @@ impl<'a> Restore<'a> {
             witnesses: (0..nodes).filter(|node| *node != VICTIM).collect(),
             unaware: Vec::new(),
             restored: Cell::default(),
+            memory: Cell::default(),
+            last_commit: Cell::default(),
         };
         if restore.has_crashes() && world.sim.decide(Choice::UnawarePeers, 70) {
             for _ in 0..=world.sim.below((nodes - 1) / 2) {
@@ -126,8 +135,20 @@ impl<'a> Restore<'a> {
 
     fn start(&self, nodes: &[usize]) {
         for &node in nodes.iter().filter(|node| !self.world.cluster.is_up(**node)) {
-            self.world.journal.log_fault(format!("node {node} starts again"));
-            self.world.cluster.start(node);
+            let world = self.world;
+            if node == VICTIM
+                && let Some(memory) = self.memory.take()
+            {
+                world.journal.log_fault(format!("node {node} resumes with its memory"));
+                world.counters.count("snapshots: the node resumed with its memory");
+                world.cluster.resume(node, &memory);
+                continue;
+            }
+            world.journal.log_fault(format!("node {node} starts again"));
+            world.cluster.start(node);
+            if world.params.restores_memory {
+                world.cluster.report_connection(VICTIM, node);
+            }
         }
     }
 
@@ -153,6 +174,9 @@ impl<'a> Restore<'a> {
         self.stop(&self.unaware);
         sim.sleep_up_to(STATUS_EXCHANGE_TIME / 2).await;
         let (snapshot, commits) = (world.cluster.snapshot(VICTIM), self.commits());
+        if world.params.restores_memory {
+            self.memory.set(world.cluster.memory(VICTIM));
+        }
         world.journal.log_fault(format!("snapshot of node {VICTIM}"));
         if self.has_crashes() && sim.decide(Choice::RestartAfterSnapshot, 30) {
             world.counters.count("snapshots: the node restarted after the snapshot");
@@ -169,6 +193,7 @@ impl<'a> Restore<'a> {
         if !is_outdated || world.cluster.id(VICTIM) != snapshot.member.id || world.cluster.is_rejected(VICTIM) {
             return false;
         }
+        self.last_commit.set(self.commits());
         self.restored.set(Some(snapshot.member.id));
         world.cluster.outages().begin(Impairment::Disk(VICTIM));
         world.counters.count("snapshots: a node was restored");
@@ -190,8 +215,13 @@ impl<'a> Restore<'a> {
             for number in 0..2 * KEYS {
                 self.put("unnoticed", number, Size::Large).await;
             }
+            if world.params.restores_memory {
+                self.overtake_lost_commits().await;
+            }
         }
-        let restarts = sim.choose(Choice::Restarts, sim.below(RESTARTS_MAX + 1));
+        let keeps_running = world.params.restores_memory && sim.percent(50);
+        let restarts_max = if keeps_running { 0 } else { RESTARTS_MAX };
+        let restarts = sim.choose(Choice::Restarts, sim.below(restarts_max + 1));
         world
             .journal
             .log_fault(format!("node {VICTIM} restarts {restarts} times"));
@@ -201,6 +231,24 @@ impl<'a> Restore<'a> {
         for _ in 0..restarts {
             sim.sleep_up_to(RESTART_PAUSE_MAX).await;
             world.cluster.start(VICTIM);
+        }
+    }
+
+    /// Writes until the node's log is longer than any witness has seen it, and lets the node report that position.
+    async fn overtake_lost_commits(&self) {
+        let is_ahead = || self.commits() > self.last_commit.get();
+        for number in (0..WRITES_MAX).take_while(|_| !is_ahead()) {
+            let before = self.commits();
+            self.put("unnoticed", number, Size::Large).await;
+            if self.commits() == before {
+                break;
+            }
+        }
+        if is_ahead() {
+            self.world
+                .counters
+                .count("snapshots: the log grew past the lost commits");
+            self.world.sim.sleep(STATUS_EXCHANGE_TIME).await;
         }
     }
 

@@ -38,6 +38,9 @@ const DISPUTED: &str =
 /// A restore without clients, before which one peer is unaware and the witness is down.
 const RESTORE: &str = "--profile snapshots --nodes 3 --safety-max-s 2 --clients-max 2 \
     --force restore-under-load=false unaware-peers=true witnesses-down=true";
+/// The same with a snapshot that includes memory, and with writes before the node meets the witness.
+const ROLLBACK: &str = "--profile rollbacks --nodes 3 --safety-max-s 1 --clients-max 2 \
+    --force restore-under-load=false restart-after-snapshot=false unaware-peers=true unaware-writes=true";
 
 #[test]
 fn wrong_dates_delete_nothing_and_block_no_key() {
@@ -65,6 +68,28 @@ fn restored_node_is_rejected_permanently() {
         ),
     ]);
     runs.assert_pass_with(SNAPSHOT_EVENTS);
+}
+
+#[test]
+fn node_that_resumes_with_its_memory_is_rejected() {
+    let runs = Runs::forced([
+        &format!("{ROLLBACK} {CHEAP} restarts=0"),
+        &format!("{ROLLBACK} {CHEAP} restarts=2"),
+        &format!("{ROLLBACK} {CHEAP} unaware-writes=false witnesses-down=false"),
+    ]);
+    runs.assert_pass_with(&[
+        "snapshots: the node resumed with its memory",
+        "snapshots: the log grew past the lost commits",
+        "snapshots: the node restarted without a witness",
+        "snapshots: the node was rejected",
+        "all older layouts were retired",
+    ]);
+}
+
+#[test]
+fn trust_in_the_running_incarnation_is_detected() {
+    let runs = Runs::forced([&format!("{ROLLBACK} {CHEAP} restarts=0")]);
+    runs.assert_bug_detected("running-incarnation-trusted", &["a restored node serves, although"]);
 }
 
 #[test]

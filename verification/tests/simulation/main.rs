@@ -13,6 +13,7 @@ mod dates_and_snapshots;
 mod features;
 mod healing;
 mod k2v;
+mod lasting;
 mod reads;
 mod rotation;
 mod runs;

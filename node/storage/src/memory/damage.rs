@@ -35,6 +35,25 @@ pub enum FileDamage {
 }
 
 impl SimDisk {
+    /// Durably flips a bit in every copy of `value` in the log. Returns the number of copies.
+    pub(super) fn damage_value(&self, value: &[u8]) -> io::Result<usize> {
+        let (Some(first), mut copies) = (value.first().copied(), 0) else {
+            return Ok(0);
+        };
+        for path in self.files(Path::new("/log")) {
+            let data = read_file(self, &path)?.unwrap_or_default();
+            for (at, byte) in data.iter().enumerate() {
+                if *byte == first && data[at..].starts_with(value) {
+                    let file = self.open(&path, OpenFor::Write)?;
+                    file.write_at(at as u64, &[first ^ 1])?;
+                    file.sync_data()?;
+                    copies += 1;
+                }
+            }
+        }
+        Ok(copies)
+    }
+
     /// Durably damages a file of this kind, chosen by `random`. Returns its path, or `None` if there is no such file.
     pub(super) fn damage(&self, kind: StoreFile, damage: FileDamage, random: &mut Rng) -> io::Result<Option<PathBuf>> {
         let mut paths = self.files(Path::new("/"));

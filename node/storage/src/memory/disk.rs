@@ -217,6 +217,18 @@ impl MemoryDisk {
         contents.files.set_capacity(in_use.saturating_add(bytes));
     }
 
+    /// The free space above `min_free_bytes`, which new data may use. It is negative while the reserve is in use.
+    pub fn headroom(&self) -> i128 {
+        let Contents { files, config, .. } = &*self.contents();
+        i128::from(files.capacity()) - i128::from(files.in_use()) - i128::from(config.min_free_bytes)
+    }
+
+    /// Sets the free space above `min_free_bytes`.
+    pub fn set_headroom(&self, bytes: u64) {
+        let free = self.contents().config.min_free_bytes.saturating_add(bytes);
+        self.set_free(free);
+    }
+
     /// Makes one of the next few operations fail, which closes the store.
     pub fn fail_soon(&self, seed: u64) {
         let successes = Rng::with_seed(seed).usize(..FAILS_WITHIN);
@@ -253,6 +265,12 @@ impl MemoryDisk {
             files.flip_bit(path, 8 * (at + value.len() / 2)).ok()
         };
         files.files(Path::new("/log")).iter().filter_map(flip).count() > 0
+    }
+
+    /// Permanently damages every copy of `value` in the log. Returns whether there is one.
+    pub fn damage_value(&self, value: &[u8]) -> bool {
+        let copies = self.contents().files.damage_value(value);
+        copies.is_ok_and(|copies| copies > 0)
     }
 
     /// Restores all flipped bits.

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use trellis_node::cluster::{DecodeError, LayoutsError};
 use trellis_node::storage::Rows;
 use trellis_node::store::ClusterStore;
+use trellis_node::testing::memory::TrustSnapshot;
 
 use super::SimulatedCluster;
 use crate::simulation::backup::LAYOUTS;
@@ -24,6 +25,33 @@ impl SimulatedCluster {
     pub(in crate::simulation) fn restore(&self, index: usize, snapshot: Machine) {
         self.node(index).crash();
         self.slots[index].install(snapshot);
+    }
+
+    /// The part of a node's memory that decides whether it serves, unless the node is down.
+    pub(in crate::simulation) fn memory(&self, index: usize) -> Option<TrustSnapshot> {
+        Some(self.slots[index].process().running()?.trust.snapshot())
+    }
+
+    /// Starts a node as the continuation of the process whose memory this is. None of its tasks runs in between.
+    pub(in crate::simulation) fn resume(&self, index: usize, memory: &TrustSnapshot) {
+        let id = self.id(index);
+        self.start(index);
+        // A start replaces a machine whose files are corrupt.
+        let node = self.slots[index].process().running().cloned();
+        if let Some(node) = node.filter(|_| self.id(index) == id) {
+            node.trust.roll_back(memory);
+        }
+        (0..self.len()).for_each(|other| self.report_connection(index, other));
+    }
+
+    /// Reports a new connection to each of the two nodes that is up. The simulated network has no connections.
+    pub(in crate::simulation) fn report_connection(&self, first: usize, second: usize) {
+        for (index, other) in [(first, second), (second, first)] {
+            let service = self.slots[index].process().service.clone();
+            if let Some(service) = service.filter(|_| index != other && self.is_up(index)) {
+                service.connected(self.peer(other));
+            }
+        }
     }
 
     /// Stops a node, and gives it a new identity and empty disks.

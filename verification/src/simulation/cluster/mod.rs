@@ -149,7 +149,7 @@ impl SimulatedCluster {
         first_layout: impl FnOnce(&[Member]) -> Layout,
     ) -> Self {
         let members: Vec<Member> = (1..=params.nodes).map(member).collect();
-        let layout = first_layout(&members);
+        let layout = first_layout(&members[..params.first_members()]);
         let slot = |(member, name)| Slot::new(member, simulation.node(name), params.limits.clone());
         SimulatedCluster {
             simulation: simulation.clone(),

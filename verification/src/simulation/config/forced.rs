@@ -18,6 +18,7 @@ use crate::simulation::faults::decay::Target;
 use crate::simulation::faults::inject::{DiskFault, LinkFault};
 use crate::simulation::faults::moment::Moment;
 use crate::simulation::faults::storm::Burst;
+use crate::simulation::lasting::{Kind, Loss, Remedy};
 
 /// The prefix of a name that refers to a field of the nodes' [`Limits`].
 const LIMITS_PREFIX: &str = "limits.";
@@ -151,6 +152,26 @@ pub(crate) enum Choice {
     UplinkRepair,
     /// Whether the layout changes over slow uplinks, before the faults.
     UplinkRebalance,
+    /// The number of nodes with small disks in the profile lasting, at most two.
+    SmallDisks,
+    /// The operator's remedy for full disks: delete, grow, add-nodes or replace.
+    Remedy,
+    /// Whether a node stays dead.
+    DeadNode,
+    /// Whether a node misses the last writes, in a run without small disks.
+    LaggingNode,
+    /// The number of objects that lose every copy.
+    LostRows,
+    /// The part that such an object loses: body or metadata.
+    Loss,
+    /// The number of writes while disks fill up or a node lags.
+    LastingWrites,
+    /// The target of such a write: plain, versioned, locked, sharded or item.
+    LastingTarget,
+    /// Whether the nodes restart during the lasting faults.
+    LastingRestart,
+    /// The time allowed for each step of the recovery from lasting faults.
+    LastingTimeoutMs,
 }
 
 /// The forced choices of a run, and the forced limits of its nodes.
@@ -174,9 +195,14 @@ impl Choice {
             Choice::DecayTarget => parse::<Target>(text).map(drop),
             Choice::CrashMoment | Choice::LinkFaultMoment | Choice::LayoutMoment => parse::<Moment>(text).map(drop),
             Choice::FreeBytes => parse::<Option<u64>>(text).map(drop),
-            Choice::HealingScenario => parse::<u8>(text).map(drop),
+            Choice::Remedy => parse::<Remedy>(text).map(drop),
+            Choice::Loss => parse::<Loss>(text).map(drop),
+            Choice::LastingTarget => parse::<Kind>(text).map(drop),
+            Choice::HealingScenario | Choice::Restarts | Choice::SmallDisks | Choice::LostRows => {
+                parse::<u8>(text).map(drop)
+            }
             Choice::DateErrorYears => parse::<i8>(text).map(drop),
-            Choice::Keys | Choice::OlderVersion => parse::<NonZeroU16>(text).map(drop),
+            Choice::Keys | Choice::LastingWrites | Choice::OlderVersion => parse::<NonZeroU16>(text).map(drop),
             Choice::Replicas
             | Choice::Partitions
             | Choice::Clients
@@ -184,7 +210,6 @@ impl Choice {
             | Choice::MaxStaleS
             | Choice::OfflineS
             | Choice::WrongDates
-            | Choice::Restarts
             | Choice::SabotageOneIn => parse::<NonZeroU8>(text).map(drop),
             Choice::KeyPeriodMs
             | Choice::ThinkTimeMs
@@ -196,6 +221,7 @@ impl Choice {
             | Choice::LinkFaultMs
             | Choice::BurstDelayMs
             | Choice::LayoutGapMs
+            | Choice::LastingTimeoutMs
             | Choice::Uplink => parse::<NonZeroU32>(text).map(drop),
             Choice::CrashAll
             | Choice::CrashAtPoll
@@ -223,6 +249,9 @@ impl Choice {
             | Choice::RotationCrash
             | Choice::EarlyThief
             | Choice::ThiefKeepsKey
+            | Choice::DeadNode
+            | Choice::LaggingNode
+            | Choice::LastingRestart
             | Choice::UplinkRepair
             | Choice::UplinkRebalance => parse::<bool>(text).map(drop),
         }

@@ -19,7 +19,7 @@ use super::setup::{FaultClass, Setup};
 use super::sim::SimHandle;
 use crate::simulation::faults::older_peers::OlderPeers;
 use crate::simulation::sabotage::Sabotage;
-use crate::simulation::{busy, healing, uplinks};
+use crate::simulation::{busy, healing, lasting, uplinks};
 
 /// The maximum duration of a flush on fast, ordinary and slow disks.
 const FLUSHES_MAX: [Duration; 3] = [
@@ -88,6 +88,10 @@ pub(crate) struct Params {
     pub(crate) uplinks: Vec<u64>,
     /// Whether the nodes run the worker for [automatic re-replication](healing).
     pub(crate) heals: bool,
+    /// The [faults that do not end](lasting), if the run has those instead of random ones.
+    pub(crate) lasting: Option<lasting::Plan>,
+    /// Whether a [snapshot](crate::simulation::snapshots) includes the node's memory.
+    pub(crate) restores_memory: bool,
     /// The forced rate of a sabotage that triggers randomly.
     pub(crate) sabotage_one_in: Option<u64>,
 }
@@ -156,6 +160,7 @@ impl Params {
         params.force_sizes(sim);
         params.sabotage_one_in = sim.forced(Choice::SabotageOneIn);
         params.rotates_secret = setup.profile == FaultProfile::Rotation;
+        params.restores_memory = setup.profile == FaultProfile::Rollbacks;
         params.damage =
             (params.has(Feature::Corruption)).then(|| sim.choose(Choice::Damage, *sim.pick(filter.damages)));
         params.older_peers = (params.has(Feature::OlderPeers)).then(|| OlderPeers::draw(sim, &params));
@@ -183,6 +188,9 @@ impl Params {
         }
         if setup.profile == FaultProfile::HealingGuards {
             healing::guards::adjust(&mut params, setup.healing_scenario());
+        }
+        if setup.profile == FaultProfile::Lasting {
+            lasting::adjust(sim, &mut params);
         }
         match setup.sabotage {
             Sabotage::FalseReports => {
@@ -230,6 +238,8 @@ impl Params {
             rotates_secret: false,
             uplinks: Vec::new(),
             heals: false,
+            lasting: None,
+            restores_memory: false,
             sabotage_one_in: None,
         }
     }
@@ -383,6 +393,11 @@ impl Params {
 
     pub(crate) fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
+    }
+
+    /// The number of nodes in the first layout. The others have no role until an operator adds them.
+    pub(crate) fn first_members(&self) -> usize {
+        self.nodes - self.lasting.map_or(0, lasting::Plan::spare_nodes)
     }
 
     /// Whether faults of this class are injected.

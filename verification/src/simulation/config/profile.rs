@@ -54,6 +54,11 @@ pub enum FaultProfile {
     HealingGuards,
     /// The cluster secret is rotated while objects are encrypted, and a stolen machine is revoked.
     Rotation,
+    /// Faults that do not end: small disks fill up, a node stays dead, and rows lose every copy. An operator only deletes
+    /// data, adds capacity or replaces nodes. Uses at least three nodes.
+    Lasting,
+    /// Like `snapshots`, but the snapshot includes the node's memory, so the node continues without a restart.
+    Rollbacks,
 }
 
 /// The sizes and timings of a run. Each is described at the [`FaultProfile`] of the same name.
@@ -180,6 +185,11 @@ impl FaultProfile {
                 bounds: (6, 5, 30),
                 ..FEATURE
             },
+            FaultProfile::Lasting => Filter {
+                required: &[Shards],
+                nodes: FEATURE.nodes,
+                ..ORDINARY
+            },
             FaultProfile::Decay => Filter {
                 required: &[Corruption],
                 damages: &[Damage::Decay],
@@ -191,7 +201,7 @@ impl FaultProfile {
                 bounds: (4, 3, 30),
                 ..ORDINARY
             },
-            FaultProfile::Snapshots => Filter {
+            FaultProfile::Snapshots | FaultProfile::Rollbacks => Filter {
                 required: &[Snapshots],
                 nodes: &[3, 3, 5, 4],
                 bounds: (4, 3, 30),

@@ -234,7 +234,7 @@ pub(crate) fn newest_version(world: &World) -> LayoutVersion {
 }
 
 /// Describes the unfinished transitions, if there are any.
-pub(super) fn unfinished_transitions(world: &World) -> Option<String> {
+pub(crate) fn unfinished_transitions(world: &World) -> Option<String> {
     let newest = newest_version(world);
     let mut waiting: BTreeMap<usize, usize> = BTreeMap::new();
     for node in 0..world.cluster.len() {

@@ -20,7 +20,7 @@ pub(crate) fn layout_state(world: &World, node: usize) -> Option<Arc<LayoutSnaps
     Some(world.cluster.layouts(node)?.now())
 }
 
-pub(super) fn nodes_of(world: &World, layout: &Layout, partition: Partition) -> Vec<usize> {
+pub(crate) fn nodes_of(world: &World, layout: &Layout, partition: Partition) -> Vec<usize> {
     let replicas = layout.replicas(partition).into_iter();
     replicas.filter_map(|node| world.cluster.index_of(node)).collect()
 }
@@ -80,7 +80,7 @@ pub(crate) fn ballot_of(cell: &Cell<Row>) -> Stamp {
     cell.accepted.as_ref().map_or(Stamp::ZERO, |accepted| accepted.ballot)
 }
 
-pub(super) fn object_of(cell: &Cell<Row>) -> Option<&Object> {
+pub(crate) fn object_of(cell: &Cell<Row>) -> Option<&Object> {
     cell.accepted.as_ref()?.content.live()?.object()
 }
 

@@ -18,7 +18,7 @@
 //! of its replicas in a layout, and it *entered* the partition with the first layout of that period.
 
 mod acknowledged;
-mod disks;
+pub(crate) mod disks;
 pub(crate) mod location;
 pub(crate) mod readable;
 

@@ -49,6 +49,10 @@ impl Service for CountingService {
         self.serve_versioned(from, VERSION, message)
     }
 
+    fn connected(&self, peer: PeerId) {
+        self.service.connected(peer);
+    }
+
     fn serve_versioned(&self, from: PeerId, peer_version: u16, message: Message) -> Boxed<'static, Message> {
         if self.sabotage.drops(&message) {
             return Box::pin(std::future::pending());

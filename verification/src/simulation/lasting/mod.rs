@@ -1,0 +1,384 @@
+//! Faults that do not end: small disks fill up, a node stays dead, and rows lose every copy.
+//!
+//! No fault is undone. An operator only deletes data, adds capacity or replaces nodes. Writes must then resume, and
+//! every intact object must regain all its replicas. A lost row may be unavailable, but never absent or outdated.
+
+mod copies;
+mod keys;
+mod plan;
+mod workload;
+
+use std::time::Duration;
+
+use trellis_node::cluster::ElectionResult;
+use trellis_node::storage::WriteAdmission;
+use trellis_spec::layout::{Layout, Member, barred, successor};
+use trellis_spec::row::{BucketId, Placement};
+
+use super::World;
+use super::checks::redundancy;
+use super::config::forced::Choice;
+use super::faults::relayout;
+use super::inspection::disks::nodes_of;
+use keys::Key;
+use plan::BLOCK_BYTES;
+use workload::Workload;
+
+pub(crate) use keys::Kind;
+pub(crate) use plan::{Loss, Plan, Remedy, adjust};
+
+/// The seeded bugs that only lasting faults expose.
+pub const SEEDED_LASTING_BUGS: [&str; 4] = [
+    "write-backs-use-reserve",
+    "full-replica-blocks-sync",
+    "sync-stops-at-first-row",
+    "loss-never-declared",
+];
+
+/// The time allowed for each step of the recovery. It covers several rounds of every background worker.
+const TIMEOUT: Duration = Duration::from_secs(150);
+/// The range of the space for new rows on a small disk, and also for new blocks.
+const HEADROOM_BYTES: (u64, u64) = (160 << 10, 320 << 10);
+/// The capacity that the operator gives a full node in the layout. It is too low for any partition.
+const SMALL_CAPACITY_BYTES: u64 = 1 << 20;
+
+struct Lasting<'a> {
+    world: &'a World,
+    plan: Plan,
+    workload: Workload<'a>,
+    /// The nodes with small disks.
+    small: Vec<usize>,
+    lagging: Option<usize>,
+    dead: Option<usize>,
+}
+
+pub(super) async fn run(world: &World, plan: Plan) {
+    let steps = async {
+        let mut run = Lasting::new(world, plan, Box::pin(Workload::create(world)).await?);
+        Box::pin(run.fill_disks()).await?;
+        Box::pin(run.lose_copies()).await?;
+        Box::pin(run.replace_dead_node()).await?;
+        Box::pin(run.free_space()).await?;
+        Box::pin(run.verify()).await
+    };
+    if let Err(problem) = steps.await {
+        let headroom = |node| Some((node, i32::try_from(world.cluster.row_disk(node).headroom()).ok()?));
+        let small: Vec<_> = (0..world.cluster.len()).filter_map(headroom).collect();
+        let context = format!("{plan:?}\nbytes above the reserve, by node: {small:?}");
+        world.journal.fail(format!("lasting: {problem}\n{context}"));
+    }
+}
+
+/// Repeats an attempt until it succeeds. After [`TIMEOUT`], returns `problem` with the last error.
+async fn eventually(
+    world: &World,
+    problem: &str,
+    mut attempt: impl AsyncFnMut() -> Result<(), String>,
+) -> Result<(), String> {
+    let started = world.sim.now();
+    let timeout = world.sim.choose_duration(Choice::LastingTimeoutMs, TIMEOUT);
+    while let Err(error) = attempt().await {
+        let waited = world.sim.now() - started;
+        if waited > timeout {
+            return Err(format!("{problem}: {error}"));
+        }
+        world.sim.sleep(Duration::from_secs(1) + waited / 4).await;
+    }
+    Ok(())
+}
+
+fn running_nodes(world: &World) -> Vec<usize> {
+    (0..world.cluster.len())
+        .filter(|node| world.cluster.is_up(*node))
+        .collect()
+}
+
+fn running_node(world: &World) -> usize {
+    *world.sim.pick(&running_nodes(world))
+}
+
+/// The newest layout that any running node knows, and that node.
+fn newest_layout(world: &World) -> (Layout, usize) {
+    let newest = |node| Some((world.cluster.layouts(node)?.knowledge().newest()?.clone(), node));
+    let layouts = (0..world.cluster.len()).rev().filter_map(newest);
+    layouts.max_by_key(|(layout, _)| layout.version).expect("a node is up")
+}
+
+impl<'a> Lasting<'a> {
+    /// Assigns the faults to the replicas of one bucket, so that they coincide in a cluster of any size.
+    fn new(world: &'a World, plan: Plan, workload: Workload<'a>) -> Self {
+        let (layout, bucket) = (world.cluster.first_layout(), world.sim.pick(&workload.buckets));
+        let mut nodes = nodes_of(
+            world,
+            layout,
+            Placement::Index(BucketId(bucket.id.0), 0).partition(layout),
+        );
+        nodes.rotate_left(world.sim.below(3));
+        Lasting {
+            world,
+            plan,
+            workload,
+            small: nodes[..plan.small_disks].to_vec(),
+            lagging: plan.has_lagging_node.then_some(nodes[0]),
+            dead: plan.has_dead_node.then_some(nodes[2]),
+        }
+    }
+
+    fn log(&self, event: String) {
+        self.world.journal.log_fault(event);
+    }
+
+    fn admission(&self, node: usize) -> Option<WriteAdmission> {
+        self.world.cluster.row_store(node).map(|rows| rows.taking())
+    }
+
+    fn full_node(&self) -> Option<usize> {
+        let is_full = |node: &usize| self.admission(*node) != Some(WriteAdmission::Everything);
+        self.small.iter().copied().find(is_full)
+    }
+
+    /// Checks that the small disks still accept deletions.
+    fn check_reserves(&self) -> Result<(), String> {
+        match (self.small.iter()).find(|node| self.admission(**node) == Some(WriteAdmission::Nothing)) {
+            Some(node) => Err(format!("reads and writes have used up the reserve of node {node}")),
+            None => Ok(()),
+        }
+    }
+
+    /// Writes more than the small disks hold, and reads it through their nodes.
+    async fn fill_disks(&mut self) -> Result<(), String> {
+        let (world, cluster) = (self.world, &self.world.cluster);
+        self.await_replicas("before the faults", &[]).await?;
+        for &node in &self.small {
+            let [rows, blocks] = [HEADROOM_BYTES; 2].map(|(min, max)| world.sim.between(min, max));
+            self.log(format!(
+                "node {node} has space for {rows} bytes of rows and {blocks} of blocks"
+            ));
+            cluster.row_disk(node).set_headroom(rows);
+            let disk = cluster.block_disk(node);
+            disk.set_capacity(disk.names().len() as u64 * BLOCK_BYTES + blocks);
+        }
+        if let Some(node) = self.lagging {
+            self.log(format!("crash of {node}"));
+            cluster.node(node).crash();
+        }
+        self.workload.fill(self.plan.writes).await;
+        if let Some(node) = self.full_node() {
+            self.log(format!("node {node} is full"));
+            world.counters.count("lasting: a disk was full");
+            // A read of a failed write may have to store that write first.
+            let read = async || self.workload.read(Some(node), |key| key.failed.is_empty()).await;
+            eventually(world, "reads do not continue on a full node", read).await?;
+        }
+        self.check_reserves()
+    }
+
+    /// Kills a node and destroys rows. Requests may then fail, but must not return wrong data.
+    async fn lose_copies(&mut self) -> Result<(), String> {
+        let (world, cluster) = (self.world, &self.world.cluster);
+        // A request that is still being delivered would be another copy.
+        world
+            .sim
+            .sleep(Duration::from_millis(world.params.limits.linger_ms))
+            .await;
+        if let Some(node) = self.dead {
+            self.log(format!("node {node} dies"));
+            cluster.node(node).crash();
+        }
+        for _ in 0..self.plan.lost_rows {
+            self.lose_row();
+        }
+        if let Some(node) = self.lagging {
+            self.restart(node)?;
+        }
+        // Reads of all keys would do the work of the repair.
+        let is_sampled = |key: &Key| key.loss.is_some() || world.sim.percent(10);
+        _ = self.workload.read(None, is_sampled).await;
+        if world.sim.percent(30) {
+            _ = self.workload.list().await;
+        }
+        if let (Some(dead), []) = (self.dead, &self.small[..]) {
+            self.await_replicas("while a node is dead", &[dead]).await?;
+        }
+        if self.plan.has_restart {
+            running_nodes(world)
+                .into_iter()
+                .try_for_each(|node| self.restart(node))?;
+        }
+        self.check_reserves()
+    }
+
+    fn restart(&self, node: usize) -> Result<(), String> {
+        self.log(format!("node {node} starts again"));
+        self.world.cluster.start(node);
+        // After such a failure, the simulation has repaired the disk.
+        let mut events = self.world.counters.counts().into_keys();
+        let failure = events.find(|event| event.starts_with("a node did not start"));
+        failure.map_or(Ok(()), |failure| Err(failure.to_owned()))
+    }
+
+    /// Destroys every copy of a recent small object, if there is one.
+    fn lose_row(&mut self) {
+        let (world, sim) = (self.world, &self.world.sim);
+        let loss = sim.choose(Choice::Loss, *sim.pick(&[Loss::Body, Loss::Body, Loss::Metadata]));
+        let is_candidate = |key: &&mut Key| {
+            let is_inline = (key.writes.last()).is_some_and(|write| write.body.len() as u64 <= BLOCK_BYTES);
+            // The operator would have to delete this version, which no S3 request can do without its lock.
+            let is_undeletable = loss == Loss::Metadata && key.kind == Kind::Locked && key.writes.len() > 1;
+            let is_intact = key.loss.is_none() && key.failed.is_empty();
+            key.is_recent && key.kind != Kind::Item && is_inline && is_intact && !is_undeletable
+        };
+        // Overwritten keys are preferred, because they can revert.
+        let candidates = self.workload.keys.iter_mut().filter(is_candidate);
+        let Some(key) = candidates.max_by_key(|key| sim.below(100) + 5 * key.writes.len()) else {
+            return;
+        };
+        key.loss = Some(loss);
+        copies::destroy(world, key, &key.writes[key.writes.len() - 1], loss);
+        world.journal.log_fault(format!("no intact copy remains of {key}"));
+        world.counters.count(match loss {
+            Loss::Body => "lasting: a body was lost",
+            Loss::Metadata => "lasting: metadata was lost",
+        });
+    }
+
+    /// Replaces the dead node. Neither one full node nor the lost rows may keep the others from recovering.
+    async fn replace_dead_node(&mut self) -> Result<(), String> {
+        if let Some(node) = self.dead {
+            self.replace(node).await?;
+        }
+        let has_space = self.small.len() < 2;
+        if has_space {
+            self.await_replicas("on the nodes with free space", &self.small).await?;
+        }
+        _ = self.workload.read(None, |key| key.loss.is_some()).await;
+        self.workload.delete(Key::needs_operator).await?;
+        if has_space {
+            self.workload.await_writes().await?;
+            if self.dead.and(self.full_node()).is_some() {
+                self.world
+                    .counters
+                    .count("lasting: a node was replaced while another was full");
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the remedy for full disks.
+    async fn free_space(&mut self) -> Result<(), String> {
+        let (world, cluster) = (self.world, &self.world.cluster);
+        let Some(&first) = self.small.first() else {
+            return Ok(());
+        };
+        self.log(format!("the operator applies the remedy {:?}", self.plan.remedy));
+        world.counters.count(match self.plan.remedy {
+            Remedy::Delete => {
+                self.workload.delete(|key| key.is_recent && key.loss.is_none()).await?;
+                "lasting: the operator deleted data"
+            }
+            Remedy::Grow => {
+                for &node in &self.small {
+                    cluster.row_disk(node).set_free(u64::MAX);
+                    cluster.block_disk(node).set_capacity(u64::MAX);
+                }
+                "lasting: the operator enlarged disks"
+            }
+            Remedy::AddNodes => {
+                self.elect(cluster.len(), &self.small).await?;
+                "lasting: the operator added nodes"
+            }
+            Remedy::Replace => {
+                // Without the full node, a layout that includes the dead one would have no majority.
+                let check_retired = async || match relayout::is_in_transition(world) {
+                    true => Err("the layout with the dead node is still active".to_owned()),
+                    false => Ok(()),
+                };
+                eventually(world, "a transition does not finish", check_retired).await?;
+                self.replace(first).await?;
+                "lasting: the operator replaced a full node"
+            }
+        });
+        let check_space = async || self.full_node().map_or(Ok(()), |node| Err(format!("node {node}")));
+        eventually(world, "a disk stays full", check_space).await
+    }
+
+    /// The checks after the operator's work. The disks are checked first, because reads repair replicas.
+    async fn verify(&mut self) -> Result<(), String> {
+        let world = self.world;
+        self.workload.await_writes().await?;
+        let check_finished = async || relayout::unfinished_transitions(world).map_or(Ok(()), Err);
+        eventually(world, "a transition does not finish", check_finished).await?;
+        self.await_replicas("in the end", &[]).await?;
+        self.await_reads(|_| true).await?;
+
+        // No S3 request can delete a version whose lock is lost.
+        let is_deletable = |key: &Key| {
+            key.loss
+                .is_some_and(|loss| loss == Loss::Body || key.kind != Kind::Locked)
+        };
+        let lost = self.workload.keys.iter().filter(|key| is_deletable(key));
+        let names: Vec<String> = lost.map(|key| key.name.clone()).collect();
+        self.workload.delete(is_deletable).await?;
+        self.await_reads(|key| names.contains(&key.name)).await?;
+        if self.workload.keys.iter().all(|key| key.loss.is_none()) {
+            self.log("the operator waits for full redundancy".to_owned());
+            redundancy::verify(world).await;
+        }
+        Ok(())
+    }
+
+    async fn await_reads(&self, is_selected: impl Fn(&Key) -> bool) -> Result<(), String> {
+        let read = async || self.workload.read(None, &is_selected).await;
+        eventually(self.world, "an intact object is not readable", read).await?;
+        eventually(self.world, "a listing fails", async || self.workload.list().await).await
+    }
+
+    async fn await_replicas(&self, context: &str, exempt: &[usize]) -> Result<(), String> {
+        let check = async || copies::check(self.world, &newest_layout(self.world).0, &self.workload.keys, exempt);
+        let problem = format!("an intact object does not regain its replicas {context}");
+        eventually(self.world, &problem, check).await
+    }
+
+    async fn replace(&self, node: usize) -> Result<(), String> {
+        self.log(format!("node {node} gets a new machine"));
+        self.world.cluster.replace_machine(node);
+        self.world.cluster.start(node);
+        self.elect(self.world.params.first_members(), &[]).await
+    }
+
+    /// Elects the optimal layout for the current machines of the first `nodes` nodes. Those in `small` get little
+    /// capacity.
+    async fn elect(&self, nodes: usize, small: &[usize]) -> Result<(), String> {
+        let (world, cluster) = (self.world, &self.world.cluster);
+        let with_role = |member: Member| match cluster.index_of(member.id)? {
+            node if small.contains(&node) => Some(Member::storage(
+                member.key,
+                member.disk,
+                member.zone,
+                SMALL_CAPACITY_BYTES,
+            )),
+            node => (node < nodes).then_some(member),
+        };
+        let members: Vec<Member> = cluster.members().into_iter().filter_map(with_role).collect();
+        let propose = async || {
+            let (newest, node) = newest_layout(world);
+            if newest.members == members {
+                return Ok(());
+            }
+            let knowledge = cluster.layouts(node).expect("the node is up").knowledge();
+            let mut requirements = newest.requirements();
+            requirements.members.clone_from(&members);
+            let barred = barred(&knowledge, |partition| knowledge.view(partition).lo);
+            let next = successor(&newest, requirements, barred).map_err(|error| format!("{error:?}"))?;
+            self.log(format!(
+                "the operator proposes layout {} through node {node}",
+                next.version.0
+            ));
+            match cluster.elect(node, next).await {
+                Some(Ok(ElectionResult::Won)) => Ok(()),
+                outcome => Err(format!("{outcome:?}")),
+            }
+        };
+        eventually(world, "a layout cannot be elected", propose).await
+    }
+}
