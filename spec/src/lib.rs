@@ -35,7 +35,7 @@
 //! | [`version`] | Object versioning and Object Lock | V1 to V7 |
 //! | [`lifecycle`] | Expiry of versions | `lifecycle` |
 //! | [`upload`] | Completion, abort and expiry of multipart uploads | `uploads` |
-//! | [`causal`] | Replication of K2V items | K1 to K5 |
+//! | [`causal`] | Replication of K2V items | K1 to K5, `lost-values` |
 //! | [`shard`] | Range shards and their moves | S1 to S4 |
 //! | [`local`] | Reads from one replica | L1 to L4, A2, `read-modes` |
 //! | [`replica`] | The order of a replica's checks, and the marks of versioned keys | `replica-step` |

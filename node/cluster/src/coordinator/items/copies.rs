@@ -28,6 +28,13 @@ impl Coordinator {
     /// The values of an item on each other replica that replies, with the content that is intact there.
     #[boxed]
     pub(crate) async fn item_copies(&self, place: &Place, key: &RowKey) -> BTreeMap<NodeId, Vec<Value<Blob>>> {
+        let replies = self.survey_item(place, key).await.into_iter();
+        replies.filter_map(|(node, values)| Some((node, values?))).collect()
+    }
+
+    /// Like [`Self::item_copies`], but with `None` for each replica whose item row is corrupt.
+    #[boxed]
+    pub(crate) async fn survey_item(&self, place: &Place, key: &RowKey) -> BTreeMap<NodeId, Option<Vec<Value<Blob>>>> {
         let call = &ItemCall::Item(key.clone(), Request::Read(Audience::All));
         let timeout = Duration::from_millis(self.limits.request_deadline_ms);
         let mut reads = Vec::new();
@@ -35,10 +42,13 @@ impl Coordinator {
             reads.push(async move {
                 let pending_reply = self.calls.call_items(node, place, call, None);
                 let response = self.calls.transfer(node, Lane::Bulk, timeout, pending_reply).await?;
+                if response.is_corrupt {
+                    return Some((node, None));
+                }
                 let ItemReply::Item(Response::Values(values)) = response.reply? else {
                     return None;
                 };
-                Some((node, values))
+                Some((node, Some(values)))
             });
         }
         join_all(reads).await.into_iter().flatten().collect()

@@ -182,6 +182,7 @@ impl Coordinator {
                 call_reply,
                 reply,
                 fault,
+                ..
             },
             subscription,
         ) = match event {

@@ -12,8 +12,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{BUCKET_ITEM_SUMS, PARTITION_KEY_SUMS};
-use trellis_spec::causal::{self, Dot, ItemChange, ItemRows, Offer, Request, Value};
-use trellis_spec::gate::Gate;
+use trellis_spec::causal::{self, Dot, ItemChange, ItemRows, Value};
 use trellis_spec::row::{Blob, RowKey};
 use trellis_spec::trace::items::ReplicaEvent;
 use trellis_storage::{Batch, Change, SpaceClass, cold};
@@ -68,6 +67,31 @@ pub struct AuditStep {
 }
 
 impl ItemReplica<'_> {
+    /// The values without which the corrupt row of an item cannot be rebuilt locally.
+    pub(crate) async fn unreadable_values(
+        &self,
+        context: RequestContext,
+        key: &RowKey,
+    ) -> Result<Vec<Dot>, ReplicaError> {
+        self.update_items(context, |writer| {
+            (writer.corrupt_item(key)?).map_or(Ok(Vec::new()), |loaded| writer.unreadable_values(key, &loaded))
+        })
+        .await
+    }
+
+    /// Rebuilds the corrupt row of an item from its intact values and from these.
+    pub(crate) async fn rebuild_item(
+        &self,
+        context: RequestContext,
+        key: &RowKey,
+        values: Vec<Value<Blob>>,
+    ) -> Result<(), ReplicaError> {
+        self.update_items(context, |writer| {
+            (writer.corrupt_item(key)?).map_or(Ok(()), |loaded| writer.rebuild(key, &loaded, values.clone()))
+        })
+        .await
+    }
+
     /// Audits the next page. `restart` abandons the audit in progress.
     pub async fn audit_items(&self, context: RequestContext, restart: bool) -> Result<AuditStep, ReplicaError> {
         // A later attempt finds the items that an earlier one has rebuilt intact.
@@ -132,12 +156,31 @@ impl ItemReplica<'_> {
 }
 
 impl ItemWriter<'_> {
+    /// The values of an item whose entries are lost both in its corrupt row and in their own rows.
+    fn unreadable_values(&self, key: &RowKey, loaded: &LoadedItem) -> Result<Vec<Dot>, CellsError> {
+        let mut dots = Vec::new();
+        for dot in loaded.rows.lost().into_iter().filter(|_| loaded.is_corrupt) {
+            dots.extend(self.tables.value(key, dot)?.is_none().then_some(dot));
+        }
+        cold::check()?;
+        Ok(dots)
+    }
+
+    fn corrupt_item(&self, key: &RowKey) -> Result<Option<LoadedItem>, CellsError> {
+        let mut page = self.tables.page(key, None, 1)?.value;
+        Ok(page.items.remove(key).filter(|loaded| loaded.is_corrupt))
+    }
+
     fn audit_page(&mut self, found_damage: &mut bool) -> Result<AuditStep, CellsError> {
         let (from, mut step) = (self.state.audit.next.clone(), AuditStep::default());
         let mut page = self.tables.page(&from, None, STEP_ITEMS)?.value;
         for (key, loaded) in &page.items {
             if loaded.is_corrupt || !loaded.rows.lost().is_empty() {
-                self.rebuild(key, loaded)?;
+                // An item row without one of its values would let reads omit that value, so the row stays corrupt until
+                // the other replicas have been consulted.
+                if self.unreadable_values(key, loaded)?.is_empty() {
+                    self.rebuild(key, loaded, Vec::new())?;
+                }
                 *found_damage = true;
             }
         }
@@ -224,11 +267,11 @@ impl ItemWriter<'_> {
     }
 
     /// Offers the lost values of an item to this replica itself.
-    fn rebuild(&mut self, key: &RowKey, loaded: &LoadedItem) -> Result<(), CellsError> {
-        let mut values = Vec::new();
+    fn rebuild(&mut self, key: &RowKey, loaded: &LoadedItem, mut values: Vec<Value<Blob>>) -> Result<(), CellsError> {
         for dot in loaded.rows.lost() {
             values.extend((self.tables.value(key, dot)?).map(|(entry, bytes)| Value { dot, entry, bytes }));
         }
+        cold::check()?;
         self.offer(key, &loaded.rows, values, loaded.is_corrupt)
     }
 
@@ -241,11 +284,7 @@ impl ItemWriter<'_> {
         is_corrupt: bool,
     ) -> Result<(), CellsError> {
         self.tracer.record(|| ReplicaEvent::Repaired);
-        let request = Request::Offer(Offer {
-            values,
-            gone: Vec::new(),
-        });
-        let (_, mut batch) = (self.state.replica).serve::<_, NodeRules>(key, rows, Gate::Open, &request);
+        let mut batch = self.state.replica.adopt::<_, NodeRules>(key, rows, &values);
         if is_corrupt && batch.items.is_empty() {
             let (item, put, delete) = Default::default();
             batch.items.push((key.clone(), ItemChange { item, put, delete }));

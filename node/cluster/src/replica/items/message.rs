@@ -20,6 +20,7 @@ use trellis_storage::StorageFault;
 use super::watches::WatchId;
 use crate::common::item_keys::{DirectedKey, ItemRange};
 use crate::replica::ReplyWithBody;
+use crate::replica::fencing::CORRUPT_ROW;
 
 /// A request, and how to respond to it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -108,12 +109,15 @@ pub(crate) struct ItemResponse {
     pub reply: Option<ItemReply>,
     /// The fault for which the replica rejected the request, if it named one.
     pub fault: Option<StorageFault>,
+    /// Whether the replica has abstained from a corrupt row.
+    pub is_corrupt: bool,
 }
 
 impl ItemResponse {
     pub(crate) fn served(call_reply: CallReply, reply: ItemReply) -> Self {
         let (reply, fault) = (Some(reply), None);
         ItemResponse {
+            is_corrupt: false,
             call_reply,
             reply,
             fault,
@@ -123,6 +127,7 @@ impl ItemResponse {
     pub(crate) fn rejected((call_reply, body): ReplyWithBody) -> Self {
         let (reply, fault) = (None, StorageFault::decode(&body));
         ItemResponse {
+            is_corrupt: body == CORRUPT_ROW,
             call_reply,
             reply,
             fault,

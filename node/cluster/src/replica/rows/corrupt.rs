@@ -65,7 +65,7 @@ pub(crate) fn register_of(physical_key: &[u8]) -> Option<(PartitionEpoch, &[u8])
 }
 
 /// Whether a value has an inline body that does not match its digest.
-fn is_altered(accepted: &Accepted<Row>) -> bool {
+pub(crate) fn is_altered(accepted: &Accepted<Row>) -> bool {
     accepted.content.live().is_some_and(|row| {
         let body = row.clone().detach();
         body.is_some_and(|body| row.body_digest() != Some(BlockName::of(&body)))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use trellis_cluster::report_losses;
-use trellis_env::tags::table::ITEM_VALUES;
+use trellis_env::tags::table::{ITEM_VALUES, ITEMS};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::items::ItemStore;
 
@@ -146,4 +146,31 @@ fn a_full_replica_receives_missed_deletions_and_keeps_values_whose_successors_do
         simulation.sleep(MINUTE).await;
         assert_eq!(cluster.item_rows(2), cluster.item_rows(0));
     });
+}
+
+#[test]
+fn a_value_whose_entry_is_corrupt_too_is_copied_or_reported_but_not_omitted() {
+    for damaged in [2, 3] {
+        Simulation::run(7, move |simulation| async move {
+            let cluster = Cluster::three_nodes(&simulation).await;
+            cluster.insert_items(&simulation, &["a"]).await;
+            for table in [ITEMS, ITEM_VALUES] {
+                (0..damaged).for_each(|node| cluster.corrupt_first_row(node, table, corrupt()));
+            }
+            simulation.sleep(MINUTE).await;
+            if damaged == 3 {
+                let read = cluster.nodes[0]
+                    .store
+                    .read_item(&cluster.bucket, &item_key(INBOX, "a"))
+                    .await;
+                let Err(StoreError::Unavailable(message)) = read else {
+                    panic!("{read:?}")
+                };
+                cluster
+                    .write_item(0, "a", message.rsplit(' ').next(), Some("value of a"))
+                    .await;
+            }
+            assert_eq!(texts(&cluster.read_item(1, "a").await.unwrap()), ["value of a"]);
+        });
+    }
 }
