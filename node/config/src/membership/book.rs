@@ -85,7 +85,7 @@ pub struct AddressBook {
     peers: OnceLock<BTreeSet<PeerId>>,
     /// The number of times that a received entry conflicted with this node's own.
     conflicts: u32,
-    /// The latest conflicting entry, if it cannot be from an earlier run of this node.
+    /// The latest conflicting entry.
     duplicate: Option<Contact>,
     /// Whether this node has received a tombstone for itself.
     has_own_tombstone: bool,
@@ -307,7 +307,7 @@ impl AddressBook {
                     return;
                 }
                 self.conflicts = self.conflicts.saturating_add(1);
-                self.duplicate = Some(contact).filter(|_| self.conflicts >= DUPLICATE_MIN_CONFLICTS);
+                self.duplicate = Some(contact);
             }
             return;
         }
@@ -336,6 +336,11 @@ impl AddressBook {
 
     /// The entry of another process with this node's key, if one was detected since the last call.
     pub fn take_duplicate(&mut self) -> Option<Contact> {
+        self.duplicate.take_if(|_| self.conflicts >= DUPLICATE_MIN_CONFLICTS)
+    }
+
+    /// The latest entry that conflicted with this node's own. It may be from an earlier run of this node.
+    pub(super) fn take_conflict(&mut self) -> Option<Contact> {
         self.duplicate.take()
     }
 

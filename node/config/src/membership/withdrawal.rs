@@ -8,14 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_cluster::PeerTrust;
-use trellis_link::Mesh;
+use trellis_link::{Mesh, PeerStatus};
 
 use super::Membership;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// This many new connections to one peer within the window also indicate a rival. Gossip reveals only a rival that
-/// announces other addresses, but usually does so sooner, and names them.
-const DISPLACEMENTS_MIN: u64 = 8;
+/// This many new connections to one peer within the window indicate a rival.
+const DISPLACEMENTS_MIN: u64 = 6;
 const WINDOW_CHECKS: u32 = 120;
 
 impl Membership {
@@ -33,18 +32,21 @@ impl Membership {
     }
 
     async fn has_rival(&self, mesh: &Mesh) -> bool {
-        let connections = || {
-            mesh.status()
-                .into_iter()
-                .map(|peer| (peer.peer, peer.control.connections))
-        };
+        let count = |peer: PeerStatus| (peer.peer, peer.control.connections + peer.bulk.connections);
+        let connections = || mesh.status().into_iter().map(count);
         let before: BTreeMap<_, _> = connections().collect();
+        let is_displaced =
+            || connections().any(|(peer, count)| count >= before.get(&peer).unwrap_or(&0) + DISPLACEMENTS_MIN);
+        // The operator needs the rival's address, so the window ends early only once that is known.
         for _ in 0..WINDOW_CHECKS {
+            if let Some(rival) = is_displaced().then(|| self.book.lock().take_conflict()).flatten() {
+                *self.duplicate.lock() = Some((rival, self.env.clock.monotonic()));
+            }
             if self.duplicate().is_some() {
                 return true;
             }
             self.env.clock.sleep(CHECK_INTERVAL).await;
         }
-        connections().any(|(peer, count)| count >= before.get(&peer).unwrap_or(&0) + DISPLACEMENTS_MIN)
+        is_displaced()
     }
 }
