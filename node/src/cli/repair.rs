@@ -146,7 +146,7 @@ fn format_corrupt(report: &LossReport) -> Option<String> {
         lines.push("  and more, which will be listed once these are restored or deleted".to_owned());
     }
     lines.push(
-        "Bring back any offline node first. Otherwise overwrite objects and items from a backup, or delete them; see \
+        "If a node is offline, start it first. Otherwise overwrite objects and items from a backup, or delete them; see \
          docs/operate/corrupt-files.md."
             .to_owned(),
     );
@@ -180,7 +180,9 @@ fn format_affected(report: &LossReport) -> Option<String> {
         lines.insert(0, heading.to_owned());
     }
     if report.may_lack_buckets {
-        lines.push("The list of buckets lost its majority too, so entire buckets can be missing.".to_owned());
+        lines.push(
+            "The list of buckets lost its majority too, or was restored, so entire buckets can be missing.".to_owned(),
+        );
     }
     (!lines.is_empty()).then(|| lines.join("\n"))
 }

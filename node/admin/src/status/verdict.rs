@@ -23,7 +23,7 @@ pub(super) const REVOKED: &str = "the node is revoked";
 
 /// The reason why a cluster does not serve if its rejected nodes cannot be replaced.
 const MOSTLY_RESTORED: &str =
-    "too many nodes are rejected, because their data directories are older copies than their peers have seen";
+    "too many nodes are offline, or are rejected because their data directory is an older copy";
 const ADOPTION_ADVICE: &str =
     "erase nothing. Start all nodes, and run `trellis layout adopt`, which first shows what may be lost";
 

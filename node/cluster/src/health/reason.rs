@@ -157,7 +157,8 @@ pub(super) fn unsynced_reason(
     } else if report.layout != newest.version {
         Some(Reason::Behind)
     } else if report.unsynced.contains(&partition) {
-        Some(Reason::Syncing)
+        let is_full = condition.is_some_and(|condition| condition.without_room.contains(&partition));
+        Some(if is_full { Reason::DiskFull } else { Reason::Syncing })
     } else if missed.is_some() || report.doubtful.contains(&partition) {
         Some(match report.disk_away && newest.is_block_partition(partition) {
             true => Reason::DiskAway,

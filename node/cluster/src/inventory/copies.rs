@@ -108,6 +108,14 @@ impl Copies {
         self.compared.lock().insert(partition, is_disk_full);
     }
 
+    /// Records whether a sync has failed for lack of space.
+    pub(crate) fn record_sync(&self, partition: Partition, is_disk_full: bool) {
+        let mut compared = self.compared.lock();
+        if is_disk_full || compared.contains_key(&partition) {
+            compared.insert(partition, is_disk_full);
+        }
+    }
+
     /// Those of these partitions that have not been compared since the process started.
     pub fn uncompared(&self, partitions: &[Partition]) -> Vec<Partition> {
         let compared = self.compared.lock();

@@ -202,7 +202,9 @@ impl RepairState {
             sync: self.workers.of(env, Worker::Migration),
             comparison_left_s: self
                 .seconds_left(env, Worker::Comparison)
-                .or_else(|| self.next_round_s(env)),
+                .or_else(|| self.next_round_s(env))
+                // No comparison repairs a row that has stayed corrupt.
+                .filter(|_| self.corrupt.get().count == 0),
             whole_until_us: if in_sync_until_us == u64::MAX {
                 0
             } else {

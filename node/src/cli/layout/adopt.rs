@@ -51,15 +51,17 @@ fn format_report(report: &AdoptionReport, request: &adopt::Adopt, options: &str)
     let offline = match report.offline.is_empty() {
         true => String::new(),
         false => format!(
-            "\n  - Requests fail until these nodes return or are declared lost (`trellis layout force --help`): {}.",
+            "\n  - Requests fail until these nodes return or are declared lost: {}.",
             list(&report.offline)
         ),
     };
     let (version, rejected) = (report.version, list(&report.rejected));
     if request.confirm {
-        return format!(
-            "Layout {version} adopts the nodes {rejected}.\n\n{EFFECTS}{offline}\n\nNext: trellis wait{options}"
-        );
+        let next = match report.offline.is_empty() {
+            true => format!("trellis wait{options}"),
+            false => "trellis layout force --help".to_owned(),
+        };
+        return format!("Layout {version} adopts the nodes {rejected}.\n\n{EFFECTS}{offline}\n\nNext: {next}");
     }
     let flag = if request.allow_offline { " --allow-offline" } else { "" };
     format!(

@@ -78,11 +78,15 @@ impl AdminContext {
         let (snapshot, nodes) = (self.layouts(), self.nodes());
         let rank = |disks: &NodeDisks| nodes.iter().position(|node| node.id == disks.id);
         disks.sort_by_key(rank);
-        let rejected: BTreeSet<_> = (replication.lacks.iter())
-            .filter(|missing| missing.why == Reason::OldCopy)
+        let unusable: BTreeSet<_> = (replication.lacks.iter())
+            .filter(|missing| matches!(missing.exact_reason(), Reason::OldCopy | Reason::Away))
             .filter_map(|missing| Some(missing.id.parse::<NodeName>().ok()?.id()))
             .collect();
-        let needs_adoption = !rejected.is_empty() && are_irreplaceable(&snapshot.peer.knowledge, &rejected);
+        // A copy that has a rival, or reaches no peer, knows nothing about the state of the cluster.
+        let needs_adoption = replication.lacks.iter().any(|missing| missing.why == Reason::OldCopy)
+            && !components.standing.is_duplicate()
+            && components.mesh.status().iter().any(|peer| peer.is_connected())
+            && are_irreplaceable(&snapshot.peer.knowledge, &unusable);
         let mut warnings: Vec<String> = self
             .rejection_reason()
             // It would advise a replacement.

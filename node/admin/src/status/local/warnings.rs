@@ -62,8 +62,9 @@ pub(crate) fn corrupt_rows(rows: &CorruptRows) -> Option<String> {
     };
     (rows.count > 0).then(|| {
         format!(
-            "corrupt on this node: {}{more}. The repair is automatic while other nodes have intact replicas; otherwise \
-             overwrite or delete these objects, or see docs/operate/corrupt-files.md. Check the disk",
+            "corrupt on this node: {}{more}. The repair is automatic while other nodes have intact replicas; \
+             `trellis repair lost` lists those without one, which you must overwrite or delete. If this node's log \
+             reports the corruption, check its disk. See docs/operate/corrupt-files.md",
             rows.first.join(", ")
         )
     })

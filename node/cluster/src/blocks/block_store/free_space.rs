@@ -32,14 +32,15 @@ impl BlockStore {
     }
 }
 
-/// When a block was last rejected for lack of space. It is cached because testing the disks again costs the fetch of a
-/// block.
+/// When blocks were first and last rejected for lack of space. It is cached because testing the disks again costs the
+/// fetch of a block.
 #[derive(Debug, Default)]
-pub(crate) struct SpaceTracker(Mutex<Option<Duration>>);
+pub(crate) struct SpaceTracker(Mutex<Option<(Duration, Duration)>>);
 
 impl SpaceTracker {
-    /// After a rejection, no block is fetched for this long.
-    const FETCH_BACKOFF: Duration = Duration::from_secs(4);
+    /// After a rejection, no block is fetched for an eighth of the time since the first one, within these limits.
+    const BACKOFF_MIN: Duration = Duration::from_secs(4);
+    const BACKOFF_MAX: Duration = Duration::from_secs(1800);
 
     /// After a rejection, the node counts as short of space for this long, because clients may retry.
     const SHORTAGE_DURATION: Duration = Duration::from_secs(3600);
@@ -47,7 +48,7 @@ impl SpaceTracker {
     /// Records the result of storing a block.
     pub(crate) fn record(&self, reply: &CallReply, now: Duration) {
         if matches!(reply, CallReply::Full) {
-            *self.full_at() = Some(now);
+            self.full_at().get_or_insert((now, now)).1 = now;
         } else if matches!(reply, CallReply::Stored) {
             *self.full_at() = None;
         }
@@ -56,16 +57,18 @@ impl SpaceTracker {
     /// Whether fetching another block is worthwhile.
     pub(crate) fn may_fetch(&self, now: Duration) -> bool {
         let full_at = *self.full_at();
-        full_at.is_none_or(|full_at| now.saturating_sub(full_at) >= Self::FETCH_BACKOFF)
+        full_at.is_none_or(|(first, last)| {
+            now >= last + (last.saturating_sub(first) / 8).clamp(Self::BACKOFF_MIN, Self::BACKOFF_MAX)
+        })
     }
 
     /// Whether a block was recently rejected, and none has been stored since.
     pub(crate) fn is_low_on_space(&self, now: Duration) -> bool {
         let full_at = *self.full_at();
-        full_at.is_some_and(|full_at| now.saturating_sub(full_at) < Self::SHORTAGE_DURATION)
+        full_at.is_some_and(|(_, last)| now.saturating_sub(last) < Self::SHORTAGE_DURATION)
     }
 
-    fn full_at(&self) -> MutexGuard<'_, Option<Duration>> {
+    fn full_at(&self) -> MutexGuard<'_, Option<(Duration, Duration)>> {
         self.0.lock()
     }
 }

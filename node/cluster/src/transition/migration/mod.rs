@@ -221,6 +221,12 @@ impl Migrator {
             Err(interrupted) => Err(interrupted),
         };
         self.workers().leave(self.worker, partition);
+        let is_full = result.as_ref().is_err_and(Interrupted::is_full);
+        self.coordinator
+            .replica
+            .repairs()
+            .copies
+            .record_sync(partition, is_full);
         match result {
             Ok(()) => {
                 self.workers().step(self.worker);
