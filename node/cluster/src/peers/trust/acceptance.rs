@@ -164,7 +164,14 @@ impl PeerTrust {
         let weak = Arc::downgrade(&network);
         drop(network);
         if let Some(pending_reply) = pending_reply {
-            let reply = self.env.timeout(REPLY_TIMEOUT, pending_reply).await.ok()?.ok()?;
+            let sent_at = self.env.clock.monotonic();
+            let Ok(Ok(reply)) = self.env.timeout(REPLY_TIMEOUT, pending_reply).await else {
+                // As after a failed greeting, the peer no longer confirms this node's clock.
+                if self.state().accepted_by.contains(&peer) {
+                    self.clock.on_reply(peer, sent_at, None);
+                }
+                return None;
+            };
             self.check_stored_position(peer, &reply).await?;
         }
         // If the peer recorded the position of a stale copy, it would reject the real directory once that is restored.
