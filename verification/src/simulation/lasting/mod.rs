@@ -273,7 +273,16 @@ impl<'a> Lasting<'a> {
         self.log(format!("the operator applies the remedy {:?}", self.plan.remedy));
         world.counters.count(match self.plan.remedy {
             Remedy::Delete => {
-                self.workload.delete(|key| key.is_recent && key.loss.is_none()).await?;
+                let is_unwanted = |key: &Key| key.is_recent && key.loss.is_none();
+                self.workload.delete(is_unwanted).await?;
+                // Writes that failed on a full majority since the last repair can take effect once there is space.
+                if self.small.len() > 1 {
+                    world
+                        .sim
+                        .sleep(Duration::from_millis(world.params.limits.repair_pause_ms))
+                        .await;
+                    self.workload.delete(is_unwanted).await?;
+                }
                 "lasting: the operator deleted data"
             }
             Remedy::Grow => {

@@ -125,9 +125,12 @@ impl Coordinator {
 
     /// Whether this node is the sole replica of a corrupt row, or has declared its body lost.
     pub fn is_lost_here(&self, target: &Target) -> bool {
-        let is_sole_replica = || self.replica.is_sole_replica(self.place_at(&target.address).partition);
-        let row = self.local_row(&target.address, Fetch::Full);
-        row.is_err_and(|error| matches!(error, CellsError::LostBody) || (error.is_corrupt() && is_sole_replica()))
+        let partition = self.place_at(&target.address).partition;
+        if self.replica.is_sole_replica(partition) {
+            return self.is_corrupt_here(target);
+        }
+        self.replica.repairs().corrupt.affects(partition)
+            && matches!(self.local_row(&target.address, Fetch::Full), Err(CellsError::LostBody))
     }
 
     /// A read that waits for every replica, and writes the newest value back to all of them.

@@ -41,6 +41,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             step = match step {
                 SyncStep::Pull { round, from } => {
                     let (extent, limit) = (Extent::Everything, page_rows);
+                    pass = Pass::default();
                     self.pull_from_all(&mut pass, round, &Call::Pull { extent, from, limit }, timeout);
                     page_rows = page_rows.saturating_mul(PAGE_GROWTH).min(self.page_limit());
                     SyncStep::Wait

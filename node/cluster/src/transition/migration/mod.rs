@@ -50,7 +50,7 @@ use crate::layouts::LayoutSnapshot;
 pub(crate) use error::Interrupted;
 use rate_limiter::RateLimiter;
 use scope::{Everything, Purpose, RemainingLeaves, Scope, SuspectLeaves};
-use set_aside::Backoffs;
+use set_aside::RetrySchedule;
 
 /// The first link version whose nodes serve blocks and inline bodies of partitions that they have left.
 const SINCE_FORMER_OWNERS: u16 = 16;
@@ -67,7 +67,7 @@ pub struct Migrator {
     coordinator: Arc<Coordinator>,
     gatekeeper: Arc<dyn Gatekeeper>,
     rate_limiter: Arc<RateLimiter>,
-    backoffs: Backoffs,
+    retry_schedule: RetrySchedule,
     /// Keeps a sync and a repair of one partition apart, because both would fetch the same data.
     partition_locks: Arc<Mutex<BTreeMap<Partition, Arc<tokio::sync::Mutex<()>>>>>,
     counter: Arc<CopyCounter>,
@@ -79,7 +79,7 @@ struct PartitionSync<'a, S> {
     coordinator: &'a Coordinator,
     gatekeeper: &'a dyn Gatekeeper,
     rate_limiter: &'a RateLimiter,
-    backoffs: &'a Backoffs,
+    retry_schedule: &'a RetrySchedule,
     counter: &'a CopyCounter,
     worker: Worker,
     sources: Sources,
@@ -94,7 +94,7 @@ impl Migrator {
             coordinator,
             gatekeeper,
             rate_limiter: Arc::default(),
-            backoffs: Backoffs::default(),
+            retry_schedule: RetrySchedule::default(),
             partition_locks: Arc::default(),
             counter: Arc::default(),
             worker: Worker::Migration,
@@ -107,7 +107,7 @@ impl Migrator {
             coordinator: self.coordinator.clone(),
             gatekeeper: self.gatekeeper.clone(),
             rate_limiter: self.rate_limiter.clone(),
-            backoffs: Backoffs::default(),
+            retry_schedule: RetrySchedule::default(),
             partition_locks: self.partition_locks.clone(),
             counter,
             worker,
@@ -298,7 +298,7 @@ impl Migrator {
             coordinator: &self.coordinator,
             gatekeeper: &*self.gatekeeper,
             rate_limiter: &self.rate_limiter,
-            backoffs: &self.backoffs,
+            retry_schedule: &self.retry_schedule,
             counter: &self.counter,
             worker: self.worker,
             sources,
@@ -315,7 +315,7 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
             coordinator: self.coordinator,
             gatekeeper: self.gatekeeper,
             rate_limiter: self.rate_limiter,
-            backoffs: self.backoffs,
+            retry_schedule: self.retry_schedule,
             counter: self.counter,
             worker: self.worker,
             sources: self.sources,
@@ -342,11 +342,14 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
         }
         let clock = &self.coordinator.env.clock;
         let started_at = clock.monotonic();
-        self.backoffs.check(&self.place, started_at)?;
+        self.retry_schedule.check(&self.place, started_at)?;
         // No tombstone may be purged while older pulled values can still be copied.
         let _pull_guard = replica.active_pulls.begin(partition);
         let result = self.sync_rows().await;
-        result.inspect_err(|error| self.backoffs.record(&self.place, error, started_at, clock.monotonic()))
+        result.inspect_err(|error| {
+            self.retry_schedule
+                .record(&self.place, error, started_at, clock.monotonic())
+        })
     }
 
     /// Compares digests with the sources, and adopts their purge watermarks. Returns the leaves to pull, or `None` if

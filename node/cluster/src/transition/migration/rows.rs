@@ -31,7 +31,7 @@ use super::{Interrupted, PartitionSync, Purpose, Scope};
 use crate::coordinator::Contention;
 use crate::coordinator::quorum::recorded::{self, RecordedSync};
 use crate::coordinator::quorum::retry::Retries;
-use crate::coordinator::routing::place::Place;
+use crate::coordinator::routing::place::{Place, Spread};
 use crate::replica::ReplyWithBody;
 use crate::wire::{decode, encode};
 
@@ -155,6 +155,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             pass.obstacles.insert(self.coordinator.me(), Obstacle::Full);
         }
         if self.is_obstructed(protocol, pass) {
+            self.discard_failed_write(&key, &pass.obstacles, above).await;
             return self.set_aside(protocol, pass).map(Some);
         }
         let is_redirected = pass.redirected.as_ref() == Some(&key);
@@ -168,6 +169,23 @@ impl<S: Scope> PartitionSync<'_, S> {
             }
         };
         Ok(None)
+    }
+
+    /// Settles a row on the value of the full replicas, if they are a quorum. The value that they have no space for was
+    /// then never acknowledged, and would otherwise fill their disks again as soon as the operator has freed some space.
+    async fn discard_failed_write(&self, key: &RowKey, obstacles: &Obstacles, above: Stamp) {
+        let vote = |node| match obstacles.get(&node).is_some_and(|obstacle| obstacle.is_full()) {
+            true => Vote::Yes,
+            false => Vote::No,
+        };
+        let has_others = self.place.sets.members().into_iter().any(|node| vote(node) == Vote::No);
+        if has_others && self.place.sets.verdict(vote) == Verdict::Reached {
+            // The coordinator turns to a quorum that rejects its proposal as full. The next pass checks the result.
+            let (place, key) = self
+                .coordinator
+                .place_stored(self.place.partition, key, Spread::Majorities);
+            self.coordinator.settle(place, &key, above, Contention::Expected).await;
+        }
     }
 
     async fn has_live_value(&self, key: &RowKey) -> bool {
@@ -246,7 +264,8 @@ impl<S: Scope> PartitionSync<'_, S> {
                 return Ok(step);
             }
             if self.is_obstructed(protocol, pass) {
-                return self.set_aside(protocol, pass);
+                // The caller sets the row aside instead of retrying it.
+                return Ok(SyncStep::Again { above: Stamp::ZERO });
             }
         }
     }

@@ -120,7 +120,7 @@ impl SetAside {
 
 /// The partitions whose last pass has set rows aside.
 #[derive(Default)]
-pub(super) struct Backoffs(Mutex<BTreeMap<Partition, Backoff>>);
+pub(super) struct RetrySchedule(Mutex<BTreeMap<Partition, Backoff>>);
 
 struct Backoff {
     view: View,
@@ -129,7 +129,7 @@ struct Backoff {
     is_full: bool,
 }
 
-impl Backoffs {
+impl RetrySchedule {
     /// Repeats the error of the last pass, until the next one is due or the view changes.
     pub(super) fn check(&self, place: &Place, now: Duration) -> Result<(), Interrupted> {
         match self.0.lock().get(&place.partition) {

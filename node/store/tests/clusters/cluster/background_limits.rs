@@ -94,7 +94,8 @@ impl Cluster {
 
 #[test]
 fn sender_keeps_to_its_limit_and_reaches_it_when_several_nodes_fetch() {
-    for (objects, bytes) in [(1, 8 * MIB), (100, INLINE_MAX_BYTES + 1), (100, INLINE_MAX_BYTES)] {
+    // Until a node has seen that the blocks are small, it reserves up to two full blocks that it may never use.
+    for (objects, bytes) in [(1, 8 * MIB), (200, INLINE_MAX_BYTES + 1), (100, INLINE_MAX_BYTES)] {
         Simulation::run(1, move |simulation| async move {
             let cluster = Cluster::with_one_sender(&simulation, objects, bytes).await;
             (0..3).for_each(|node| cluster.configure_limit(node));

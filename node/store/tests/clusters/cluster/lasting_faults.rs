@@ -140,6 +140,18 @@ fn dead_node_is_replaced_while_a_full_one_cannot_even_store_promises() {
 }
 
 #[test]
+fn repair_discards_a_write_that_a_full_majority_has_rejected() {
+    Simulation::run(6, |simulation| async move {
+        let cluster = Cluster::three_nodes(&simulation).await;
+        fill(&simulation, &cluster, &[1, 2]).await;
+        (1..3).for_each(|node| cluster.nodes[node].durable.rows.set_free(800 << 10));
+        assert!(cluster.put(0, "failed", &BODY).await.is_err());
+        simulation.sleep(4 * HALF_MINUTE).await;
+        assert_eq!([0, 1, 2].map(|node| bodies(&cluster, node)), [0; 3]);
+    });
+}
+
+#[test]
 fn failed_writes_on_a_full_majority_do_not_prevent_reads_listings_or_deletes() {
     Simulation::run(5, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
