@@ -8,7 +8,7 @@ use trellis_env::boxed;
 use trellis_link::Lane;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::quorum::NodeId;
+use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::register::loss::Holding;
 use trellis_spec::register::{Reply, Request};
 use trellis_spec::row::{Row, RowKey};
@@ -17,6 +17,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
 use crate::coordinator::routing::route::is_redirection;
 use crate::replica::fencing::CORRUPT_ROW;
+use crate::wire::decode;
 
 impl Coordinator {
     /// Whether a node is this one, or has a connection from this one.
@@ -56,7 +57,7 @@ impl Coordinator {
         let mut members = place.sets.members();
         members.retain(|member| self.is_connected(place.node_of(*member)));
         let received = join_all(members.clone().into_iter().map(read)).await;
-        let mut replies = BTreeMap::new();
+        let (mut replies, mut unstored) = (BTreeMap::new(), Vec::new());
         for (member, received) in members.into_iter().zip(received) {
             let Some((reply, body)) = received else { continue };
             if is_redirection(&reply) {
@@ -70,7 +71,18 @@ impl Coordinator {
                 replies.insert(member, Holding::Intact(accepted));
             } else if body == CORRUPT_ROW {
                 replies.insert(member, Holding::Corrupt);
+            } else if let Ok(Reply::Promise { accepted, .. }) = decode::<Reply<Row>>(&body) {
+                unstored.push((member, Holding::Intact(accepted)));
             }
+        }
+        // The promises keep an older write from succeeding unnoticed. That of a full replica need not be stored if every
+        // quorum includes a stored one or this node, whose corrupt row such a write would replace.
+        let vote = |member| match member == self.me() || matches!(replies.get(&member), Some(Holding::Intact(_))) {
+            true => Vote::No,
+            false => Vote::Open,
+        };
+        if place.sets.verdict(vote) == Verdict::Impossible {
+            replies.extend(unstored);
         }
         replies
     }

@@ -140,6 +140,21 @@ fn dead_node_is_replaced_while_a_full_one_cannot_even_store_promises() {
 }
 
 #[test]
+fn metadata_is_declared_lost_although_a_full_replica_cannot_store_its_promise() {
+    Simulation::run(7, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        fill(&simulation, &cluster, &[2]).await;
+        put_all(&simulation, &cluster).await;
+        cluster.nodes[1].process.crash();
+        corrupt_middle(&cluster, HEADS);
+        cluster.elect_members(0, &[1, 3, 4]).await;
+        cluster.await_transition(&simulation, 0).await;
+        assert_eq!(cluster.listed_keys().await.unwrap(), NAMES);
+        assert!(is_unreadable(&cluster, 3).await);
+    });
+}
+
+#[test]
 fn repair_discards_a_write_that_a_full_majority_has_rejected() {
     Simulation::run(6, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
