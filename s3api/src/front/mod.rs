@@ -90,6 +90,13 @@ impl<S: ObjectStore> S3Server<S> {
         self
     }
 
+    /// Like [`S3Server::with_serving_check`], for `GET /health/strict`: whether no problem of any severity is known.
+    #[must_use]
+    pub fn with_strict_check(self, check: Arc<dyn Fn() -> HealthFuture + Send + Sync>) -> S3Server<S> {
+        self.state.strict_check.get_or_init(|| check);
+        self
+    }
+
     /// Sets the callback for requests that change a bucket. Only the first call has an effect.
     #[must_use]
     pub fn with_change_log(self, log: ChangeLog) -> S3Server<S> {

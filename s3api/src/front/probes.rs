@@ -31,6 +31,8 @@ pub(super) enum Probe {
     Readiness,
     /// Whether the node can serve some requests, and should therefore stay in a load balancer's pool.
     Serving,
+    /// Whether no problem is known, for uptime monitors.
+    Strict,
 }
 
 impl Probe {
@@ -40,6 +42,7 @@ impl Probe {
         let probe = match path {
             "/health/live" | "/minio/health/live" => Probe::Liveness,
             SERVING_PATH => Probe::Serving,
+            "/health/strict" => Probe::Strict,
             HEALTH_PATH | "/health/ready" | "/minio/health/ready" => Probe::Readiness,
             "/minio/health/cluster" | "/minio/health/cluster/read" => Probe::Readiness,
             _ => return None,
@@ -103,6 +106,7 @@ impl ServerState {
             Probe::Liveness => Health::Well("{\"alive\":true}\n".to_owned()),
             Probe::Readiness => (self.config.health)().await,
             Probe::Serving => self.serving_check.get().unwrap_or(&self.config.health)().await,
+            Probe::Strict => self.strict_check.get().unwrap_or(&self.config.health)().await,
         };
         let (status, text) = match health {
             Health::Well(text) => (StatusCode::OK, text),

@@ -27,6 +27,8 @@ pub(crate) struct ServerState {
     pub(crate) config: S3ServerConfig,
     /// Supplies the result of `GET /health/serving`, if that differs from readiness.
     pub(crate) serving_check: OnceLock<Arc<dyn Fn() -> HealthFuture + Send + Sync>>,
+    /// Supplies the result of `GET /health/strict`, if that differs from readiness.
+    pub(crate) strict_check: OnceLock<Arc<dyn Fn() -> HealthFuture + Send + Sync>>,
     /// The callback for requests that change a bucket.
     pub(crate) change_log: OnceLock<ChangeLog>,
     /// The actions of STS and IAM, if they are served.
@@ -44,6 +46,7 @@ impl ServerState {
             store,
             config,
             serving_check: OnceLock::new(),
+            strict_check: OnceLock::new(),
             change_log: OnceLock::new(),
             query_handler: OnceLock::new(),
             seed: RandomState::new().hash_one("request ids"),
