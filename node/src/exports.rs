@@ -33,9 +33,9 @@ pub mod admin {
         HealthReport, HealthState, HealthStatus, InvitationResponse, KeySecret, LayoutStatus, LegacyVerdict, LinkState,
         Me, MeasuredFolders, MyBucket, NamedKey, NewAlias, NewBucket, NewBucketKey, NewImportedKey, NewInvitation,
         NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NewSecret, NewToken, NoRole, NodeComponents, NodeDisks,
-        NodeRole, NodeStatus, NodeWork, Problem, ProblemKind, RedundancyReport, RedundancyState, RightSummary,
-        SOCKET_FILE, Scope, SettingMismatch, SocketError, Status, StorageStatus, TokenSecret, TokenSummary,
-        UploadsStatus, Verdict, describe_address_conflict, log_removal, log_warnings, serve,
+        NodeRole, NodeStatus, NodeWork, Problem, ProblemCode, ProblemKind, RedundancyReport, RedundancyState,
+        RightSummary, SOCKET_FILE, Scope, SettingMismatch, Severity, SocketError, Status, StorageStatus, TokenSecret,
+        TokenSummary, UploadsStatus, Verdict, describe_address_conflict, log_removal, log_warnings, serve,
     };
 
     pub mod console {

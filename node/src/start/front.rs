@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use trellis_admin::metrics::Metrics;
-use trellis_admin::{AdminContext, AdminPages};
+use trellis_admin::{AdminContext, AdminPages, Verdict};
 use trellis_env::Env;
 use trellis_env::audit::Via;
 use trellis_s3api::front::{Health, RequestMetrics, S3Server, S3ServerConfig, WallTime};
@@ -70,6 +70,11 @@ async fn health(context: AdminContext) -> Health {
 async fn serving_health(context: AdminContext) -> Health {
     let report = context.serving_report().await;
     probe_result(report.serving, &report)
+}
+
+async fn strict_health(context: AdminContext) -> Health {
+    let state = context.recent_verdict().await;
+    probe_result(state == Verdict::Healthy, &serde_json::json!({ "state": state }))
 }
 
 fn probe_result(is_serving: bool, report: &impl Serialize) -> Health {
@@ -192,10 +197,11 @@ pub(crate) fn open(
     let portal = Portal::new(store.clone(), portal_config, pages.clone())
         .with_change_log(pages.change_log(Via::AdminPort))
         .with_query_handler(Arc::new(context.identity().clone()));
-    let probe_context = context.clone();
+    let (probe_context, strict_context) = (context.clone(), context.clone());
     let server = S3Server::new(store, with_traffic_history(&config, context, |_| false))
         .with_change_log(pages.change_log(Via::S3))
         .with_query_handler(Arc::new(context.identity().clone()))
+        .with_strict_check(Arc::new(move || Box::pin(strict_health(strict_context.clone()))))
         .with_serving_check(Arc::new(move || Box::pin(serving_health(probe_context.clone()))));
     let websites = server.websites(ports.domain);
     let stop_signal = stop.clone();

@@ -1,14 +1,15 @@
-//! Probes and the status during outages that leave some requests working.
+//! Probes and the status during warnings, and during outages that leave some requests working.
 
 use std::fs;
 
 use serde_json::Value;
+use trellis_node::admin::Client;
 
 use super::access::client::{Caller, Endpoint};
 use super::generated::Servers;
-use super::support::{Process, get, json};
+use super::support::{Process, fails, get, json, status};
 
-fn probes(endpoint: &str) -> [Option<u16>; 2] {
+pub(super) fn probes(endpoint: &str) -> [Option<u16>; 2] {
     ["/health/ready", "/health/serving"].map(|path| get(endpoint, path).map(|(status, _)| status))
 }
 
@@ -86,4 +87,95 @@ fn node_keeps_serving_unless_the_partition_of_buckets_and_keys_is_unavailable() 
         nodes.insert(0, start(victim));
     }
     assert_eq!(serving_nodes, 1);
+}
+
+/// The sorted codes of the problems that a node reports.
+fn codes(servers: &Servers, number: u16) -> Vec<String> {
+    let status = servers.status(number);
+    let problems = status["overall"]["problems"].as_array().unwrap().iter();
+    let mut codes = Vec::from_iter(problems.map(|problem| problem["code"].as_str().unwrap().to_owned()));
+    codes.sort();
+    codes
+}
+
+fn await_strict_probe(node: &mut Process, endpoint: &str, code: u16, state: &str) {
+    let expected = Some((code, format!("{{\"state\":\"{state}\"}}")));
+    node.wait_until("the strict probe reports only the verdict", || {
+        get(endpoint, "/health/strict").map(|(code, body)| (code, body.trim().to_owned())) == expected
+    });
+}
+
+/// Starts nodes with few partitions. The first one offers `capacity_bytes`.
+fn start_small(count: u16, capacity_bytes: &str) -> (Servers, Vec<Process>) {
+    let servers = Servers::generate(count, 2 * count);
+    for path in (1..=count).map(|number| servers.config(number)) {
+        let config = fs::read_to_string(&path)
+            .unwrap()
+            .replace("\nreplication_factor", "\npartitions = 16\nreplication_factor");
+        fs::write(path, config.replacen("1_000_000_000_000", capacity_bytes, 1)).unwrap();
+    }
+    let mut nodes = Vec::from_iter((1..=count).map(|number| servers.spawn(number)));
+    for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
+        node.wait_until_healthy(endpoint);
+    }
+    (servers, nodes)
+}
+
+#[test]
+fn dead_node_fails_only_the_strict_probe_and_lowers_the_stated_tolerance() {
+    let (servers, mut nodes) = start_small(3, "1_000_000_000_000");
+    let tolerated = || servers.status(1)["protection"]["tolerance"]["without_stopping"]["nodes"].clone();
+    nodes[0].wait_until("one failure is tolerated", || tolerated() == 1);
+    await_strict_probe(&mut nodes[0], &servers.endpoints[0], 200, "healthy");
+    nodes.remove(2).kill();
+    await_strict_probe(&mut nodes[0], &servers.endpoints[0], 503, "degraded");
+    assert_eq!(probes(&servers.endpoints[0]), [Some(200); 2]);
+    assert_eq!(tolerated(), 0);
+}
+
+#[test]
+fn old_backup_and_exceeded_capacity_are_warnings_on_every_node() {
+    let (servers, mut nodes) = start_small(2, "17_000_000");
+    let text = status(&["--config", &servers.config(1)]);
+    assert!(text.contains("stop when either fails"), "{text}");
+    let owner = Caller::of_key(&json(&[
+        "key",
+        "create",
+        "owner",
+        "--json",
+        "--config",
+        &servers.config(1),
+    ]));
+    for (request, body) in [
+        ("PUT /photos", String::new()),
+        (
+            "PUT /photos/cat",
+            ('a'..='q').map(|letter| letter.to_string().repeat(1 << 20)).collect(),
+        ),
+    ] {
+        assert_eq!(
+            Endpoint::new(&servers.endpoints[0]).send(&owner, request, &body).status,
+            200
+        );
+    }
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let mut client = Client::connect(&servers.path("node-1")).await.unwrap();
+        for path in ["/v1/backups/offsite/start", "/v1/backups/offsite/complete"] {
+            let _: Value = client.post(path, &serde_json::json!({"started_ms": 1})).await.unwrap();
+        }
+    });
+    servers.run_on(1, &["repair", "compare", "--wait"]);
+    for number in [1, 2] {
+        nodes[0].wait_until("both warnings appear", || {
+            codes(&servers, number) == ["backup-old", "capacity-exceeded"]
+        });
+    }
+    fails(3, &["status", "--config", &servers.config(2)]);
+    await_strict_probe(&mut nodes[1], &servers.endpoints[1], 503, "degraded");
+    assert_eq!(probes(&servers.endpoints[1]), [Some(200); 2]);
+    servers.run_on(2, &["wait", "--timeout", "120s"]);
+    servers.run_on(1, &["backup", "forget", "offsite"]);
+    nodes[0].wait_until("the backup is forgotten", || {
+        codes(&servers, 2) == ["capacity-exceeded"]
+    });
 }

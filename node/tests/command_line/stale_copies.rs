@@ -9,6 +9,7 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use super::generated::Servers;
+use super::outages::probes;
 use super::support::{Process, fails, health, ok, status, text};
 
 /// The commit position of a node that another node has persisted.
@@ -142,6 +143,9 @@ fn adopted_majority_serves_the_newer_rows_of_the_surviving_node_and_a_second_res
             status.contains("trellis layout adopt") && !status.contains("replace")
         });
     }
+    first.wait_until("the connected but rejected peers count towards no quorum", || {
+        servers.connected(1) == 2 && probes(&servers.endpoints[0]) == [Some(503); 2]
+    });
     assert!(run(1, &["layout", "adopt"]).contains("Nothing has changed yet"));
     run(2, &["layout", "adopt", "--yes-lose-data"]);
     second.wait_until_healthy(&servers.endpoints[1]);

@@ -84,6 +84,12 @@ fn full_disk_is_reported_before_a_write() {
         run_checked("mount", &["-t", "tmpfs", "-o", "size=96m", "tmpfs"], disk);
         let node = Node::start(configure(disk));
         let mut filler = File::create(disk.join("filler")).unwrap();
+        let storage = &node.wait_for("healthy")["storage"];
+        let writable = storage["free_bytes"].as_u64().unwrap() - storage["min_free_bytes"].as_u64().unwrap();
+        filler.write_all(&vec![1; writable as usize - (6 << 20)]).unwrap();
+        let status = node.wait_for("degraded");
+        assert_eq!(status["overall"]["problems"][0]["code"], "disk-filling");
+        assert_names_the_disk(&status, "warning");
         while filler.write_all(&[1; 64 << 10]).is_ok() {}
         let status = node.wait_for("unavailable");
         assert_names_the_disk(&status, "disk-full");

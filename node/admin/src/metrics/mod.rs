@@ -213,7 +213,7 @@ impl Snapshot {
         let cluster = async {
             // Computing the status refreshes the cached replica reports of all nodes, which the health report and the
             // layout report then reuse.
-            let status = context.recent_status().await;
+            let (status, _) = context.recent_status().await;
             (status, join(context.health_report(), layouts::show(context)).await)
         };
         let ((status, (health, layout)), (buckets, backups), inodes, (uplink, healing)) = join4(

@@ -17,6 +17,12 @@ struct KindLabels {
     kind: String,
 }
 
+#[derive(Clone, Debug, Hash, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
+struct CodeLabels {
+    code: &'static str,
+    severity: &'static str,
+}
+
 pub(super) fn register(gauges: &mut Gauges<'_>, assessment: &Assessment) {
     gauges.gauge_family(
         "health_state",
@@ -29,11 +35,15 @@ pub(super) fn register(gauges: &mut Gauges<'_>, assessment: &Assessment) {
         }),
     );
     let mut counts = BTreeMap::<String, u64>::new();
+    let mut by_code = BTreeMap::<CodeLabels, u64>::new();
     for problem in &assessment.problems {
+        let (code, severity) = (problem.code.name(), problem.severity.name());
+        *by_code.entry(CodeLabels { code, severity }).or_default() += 1;
         if let Ok(serde_json::Value::String(kind)) = serde_json::to_value(problem.kind) {
             *counts.entry(kind).or_default() += 1;
         }
     }
+    gauges.gauge_family("problems", "Number of problems behind the verdict, by code", by_code);
     gauges.gauge_family(
         "health_problems",
         "Number of problems behind the verdict, by kind",

@@ -4,7 +4,7 @@
 //! node knows, with the progress of the migrations between them.
 
 mod replacement;
-mod report;
+pub(crate) mod report;
 mod revocation;
 pub(crate) mod serving;
 
@@ -26,23 +26,25 @@ use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::front::Health;
 use trellis_s3api::object::hex;
 use trellis_s3api::tls::Certificates;
-use trellis_spec::layout::Member;
+use trellis_spec::layout::{LayoutVersion, Member};
 use trellis_spec::quorum::NodeId;
-use trellis_storage::{BlockFiles, DiskRows, OpenReport, Rows};
+use trellis_storage::{BlockFiles, DiskRows, OpenReport};
 use trellis_store::ClusterStore;
 
-use super::health::{self, HealthReport, Quorums, UnavailablePartitions};
-use super::local::clock::{clock_skew_message, write_outage};
-use super::local::descriptors;
+use super::health::{Quorums, UnavailablePartitions};
 use super::local::warnings::{
     HostMount, corrupt_rows, duplicate_node_warning, missing_objects, paused_lifecycles, rejected_node,
 };
+use super::local::{clock, descriptors};
 use super::peers::nodes::nodes;
+use super::peers::{connections, settings};
 use super::redundancy::survey::{self, Survey, Surveys};
 use super::redundancy::transition::Stuck;
 use super::storage::StorageMonitor;
 use super::uploads::{self, UploadsStatus};
+use super::verdict::problem::{Problem, ProblemCode};
 use super::{HealthState, HealthStatus, NodeStatus};
+use crate::Backup;
 
 /// The components of a node that an [`AdminContext`] uses. Other crates construct it, so its fields must not change.
 pub struct NodeComponents {
@@ -122,6 +124,11 @@ struct Inner {
     storage: StorageMonitor,
     mounted: HostMount,
     revocation: revocation::RevocationState,
+    probes: serving::ProbeState,
+    /// The records of backups when they were last read.
+    backups: Mutex<Option<Vec<Backup>>>,
+    /// The layout that was last examined, and its problems.
+    layout_problems: Mutex<(LayoutVersion, Vec<Problem>)>,
 }
 
 impl AdminContext {
@@ -148,6 +155,9 @@ impl AdminContext {
             storage: StorageMonitor::default(),
             mounted: HostMount::detect(&components.data_folder),
             revocation: Default::default(),
+            probes: Default::default(),
+            backups: Mutex::new(None),
+            layout_problems: Mutex::default(),
             components,
         };
         AdminContext { inner: Arc::new(inner) }
@@ -236,54 +246,11 @@ impl AdminContext {
         self.inner
             .components
             .mesh
-            .until(|peers| self.describe_unavailable(peers).is_none())
+            .until(|peers| {
+                self.unavailable_partitions(&self.layouts(), &self.connected_nodes(peers))
+                    .is_none()
+            })
             .await;
-    }
-
-    /// The response of `/health`. It is public, so it reveals no files, names or addresses.
-    pub async fn health_report(&self) -> HealthReport {
-        let survey = self.survey().await;
-        let (snapshot, now) = (self.layouts(), self.survey_time());
-        let is_storage_offline =
-            health::is_storage_node_offline(&snapshot.peer.knowledge, |key| self.is_connected(key));
-        let HealthStatus { state, reason } = health_status(self.readiness(self.health()));
-        HealthReport {
-            serving: state == HealthState::Well,
-            // The report is public, so it does not identify the node.
-            reason: reason.replace(&self.inner.components.name.to_string(), "ID"),
-            redundancy: health::redundancy(survey.as_deref(), now, snapshot.newest(), is_storage_offline),
-        }
-    }
-
-    /// Whether the node can serve.
-    pub fn health(&self) -> Health {
-        let components = &self.inner.components;
-        let outage = self.describe_unavailable(&components.mesh.status());
-        self.health_during(outage.or_else(|| write_outage(components.standing.clock().dates().trust)))
-    }
-
-    /// Whether the node can serve, given the description of an outage that prevents it, if there is one.
-    fn health_during(&self, outage: Option<String>) -> Health {
-        if let Err(error) = self.inner.components.rows.check() {
-            tracing::debug!(%error, "unwell");
-            return Health::Unwell("the row store of this node is closed; see its log for the cause\n".to_owned());
-        }
-        let peer_trust = &self.inner.components.standing;
-        if let Some(cause) = peer_trust.refusal_cause() {
-            return Health::Unwell(format!("{}\n", cause.summary()));
-        }
-        if let Some(fenced) = self.layouts().fenced() {
-            return Health::Unwell(format!("{fenced}\n"));
-        }
-        let unavailable = outage.or_else(|| peer_trust.clock_differs_us().map(clock_skew_message));
-        let stage = *self.inner.stage.borrow();
-        match (stage, unavailable) {
-            (Stage::Starting, None) => Health::Unwell("starting\n".to_owned()),
-            (Stage::Starting, Some(reason)) => Health::Unwell(format!("starting: {reason}\n")),
-            (Stage::Stopping, _) => Health::Unwell("stopping\n".to_owned()),
-            (Stage::Serving, Some(reason)) => Health::Unwell(format!("{reason}\n")),
-            (Stage::Serving, None) => Health::Well("ok\n".to_owned()),
-        }
     }
 
     /// The incomplete multipart uploads, once they have been counted.
@@ -296,42 +263,53 @@ impl AdminContext {
         self.store().events().map_or_else(Vec::new, |events| events.status())
     }
 
-    /// The reason why the peers reject this node. It is not among the warnings, because it has already been logged.
-    fn rejection_reason(&self) -> Option<String> {
-        self.inner
-            .components
-            .standing
-            .refusal_message()
-            .map(|reason| reason.to_string())
-    }
-
     /// The conditions on this node that need an operator's attention.
     pub async fn warnings(&self) -> Vec<String> {
-        let components = &self.inner.components;
-        let duplicate = components.membership.duplicate();
-        let mut warnings: Vec<String> = duplicate
-            .map(|other| duplicate_node_warning(&other, &components.membership.own_contact()))
-            .into_iter()
-            .collect();
-        warnings.extend(super::peers::connections::warnings(self));
-        warnings.extend(super::peers::settings::warnings(self));
-        warnings.extend(self.removed_node_warnings());
-        let trust = components.coordinator.replica.dates().trust;
-        warnings.extend(super::local::clock::warning(trust, components.env.clock.wall_us()));
-        warnings.extend(corrupt_rows(&components.coordinator.replica.repairs().corrupt.get()));
-        warnings.extend(
-            trellis_cluster::older_nodes(&components.coordinator)
-                .iter()
-                .filter_map(rejected_node),
-        );
-        let recovery = components.coordinator.replica.repairs().recovery.report();
-        warnings.extend(recovery.map(|report| report.to_string()));
-        warnings.extend(paused_lifecycles(&components.store.paused_lifecycles()));
-        warnings.extend(missing_objects(components.coordinator.recovery.losses()));
+        self.logged_problems().await.iter().map(Problem::message).collect()
+    }
+
+    /// The problems that this node detects without a request to its peers, and that no other task logs.
+    async fn logged_problems(&self) -> Vec<Problem> {
+        let (components, coordinator) = (&self.inner.components, self.coordinator());
+        let (membership, repairs) = (&components.membership, coordinator.replica.repairs());
         let (mounted, data_dir) = (self.inner.mounted, components.data_folder.clone());
-        let check = move || [mounted.warning(&data_dir), descriptors::warning()];
-        warnings.extend(tokio::task::spawn_blocking(check).await.into_iter().flatten().flatten());
-        warnings
+        let check = move || (mounted.warning(&data_dir), descriptors::warning());
+        let (mount, descriptors) = tokio::task::spawn_blocking(check).await.unwrap_or_default();
+        let duplicate = membership
+            .duplicate()
+            .map(|other| duplicate_node_warning(&other, &membership.own_contact()));
+        let clock = clock::warning(coordinator.replica.dates().trust, components.env.clock.wall_us());
+        let older_nodes = trellis_cluster::older_nodes(coordinator);
+        let messages = [
+            (ProblemCode::DuplicateNode, Vec::from_iter(duplicate)),
+            (ProblemCode::ConnectionMissing, connections::warnings(self)),
+            (ProblemCode::RemovedNodeConnected, self.removed_node_warnings()),
+            (ProblemCode::ClockUnconfirmed, Vec::from_iter(clock)),
+            (
+                ProblemCode::NodeTooOld,
+                older_nodes.iter().filter_map(rejected_node).collect(),
+            ),
+            (
+                ProblemCode::LifecyclePaused,
+                Vec::from_iter(paused_lifecycles(&components.store.paused_lifecycles())),
+            ),
+            (
+                ProblemCode::ObjectsMissing,
+                Vec::from_iter(missing_objects(coordinator.recovery.losses())),
+            ),
+            (ProblemCode::MountDetached, Vec::from_iter(mount)),
+            (ProblemCode::DescriptorsLow, Vec::from_iter(descriptors)),
+        ];
+        let mut problems = settings::problems(self);
+        for (code, messages) in messages {
+            problems.extend(messages.iter().map(|message| Problem::of_message(code, message)));
+        }
+        problems.extend(corrupt_rows(&repairs.corrupt.get()));
+        problems.extend(repairs.recovery.report().map(|report| {
+            let action = "keep all nodes running until this has finished";
+            Problem::new(ProblemCode::Reconciling, report.to_string(), action)
+        }));
+        problems
     }
 
     /// Sleeps on the node's clock.
@@ -413,38 +391,7 @@ impl AdminContext {
         snapshot: &Arc<LayoutSnapshot>,
         connected: &BTreeSet<PeerId>,
     ) -> Option<UnavailablePartitions> {
-        let is_connected = |node| member(snapshot, node).is_some_and(|member| connected.contains(&PeerId(member.key)));
-        self.quorums(snapshot).find_unavailable(is_connected)
-    }
-
-    /// Describes the partitions that have no reachable quorum, if there are any.
-    fn describe_unavailable(&self, peers: &[PeerStatus]) -> Option<String> {
-        let (snapshot, connected) = (self.layouts(), self.connected_nodes(peers));
-        let (knowledge, unavailable) = (
-            &snapshot.peer.knowledge,
-            self.unavailable_partitions(&snapshot, &connected)?,
-        );
-        let advice = match connected.len() {
-            1 if peers.iter().any(PeerStatus::disagrees) => {
-                "; other nodes respond, but are incompatible with this node: `trellis status` shows why".to_owned()
-            }
-            1 => format!(
-                "; no known node responds. If all of them have moved or were replaced, run `trellis node connect \
-                 {}@HOST:PORT` on one of them, with this node's address",
-                self.inner.components.name
-            ),
-            _ => String::new(),
-        };
-        let scope = match serving::missing_system_replicas(&snapshot, &connected).is_empty() {
-            true => "only the objects in those partitions are unavailable",
-            false => serving::SYSTEM_OUTAGE,
-        };
-        Some(format!(
-            "too few replicas are reachable: {} of {} partitions have no quorum (unreachable nodes: {}); {scope}{advice}",
-            unavailable.partitions,
-            knowledge.newest().map_or(0, |newest| newest.assignment.len()),
-            unavailable.missing.len()
-        ))
+        unavailable_among(&self.quorums(snapshot), snapshot, connected)
     }
 
     /// Returns the cached quorums, and recomputes them if the layout knowledge has changed.
@@ -487,6 +434,15 @@ impl AdminContext {
 fn member(snapshot: &LayoutSnapshot, node: NodeId) -> Option<&Member> {
     let mut layouts = snapshot.peer.knowledge.newest_first();
     layouts.find_map(|layout| layout.member(node))
+}
+
+/// The partitions that have no quorum among these nodes.
+fn unavailable_among(
+    quorums: &Quorums,
+    snapshot: &LayoutSnapshot,
+    nodes: &BTreeSet<PeerId>,
+) -> Option<UnavailablePartitions> {
+    quorums.find_unavailable(|node| member(snapshot, node).is_some_and(|member| nodes.contains(&PeerId(member.key))))
 }
 
 fn health_status(health: Health) -> HealthStatus {

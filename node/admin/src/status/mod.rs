@@ -70,7 +70,7 @@ pub struct Status {
     /// The moves between shards that are in progress. Null if the node cannot list the buckets promptly.
     #[serde(default)]
     pub moves: Option<Vec<BucketMove>>,
-    /// Conditions on this node that need an operator's attention.
+    /// The problems of the kind `warning`, each as one message.
     #[serde(default)]
     pub warnings: Vec<String>,
     /// The incomplete multipart uploads. Null until the node has counted them.

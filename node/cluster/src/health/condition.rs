@@ -19,6 +19,7 @@ use crate::inventory::corrupt::LostKey;
 use crate::inventory::disks::{DiskReport, DiskState};
 use crate::inventory::repair_state::assigned_partitions;
 use crate::inventory::workers::WorkProgress;
+use crate::peers::trust::PeerTrust;
 use crate::replica::Replica;
 
 /// A status request to another node. The reply is that node's [`Condition`], unless noted otherwise.
@@ -45,6 +46,11 @@ pub enum Inquiry {
     /// A query for the node's corrupt rows without an intact copy after this one, which has a separate reply
     /// ([`super::lost_rows`]).
     LostRows(Option<LostKey>),
+    /// A query for the node's bulletin, which has a separate reply ([`super::bulletin`]).
+    Bulletin {
+        /// Whether the destinations of notifications have changed.
+        reload: bool,
+    },
 }
 
 /// The condition of a node, as reported by that node.
@@ -65,6 +71,12 @@ pub struct Condition {
     pub folder_format: Option<u32>,
     /// Its long-running background work.
     pub work: Vec<WorkProgress>,
+    /// Whether it rejects all requests, because of its data directory or a forced layout.
+    pub is_excluded: bool,
+    /// Its clock, in milliseconds since the Unix epoch. Older versions omit it.
+    pub wall_ms: Option<u64>,
+    /// The size of its partitions at their last counts. Older versions omit it.
+    pub stored_bytes: Option<u64>,
 }
 
 impl Condition {
@@ -111,6 +123,7 @@ impl StatusServer<'_> {
             Inquiry::MissingKeys(after) => self.missing_keys_page(after.as_ref()),
             Inquiry::LostRows(after) => self.lost_rows_page(after.as_ref()),
             Inquiry::Healing => self.healing_reply().await,
+            Inquiry::Bulletin { reload } => self.bulletin_reply(reload),
             Inquiry::Traffic => self.traffic_reply(),
             Inquiry::Condition | Inquiry::Probe | Inquiry::Missed(_) | Inquiry::MissedBy(..) => {
                 encode_status(&self.handle_inquiry(inquiry).await)
@@ -135,13 +148,15 @@ impl StatusServer<'_> {
             Some(probe) => probe().await,
             None => Vec::new(),
         };
+        let (snapshot, copies) = (self.replica.layouts().now(), &self.replica.repairs().copies);
+        let assigned = assigned_partitions(&snapshot);
+        let sizes = assigned.iter().filter_map(|partition| copies.size_of(*partition));
         Condition {
-            uncompared: self
-                .replica
-                .repairs()
-                .copies
-                .uncompared(&assigned_partitions(&self.replica.layouts().now())),
-            without_room: self.replica.repairs().copies.without_space(),
+            is_excluded: self.replica.peer_trust().is_some_and(PeerTrust::is_refused) || snapshot.fenced().is_some(),
+            wall_ms: Some(self.replica.env.clock.wall_us() / 1000),
+            stored_bytes: Some(sizes.map(|count| count.amount.bytes).sum()),
+            uncompared: copies.uncompared(&assigned),
+            without_room: copies.without_space(),
             closed: self.replica.cells().check().err().map(|error| error.to_string()),
             disks,
             reads_format: Some(FOLDER_FORMAT),

@@ -16,8 +16,8 @@ use clap::Args;
 use serde::Deserialize;
 use trellis_admin::layout::Transition;
 use trellis_admin::{
-    self as admin, Assessment, BlockFolderStatus, HealingReport, HealthState, LayoutStatus, LegacyVerdict, LinkState,
-    NoRole, NodeRole, NodeStatus, StatusReport, StorageStatus, Uplink, Verdict, describe_address_conflict,
+    self as admin, Assessment, BlockFolderStatus, HealthState, LayoutStatus, LinkState, NoRole, NodeRole, NodeStatus,
+    ProblemCode, Protection, StatusReport, StorageStatus, Uplink, Verdict, describe_address_conflict,
 };
 use trellis_cluster::{DiskReport, DiskState};
 use trellis_storage::{FolderState, WriteAdmission};
@@ -41,7 +41,7 @@ Exit codes:
   0  healthy: no problem is known
   1  no response: the node is not running or cannot be queried
   2  invalid command line
-  3  degraded: reads and writes are served, but a node, a disk or some replicas need attention
+  3  degraded: reads and writes are served, but a node, a disk, a backup or some replicas need attention
   4  unavailable: the node cannot serve some or all requests, for example uploads
 With --json the exit code is 0 whenever the node responds, and `overall.state` contains the verdict.")]
 pub(super) struct Status {
@@ -65,32 +65,28 @@ impl Status {
         admin.with_node(async |mut node| {
             // A flattened `Status` cannot be deserialised, because it has maps with numeric keys.
             let json: serde_json::Value = node.get(route).await?;
-            let report = StatusReport {
+            let mut report = StatusReport {
                 status: admin::Status::deserialize(&json)?,
                 uplink: Uplink::deserialize(&json)?,
                 // Older nodes report only their readiness.
                 serving: json["serving"].as_bool().unwrap_or(json["health"]["state"] == "well"),
                 healing: Option::deserialize(&json["healing"])?,
+                protection: Option::deserialize(&json["protection"])?,
             };
-            admin.print(&report, |report| {
-                to_text(
-                    &report.status,
-                    &report.uplink,
-                    report.healing.as_ref(),
-                    &admin.options(),
-                )
-            })?;
-            match LegacyVerdict::of(&report.status) {
+            report.status.overall = Assessment::of(&report.status);
+            admin.print(&report, |report| to_text(report, &admin.options()))?;
+            match report.status.overall.state {
                 _ if admin.is_json() => Ok(()),
-                LegacyVerdict::Well => Ok(()),
-                LegacyVerdict::Ailing => Err(Exit(EXIT_DEGRADED).into()),
-                LegacyVerdict::NotServing => Err(Exit(EXIT_UNAVAILABLE).into()),
+                Verdict::Healthy => Ok(()),
+                Verdict::Degraded => Err(Exit(EXIT_DEGRADED).into()),
+                Verdict::Unavailable => Err(Exit(EXIT_UNAVAILABLE).into()),
             }
         })
     }
 }
 
-fn to_text(status: &admin::Status, uplink: &Uplink, healing: Option<&HealingReport>, options: &str) -> String {
+fn to_text(report: &StatusReport, options: &str) -> String {
+    let (status, uplink, healing) = (&report.status, &report.uplink, report.healing.as_ref());
     let (layout, storage) = (&status.layout, &status.storage);
     let names = Names::of(&status.nodes);
     let writable = storage.free_bytes.saturating_sub(storage.min_free_bytes);
@@ -136,7 +132,7 @@ fn to_text(status: &admin::Status, uplink: &Uplink, healing: Option<&HealingRepo
     format!(
         "node     {id} {zone}, trellis {version}, up {uptime}{next_step}
 data     {directory}
-health   {health}
+health   {health}{protection}
 layout   {number}: {partitions} partitions, {replicas} each{migration}{too_few}
 replicas {copies}{work}{moves}{limit}{healing}
 storage  log {log}, index {index}, blocks {blocks}; {free} free (excluding a reserve of {min_free}), {accepted_writes}; start {start}{reclaimable}{block_directories}
@@ -151,7 +147,8 @@ uploads  {uploads}{webhooks}{upgrade}
         next_step = next_step.map_or_else(String::new, |next_step| format!("\n         it {next_step}")),
         unassigned = unassigned.collect::<String>(),
         directory = status.data_folder,
-        health = health(&Assessment::of(status)),
+        health = health(&status.overall),
+        protection = report.protection.as_ref().map_or_else(String::new, protection),
         migration = migration_summary(layout, &names, options),
         copies = copies::copies(status, &names, options),
         work = work::work(&status.work, &names),
@@ -201,11 +198,21 @@ fn health(assessment: &Assessment) -> String {
     };
     for problem in &assessment.problems {
         text += &format!("\n         - {}", problem.summary);
+        if problem.code != ProblemCode::Other {
+            text += &format!(" [{}: {}]", problem.severity.name(), problem.code.name());
+        }
         if let Some(action) = &problem.action {
             text += &format!("\n           {action}");
         }
     }
     text
+}
+
+fn protection(protection: &Protection) -> String {
+    let notes = protection.notes.iter().map(String::as_str);
+    let sentences = protection.tolerance.summary.split_inclusive(". ").chain(notes);
+    let lines: Vec<&str> = sentences.map(str::trim_end).collect();
+    format!("\nfailures {}", lines.join("\n         "))
 }
 
 /// Lists the nodes that must be upgraded before newer features can be used.

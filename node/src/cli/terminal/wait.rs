@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
-use trellis_admin::layout::Transition;
-use trellis_admin::status::redundancy::copies::CopiesState;
 use trellis_admin::{Client, ClientError, Status};
 use trellis_cluster::Amount;
 use trellis_env::Env;
@@ -18,7 +16,7 @@ use crate::cli::CliResult;
 /// Wait until all replicas are in sync. Use this in scripts that restart or change one node at a time.
 ///
 /// The command succeeds once no data migration is in progress and `trellis status` shows the replicas as `in sync`.
-/// It also waits for a node that is not running yet.
+/// It also waits for a node that is not running yet or cannot vote. Warnings do not delay it.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -69,7 +67,7 @@ impl Wait {
                 let is_expired = elapsed >= timeout;
                 match response {
                     Ok(status) => {
-                        let in_sync = is_in_sync(&status);
+                        let in_sync = status.is_settled();
                         if in_sync || is_expired {
                             drop(progress);
                             return self.finish(&status, in_sync, elapsed);
@@ -95,6 +93,10 @@ impl Wait {
         };
         print(self.admin.is_json(), &output, || match full {
             true => format!("all replicas are in sync after {}", format_duration(output.seconds)),
+            false if copies.partitions_below == 0 => format!(
+                "timed out after {}: data is migrating, or a node cannot vote",
+                format_duration(output.seconds)
+            ),
             false => format!(
                 "timed out after {}: {} of {} partitions are not in sync",
                 format_duration(output.seconds),
@@ -111,10 +113,6 @@ impl Wait {
         ));
         Err(Exit(EXIT_TIMEOUT).into())
     }
-}
-
-fn is_in_sync(status: &Status) -> bool {
-    status.copies.state == CopiesState::Full && status.layout.transition == Transition::Done
 }
 
 fn step(status: &Status) -> Step<'static> {

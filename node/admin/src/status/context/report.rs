@@ -1,52 +1,92 @@
-//! Assembles the [`Status`] of a node.
+//! Assembles the [`Status`] of a node, and collects the facts for its evaluation.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
-use futures_util::future::{join, join3};
+use futures_util::future::{join, join3, join4};
 use trellis_cluster::folder::NodeName;
+use trellis_cluster::health::healing::connected_members;
 use trellis_cluster::transition::adoption::are_irreplaceable;
-use trellis_cluster::{self as cluster, Reason, Redundancy};
+use trellis_cluster::{self as cluster, Coordinator, LayoutSnapshot, Reason, Redundancy};
+use trellis_config::membership::Contact;
 use trellis_config::partitions;
 use trellis_env::boxed;
-use trellis_s3api::front::WallTime;
+use trellis_link::PeerId;
+use trellis_s3api::front::{Health, WallTime};
 use trellis_s3api::object::hex;
 use trellis_spec::layout::Knowledge;
 use trellis_storage::Inodes;
 
-use super::{AdminContext, health_status, member};
+use super::serving::missing_system_replicas;
+use super::{AdminContext, health_status, member, unavailable_among};
+use crate::api::operations::backups::{self, Backup};
+use crate::layout::{avoidable_zone_risk, too_few_replicas};
+use crate::status::health::Quorums;
+use crate::status::peers::links::node_id;
 use crate::status::peers::mismatch::find_mismatch;
+use crate::status::peers::nodes::nodes;
+use crate::status::peers::votes::Votes;
+use crate::status::redundancy::copies;
+use crate::status::redundancy::survey::{self, Survey};
 use crate::status::redundancy::transition::{Transition, transition};
 use crate::status::redundancy::writes::write_outage;
-use crate::status::redundancy::{copies, survey};
-use crate::status::verdict::{Assessment, Outage};
-use crate::status::{LayoutStatus, LegacyVerdict, NodeDisks, Status, StorageStatus};
+use crate::status::verdict::problem::{Problem, ProblemCode, ProblemKind};
+use crate::status::verdict::protection::{self, Protection};
+use crate::status::verdict::{Assessment, Facts, disks};
+use crate::status::{LayoutStatus, LegacyVerdict, LinkState, NodeDisks, NodeStatus, Status, StorageStatus, storage};
 
 /// The number of objects with lost blocks that a status lists.
 const LOST_OBJECTS_SHOWN: usize = 5;
+/// How long a status waits for records in the cluster, after which it uses those that it last read.
+const RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl AdminContext {
     /// The current status, for which all nodes are queried.
-    #[boxed]
     pub async fn status(&self) -> Status {
+        self.full_status().await.0
+    }
+
+    #[boxed]
+    pub(crate) async fn full_status(&self) -> (Status, Votes) {
         let coordinator = self.coordinator();
-        let (redundancy, moves) = (cluster::assess_redundancy(coordinator), self.store().all_shard_moves());
-        let (redundancy, storage, moves) = join3(redundancy, self.storage(), moves).await;
-        let mut status = self.assemble(redundancy, storage).await;
+        let survey = async {
+            Survey {
+                started: coordinator.env.clock.monotonic(),
+                started_ms: self.now_ms(),
+                redundancy: cluster::assess_redundancy(coordinator).await,
+            }
+        };
+        let (survey, storage, moves) = join3(survey, self.storage(), self.store().all_shard_moves()).await;
+        let (mut status, votes) = self.assemble(Some(Arc::new(survey)), storage).await;
         status.moves = moves;
         let older_nodes = cluster::older_nodes(coordinator);
         status.older_nodes = older_nodes.iter().map(ToString::to_string).collect();
         if status.copies.lacks.iter().any(|missing| missing.why == Reason::Lost) {
             status.lost = Some(cluster::lost_objects(coordinator, LOST_OBJECTS_SHOWN).await);
         }
-        status
+        (status, votes)
     }
 
     /// The status for frequent callers. It reuses the cached replica reports of all nodes. It omits lost objects, nodes
     /// that run an older version, and transfers of key ranges between shards.
-    pub(crate) async fn recent_status(&self) -> Status {
+    pub(crate) async fn recent_status(&self) -> (Status, Votes) {
         let (survey, storage) = join(self.survey_within(survey::STATUS_WAIT), self.storage()).await;
-        let redundancy = survey.map(|survey| survey.redundancy.clone());
-        self.assemble(redundancy.unwrap_or_default(), storage).await
+        self.assemble(survey, storage).await
+    }
+
+    /// The problems of the status for frequent callers. This needs no quorum, and scans no directory.
+    #[boxed]
+    pub async fn evaluate(&self) -> Assessment {
+        let storage = self.inner.storage.without_sizes(&self.inner.components);
+        let (survey, storage) = join(self.survey_within(survey::STATUS_WAIT), storage).await;
+        self.assemble(survey, storage).await.0.overall
+    }
+
+    /// The failures that the cluster survives, for a status that was just assembled.
+    pub(crate) fn protection(&self, status: &Status, votes: &Votes) -> Protection {
+        let has_no_backup = self.inner.backups.lock().as_ref().is_some_and(Vec::is_empty);
+        Protection::of(&self.layouts().peer.knowledge, status, votes, has_no_backup)
     }
 
     /// The inodes of this node's directories.
@@ -55,86 +95,229 @@ impl AdminContext {
     }
 
     /// The problems with this node's certificates. The task that watches their files logs them.
-    fn certificate_warnings(&self) -> Vec<String> {
+    fn certificate_problems(&self) -> Vec<Problem> {
         let Some(certificates) = self.certificates() else {
             return Vec::new();
         };
-        let mut warnings = certificates.warnings(WallTime::from_seconds((self.now_ms() / 1000).cast_signed()));
-        warnings.extend(certificates.reload_failure().map(|error| {
-            format!(
-                "cannot reload the certificates: {error}. The previous ones remain in use, but a restart would fail"
-            )
+        let warnings = certificates.warnings(WallTime::from_seconds((self.now_ms() / 1000).cast_signed()));
+        let invalid = warnings.into_iter().map(|summary| {
+            let action = "install a valid certificate; the node reloads the files automatically";
+            Problem::new(ProblemCode::CertificateInvalid, summary, action)
+        });
+        let unreadable = certificates.reload_failure().map(|error| {
+            let summary = format!("cannot reload the certificates: {error}");
+            let action = "the previous ones remain in use, but a restart would fail, so correct the files";
+            Problem::new(ProblemCode::CertificateUnreadable, summary, action)
+        });
+        invalid.chain(unreadable).collect()
+    }
+
+    /// The problems with backups. If their records cannot be read, the previous ones apply, so that an outage does not
+    /// appear to resolve a problem.
+    async fn backup_problems(&self, has_quorum: bool) -> Vec<Problem> {
+        let env = &self.inner.components.env;
+        if has_quorum && let Ok(Ok(backups)) = env.timeout(RECORDS_TIMEOUT, Box::pin(backups::list(self))).await {
+            *self.inner.backups.lock() = Some(backups);
+        }
+        let backups = self.inner.backups.lock();
+        let problem = |backup: &Backup| protection::backup_problem(backup, self.now_ms());
+        backups.iter().flatten().filter_map(problem).collect()
+    }
+
+    /// The protection that another layout would add. It is determined once for each layout.
+    async fn layout_problems(&self, has_quorum: bool) -> Vec<Problem> {
+        let snapshot = self.layouts();
+        let (version, previous) = self.inner.layout_problems.lock().clone();
+        if version == snapshot.newest() || !has_quorum {
+            return previous;
+        }
+        let Ok(replicas) = Box::pin(too_few_replicas(self)).await else {
+            return previous;
+        };
+        let zones = snapshot.peer.knowledge.newest().and_then(avoidable_zone_risk);
+        let mut problems = Vec::new();
+        for (code, advice) in [(ProblemCode::TooFewReplicas, replicas), (ProblemCode::ZoneRisk, zones)] {
+            problems.extend(advice.map(|advice| Problem::new(code, advice.summary, advice.next_step)));
+        }
+        *self.inner.layout_problems.lock() = (snapshot.newest(), problems.clone());
+        problems
+    }
+
+    /// The problems that do not follow from a survey.
+    async fn other_problems(&self, has_quorum: bool, needs_adoption: bool) -> Vec<Problem> {
+        let (mut problems, rotation, layout, backups) = join4(
+            self.logged_problems(),
+            self.rotation_problems(),
+            self.layout_problems(has_quorum),
+            self.backup_problems(has_quorum),
+        )
+        .await;
+        // Its advice to replace the node is wrong if an adoption is needed.
+        let rejection = self
+            .inner
+            .components
+            .standing
+            .refusal_message()
+            .filter(|_| !needs_adoption);
+        problems.extend(rejection.map(|message| Problem::of_message(ProblemCode::DirectoryRejected, &message)));
+        problems.extend([self.certificate_problems(), rotation, layout, backups].concat());
+        problems.extend(crate::notify::failures(self).into_iter().map(|(name, summary)| {
+            let action =
+                format!("check the service and the nodes' internet access, then run `trellis notify test {name}`");
+            Problem::new(ProblemCode::NotificationFailing, summary, action).about(name)
         }));
-        warnings
+        for problem in problems.iter_mut().filter(|problem| problem.code.is_local()) {
+            problem.node = Some(self.name().to_string());
+        }
+        problems
     }
 
     async fn storage(&self) -> StorageStatus {
         self.inner.storage.status(&self.inner.components).await
     }
 
-    async fn assemble(&self, redundancy: Redundancy, storage: StorageStatus) -> Status {
-        let components = &self.inner.components;
-        let (replication, mut disks, work) = copies::status(self, redundancy, self.now_ms());
-        let (snapshot, nodes) = (self.layouts(), self.nodes());
-        let rank = |disks: &NodeDisks| nodes.iter().position(|node| node.id == disks.id);
-        disks.sort_by_key(rank);
-        let unusable: BTreeSet<_> = (replication.lacks.iter())
-            .filter(|missing| matches!(missing.exact_reason(), Reason::OldCopy | Reason::Away))
-            .filter_map(|missing| Some(missing.id.parse::<NodeName>().ok()?.id()))
-            .collect();
-        // A copy that has a rival, or reaches no peer, knows nothing about the state of the cluster.
-        let needs_adoption = replication.lacks.iter().any(|missing| missing.why == Reason::OldCopy)
-            && !components.standing.is_duplicate()
-            && components.mesh.status().iter().any(|peer| peer.is_connected())
-            && are_irreplaceable(&snapshot.peer.knowledge, &unusable);
-        let mut warnings: Vec<String> = self
-            .rejection_reason()
-            // It would advise a replacement.
-            .filter(|_| !needs_adoption)
-            .into_iter()
-            .chain(self.warnings().await)
-            .collect();
-        warnings.extend(self.certificate_warnings());
-        warnings.extend(self.rotation_warnings().await);
+    #[boxed]
+    async fn assemble(&self, survey: Option<Arc<Survey>>, storage: StorageStatus) -> (Status, Votes) {
+        let (components, snapshot, nodes) = (&self.inner.components, self.layouts(), self.nodes());
+        let votes = self.votes(survey.as_deref());
+        let no_replies = Redundancy::default();
+        let redundancy = survey.as_ref().map_or(&no_replies, |survey| &survey.redundancy);
         let mut status = Status {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
             id: components.name.to_string(),
             data_folder: components.data_folder.display().to_string(),
             uptime_seconds: self.uptime().as_secs(),
-            health: health_status(self.health()),
-            layout: LayoutStatus {
-                transition: transition(self, &snapshot),
-                ..layout_status(&snapshot.peer.knowledge)
-            },
+            health: health_status(self.health_with(&votes)),
             odd: find_mismatch(&nodes, components.standing.clock_differs_us().is_some()),
-            nodes,
-            copies: replication,
             storage,
-            disks,
-            work,
-            moves: None,
-            warnings,
             uploads: self.uploads(),
             webhooks: self.webhooks(),
-            older_nodes: Vec::new(),
-            lost: None,
             console: components.console.clone(),
-            overall: Assessment::default(),
-            verdict: LegacyVerdict::default(),
+            ..surveyed_status(self.coordinator(), &snapshot, redundancy, nodes)
         };
-        let outage = Outage {
-            needs_adoption,
-            system_replicas: self.system_outage(),
-            writes: write_outage(&status, |can_write| {
-                let name = |node| member(&snapshot, node).map(|member| NodeName::of(member).to_string());
-                let accepts = |node| name(node).is_some_and(|id| can_write(&id));
-                let blocked = self.quorums(&snapshot).find_unavailable(accepts)?;
-                Some(blocked.partitions)
-            }),
-        };
-        status.overall = Assessment::during(&status, outage);
+        status.layout.transition = transition(self, &snapshot);
+        let mut facts = surveyed_facts(&status, &snapshot, &self.quorums(&snapshot), redundancy, &votes);
+        // A copy that has a rival, or reaches no peer, knows nothing about the state of the cluster.
+        facts.needs_adoption &= !components.standing.is_duplicate() && votes.connected.len() > 1;
+        let has_quorum = missing_system_replicas(&snapshot, &votes.writers).is_empty()
+            && votes.readers.contains(&components.name.key);
+        let others = self.other_problems(has_quorum, facts.needs_adoption).await;
+        facts.problems.extend(others);
+        status.overall = Assessment::evaluate(&status, facts);
         status.verdict = status.overall.state.into();
-        status
+        // Released commands compute their exit code from this field.
+        let warnings = status
+            .overall
+            .problems
+            .iter()
+            .filter(|problem| problem.kind == ProblemKind::Warning);
+        status.warnings = warnings.map(Problem::message).collect();
+        (status, votes)
+    }
+}
+
+/// Surveys and evaluates the cluster from a simulated node, which has no [`AdminContext`]. The problems of the node's own
+/// process are omitted. Returns `None` if the node has never been in a layout.
+pub async fn evaluate_simulated(coordinator: &Coordinator) -> Option<(Assessment, Protection)> {
+    let survey = Survey {
+        started: coordinator.env.clock.monotonic(),
+        started_ms: coordinator.env.clock.wall_us() / 1000,
+        redundancy: cluster::survey_redundancy(coordinator).await,
+    };
+    let (snapshot, connected) = (coordinator.layouts().now(), connected_members(&coordinator.replica));
+    let knowledge = &snapshot.peer.knowledge;
+    let contact = Contact {
+        name: NodeName::of(member(&snapshot, coordinator.me())?),
+        number: 0,
+        addresses: Vec::new(),
+        host: String::new(),
+    };
+    let mut nodes = nodes(knowledge, &[], &contact, &[]);
+    for node in nodes
+        .iter_mut()
+        .filter(|node| node_id(node).is_some_and(|id| connected.contains(&id)))
+    {
+        node.state = LinkState::Connected;
+    }
+    let keys = connected
+        .iter()
+        .filter_map(|node| Some(PeerId(member(&snapshot, *node)?.key)));
+    let votes = Votes::count(coordinator, keys.collect(), Some(&survey));
+    let mut status = surveyed_status(coordinator, &snapshot, &survey.redundancy, nodes);
+    let facts = surveyed_facts(&status, &snapshot, &Quorums::of(knowledge), &survey.redundancy, &votes);
+    status.overall = Assessment::evaluate(&status, facts);
+    let protection = Protection::of(knowledge, &status, &votes, false);
+    Some((status.overall, protection))
+}
+
+/// The part of a status that follows from a survey. The other fields are those of a process without problems.
+fn surveyed_status(
+    coordinator: &Coordinator,
+    snapshot: &LayoutSnapshot,
+    redundancy: &Redundancy,
+    nodes: Vec<NodeStatus>,
+) -> Status {
+    let now_ms = coordinator.env.clock.wall_us() / 1000;
+    let (copies, mut disks, work) = copies::status(coordinator, redundancy.clone(), now_ms);
+    disks.sort_by_key(|disks: &NodeDisks| nodes.iter().position(|node| node.id == disks.id));
+    Status {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        id: String::new(),
+        data_folder: String::new(),
+        uptime_seconds: 0,
+        health: health_status(Health::Well(String::new())),
+        layout: layout_status(&snapshot.peer.knowledge),
+        odd: None,
+        nodes,
+        copies,
+        storage: storage::UNMEASURED,
+        disks,
+        work,
+        moves: None,
+        warnings: Vec::new(),
+        uploads: None,
+        webhooks: Vec::new(),
+        older_nodes: Vec::new(),
+        lost: None,
+        console: None,
+        overall: Assessment::default(),
+        verdict: LegacyVerdict::default(),
+    }
+}
+
+/// The facts that follow from a survey.
+fn surveyed_facts(
+    status: &Status,
+    snapshot: &LayoutSnapshot,
+    quorums: &Quorums,
+    redundancy: &Redundancy,
+    votes: &Votes,
+) -> Facts {
+    let name = |node| member(snapshot, node).map(NodeName::of);
+    let mut problems = votes.problems(&status.nodes);
+    for node in &status.nodes {
+        if let Some(condition) = node_id(node).and_then(|id| redundancy.conditions.get(&id)?.condition()) {
+            problems.extend(disks::space(status, node, condition));
+        }
+    }
+    let unusable: BTreeSet<_> = (redundancy.lacks.iter())
+        .filter(|missing| matches!(missing.why, Reason::OldCopy | Reason::Away))
+        .map(|missing| missing.node)
+        .collect();
+    let offline_replicas = missing_system_replicas(snapshot, &votes.connected).into_iter();
+    Facts {
+        problems,
+        lacks_quorum: unavailable_among(quorums, snapshot, &votes.writers).is_some(),
+        system_replicas: offline_replicas.filter_map(name).map(|name| name.to_string()).collect(),
+        writes: write_outage(status, |can_store| {
+            let accepts = |name: NodeName| votes.writers.contains(&name.key) && can_store(&name.to_string());
+            Some(
+                quorums
+                    .find_unavailable(|node| name(node).is_some_and(accepts))?
+                    .partitions,
+            )
+        }),
+        needs_adoption: redundancy.lacks.iter().any(|missing| missing.why == Reason::OldCopy)
+            && are_irreplaceable(&snapshot.peer.knowledge, &unusable),
     }
 }
 

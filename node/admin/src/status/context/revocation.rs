@@ -19,6 +19,7 @@ use super::serving::missing_system_replicas;
 use crate::api::operations::cluster_secret::{self, ClusterSecretReport, OutdatedCredential, QuorumLoss};
 use crate::status::NodeStatus;
 use crate::status::verdict::REVOKED;
+use crate::status::verdict::problem::{Problem, ProblemCode};
 
 /// How long a status waits for the members and the keys. A slower reply only delays its warnings.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -149,7 +150,7 @@ impl AdminContext {
     }
 
     /// The work that remains after a rotation of the cluster secret.
-    pub(super) async fn rotation_warnings(&self) -> Vec<String> {
+    pub(super) async fn rotation_problems(&self) -> Vec<Problem> {
         let (local, completed) = (
             cluster_secret::local_report(self),
             &self.inner.revocation.completed_generation,
@@ -175,43 +176,48 @@ fn exposed(credentials: &[OutdatedCredential]) -> usize {
     credentials.iter().filter(|credential| credential.is_exposed).count()
 }
 
-fn describe(report: &ClusterSecretReport) -> Vec<String> {
-    let mut warnings = Vec::new();
+fn describe(report: &ClusterSecretReport) -> Vec<Problem> {
+    let mut problems = Vec::new();
     if report.is_pending || !report.encryption_keys.is_empty() {
-        warnings.push(
-            "a rotation of the cluster secret has not finished. If it is no longer running, run `trellis node revoke` \
-             or `trellis cluster-secret rotate` again"
-                .to_owned(),
-        );
+        problems.push(Problem::new(
+            ProblemCode::RotationUnfinished,
+            "a rotation of the cluster secret has not finished",
+            "if it is no longer running, run `trellis node revoke` or `trellis cluster-secret rotate` again",
+        ));
     }
     if !report.is_configured {
-        warnings.push(
-            "this node is configured with an earlier cluster secret. Back up the output of `trellis cluster-secret \
-             export`, put it into cluster_secret_file or TRELLIS_CLUSTER_SECRET, and restart the node"
-                .to_owned(),
-        );
+        problems.push(Problem::new(
+            ProblemCode::SecretOutdated,
+            "this node is configured with an earlier cluster secret",
+            "back up the output of `trellis cluster-secret export`, put it into cluster_secret_file or \
+             TRELLIS_CLUSTER_SECRET, and restart the node",
+        ));
     }
-    warnings.extend(report.not_switched.iter().map(|id| {
-        format!(
-            "node {id:.16} is not known to have switched to the current cluster secret. Until it reconnects, it admits \
-             anyone who has the earlier one, so keep its peer port firewalled"
-        )
+    problems.extend(report.not_switched.iter().map(|id| {
+        let summary = format!("node {id:.16} is not known to have switched to the current cluster secret");
+        let action = "until it reconnects, it admits anyone who has the earlier one, so keep its peer port firewalled";
+        Problem::new(ProblemCode::SecretNotSwitched, summary, action).on(id)
     }));
     let loss = report.quorum_loss.describe();
-    warnings.extend(loss.clone());
+    problems.extend(
+        loss.iter()
+            .map(|message| Problem::of_message(ProblemCode::QuorumRevoked, message)),
+    );
     let replaceable = report.revoked_with_role.iter().filter(|_| loss.is_none());
-    warnings.extend(replaceable.map(|id| {
-        format!(
-            "node {id:.16} is revoked, but still has a role. Run `trellis node replace {id:.16} NEW` or `trellis layout \
-             remove {id:.16}`, and then `trellis layout apply`"
-        )
+    problems.extend(replaceable.map(|id| {
+        let summary = format!("node {id:.16} is revoked, but still has a role");
+        let action = format!(
+            "run `trellis node replace {id:.16} NEW` or `trellis layout remove {id:.16}`, and then `trellis layout apply`"
+        );
+        Problem::new(ProblemCode::RevokedNodeHasRole, summary, action).on(id)
     }));
     let (keys, tokens) = (exposed(&report.access_keys), exposed(&report.tokens));
     if keys + tokens > 0 {
-        warnings.push(format!(
-            "a revoked node may know credentials that are still valid (access keys: {keys}, tokens: {tokens}). \
-             `trellis cluster-secret status` lists them"
+        problems.push(Problem::new(
+            ProblemCode::CredentialsExposed,
+            format!("a revoked node may know credentials that are still valid (access keys: {keys}, tokens: {tokens})"),
+            "`trellis cluster-secret status` lists them",
         ));
     }
-    warnings
+    problems
 }

@@ -10,6 +10,7 @@ use trellis_s3api::bucket::BucketName;
 use trellis_storage::matches_host_mount;
 
 use crate::status::context::AdminContext;
+use crate::status::verdict::problem::{Problem, ProblemCode};
 
 /// The interval between checks for new warnings.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -55,18 +56,18 @@ async fn log_new_warnings(context: &AdminContext) {
 }
 
 /// Names the corrupt rows of this node, if there are any.
-pub(crate) fn corrupt_rows(rows: &CorruptRows) -> Option<String> {
+pub(crate) fn corrupt_rows(rows: &CorruptRows) -> Option<Problem> {
     let more = match rows.count.saturating_sub(rows.first.len() as u64) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
     (rows.count > 0).then(|| {
-        format!(
-            "corrupt on this node: {}{more}. The repair is automatic while other nodes have intact replicas; \
-             `trellis repair lost` lists those without one, which you must overwrite or delete. If this node's log \
-             reports the corruption, check its disk. See docs/operate/corrupt-files.md",
-            rows.first.join(", ")
-        )
+        let summary = format!("corrupt on this node: {}{more}", rows.first.join(", "));
+        let action = "the repair is automatic while other nodes have intact replicas; `trellis repair lost` lists those \
+                      without one, which you must overwrite or delete. If this node's log reports the corruption, check \
+                      its disk. If a layout change waits for such a row, `trellis layout history` names the cause, and \
+                      `trellis layout force` continues with the remaining copy. See docs/operate/corrupt-files.md";
+        Problem::new(ProblemCode::CorruptRows, summary, action)
     })
 }
 

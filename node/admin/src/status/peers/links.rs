@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use futures_util::future::join4;
+use futures_util::future::join3;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::bandwidth::throughput::Throughput;
 use trellis_cluster::folder::NodeName;
 use trellis_spec::quorum::NodeId;
 
 use crate::status::context::AdminContext;
+use crate::status::peers::votes::Votes;
 use crate::status::redundancy::healing::HealingReport;
+use crate::status::verdict::protection::Protection;
 use crate::status::{NodeStatus, Status};
 
 /// How long the status waits for the current limits, after which it shows the last known ones.
@@ -30,6 +32,8 @@ pub struct StatusReport {
     pub serving: bool,
     /// The state of automatic re-replication. Null if the node has not been able to read its settings.
     pub healing: Option<HealingReport>,
+    /// The failures that the cluster survives. Null if the node runs an older version.
+    pub protection: Option<Protection>,
 }
 
 /// The links of a node.
@@ -66,7 +70,7 @@ impl Uplink {
 impl AdminContext {
     /// The response of `/v1/status`.
     pub(crate) async fn status_report(&self) -> StatusReport {
-        self.report_with(self.status(), Duration::ZERO).await
+        self.report_with(self.full_status(), Duration::ZERO).await
     }
 
     /// The response of `/v1/status/brief`.
@@ -74,11 +78,16 @@ impl AdminContext {
         self.report_with(self.recent_status(), BRIEF_HEALING_MAX_AGE).await
     }
 
-    async fn report_with(&self, status: impl Future<Output = Status>, healing_max_age: Duration) -> StatusReport {
+    async fn report_with(
+        &self,
+        status: impl Future<Output = (Status, Votes)>,
+        healing_max_age: Duration,
+    ) -> StatusReport {
         let healing = self.healing(healing_max_age);
-        let (status, uplink, probe, healing) = join4(status, self.uplink(), self.serving_report(), healing).await;
-        let serving = probe.serving;
+        let ((status, votes), uplink, healing) = join3(status, self.uplink(), healing).await;
+        let serving = self.serving_with(&votes).await.serving;
         StatusReport {
+            protection: Some(self.protection(&status, &votes)),
             status,
             uplink,
             serving,

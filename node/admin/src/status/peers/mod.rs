@@ -5,3 +5,4 @@ pub(crate) mod links;
 pub(crate) mod mismatch;
 pub(crate) mod nodes;
 pub(crate) mod settings;
+pub(crate) mod votes;

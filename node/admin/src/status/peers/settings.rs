@@ -8,6 +8,7 @@ use trellis_link::PeerId;
 
 use crate::status::context::AdminContext;
 use crate::status::verdict::node_label;
+use crate::status::verdict::problem::{Problem, ProblemCode};
 use crate::status::{LinkState, NodeStatus};
 
 /// The listeners of a node when it was last connected.
@@ -25,7 +26,7 @@ pub(crate) struct NodeListeners {
 }
 
 /// Names each setting that must agree, but differs among the connected nodes.
-pub(crate) fn warnings(context: &AdminContext) -> Vec<String> {
+pub(crate) fn problems(context: &AdminContext) -> Vec<Problem> {
     let differences = context
         .membership()
         .setting_differences(|peer| context.is_connected(peer));
@@ -40,7 +41,9 @@ pub(crate) fn warnings(context: &AdminContext) -> Vec<String> {
     };
     differences
         .iter()
-        .map(|difference| difference.describe(label))
+        .map(|difference| {
+            Problem::of_message(ProblemCode::SettingDiffers, &difference.describe(label)).about(&difference.name)
+        })
         .collect()
 }
 

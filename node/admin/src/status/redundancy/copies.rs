@@ -8,12 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{
-    self as cluster, Absence, Missing, MissingCopies, Reason, Redundancy, ReplicaReport, UnderReplicated,
+    self as cluster, Absence, Coordinator, Missing, MissingCopies, Reason, Redundancy, ReplicaReport, UnderReplicated,
 };
 use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::quorum::NodeId;
 
-use crate::status::context::AdminContext;
 use crate::status::local::workers;
 use crate::status::storage::disks;
 use crate::status::{NodeDisks, NodeWork};
@@ -188,11 +187,10 @@ impl CopiesStatus {
 
 /// Converts the result of querying all nodes into the status of replicas, disks and background work.
 pub fn status(
-    context: &AdminContext,
+    coordinator: &Coordinator,
     redundancy: Redundancy,
     now_ms: u64,
 ) -> (CopiesStatus, Vec<NodeDisks>, Vec<NodeWork>) {
-    let coordinator = context.coordinator();
     let snapshot = coordinator.layouts().now();
     let members = snapshot
         .peer

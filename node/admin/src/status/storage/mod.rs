@@ -25,6 +25,20 @@ const FILES_COUNTED_MAX: usize = 1_000_000;
 /// How long a caller waits before it gets the previous count. Counting is slow in a store with many blocks.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Storage without any figures or faults.
+pub(crate) const UNMEASURED: StorageStatus = StorageStatus {
+    start_counter: 0,
+    commit_counter: 0,
+    log_bytes: 0,
+    index_bytes: 0,
+    blocks_bytes: 0,
+    block_folders: Vec::new(),
+    free_bytes: 0,
+    min_free_bytes: 0,
+    taking: WriteAdmission::Everything,
+    returning: None,
+};
+
 /// Measures the directories of a node.
 #[derive(Default)]
 pub(crate) struct StorageMonitor {
@@ -60,15 +74,32 @@ impl StorageMonitor {
             .unwrap_or_default()
     }
 
-    /// Reports the state and the size of the directories.
-    pub(crate) async fn status(&self, components: &NodeComponents) -> StorageStatus {
+    async fn free_space(&self, components: &NodeComponents) -> (Option<u64>, Vec<BlockDirectoryInfo>) {
         let (data_dir, blocks) = (components.data_folder.clone(), components.blocks.clone());
         let read = move || FreeSpace {
             free_bytes: free_bytes(&data_dir),
             blocks: blocks.directories(),
         };
         let space = self.free_space.measure(&components.env, MEASURE_TIMEOUT, read).await;
-        let (free, blocks) = space.map_or_else(Default::default, |space| (space.free_bytes, space.blocks));
+        space.map_or_else(Default::default, |space| (space.free_bytes, space.blocks))
+    }
+
+    /// Reports only the state of the directories, which needs no scan.
+    pub(crate) async fn without_sizes(&self, components: &NodeComponents) -> StorageStatus {
+        let (free, blocks) = self.free_space(components).await;
+        StorageStatus {
+            block_folders: blocks
+                .into_iter()
+                .map(|directory| directory_status(None, directory))
+                .collect(),
+            taking: write_admission(&components.rows, free),
+            ..UNMEASURED
+        }
+    }
+
+    /// Reports the state and the size of the directories.
+    pub(crate) async fn status(&self, components: &NodeComponents) -> StorageStatus {
+        let (free, blocks) = self.free_space(components).await;
         let (free_bytes, min_free_bytes) = (free.unwrap_or_default(), components.min_free_bytes);
         let available = blocks.iter().filter(|directory| is_available(directory));
         let measured_paths = [&components.folders.log, &components.folders.index].into_iter();
@@ -93,14 +124,8 @@ impl StorageMonitor {
             .await
             .unwrap_or_default();
         let size = |directory: &Path| sizes.get(directory).copied();
-        let directory_status = |directory: BlockDirectoryInfo| BlockFolderStatus {
-            used_bytes: size(&directory.path).filter(|_| is_available(&directory)),
-            path: directory.path.display().to_string(),
-            capacity_bytes: directory.capacity_bytes,
-            free_bytes: directory.free_bytes,
-            how: directory.how,
-        };
-        let block_directories: Vec<BlockFolderStatus> = blocks.into_iter().map(directory_status).collect();
+        let with_size = |directory: BlockDirectoryInfo| directory_status(size(&directory.path), directory);
+        let block_directories: Vec<BlockFolderStatus> = blocks.into_iter().map(with_size).collect();
         let admission = write_admission(&components.rows, free);
         let has_free_space =
             |directory: &BlockFolderStatus| directory.how == FolderState::InUse && directory.free_bytes != Some(0);
@@ -151,6 +176,16 @@ fn reclaimable_space(by_time: &BTreeMap<u64, u64>, now_us: u64, needed_bytes: Op
         all_in_s: seconds_to(*last_us),
         writes_in_s,
     })
+}
+
+fn directory_status(used_bytes: Option<u64>, directory: BlockDirectoryInfo) -> BlockFolderStatus {
+    BlockFolderStatus {
+        used_bytes: used_bytes.filter(|_| is_available(&directory)),
+        path: directory.path.display().to_string(),
+        capacity_bytes: directory.capacity_bytes,
+        free_bytes: directory.free_bytes,
+        how: directory.how,
+    }
 }
 
 fn is_available(directory: &BlockDirectoryInfo) -> bool {

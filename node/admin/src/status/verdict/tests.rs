@@ -2,8 +2,11 @@
 
 use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
 use serde_json::{Value, json};
+use trellis_cluster::DiskState;
+use trellis_storage::WriteAdmission;
 use trellis_strategies::from_choices;
 
+use super::problem::Severity;
 use super::*;
 use crate::status::redundancy::writes::write_outage;
 
@@ -64,11 +67,11 @@ fn assess(status: &Status) -> (Verdict, Vec<String>) {
         let writable = ["a", "b", "c"].into_iter().filter(|id| can_write(id));
         (writable.count() < 2).then_some(1)
     };
-    let outage = Outage {
+    let facts = Facts {
         writes: write_outage(status, count_blocked),
-        ..Outage::default()
+        ..Facts::default()
     };
-    let Assessment { state, problems } = Assessment::during(status, outage);
+    let Assessment { state, problems } = Assessment::evaluate(status, facts);
     (state, problems.into_iter().map(|problem| problem.summary).collect())
 }
 
@@ -156,6 +159,77 @@ fn large_uploads_need_one_usable_block_disk_on_a_majority() {
     let (state, summaries) = assess(&status);
     assert_eq!(state, Verdict::Unavailable);
     assert!(summaries[0].starts_with("uploads fail, except for small objects"));
+}
+
+#[test]
+fn disk_is_filling_unless_other_files_fill_it_and_the_data_can_still_double() {
+    const GB: u64 = 1_000_000_000;
+    let mut status = healthy();
+    status.nodes[1].capacity_bytes = 900 * GB;
+    let codes = |free: u64, stored: u64| {
+        let disk = json!({"folder": "/data", "holds": "data", "state": "in-use", "size_bytes": 1000 * GB, "free_bytes": free * GB});
+        let condition = serde_json::from_value(json!({"disks": [disk], "stored_bytes": stored * GB})).unwrap();
+        let problems = disks::space(&status, &status.nodes[1], &condition);
+        Vec::from_iter(problems.iter().map(|problem| problem.code.name())).join(" ")
+    };
+    assert_eq!([codes(100, 900), codes(20, 5)], [""; 2]);
+    assert_eq!([codes(99, 900), codes(20, 21), codes(1, 0)], ["disk-filling"; 3]);
+    assert_eq!(codes(99, 901), "disk-filling capacity-exceeded");
+}
+
+#[test]
+fn backup_is_a_problem_although_failing_runs_keep_starting() {
+    let code = |complete_as_of_ms, hours: u64| {
+        let now_ms = hours * 3_600_000;
+        let backup = crate::Backup {
+            name: "offsite".to_owned(),
+            first_started_ms: 0,
+            last_started_ms: now_ms,
+            complete_as_of_ms,
+        };
+        protection::backup_problem(&backup, now_ms).map(|problem| problem.code)
+    };
+    assert_eq!([code(None, 23), code(Some(0), 59)], [None; 2]);
+    assert_eq!(code(None, 24), Some(ProblemCode::BackupFailing));
+    assert_eq!(code(Some(0), 60), Some(ProblemCode::BackupOld));
+}
+
+#[test]
+fn one_replica_on_several_disks_is_described_but_healthy() {
+    let mut status = healthy();
+    status.disks[0].disks.extend_from_within(..);
+    assert!(protection::notes(&status, false).is_empty());
+    status.layout.replication_factor = 1;
+    assert!(protection::notes(&status, false)[0].contains("depends on all of them"));
+    assert_eq!(assess(&status).0, Verdict::Healthy);
+}
+
+#[test]
+fn problems_of_other_versions_are_kept() {
+    let mut status = healthy();
+    let released = json!({"kind": "data-lost", "node": null, "summary": "", "action": null});
+    let later = json!({"code": "new", "severity": "error", "kind": "new", "summary": ""});
+    status.overall = serde_json::from_value(json!({"state": "degraded", "problems": [released, later]})).unwrap();
+    let problems = Assessment::of(&status).problems;
+    let severities = Vec::from_iter(problems.iter().map(|problem| problem.severity));
+    assert_eq!(severities, [Severity::Critical, Severity::Error]);
+}
+
+#[test]
+fn every_code_is_documented_and_no_warning_delays_a_wait() {
+    let manual = include_str!("../../../../../docs/reference/status-and-health.md");
+    let is_settled_with = |code| {
+        let mut status = healthy();
+        status.overall.problems.push(Problem::new(code, "", ""));
+        status.is_settled()
+    };
+    for code in ProblemCode::ALL {
+        let severity = Problem::new(*code, "", "").severity;
+        let row = format!("| `{}` | {} |", code.name(), severity.name());
+        assert!(manual.contains(&row), "{row}");
+        assert!(severity > Severity::Warning || is_settled_with(*code), "{row}");
+    }
+    assert!(!is_settled_with(ProblemCode::CannotVote));
 }
 
 proptest! {

@@ -1,0 +1,115 @@
+//! The problems with disks and their space.
+
+use trellis_cluster::{Condition, DiskReport, DiskState};
+use trellis_env::size::format_bytes;
+use trellis_storage::{FolderState, WriteAdmission};
+
+use super::problem::{Problem, ProblemCode};
+use super::{label, short_id};
+use crate::status::{NodeRole, NodeStatus, Status};
+
+/// A disk can count as filling once less than this share of it is free.
+const FILLING_FREE_PERCENT: u64 = 10;
+/// The growth for which even an empty node needs space.
+const GROWTH_MIN_BYTES: u64 = 1 << 30;
+
+/// The warnings about a storage node that is running out of disk space, or has exceeded its capacity.
+pub(crate) fn space(status: &Status, node: &NodeStatus, condition: &Condition) -> Vec<Problem> {
+    if node.role != NodeRole::Storage {
+        return Vec::new();
+    }
+    let (label, stored) = (label(status, &node.id), condition.stored_bytes.unwrap_or(0));
+    let filling = |disk: &DiskReport| {
+        let (free, size) = (disk.free_bytes?, disk.size_bytes?);
+        // A disk that is mostly used by other files is no problem while the node's data can still double.
+        let threshold = (size / 100 * FILLING_FREE_PERCENT).min(stored.max(GROWTH_MIN_BYTES));
+        (disk.state == DiskState::InUse && free < threshold).then(|| {
+            let (directory, free, size) = (&disk.folder, format_bytes(free), format_bytes(size));
+            let summary = format!("disk {directory} of {label} is filling up: {free} of {size} remain for new data");
+            let action = "add a disk or a node, or delete data, before it is full";
+            Problem::new(ProblemCode::DiskFilling, summary, action).about(directory)
+        })
+    };
+    let excess = (stored > node.capacity_bytes).then(|| {
+        let (stored, offered) = (format_bytes(stored), format_bytes(node.capacity_bytes));
+        let summary = format!("{label} stores {stored}, but offers a capacity of {offered}");
+        let action = format!(
+            "add a node, delete data, or run `trellis layout assign {} --capacity SIZE` and `trellis layout apply`",
+            short_id(&node.id)
+        );
+        Problem::new(ProblemCode::CapacityExceeded, summary, action)
+    });
+    let problems = condition.disks.iter().filter_map(filling).chain(excess);
+    problems.map(|problem| problem.on(&node.id)).collect()
+}
+
+/// The disks that do not accept all writes.
+pub(super) fn faults(status: &Status) -> Vec<Problem> {
+    let reported = status.disks.iter().flat_map(|node| {
+        let disks = node.disks.iter();
+        disks.map(
+            |DiskReport {
+                 folder: directory,
+                 state,
+                 why: reason,
+                 ..
+             }| (&node.id, directory, *state, reason.as_ref()),
+        )
+    });
+    // A node outside the layout is not in `disks`, and neither is a node of an older version.
+    let data_state = match status.storage.taking {
+        WriteAdmission::Everything => DiskState::InUse,
+        WriteAdmission::Upkeep => DiskState::NearlyFull,
+        WriteAdmission::Nothing => DiskState::Full,
+    };
+    let blocks = status.storage.block_folders.iter().map(|directory| {
+        let (state, reason) = match &directory.how {
+            FolderState::InUse => (DiskState::InUse, None),
+            FolderState::ReadOnly(reason) => (DiskState::ReadOnly, Some(reason)),
+            FolderState::Away(reason) => (DiskState::Away, Some(reason)),
+            FolderState::Emptied(reason) => (DiskState::Resting, Some(reason)),
+        };
+        (&status.id, &directory.path, state, reason)
+    });
+    let local = [(&status.id, &status.data_folder, data_state, None)]
+        .into_iter()
+        .chain(blocks);
+    let (mut listed, mut problems) = (Vec::new(), Vec::new());
+    for (id, directory, state, reason) in reported.chain(local) {
+        let Some((code, description, action)) = disk_problem(state).filter(|_| !listed.contains(&(id, directory)))
+        else {
+            continue;
+        };
+        listed.push((id, directory));
+        let reason = reason.map_or_else(String::new, |reason| format!(": {reason}"));
+        let summary = format!("disk {directory} of {} {description}{reason}", label(status, id));
+        problems.push(Problem::new(code, summary, action).on(id).about(directory));
+    }
+    problems
+}
+
+/// The code, description and next step for a disk state that needs attention.
+fn disk_problem(state: DiskState) -> Option<(ProblemCode, &'static str, &'static str)> {
+    const FREE_SPACE: &str = "delete data or add capacity";
+    Some(match state {
+        DiskState::InUse | DiskState::Other => return None,
+        DiskState::NearlyFull => (ProblemCode::DiskFull, "is nearly full and rejects new data", FREE_SPACE),
+        DiskState::Full => (ProblemCode::DiskFull, "is full", FREE_SPACE),
+        DiskState::Stalled => (
+            ProblemCode::DiskStalled,
+            "is stalled",
+            "check the kernel log and whether the file system is frozen",
+        ),
+        DiskState::ReadOnly => (
+            ProblemCode::DiskFailed,
+            "is read-only",
+            "check the kernel log, then remount the disk for writing; after an I/O error, restart the node",
+        ),
+        DiskState::Away => (ProblemCode::DiskFailed, "is missing", "mount or replace the disk"),
+        DiskState::Resting => (
+            ProblemCode::DiskFailed,
+            "is temporarily out of use",
+            "wait up to a minute",
+        ),
+    })
+}

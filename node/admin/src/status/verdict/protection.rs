@@ -1,0 +1,83 @@
+//! How well the data is protected: the failures that the cluster survives, and its backups.
+
+use serde::{Deserialize, Serialize};
+use trellis_cluster::in_use;
+use trellis_link::PeerId;
+use trellis_spec::layout::Knowledge;
+
+use super::problem::{Problem, ProblemCode};
+use crate::Backup;
+use crate::layout::Tolerance;
+use crate::status::Status;
+use crate::status::peers::votes::Votes;
+
+/// The age that a daily backup reaches only after two failed runs. `deploy/monitoring/alerts.yaml` has the same limits.
+const BACKUP_AGE_MAX_HOURS: u64 = 60;
+/// The time allowed for the first complete run of a backup.
+const FIRST_BACKUP_MAX_HOURS: u64 = 24;
+
+/// A description of the cluster's protection. It does not affect the verdict.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Protection {
+    /// The further failures that the cluster survives. Nodes that cannot vote count as failed.
+    pub tolerance: Tolerance,
+    /// Sentences that qualify the tolerance, or describe a choice of the operator.
+    pub notes: Vec<String>,
+}
+
+impl Protection {
+    pub(crate) fn of(knowledge: &Knowledge, status: &Status, votes: &Votes, has_no_backup: bool) -> Self {
+        let members = in_use(knowledge).flat_map(|layout| &layout.members);
+        let failed = members.filter(|member| !votes.writers.contains(&PeerId(member.key)));
+        Protection {
+            tolerance: Tolerance::of(knowledge, &failed.map(|member| member.id).collect()),
+            notes: notes(status, has_no_backup),
+        }
+    }
+}
+
+pub(super) fn notes(status: &Status, has_no_backup: bool) -> Vec<String> {
+    use ProblemCode::{DataLost, DiskFailed, DiskFull, DiskStalled, UnderReplicated};
+    let is_damage = |problem: &Problem| {
+        matches!(
+            problem.code,
+            DataLost | DiskFailed | DiskFull | DiskStalled | UnderReplicated
+        )
+    };
+    let notes = [
+        (
+            status.overall.problems.iter().any(is_damage),
+            "The tolerance can be lower until the problems with disks and replicas are resolved.",
+        ),
+        (
+            status.layout.replication_factor == 1 && status.disks.iter().any(|node| node.disks.len() > 1),
+            "One replica on several disks depends on all of them: data is lost if any disk fails.",
+        ),
+        (has_no_backup, "No backup is recorded."),
+    ];
+    notes
+        .iter()
+        .filter(|(applies, _)| *applies)
+        .map(|(_, note)| (*note).to_owned())
+        .collect()
+}
+
+pub(crate) fn backup_problem(backup: &Backup, now_ms: u64) -> Option<Problem> {
+    let (name, hours) = (&backup.name, backup.age_s(now_ms) / 3600);
+    let (code, summary) = match backup.complete_as_of_ms {
+        None if hours >= FIRST_BACKUP_MAX_HOURS => (
+            ProblemCode::BackupFailing,
+            format!("no run of backup {name} has completed in {hours} hours"),
+        ),
+        Some(_) if hours >= BACKUP_AGE_MAX_HOURS => (
+            ProblemCode::BackupOld,
+            format!("the last complete run of backup {name} started {hours} hours ago"),
+        ),
+        None | Some(_) => return None,
+    };
+    let action = format!(
+        "check its schedule and the report of its last run; if it is retired, run `trellis backup forget {name}`"
+    );
+    Some(Problem::new(code, summary, action).about(name))
+}
