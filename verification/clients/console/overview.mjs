@@ -52,6 +52,8 @@ export async function checkFullDisk(page, address) {
     const json = await (await route.fetch()).json();
     const full = { state: "full", free_bytes: 0, folder: `/srv/${"long_name_".repeat(12)}` };
     for (const disk of json.disks.flatMap(({ disks }) => disks)) Object.assign(disk, full);
+    const problem = { code: "disk-full", severity: "error", kind: "disk-full", action: "delete data" };
+    json.overall.problems = json.disks.map(({ id }) => ({ ...problem, node: id, summary: `${id} is full` }));
     await route.fulfill({ json });
   });
   await go("/cluster");
@@ -66,6 +68,7 @@ export async function checkFullDisk(page, address) {
   await portray(page, "full-disk");
   await page.getByRole("link", { name: "Overview", exact: true }).click();
   await page.locator(".zone", { hasText: "attic" }).getByText("disk full").waitFor();
+  await page.locator(".verdict", { hasText: /error .* is full.*Tolerance: \w/s }).waitFor();
   await page.unroute("**/v1/status");
 }
 

@@ -5,7 +5,7 @@ import { bytes, shortId, some } from "./text.js";
 /**
  * @typedef {{ rows: number, blocks: number, bytes: number }} Amount
  * @typedef {{ at_least: Amount, at_most: Amount, uncounted: number }} Missing
- * @typedef {{ kind: string, node: string | null, summary: string, action: string | null }} Problem
+ * @typedef {{ code?: string, severity?: "warning" | "error" | "critical", kind: string, node: string | null, summary: string, action: string | null }} Problem
  * @typedef {"healthy" | "degraded" | "unavailable"} Verdict
  * @typedef {"this-node" | "connected" | "connecting" | "lost" | "failing" | "no-address"} LinkState
  * @typedef {{ id: string, name: string, role: "storage" | "gateway" | "absent" | "none", no_role: string | null, zone: string, capacity_bytes: number,
@@ -20,6 +20,7 @@ import { bytes, shortId, some } from "./text.js";
  *     seconds_left: number | null },
  *   work: { id: string, work: { worker: string, bytes_per_s: number, seconds_left: number }[] }[],
  *   layout: { version: number, replication_factor: number, transition: Transition },
+ *   protection?: { tolerance: { summary: string }, notes: string[] },
  *   healing: import("./pages/healing.js").Report | null,
  *   uploads: { unfinished: number, bytes: number } | null }} Status
  */

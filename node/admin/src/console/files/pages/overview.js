@@ -90,6 +90,8 @@ const Totals = ({ usage }) => html`<section class="card">
 /** @param {{ status: Status, shown: ReturnType<typeof verdictOf> }} props */
 function Verdict({ status, shown }) {
   const { state, problems } = status.overall;
+  // Behind a load balancer, an older node may respond, which reports no protection, codes or severities.
+  const protection = shown === VERDICTS[state] && status.protection;
   const idle = status.nodes.filter((node) => node.role === "none" && isUp(node));
   const isReplaceable = (/** @type {string} */ kind) => kind === "node-unreachable" && status.health.state === "well";
   return html`<section class="card verdict ${shown.style}">
@@ -99,7 +101,8 @@ function Verdict({ status, shown }) {
       problems.length + idle.length > 0 &&
       html`<ul>
         ${problems.map(
-          ({ kind, node, summary, action }) => html`<li key=${summary}>
+          ({ code, severity = "warning", kind, node, summary, action }) => html`<li key=${summary}>
+            <span class="tag ${severity === "warning" ? "warning" : "bad"}" title=${code}>${severity}</span>${" "}
             <${Message} text=${summary} /> ${action && html`<span class="hint"><${Message} text=${action} /></span>`}
             ${node && isReplaceable(kind) && html` <a href="#/cluster/replace/${shortId(node)}">Replace this node</a>`}
           </li>`,
@@ -107,6 +110,7 @@ function Verdict({ status, shown }) {
         ${idle.map((node) => html`<li key=${node.id}>Node ${called(node)} has no role. <a href="#/cluster">View nodes</a></li>`)}
       </ul>`
     }
+    ${protection && html`<p class="hint"><strong>Tolerance:</strong> ${[protection.tolerance.summary, ...protection.notes].join(" ")}</p>`}
   </section>`;
 }
 

@@ -1,6 +1,6 @@
 // A map of the zones and their nodes, as seen from the node that serves the console.
 
-import { called, DISK, isDiskFine, isUp, LINK, offers } from "../health.js";
+import { called, isUp, LINK, offers } from "../health.js";
 import { milliseconds, shortId, some } from "../text.js";
 import { html, Name } from "../ui.js";
 
@@ -14,10 +14,9 @@ const SIGNS = { good: "✓", warning: "!", bad: "✕" };
 /** @param {Node} node @param {Status} status @returns {{ style: keyof typeof SIGNS, text: string }} */
 function healthOf(node, status) {
   if (!isUp(node)) return { style: "bad", text: LINK[node.state] ?? node.state };
-  const disk = status.disks.find(({ id }) => id === node.id)?.disks.find((disk) => !isDiskFine(disk));
-  if (disk) return { style: "warning", text: `disk ${DISK[disk.state] ?? disk.state}` };
-  const hasProblem = status.overall.problems.some((problem) => problem.node === node.id);
-  return hasProblem ? { style: "warning", text: "needs attention" } : { style: "good", text: "healthy" };
+  const worst = status.overall.problems.find((problem) => problem.node === node.id);
+  if (!worst) return { style: "good", text: "healthy" };
+  return { style: worst.severity === "warning" ? "warning" : "bad", text: (worst.code ?? worst.kind).replaceAll("-", " ") };
 }
 
 /** @param {{ status: Status, sources: import("./traffic.js").Source[] }} props */
