@@ -13,6 +13,13 @@ pub mod disk {
     pub use trellis_storage::ColdCache;
 }
 
+/// The problems and the tolerance that a simulated node reports.
+#[doc(hidden)]
+pub mod health {
+    pub use trellis_admin::evaluate_simulated;
+    pub use trellis_admin::layout::Tolerance;
+}
+
 /// The generations of a simulated node's cluster secret.
 #[doc(hidden)]
 pub mod keychain {

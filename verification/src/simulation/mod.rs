@@ -9,7 +9,8 @@
 //! 2. In the *progress phase*, only one node is still faulty. The others must complete writes, shard moves and layout
 //!    changes.
 //! 3. In the *recovery phase*, all faults have ended. Every operation must succeed again, and every key must have the
-//!    same value through every node, even while any one node is down.
+//!    same value through every node, even while any one node is down. Finally, a cluster that reports itself as healthy
+//!    must survive the failures that it states.
 //!
 //! The checkers in [`crate::history`] validate the responses from all phases.
 //!
@@ -58,7 +59,7 @@ use trellis_node::testing::simulation::Simulation;
 use crate::history::Operation;
 use crate::history::anomaly::Kind;
 use crate::k2v::nanos;
-use checks::progress;
+use checks::{progress, tolerance};
 use cluster::SimulatedCluster;
 use config::forced::Choice;
 use config::params::Params;
@@ -221,6 +222,7 @@ async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run
         );
         if is_intact {
             Box::pin(workloads.verify()).await;
+            Box::pin(tolerance::verify(&world, setup.seed)).await;
         }
     }
     conclude(setup, &simulation, &world, &workloads)

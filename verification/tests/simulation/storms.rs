@@ -18,6 +18,8 @@ const EVENTS: &[&str] = &[
     "a node reported full redundancy in a storm",
     "a node reported reduced redundancy",
     "all older layouts were retired",
+    "the disks confirmed the stated tolerance",
+    "requests confirmed the stated tolerance",
 ];
 
 /// Clients write three keys, each with three replicas.

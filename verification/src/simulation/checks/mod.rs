@@ -3,3 +3,4 @@
 pub(super) mod progress;
 pub(super) mod recovery;
 pub(super) mod redundancy;
+pub(super) mod tolerance;

@@ -19,6 +19,7 @@
 
 mod acknowledged;
 pub(crate) mod disks;
+pub(crate) mod holders;
 pub(crate) mod location;
 pub(crate) mod readable;
 
