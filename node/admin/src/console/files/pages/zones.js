@@ -16,7 +16,10 @@ function healthOf(node, status) {
   if (!isUp(node)) return { style: "bad", text: LINK[node.state] ?? node.state };
   const worst = status.overall.problems.find((problem) => problem.node === node.id);
   if (!worst) return { style: "good", text: "healthy" };
-  return { style: worst.severity === "warning" ? "warning" : "bad", text: (worst.code ?? worst.kind).replaceAll("-", " ") };
+  return {
+    style: worst.severity === "warning" ? "warning" : "bad",
+    text: (worst.code ?? worst.kind).replaceAll("-", " "),
+  };
 }
 
 /** @param {{ status: Status, sources: import("./traffic.js").Source[] }} props */
