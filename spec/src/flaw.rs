@@ -808,6 +808,16 @@ flaws! {
     IntactValueNotAwaited,
     /// A new owner stores the entry of a K2V value whose content is lost.
     LostValueLeftOut,
+    /// A page of a listing has a stand-in for each row whose metadata is corrupt.
+    CorruptRowNotListed,
+    /// A listing shows a placeholder for a row that corruption keeps a quorum from reading.
+    UnreadableRowOmitted,
+    /// A listing of an unreadable key shows the metadata of a version only if a quorum agrees on it.
+    UnconfirmedVersionListed,
+    /// A survey counts an unstored promise only if the stored ones keep every quorum from accepting an older write.
+    UnstoredPromiseTrusted,
+    /// A rebuilt K2V item has an entry for a corrupt value that no other replica knows.
+    UnknownValueLeftOut,
 }
 
 /// Selects the guards that are removed from the protocols.

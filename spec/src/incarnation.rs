@@ -224,6 +224,7 @@ mod tests {
         let verdicts = [at(1, 5), at(1, 6), at(2, 9), at(2, 10), at(3, 99)]
             .map(|stored| was_reported::<Sound>([at(1, 5), at(2, 9)], stored));
         assert_eq!(verdicts, [true, false, true, false, true]);
+        assert!(checks_new_connection::<Sound>());
         assert!(checks_before_report::<Sound>(5, 6) && !checks_before_report::<Sound>(5, 5));
     }
 

@@ -162,14 +162,19 @@ pub(super) fn version_pages() -> Claim {
 }
 
 pub(super) fn lost_values() -> Claim {
-    let flaws = [Flaw::IntactValueNotAwaited, Flaw::LostValueLeftOut];
+    let flaws = [
+        Flaw::IntactValueNotAwaited,
+        Flaw::LostValueLeftOut,
+        Flaw::UnknownValueLeftOut,
+    ];
     Claim {
         name: "lost-values",
         sentence: "A new owner finishes its sync without the content of an acknowledged K2V value only if no remaining \
-                   node has an intact copy, and never treats the value as absent. It waits for no other node.",
+                   node has an intact copy, and never treats the value as absent. It waits for no other node. A \
+                   rebuilt item keeps its corrupt values too.",
         source: "own",
-        sizes: vec![size(Topic::LostValues, "WCS", 43)],
-        mutants: flaws.map(|flaw| mutant(flaw, Topic::LostValues, "WCS")).into(),
+        sizes: vec![size(Topic::LostValues, "WCSR", 43)],
+        mutants: flaws.map(|flaw| mutant(flaw, Topic::LostValues, "WCSR")).into(),
     }
 }
 
@@ -259,9 +264,10 @@ pub(super) fn lost_rows() -> Claim {
     let mutant = |flaw, script| mutant(flaw, Topic::LostRows, script);
     Claim {
         name: "lost-rows",
-        sentence: "An acknowledged row is never read as absent or older, unless a layout is forced, however many of its \
-                   replicas are corrupt. A value is declared lost only if no remaining replica has an intact \
-                   copy. The row can then be settled, unless that would expose or replace another replica's value.",
+        sentence: "An acknowledged row is never read or listed as absent or older, unless a layout is forced, however \
+                   many of its replicas are corrupt. A value is declared lost only if no remaining replica has an \
+                   intact copy. The row can then be settled, unless that would expose or replace \
+                   another replica's value.",
         source: "own",
         sizes: vec![
             size("2xx:WXLSR", 346),
@@ -274,6 +280,10 @@ pub(super) fn lost_rows() -> Claim {
             mutant(Flaw::LostDespiteQuorum, "x:WXL"),
             mutant(Flaw::LostDespiteCopy, "rx:WXL"),
             mutant(Flaw::LostRowReverts, "rx:WXLR"),
+            mutant(Flaw::CorruptRowNotListed, "x:WXR"),
+            mutant(Flaw::UnreadableRowOmitted, "x:WXR"),
+            mutant(Flaw::UnconfirmedVersionListed, "x:WXR"),
+            mutant(Flaw::UnstoredPromiseTrusted, "rx:WXR"),
         ],
     }
 }

@@ -8,7 +8,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::item::{ItemRows, Value};
+use super::item::{Entry, ItemRows, Value};
 use super::merge::Merge;
 use super::replica::{Batch, Replica};
 use super::vector::{Dot, VersionVector};
@@ -66,6 +66,39 @@ impl Rescue {
         };
         self.sources.verdict(vote) == Verdict::Reached
     }
+}
+
+/// The values with which `me` rebuilds a corrupt item row, if the rows of the values `lost` are corrupt too. `replies`
+/// are from the other replicas. Returns `None` until each value is found intact, or all of `remaining` have replied.
+///
+/// A value whose entry no replica has gets one without content, so that reads fail until a write replaces it.
+pub fn rebuilt_values<B: Clone, R: Rules>(
+    me: NodeId,
+    lost: impl IntoIterator<Item = Dot>,
+    remaining: Vec<NodeId>,
+    mut replies: BTreeMap<NodeId, Vec<Value<B>>>,
+) -> Option<Vec<Value<B>>> {
+    let lost: LostValues = lost.into_iter().map(|dot| (dot, me)).collect();
+    let needs_entry =
+        |dot: &Dot| replies.values().flatten().all(|value| value.dot != *dot) && !R::lacks(Flaw::UnknownValueLeftOut);
+    let placeholder = |dot| Value {
+        dot,
+        entry: Entry {
+            replaces: Vec::new(),
+            length: Some(0),
+            time_ms: 0,
+        },
+        bytes: None,
+    };
+    let placeholders = lost.keys().copied().filter(needs_entry).map(placeholder).collect();
+    replies.insert(me, placeholders);
+    // Without sources, no value counts as unacknowledged.
+    let rescue = Rescue {
+        sources: ReplicaSets::default(),
+        vectors: BTreeMap::new(),
+        remaining,
+    };
+    rescue.decide::<B, R>(&lost, &replies).ok()
 }
 
 impl<K: Ord + Clone> Replica<K> {

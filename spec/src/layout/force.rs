@@ -244,6 +244,33 @@ mod tests {
     }
 
     #[test]
+    fn only_a_transition_away_from_a_lost_node_counts_as_stalled() {
+        let is_stalled = |knowledge: Knowledge, lost| {
+            let forced = Forced::assess(&knowledge, Epoch(1), BTreeSet::from([NodeId(lost)]));
+            forced.with_stalled_transitions(&knowledge).doubtful.contains(&P)
+        };
+        assert!(is_stalled(in_transition(), 1));
+        assert!(!is_stalled(in_transition(), 5) && !is_stalled(Knowledge::of(first_layout()), 1));
+        assert!(!with_forced_layout(Knowledge::of(first_layout()), &[1], &[2, 3, 4]).accepts_loss_in(P));
+    }
+
+    #[test]
+    fn adoption_needs_all_replicas_and_accepts_a_loss_until_the_older_layout_retires() {
+        let mut knowledge = Knowledge::of(first_layout());
+        let adoption = Forced::adoption(&knowledge);
+        assert_eq!(adoption.epoch, Epoch(1));
+        assert!(adoption.is_adoption() && !Forced::default().is_adoption());
+        let mut next = first_layout().followed_by(&[0, 1, 2]);
+        next.forced = Some(adoption);
+        knowledge.learn(next).unwrap();
+        assert!(is_quorum(&knowledge, &[1, 2, 3]) && !is_quorum(&knowledge, &[1, 2]));
+        assert!(knowledge.accepts_loss_in(P));
+        let (lo, hi) = (LayoutVersion(2), LayoutVersion(2));
+        knowledge.adopt_view(P, View { lo, hi });
+        assert!(is_quorum(&knowledge, &[1, 2]) && !knowledge.accepts_loss_in(P));
+    }
+
+    #[test]
     fn quorum_size_is_unchanged_if_a_majority_survives() {
         let knowledge = with_forced_layout(Knowledge::of(first_layout()), &[1], &[2, 3, 4]);
         assert!(is_quorum(&knowledge, &[2, 3]));

@@ -4,12 +4,13 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::{
-    Announcement, Certificate, Health, Knowledge, Layout, LayoutVersion, Partition, Pulled, Sources, Sync, SyncStep,
-    needs_settling, row_digest,
+    Announcement, Certificate, Health, Knowledge, Layout, LayoutVersion, Partition, Pulled, Sources, Sync, SyncInput,
+    SyncStep, needs_settling, row_digest,
 };
 use crate::digest::comparison::Summary;
 use crate::digest::leaves::{Leaf, LeafSet, Tree};
 use crate::flaw::Sound;
+use crate::machine::Machine;
 use crate::quorum::NodeId;
 use crate::register::tests::Text;
 use crate::register::{Accepted, Cell, Content, OpId, Reply, Request};
@@ -307,4 +308,48 @@ fn entering_node_pulls_all_gates_again_when_its_view_rises() {
     let [_, step] = [1, 2].map(|node| sync.on_pulled(1, NodeId(node), pulled_page(Vec::new(), Some(15))));
     assert_eq!(step, pull(2, Some(15)));
     assert_eq!(sync.on_view(sync.sources().clone()), pull(3, Some(10)));
+}
+
+/// A sync that has requested promises for its only row, and the round of that request.
+fn settling_sync() -> (Sync<u8, Text, Sound>, u32) {
+    let mut sync = started_sync(&in_transition(), Health::Whole);
+    assert_eq!(
+        (sync.on(SyncInput::SetAside), sync.settling_sets()),
+        (SyncStep::Wait, None)
+    );
+    sync.on_pulled(1, NodeId(1), pulled_page(vec![(7, cell(5, Some(value(5, "a"))))], None));
+    sync.on_pulled(1, NodeId(2), pulled_page(Vec::new(), None));
+    sync.on_raised();
+    let SyncStep::Ask(7, prepare) = sync.again(stamp(9)) else {
+        panic!("expected a prepare request")
+    };
+    assert_eq!(sync.settling_sets().unwrap().members(), [1, 2, 3, 4].map(NodeId));
+    (sync, prepare.round)
+}
+
+#[test]
+fn unstored_vote_counts_only_in_the_older_layout() {
+    let has_quorum = |full, rounds_ago, others: &[u64]| {
+        let (mut sync, round) = settling_sync();
+        let promise = || Reply::Promise {
+            accepted: None,
+            floor: Stamp::ZERO,
+        };
+        sync.on(SyncInput::Unstored(round - rounds_ago, NodeId(full), promise()));
+        (others.iter()).any(|node| matches!(sync.on_reply(round, NodeId(*node), promise()), SyncStep::Ask(..)))
+    };
+    assert!(has_quorum(2, 0, &[3, 4]));
+    assert!(!has_quorum(2, 0, &[1, 4]) && !has_quorum(4, 0, &[2, 3]));
+    assert!(has_quorum(2, 1, &[1, 2, 4]), "a vote of an earlier round has no effect");
+}
+
+#[test]
+fn sync_that_has_set_a_row_aside_finishes_only_after_another_pass() {
+    let (mut sync, _) = settling_sync();
+    let SyncStep::Pull { round, from: None } = sync.on(SyncInput::SetAside) else {
+        panic!("the sync should start again")
+    };
+    sync.on_pulled(round, NodeId(1), pulled_page(Vec::new(), None));
+    let step = sync.on_pulled(round, NodeId(2), pulled_page(Vec::new(), None));
+    assert!(matches!(step, SyncStep::Done(_)), "{step:?}");
 }

@@ -4,6 +4,7 @@ use alloc::vec::{IntoIter, Vec};
 use core::cmp::Ordering;
 use core::iter::Peekable;
 
+use super::unreadable::is_stand_in;
 use super::{Page, Scanned};
 use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
@@ -96,5 +97,5 @@ fn is_suspect<V: Value, R: Rules>(sets: &ReplicaSets, holders: &[NodeId], newest
         true => Vote::Yes,
         false => Vote::No,
     };
-    sets.verdict(vote) != Verdict::Reached
+    sets.verdict(vote) != Verdict::Reached || is_stand_in(newest)
 }

@@ -7,6 +7,7 @@
 
 mod merge;
 mod skip;
+pub mod unreadable;
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

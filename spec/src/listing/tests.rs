@@ -135,3 +135,20 @@ fn run_of_tombstones_ends_at_a_live_row_or_at_its_limit() {
     let added = [b"b", b"c", b"d"].map(|key| run.try_add(key, &tombstone(1), 2));
     assert_eq!((added, run.count), ([true, true, false], 2));
 }
+
+#[test]
+fn corrupt_row_is_a_suspect_even_on_a_quorum_and_is_listed_as_a_placeholder() {
+    let corrupt = unreadable::stand_in::<Number, Sound>().accepted.unwrap();
+    for other in [live(5, 1), corrupt.clone()] {
+        let sets = ReplicaSets::new(vec![[1, 2, 3].map(NodeId).to_vec()]);
+        let mut listing = Listing::<_, _, Sound>::new(sets, ReplyFilter::All);
+        let reply = |first| scanned(vec![(1, first), (2, live(6, 2))], None);
+        listing.on_scanned(NodeId(1), reply(corrupt.clone()));
+        let ListingStep::Done(mut page) = listing.on_scanned(NodeId(2), reply(other)) else {
+            panic!("two pages are a quorum")
+        };
+        assert_eq!(page.suspects, [1]);
+        page.resolve_suspect(&1, unreadable::listed_instead::<_, Sound>(Number(0)));
+        assert!(page.live().eq([(&1, &Number(0)), (&2, &Number(2))]));
+    }
+}

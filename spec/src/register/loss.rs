@@ -45,6 +45,18 @@ pub struct Survey<'a, V> {
     pub replies: &'a BTreeMap<NodeId, Holding<V>>,
 }
 
+/// Whether the survey of `me` also counts the promises that full replicas could not store, given the other `replies`.
+///
+/// Promises keep an older write from succeeding unnoticed. That is ensured if every quorum includes a stored promise, or
+/// `me`, whose corrupt row such a write would replace.
+pub fn counts_unstored<V, R: Rules>(sets: &ReplicaSets, me: NodeId, replies: &BTreeMap<NodeId, Holding<V>>) -> bool {
+    let vote = |node| match node == me || matches!(replies.get(&node), Some(Holding::Intact(_))) {
+        true => Vote::No,
+        false => Vote::Open,
+    };
+    sets.verdict(vote) == Verdict::Impossible || R::lacks(Flaw::UnstoredPromiseTrusted)
+}
+
 impl<V: Value> Survey<'_, V> {
     /// Whether neither waiting nor [settling](super::Settle) can repair the row.
     pub fn is_blocked<R: Rules>(&self) -> bool {
@@ -102,5 +114,93 @@ impl<V: Value> Survey<'_, V> {
             Holding::Intact(value) => value.as_ref(),
             Holding::Bodiless(_) | Holding::Corrupt => None,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+    use alloc::vec::Vec;
+
+    use super::*;
+    use crate::flaw::Sound;
+    use crate::register::tests::Text;
+    use crate::register::{Content, OpId};
+    use crate::stamp::Stamp;
+
+    fn value(time: u64, op: u8) -> Accepted<Text> {
+        Accepted {
+            ballot: Stamp::new(time, 1),
+            op: OpId([op; 16]),
+            base: None,
+            content: Content::Value(Text("a")),
+        }
+    }
+
+    /// Applies a rule to one reply per letter. The surveyed head is `value(5, 5)`. `?` is offline, and `-` is removed too.
+    fn decide<T>(letters: &str, rule: impl Fn(Survey<'_, Text>) -> T) -> T {
+        let holding = |letter| {
+            Some(match letter {
+                'c' => Holding::Corrupt,
+                'b' => Holding::Bodiless(value(5, 5)),
+                'B' => Holding::Bodiless(value(4, 5)),
+                'e' => Holding::Intact(None),
+                'o' => Holding::Intact(Some(value(3, 3))),
+                's' => Holding::Intact(Some(value(5, 5))),
+                'n' => Holding::Intact(Some(value(7, 7))),
+                't' => Holding::Intact(Some(Accepted {
+                    content: Content::Tombstone,
+                    ..value(3, 3)
+                })),
+                _ => return None,
+            })
+        };
+        let nodes = || (0..).map(NodeId).zip(letters.chars());
+        let remaining: Vec<_> = nodes()
+            .filter(|(_, letter)| *letter != '-')
+            .map(|(node, _)| node)
+            .collect();
+        rule(Survey {
+            sets: &ReplicaSets::new(vec![nodes().map(|(node, _)| node).collect()]),
+            remaining: &remaining,
+            replies: &nodes()
+                .filter_map(|(node, letter)| Some((node, holding(letter)?)))
+                .collect(),
+        })
+    }
+
+    #[test]
+    fn body_is_lost_unless_it_may_be_repaired_or_its_failed_write_would_replace_a_value() {
+        let loss = |letters| decide(letters, |survey| survey.loss_of_body::<Sound>(&value(5, 5)));
+        for letters in ["bbb", "be-", "bo-", "bbo", "bBo", "bco", "be", "bt", "bn"] {
+            assert_eq!(loss(letters), Some(Loss::Body), "{letters}");
+        }
+        for letters in ["bb?", "bee", "bs-", "bo", "bboe"] {
+            assert_eq!(loss(letters), None, "{letters}");
+        }
+    }
+
+    #[test]
+    fn head_gets_a_placeholder_if_no_value_remains_and_reverts_only_under_a_force() {
+        let (row, revert) = (Some(Loss::Row), Some(Loss::Revert));
+        let options = [(true, false), (true, true), (false, false), (false, true)];
+        let losses = |letters| {
+            decide(letters, |survey| {
+                options.map(|(fits, is_forced)| survey.loss_of_head::<Sound>(fits, is_forced))
+            })
+        };
+        assert_eq!(losses("ce-"), [row, row, None, revert]);
+        assert_eq!(losses("co-"), [None, revert, None, revert]);
+        assert_eq!([losses("ce?"), losses("cee")], [[None; 4]; 2]);
+    }
+
+    #[test]
+    fn unstored_promises_count_only_if_no_quorum_avoids_the_stored_ones() {
+        let counts = |letters| {
+            decide(letters, |survey| {
+                counts_unstored::<_, Sound>(survey.sets, NodeId(0), survey.replies)
+            })
+        };
+        assert_eq!(["ce?", "c?", "c??", "cc?"].map(counts), [true, true, false, false]);
     }
 }

@@ -12,7 +12,9 @@
 //! | `X` | Corrupts the body or the head on a replica. |
 //! | `L` | A corrupt replica surveys the others, and restores its body or declares a loss. |
 //! | `S` | Settles the row, once. |
-//! | `R` | Checks what a read or settling would return now, and that surveys would unblock the row. |
+//! | `R` | Checks what a read, a listing or settling would return now, and that surveys would unblock the row. |
+
+mod probes;
 
 use std::collections::BTreeMap;
 
@@ -38,6 +40,7 @@ const NO_COPY: &str = "a value is declared lost only if no remaining replica has
 const KEEPS_CHOSEN: &str = "a write that is known to have failed does not replace an intact value";
 const KEEPS_BODY: &str = "settling a head keeps the intact bodies of its value";
 const UNBLOCKS: &str = "after the surveys, the row can be settled unless that needs an operator";
+const FENCES: &str = "no older write succeeds after unstored promises have led to a placeholder";
 const BODY_LOST: &str = "a body is declared lost";
 const ROW_LOST: &str = "a placeholder replaces a row";
 const RESTORED: &str = "a body is restored from another replica";
@@ -329,6 +332,8 @@ impl Row {
         if let Some(ReadOutcome::Found(value)) = self.clone().run(read, silent) {
             self.check_result(value.as_ref(), findings);
         }
+        self.probe_listings(silent, findings);
+        self.probe_full_disks(silent, findings);
         let have_all_replied = silent == self.departed(silent);
         if self.clone().settle(silent, findings).is_some() || !have_all_replied {
             return;
@@ -357,7 +362,7 @@ impl Row {
 }
 
 impl System for Row {
-    const INVARIANTS: &[&str] = &[NOT_OLDER, NO_COPY, KEEPS_CHOSEN, KEEPS_BODY, UNBLOCKS];
+    const INVARIANTS: &[&str] = &[NOT_OLDER, NO_COPY, KEEPS_CHOSEN, KEEPS_BODY, UNBLOCKS, FENCES];
     const WITNESSES: &[&str] = &[BODY_LOST, ROW_LOST, RESTORED, SETTLED_LOST];
 
     fn new(initial: &str, _: usize) -> Self {
@@ -399,7 +404,7 @@ impl System for Row {
             }
             'R' => {
                 self.probe(choice.checked_sub(1), findings);
-                findings.violated.map(|_| "read, repair or settle the row")
+                findings.violated.map(|_| "read, list, repair or settle the row")
             }
             _ => None,
         }

@@ -5,10 +5,11 @@
 //! | `W` | Delivers the write to one of the three sources. |
 //! | `C` | Corrupts the copy of one source. |
 //! | `S` | Syncs an empty owner from two sources. The third can be offline, and can have left the cluster. |
+//! | `R` | Checks how a source would rebuild its item row, if every corrupt copy had lost that row too. |
 
 use std::collections::BTreeMap;
 
-use trellis_spec::causal::rescue::{LostValues, Rescue};
+use trellis_spec::causal::rescue::{LostValues, Rescue, rebuilt_values};
 use trellis_spec::causal::sync::SyncStep;
 use trellis_spec::causal::{Batch, Dot, ItemRows, Replica, Token, Value, ValueRow};
 use trellis_spec::quorum::NodeId;
@@ -21,6 +22,7 @@ use crate::worlds::rules::MutantRules;
 const KEEPS_CONTENT: &str = "a synced owner has the content of an acknowledged value if a remaining node has it";
 const KEEPS_ENTRY: &str = "a synced owner has the entry of an acknowledged value";
 const FINISHES: &str = "a sync waits only for a remaining node that is offline";
+const REBUILDS: &str = "a rebuilt item keeps its value, with the content if any replica has it";
 const LOSES_CONTENT: &str = "a sync finishes without the content";
 
 const SOURCES: usize = 3;
@@ -88,6 +90,18 @@ impl Sources {
         (owner, lost)
     }
 
+    fn rebuild(&self, choice: usize, findings: &mut Findings) -> Option<&'static str> {
+        let (me, offline) = (NodeId((choice / SOURCES) as u64), NodeId((choice % SOURCES) as u64));
+        (self.0.get(choice / SOURCES)).filter(|node| node.has_entry() && !node.has_content())?;
+        let intact = |node: &Node| Vec::from_iter(node.rows.to_values().into_iter().filter(Value::is_complete));
+        let others = self.except(Some(me)).filter(|(id, _)| *id != offline);
+        let replies = others.map(|(id, node)| (id, intact(node))).collect();
+        let values = rebuilt_values::<Content, MutantRules>(me, [DOT], replica_sets(SOURCES).members(), replies)?;
+        let is_intact = self.0.iter().any(Node::has_content);
+        findings.require(REBUILDS, values.iter().map(Value::is_complete).eq([is_intact]));
+        findings.violated.map(|_| "rebuild the item")
+    }
+
     fn sync(&self, choice: usize, findings: &mut Findings) -> &'static str {
         let third = NodeId(choice as u64 / 4);
         let (offline, removed) = ((choice & 1 != 0).then_some(third), (choice & 2 != 0).then_some(third));
@@ -115,7 +129,7 @@ impl Sources {
 }
 
 impl System for Sources {
-    const INVARIANTS: &[&str] = &[KEEPS_CONTENT, KEEPS_ENTRY, FINISHES];
+    const INVARIANTS: &[&str] = &[KEEPS_CONTENT, KEEPS_ENTRY, FINISHES, REBUILDS];
     const WITNESSES: &[&str] = &[LOSES_CONTENT];
 
     fn new(_: &str, _: usize) -> Self {
@@ -126,6 +140,7 @@ impl System for Sources {
         match letter {
             'W' => ("writer", SOURCES),
             'C' => ("disk", SOURCES),
+            'R' => ("scrub", SOURCES * SOURCES),
             _ => ("new owner", 4 * SOURCES),
         }
     }
@@ -141,6 +156,7 @@ impl System for Sources {
                 *self.0.get_mut(action.choice)?.rows.values.get_mut(&DOT)? = ValueRow::Corrupt;
                 Some("corrupt a copy")
             }
+            'R' => self.rebuild(action.choice, findings),
             _ => (action.choice < 4 * SOURCES).then(|| self.sync(action.choice, findings)),
         }
     }

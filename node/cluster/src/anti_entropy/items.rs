@@ -3,13 +3,13 @@
 //! An *audit* reads all items of a partition, and checks them against the counts and digests that are stored for them.
 //! A partition's *epoch* is the layout in which this node last became its replica.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{ITEM_VALUES, ITEM_VECTORS};
-use trellis_spec::causal::rescue::Rescue;
-use trellis_spec::causal::{Dot, Entry, Value};
+use trellis_spec::causal::Dot;
+use trellis_spec::causal::rescue::rebuilt_values;
 use trellis_spec::layout::Partition;
 use trellis_spec::row::RowKey;
 use trellis_storage::SpaceClass;
@@ -124,29 +124,11 @@ async fn rebuild_item(coordinator: &Coordinator, partition: Partition, key: &Row
         return Ok(true);
     }
     let replies = coordinator.survey_item(&place, key).await.into_iter();
-    let mut replies: BTreeMap<_, _> = replies
+    let replies = replies
         .map(|(node, values)| (node, values.unwrap_or_default()))
         .collect();
-    // A value whose entry no replica has gets one without content, so that reads fail until a write replaces it.
-    let is_unknown = |dot: &Dot| replies.values().flatten().all(|value| value.dot != *dot);
-    let placeholder = |dot| Value {
-        dot,
-        entry: Entry {
-            replaces: Vec::new(),
-            length: Some(0),
-            time_ms: 0,
-        },
-        bytes: None,
-    };
-    let placeholders = lost.iter().copied().filter(is_unknown).map(placeholder).collect();
-    replies.insert(coordinator.me(), placeholders);
-    let rescue = Rescue {
-        sources: place.sets.clone(),
-        vectors: BTreeMap::new(),
-        remaining: coordinator.remaining_members(&place),
-    };
-    let lost = lost.into_iter().map(|dot| (dot, coordinator.me())).collect();
-    let Ok(values) = rescue.decide::<_, NodeRules>(&lost, &replies) else {
+    let remaining = coordinator.remaining_members(&place);
+    let Some(values) = rebuilt_values::<_, NodeRules>(coordinator.me(), lost, remaining, replies) else {
         return Ok(false);
     };
     items.rebuild_item(place.sync_context(), key, values).await?;

@@ -7,6 +7,7 @@ mod laws;
 mod limits;
 mod operation;
 mod range;
+mod rescue;
 mod sync;
 mod token;
 

@@ -49,3 +49,12 @@ fn repair_settles_a_row_once_if_any_active_layout_has_a_sole_replica() {
     assert_eq!(operation.on_abstention(), unavailable);
     assert_eq!(repairing(vec![vec![0, 1, 2]]).on_abstention(), unavailable);
 }
+
+#[test]
+fn only_a_repair_settles_instead_of_reading_and_only_once() {
+    let mut operation = repairing(vec![vec![0, 1, 2]]);
+    assert!(matches!(operation.settle_instead(), Some(Step::NeedStamp { .. })));
+    assert_eq!(operation.settle_instead(), None);
+    operation = Operation::new(Command::Reconcile, ReplicaSets::default(), OpId::default(), 0);
+    assert_eq!(operation.settle_instead(), None);
+}

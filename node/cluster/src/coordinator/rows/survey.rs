@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::quorum::{NodeId, Verdict, Vote};
-use trellis_spec::register::loss::Holding;
+use trellis_spec::quorum::NodeId;
+use trellis_spec::register::loss::{Holding, counts_unstored};
 use trellis_spec::register::{Reply, Request};
 use trellis_spec::row::{Row, RowKey};
 
@@ -75,13 +76,7 @@ impl Coordinator {
                 unstored.push((member, Holding::Intact(accepted)));
             }
         }
-        // The promises keep an older write from succeeding unnoticed. That of a full replica need not be stored if every
-        // quorum includes a stored one or this node, whose corrupt row such a write would replace.
-        let vote = |member| match member == self.me() || matches!(replies.get(&member), Some(Holding::Intact(_))) {
-            true => Vote::No,
-            false => Vote::Open,
-        };
-        if place.sets.verdict(vote) == Verdict::Impossible {
+        if counts_unstored::<_, NodeRules>(&place.sets, self.me(), &replies) {
             replies.extend(unstored);
         }
         replies
