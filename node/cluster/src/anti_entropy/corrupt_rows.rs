@@ -13,10 +13,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_env::boxed;
+use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Fetch, SettleOutcome};
 use trellis_spec::row::{Address, RowKey, bucket_of};
 use trellis_spec::shard::{Fence, shard_of_row};
 use trellis_spec::stamp::Stamp;
+use trellis_storage::Position;
 
 use super::{derived_rows, intact_copies, items, lost_rows, references};
 use crate::blocks::references::referenced_by;
@@ -33,6 +35,10 @@ use crate::replica::rows::corrupt::{Corrupt, register_of};
 /// The interval between two checks of the list, and its increase for each row that stays corrupt.
 const INTERVAL: Duration = Duration::from_secs(2);
 const INTERVAL_PER_ROW: Duration = Duration::from_millis(20);
+/// While nothing changes, a failed repair is repeated after this fraction of the time since the last change, up to the
+/// maximum. A row can stay corrupt for months, and each attempt queries its replicas.
+const BACKOFF_DIVISOR: u32 = 8;
+const BACKOFF_MAX: Duration = Duration::from_secs(600);
 /// The number of listed keys that are read in one page.
 const PAGE_KEYS: usize = 64;
 /// The maximum number of rows that a report names.
@@ -40,10 +46,48 @@ const NAMED_MAX: usize = 20;
 
 /// Repairs corrupt rows as they are found, forever.
 pub(super) async fn run(coordinator: &Coordinator) {
+    let (mut unrepaired, mut previous) = (0, None);
+    let (mut changed_at, mut retry_at) = (Duration::ZERO, Duration::ZERO);
     loop {
-        let unrepaired = repair_all(coordinator).await;
+        let now = coordinator.env.clock.monotonic();
+        let current = (unrepaired > 0).then(|| circumstances(coordinator));
+        if current.is_none() || current != previous || count_if_all_corrupt(coordinator).await != Some(unrepaired) {
+            (previous, changed_at, retry_at) = (current, now, now);
+        }
+        if now >= retry_at {
+            unrepaired = repair_all(coordinator).await;
+            retry_at = now + (now.saturating_sub(changed_at) / BACKOFF_DIVISOR).min(BACKOFF_MAX);
+        }
         let interval = INTERVAL + INTERVAL_PER_ROW * u32::try_from(unrepaired).unwrap_or(u32::MAX);
         coordinator.env.clock.sleep(interval).await;
+    }
+}
+
+/// The last change of the layouts, and the nodes that are offline.
+fn circumstances(coordinator: &Coordinator) -> (Position, Vec<NodeId>) {
+    let offline = coordinator.replica.repairs().contact.unreachable(|_| true);
+    (coordinator.layouts().now().written_at, offline)
+}
+
+/// The number of listed rows, or `None` if one has been overwritten or removed. It reads only this node's copies.
+#[boxed]
+async fn count_if_all_corrupt(coordinator: &Coordinator) -> Option<u64> {
+    let (replica, mut count, mut after) = (&coordinator.replica, 0_u64, None::<Bytes>);
+    loop {
+        let mut keys = replica.row_repair().corrupt_keys(after.as_deref(), PAGE_KEYS).ok()?;
+        for key in &keys {
+            let is_corrupt = || match register_of(key) {
+                Some(_) => !matches!(replica.row_repair().examine(key), Ok(Corrupt::Resolved)),
+                // Examining the row of an item would remove it from the list before its repair.
+                None => replica.cells().rows.get(key).is_err(),
+            };
+            count += replica.read(is_corrupt).await.then_some(1_u64)?;
+        }
+        if keys.len() < PAGE_KEYS {
+            return Some(count);
+        }
+        after = keys.pop();
+        replica.sleep(Duration::from_millis(1)).await;
     }
 }
 
