@@ -55,6 +55,7 @@ impl Obstacle {
 /// Describes the replicas that have not served a request, each with the operator's next step.
 pub(super) fn explain(coordinator: &Coordinator, place: &Place, obstacles: &Obstacles) -> String {
     let remaining = coordinator.remaining_members(place);
+    let has_corrupt_copy = obstacles.values().any(|obstacle| *obstacle == Obstacle::Corrupt);
     let cause = |node: NodeId| {
         let name = names(coordinator, &[node]);
         Some(match obstacles.get(&node) {
@@ -67,6 +68,10 @@ pub(super) fn explain(coordinator: &Coordinator, place: &Place, obstacles: &Obst
             Some(Obstacle::Failing) => format!("node {name} rejects requests (run `trellis status` there)"),
             None if coordinator.is_connected(node) => return None,
             None if remaining.contains(&node) => format!("node {name} is offline (start or replace it)"),
+            None if has_corrupt_copy => format!(
+                "the removed node {name} is offline (start it; otherwise, once all other data has migrated, declare \
+                 it lost with `trellis layout force` to continue with a copy that may be outdated)"
+            ),
             None => format!("the removed node {name} is offline"),
         })
     };
