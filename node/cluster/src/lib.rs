@@ -54,7 +54,7 @@ pub use coordinator::quorum::hold::Hold;
 pub use coordinator::quorum::recorded;
 pub use coordinator::ranges::listing::Listed;
 pub use coordinator::ranges::usage::Usage;
-pub use coordinator::ranges::version_listing::KeyPage;
+pub use coordinator::ranges::version_listing::{KeyPage, OnCorruption};
 pub use coordinator::routing::place::Target;
 pub use coordinator::rows::conditional::Swapped;
 pub use coordinator::rows::local::{LocalRow, Replicas};

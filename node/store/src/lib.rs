@@ -278,7 +278,7 @@ fn read_failed(error: ClusterError) -> StoreError {
         }
         ClusterError::Gated | ClusterError::Overloaded => StoreError::SlowDown,
         ClusterError::Full => StoreError::StorageFull,
-        ClusterError::Unwritable(_) => StoreError::Unavailable(error.to_string()),
+        ClusterError::Corrupt | ClusterError::Unwritable(_) => StoreError::Unavailable(error.to_string()),
         ClusterError::Clock => StoreError::Unavailable("this node's clock is skewed".to_owned()),
     }
 }
@@ -288,6 +288,7 @@ fn write_failed(error: ClusterError) -> StoreError {
     match error {
         ClusterError::Unknown => StoreError::OutcomeUnknown,
         ClusterError::Unreached
+        | ClusterError::Corrupt
         | ClusterError::Gated
         | ClusterError::Full
         | ClusterError::Unwritable(_)

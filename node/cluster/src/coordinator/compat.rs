@@ -45,7 +45,7 @@ pub enum ReleasedError {
 impl From<ClusterError> for ReleasedError {
     fn from(error: ClusterError) -> Self {
         match error {
-            ClusterError::Unreached | ClusterError::Overloaded => ReleasedError::Unreached,
+            ClusterError::Unreached | ClusterError::Corrupt | ClusterError::Overloaded => ReleasedError::Unreached,
             ClusterError::Unknown => ReleasedError::Unknown,
             ClusterError::Gated => ReleasedError::Gated,
             ClusterError::Full | ClusterError::Unwritable(_) => ReleasedError::Full,

@@ -431,7 +431,7 @@ impl Replica {
             Call::Forget(tombstones) => Box::pin(self.rows().purge(context, &tombstones)).await,
         };
         match result {
-            Ok(call_reply) => (call_reply, Bytes::new()),
+            Ok(call_reply) => rows::incomplete::wrap(call_reply),
             Err(rejection) => Box::pin(self.reject(rejection)).await,
         }
     }

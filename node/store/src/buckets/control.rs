@@ -38,7 +38,9 @@ pub(crate) async fn read_control(
                 offline::enter(limit_ms);
                 Some(found)
             };
-            let has_no_quorum = |found: &Result<Found, ClusterError>| *found == Err(ClusterError::Unreached);
+            let has_no_quorum = |found: &Result<Found, ClusterError>| {
+                matches!(found, Err(ClusterError::Unreached | ClusterError::Corrupt))
+            };
             let quorum_read = coordinator.read_row(&target, fetch);
             coordinator
                 .or_offline(&target.address, quorum_read, has_no_quorum, offline)

@@ -13,7 +13,7 @@ use trellis_s3api::bucket::{AccessKey, BucketInfo};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::{Etag, Metadata, ObjectInfo, ObjectKey};
-use trellis_s3api::store::scan::Scan;
+use trellis_s3api::store::scan::{ListedObject, Scan};
 use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
 
 use super::encryption::unlock;
@@ -28,6 +28,14 @@ const ABANDON_PERCENT: u32 = 3;
 const TIMEOUT_MAX: Duration = Duration::from_millis(300);
 /// The most attempts of a request whose outcome is unknown. SDKs retry in the same way.
 const ATTEMPTS_MAX: usize = 3;
+
+/// Fails if a page has the placeholder of a corrupt row, which is a failed read rather than a value.
+pub(crate) fn require_metadata<'a>(objects: impl IntoIterator<Item = &'a ListedObject>) -> Result<(), StoreError> {
+    match objects.into_iter().any(|object| object.etag.as_str() == "0".repeat(32)) {
+        true => Err(StoreError::Unavailable("a listed object is corrupt".to_owned())),
+        false => Ok(()),
+    }
+}
 
 /// One client's connection to the cluster.
 pub(crate) struct Session {
@@ -273,7 +281,10 @@ impl Session {
             limit,
         };
         let response = self
-            .send(node, |store| async move { store.scan(&bucket, scan).await })
+            .send(node, |store| async move {
+                let page = store.scan(&bucket, scan).await?;
+                require_metadata(&page.entries).map(|()| page)
+            })
             .await;
         let scope = scope(&from.bucket);
         let outcome = match response {

@@ -12,7 +12,7 @@ use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionScan};
 use super::requests::{Requester, id_of, stamp_of};
 use crate::history::versions::{Action, Content, Id, Outcome, Window};
 use crate::simulation::Feature;
-use crate::simulation::clients::session::ObjectPath;
+use crate::simulation::clients::session::{ObjectPath, require_metadata};
 
 impl Requester {
     /// Lists the objects with a prefix page by page, and records each page for those of `paths` that it covers. Returns
@@ -28,7 +28,8 @@ impl Requester {
             };
             let Ok(page) = self
                 .send(node, first, |request| async move {
-                    request.store.scan(&request.bucket, scan).await
+                    let page = request.store.scan(&request.bucket, scan).await?;
+                    require_metadata(&page.entries).map(|()| page)
                 })
                 .await
             else {
@@ -96,7 +97,8 @@ impl Requester {
                 limit,
             };
             let page = self.send(nodes.next()?, paths.first()?, |request| async move {
-                request.store.scan_versions(&request.bucket, scan).await
+                let page = request.store.scan_versions(&request.bucket, scan).await?;
+                require_metadata(page.entries.iter().filter_map(|entry| entry.object.as_ref())).map(|()| page)
             });
             let page = page.await.ok()?;
             for path in paths.iter().filter(|path| path.key.starts_with(prefix)) {

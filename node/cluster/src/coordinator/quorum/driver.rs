@@ -87,8 +87,8 @@ pub(in crate::coordinator) struct Quorum<'a> {
     pub proposal_bytes: usize,
     /// Whether the attempt has tried to write back or settle a value.
     is_repairing: bool,
-    /// Whether a replica has abstained from a corrupt row.
-    has_met_corruption: bool,
+    /// Whether the straggler timer has expired in this round.
+    is_late: bool,
     /// If set, only these full replicas are asked for their values.
     sources: Option<BTreeSet<NodeId>>,
 }
@@ -106,7 +106,7 @@ impl<'a> Quorum<'a> {
             has_strict_deadline: false,
             retries_rejections: false,
             is_repairing: false,
-            has_met_corruption: false,
+            is_late: false,
             sources: None,
             proposal_bytes: coordinator.limits.inline_max_bytes,
         }
@@ -129,7 +129,7 @@ impl<'a> Quorum<'a> {
         call_for: &mut dyn FnMut(NodeId, bool) -> Call,
     ) {
         self.tracker.next_round(round, is_proposal);
-        self.stragglers = None;
+        (self.stragglers, self.is_late) = (None, false);
         let (mut nodes, with_body) = self.coordinator.recipients(&self.place, audience);
         if let Some(sources) = self
             .sources
@@ -179,7 +179,6 @@ impl<'a> Quorum<'a> {
             {
                 return Event::View(self.move_to(new_place));
             }
-            self.has_met_corruption |= received.is_corrupt;
             if self.tracker.record(&received) {
                 return Event::Reply(received.round, received.node, received.reply);
             }
@@ -212,7 +211,19 @@ impl<'a> Quorum<'a> {
 
     /// Whether a round is late or has failed, after a replica has abstained from a corrupt row.
     pub(in crate::coordinator) fn is_held_up_by_corruption(&self, event: &Event) -> bool {
-        self.has_met_corruption && matches!(event, Event::Rejected | Event::Timeout(Timeout::Stragglers))
+        self.tracker.has_met_corruption && matches!(event, Event::Rejected | Event::Timeout(Timeout::Stragglers))
+    }
+
+    /// Whether only a node that is known to be offline could make up for a corrupt replica. That can last for days, and
+    /// a listing must not wait for the deadline of each such row.
+    fn is_blocked_by_corruption(&self) -> bool {
+        if !self.tracker.has_met_corruption {
+            return false;
+        }
+        let contact = &self.coordinator.replica.repairs().contact;
+        let offline = contact.unreachable(|node| !self.coordinator.is_connected(node));
+        let is_offline = |member| offline.contains(&self.place.node_of(member));
+        self.tracker.is_quorum_impossible_without(&self.place.sets, is_offline)
     }
 
     /// Stops both timers.
@@ -296,7 +307,9 @@ impl<'a> Quorum<'a> {
         ready!(self.stragglers.get_or_insert_with(start).as_mut().poll(context));
         self.stragglers = None;
         let cannot_succeed = !self.retries_rejections && self.tracker.is_quorum_impossible(&self.place.sets);
-        Poll::Ready(match cannot_succeed {
+        // After the first expiry, the attempt may still continue in another way.
+        let is_blocked = std::mem::replace(&mut self.is_late, true) && self.is_blocked_by_corruption();
+        Poll::Ready(match cannot_succeed || is_blocked {
             true => Timeout::Deadline,
             false => Timeout::Stragglers,
         })

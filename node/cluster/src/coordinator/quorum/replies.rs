@@ -50,6 +50,7 @@ pub struct Rejections {
     pub(in crate::coordinator) by_all: bool,
     /// Whether a replica rejected a write because its K2V item is full.
     pub(in crate::coordinator) is_item_full: bool,
+    has_met_corruption: bool,
     /// The first fault that a replica named, if the rejections left no quorum.
     fault: Option<StorageFault>,
 }
@@ -77,6 +78,7 @@ impl Rejections {
             (Some(StorageFault::Overloaded), _) => ClusterError::Overloaded,
             (Some(fault), _) => ClusterError::Unwritable(fault),
             (None, true) => ClusterError::Full,
+            (None, false) if self.has_met_corruption => ClusterError::Corrupt,
             (None, false) => ClusterError::Unreached,
         }
     }
@@ -95,6 +97,8 @@ pub struct ReplyTracker {
     fault: Option<StorageFault>,
     /// The last round that carried a value, and the replies to it.
     proposal: Option<(u32, Acks)>,
+    /// Whether a replica has abstained from a corrupt row.
+    pub(super) has_met_corruption: bool,
     pub gate: Gate,
     /// Whether a gate rejected a request that carried no value. Attempts ignore such a reply.
     pub is_gated: bool,
@@ -139,6 +143,7 @@ impl ReplyTracker {
     /// Records a reply, and returns whether it contains an input for the attempt.
     pub fn record(&mut self, received: &RoundReply) -> bool {
         let (round, node, call_reply) = (received.round, received.node, &received.reply);
+        self.has_met_corruption |= received.is_corrupt;
         let proposal = self
             .proposal
             .as_mut()
@@ -191,6 +196,7 @@ impl ReplyTracker {
         Rejections {
             by_all: self.is_full(sets),
             is_item_full: false,
+            has_met_corruption: self.has_met_corruption,
             fault: self.fault.filter(|_| self.is_quorum_impossible(sets)),
         }
     }
@@ -209,8 +215,13 @@ impl ReplyTracker {
 
     /// Whether too many replicas have rejected the round for it to reach a quorum.
     pub fn is_quorum_impossible(&self, sets: &ReplicaSets) -> bool {
+        self.is_quorum_impossible_without(sets, |_| false)
+    }
+
+    /// Like [`Self::is_quorum_impossible`], if the replicas that are offline do not reply.
+    pub(super) fn is_quorum_impossible_without(&self, sets: &ReplicaSets, is_offline: impl Fn(NodeId) -> bool) -> bool {
         let vote = |node| {
-            if self.rejecting.contains(&node) {
+            if self.rejecting.contains(&node) || is_offline(node) {
                 Vote::No
             } else {
                 Vote::Open

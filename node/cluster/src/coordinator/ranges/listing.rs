@@ -5,11 +5,13 @@
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
 use trellis_link::{Lane, SINCE_SUMMARIES};
 use trellis_spec::gate::Gate;
+use trellis_spec::listing::unreadable::listed_instead;
 use trellis_spec::listing::{ListingStep, Page, ReplyFilter};
 use trellis_spec::register::Fetch;
-use trellis_spec::row::{Address, Row, RowKey};
+use trellis_spec::row::{Address, Object, Row, RowKey};
 use trellis_spec::shard::relocate;
 use trellis_spec::trace::ListingEvent;
 
@@ -19,6 +21,8 @@ use crate::coordinator::routing::route::is_redirection;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::coordinator::{Coordinator, REPAIR_BATCH_ROWS};
 use crate::replica::cells::summary::{Listable, Span, map_accepted};
+use crate::replica::rows::incomplete;
+use crate::replica::rows::lost::unknown_object;
 
 /// A page that is not full ends after this many shards, so that it is read within the deadline of one request.
 const SHARDS_PER_PAGE_MAX: usize = 4;
@@ -130,13 +134,18 @@ impl Coordinator {
         }
         let (mut gate, mut error) = (Gate::Open, ClusterError::Unreached);
         while let Some((node, (reply, body))) = calls.next().await {
-            error = error.after_rejection(&body);
             if is_redirection(&reply)
                 && let Some(new_place) = self.redirect(place, &span.from, &reply).await
             {
                 return Scan::Moved(new_place);
             }
-            let Some(mut page) = V::page(reply) else { continue };
+            let reply = incomplete::page_in(&body)
+                .filter(|_| V::HAS_PLACEHOLDERS)
+                .unwrap_or(reply);
+            let Some(mut page) = V::page(reply) else {
+                error = error.after_rejection(&body);
+                continue;
+            };
             if let Some(bucket) = place.sharded_bucket() {
                 let keys = page.rows.iter_mut().map(|(key, _)| key).chain(&mut page.bound);
                 keys.for_each(|key| relocate(key, bucket));
@@ -153,6 +162,11 @@ impl Coordinator {
             }
         }
         Scan::Failed(error)
+    }
+
+    /// The metadata that a client's listing shows for an object that corruption makes unreadable.
+    pub(super) fn placeholder(&self) -> Object {
+        unknown_object(self.replica.dates().creation_us / 1000)
     }
 
     /// Repairs every suspect by reading it, in concurrent batches.
@@ -176,7 +190,12 @@ impl Coordinator {
         });
         let mut reads = futures_util::stream::iter(reads).buffer_unordered(REPAIR_BATCH_ROWS);
         while let Some((key, row)) = reads.next().await {
-            let row = row?.accepted.and_then(|accepted| map_accepted(accepted, V::of));
+            let row = match row {
+                Err(error @ ClusterError::Corrupt) if V::HAS_PLACEHOLDERS => {
+                    listed_instead::<_, NodeRules>(V::of(Row::Object(self.placeholder())).ok_or(error)?)
+                }
+                row => row?.accepted.and_then(|accepted| map_accepted(accepted, V::of)),
+            };
             listed.page.resolve_suspect(&key, row);
         }
         drop(reads);

@@ -28,6 +28,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
 use crate::coordinator::versions::{KeyCommand, KeyOutcome};
 use crate::replica::cells::summary::Span;
+use crate::replica::fencing::CORRUPT_ROW;
 use crate::replica::versions::keys::after_version;
 
 /// The maximum number of tombstones that one round trip skips. A replica that has to read them takes about a second.
@@ -175,16 +176,21 @@ impl Coordinator {
         for node in self.nearest_first(place.sets.members()) {
             let (from, to) = (from.clone(), to.clone());
             let pending_reply = self.call_member(place, node, Lane::Control, Call::Skip { from, to, limit });
-            calls.push(async move { (node, pending_reply.await.0) });
+            calls.push(async move { (node, pending_reply.await) });
         }
+        // Pages get past a corrupt row, so the caller need not wait for a replica that may be offline.
+        let mut has_met_corruption = false;
         let (mut step, mut stragglers) = (SkipStep::Wait, self.straggler_timer(place));
         loop {
             let received = tokio::select! {
                 biased;
                 received = calls.next() => received,
-                () = &mut stragglers, if step != SkipStep::Wait => None,
+                () = &mut stragglers, if step != SkipStep::Wait || has_met_corruption => None,
             };
-            let Some((node, reply)) = received else { return step };
+            let Some((node, (reply, body))) = received else {
+                return step;
+            };
+            has_met_corruption |= body == CORRUPT_ROW;
             let CallReply::Deleted(mut deleted) = reply else {
                 match self.redirect(place, from, &reply).await {
                     Some(_) => return SkipStep::Wait,

@@ -22,7 +22,7 @@ use trellis_spec::row::{Object, Row, RowKey, Summary, VersionedKey};
 use trellis_spec::search::Hit;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::Listed;
-use trellis_spec::version::page::{CurrentPage, KeyListing, merge_versions, suspect_disagreeing};
+use trellis_spec::version::page::{CurrentPage, KeyListing, list_unreadable, merge_snapshots, suspect_disagreeing};
 
 use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::Spread;
@@ -31,6 +31,7 @@ use crate::coordinator::rows::operations::ClusterError;
 use crate::coordinator::versions::{KeyCommand, KeyOptions, KeyOutcome, KeyTarget};
 use crate::coordinator::{Coordinator, REPAIR_BATCH_ROWS};
 use crate::replica::cells::summary::summarize;
+use crate::replica::rows::incomplete;
 use crate::replica::rows::search::hit;
 use crate::replica::versions::convert::map_version;
 
@@ -44,8 +45,18 @@ pub struct KeyPage<T> {
     pub gate: Gate,
 }
 
+/// How a listing treats a key that corruption keeps a quorum from reading.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnCorruption {
+    /// The listing fails. This is for callers that act on the metadata.
+    Fail,
+    /// The listing shows [placeholders](trellis_spec::listing::unreadable).
+    ShowPlaceholders,
+}
+
 impl Coordinator {
-    /// The current object of each key in a page of the range; `None` if the key has been deleted.
+    /// The current object of each key in a page of the range; `None` if the key has been deleted. A key that
+    /// corruption makes unreadable has a placeholder.
     #[boxed]
     pub async fn list_current(&self, range: &KeyRange) -> Result<KeyPage<Option<Summary>>, ClusterError> {
         let page_in = |reply| {
@@ -56,7 +67,8 @@ impl Coordinator {
             }
         };
         let call = Call::ListCurrent(range.clone());
-        self.merge_current(range, call, page_in, Some, summarize).await
+        self.merge_current(range, call, page_in, Some, summarize, OnCorruption::ShowPlaceholders)
+            .await
     }
 
     /// Like [`Self::list_current`], with the headers of each object.
@@ -70,14 +82,16 @@ impl Coordinator {
                 Some(page)
             };
             let (call, convert_row) = (Call::ListCurrentHeads(range.clone()), |row: Row| row.object().map(hit));
-            return self.merge_current(range, call, page_in, convert_row, hit).await;
+            return self
+                .merge_current(range, call, page_in, convert_row, hit, OnCorruption::Fail)
+                .await;
         }
         // Older nodes list only summaries, so each object is read.
         let limit = range.limit.min(REPAIR_BATCH_ROWS as u32);
         let KeyPage { keys, bound, gate } = self.list_current(&KeyRange { limit, ..range.clone() }).await?;
         let live = keys.into_iter().filter_map(|(key, summary)| summary.map(|_| key));
         let keys = self
-            .read_current(range, live.collect(), hit)
+            .read_current(range, live.collect(), hit, OnCorruption::Fail)
             .await?
             .into_iter()
             .collect();
@@ -93,6 +107,7 @@ impl Coordinator {
         page_in: fn(CallReply) -> Option<CurrentPage<V>>,
         convert_row: fn(V) -> Option<T>,
         convert_object: fn(&Object) -> T,
+        on_corruption: OnCorruption,
     ) -> Result<KeyPage<Option<T>>, ClusterError> {
         let (sets, pages) = self
             .gather_pages(range, call, page_in, |page| &mut page.scanned.bound)
@@ -111,7 +126,9 @@ impl Coordinator {
         };
         suspect_disagreeing::<_, NodeRules>(&mut page, disagreeing);
 
-        let reread = self.read_current(range, page.suspects, convert_object).await?;
+        let reread = self
+            .read_current(range, page.suspects, convert_object, on_corruption)
+            .await?;
         let rows = page.rows.into_iter().map(|(key, accepted)| match accepted.content {
             Content::Value(value) => (key, convert_row(value)),
             Content::Tombstone => (key, None),
@@ -127,9 +144,15 @@ impl Coordinator {
         range: &KeyRange,
         keys: Vec<RowKey>,
         convert: fn(&Object) -> T,
+        on_corruption: OnCorruption,
     ) -> Result<BTreeMap<RowKey, Option<T>>, ClusterError> {
         let reads = stream::iter(keys).map(|key| async move {
-            let outcome = self.run_on_key(range, &key, KeyCommand::Get(Fetch::Head)).await?;
+            let outcome = match self.run_on_key(range, &key, KeyCommand::Get(Fetch::Head)).await {
+                Err(ClusterError::Corrupt) if on_corruption == OnCorruption::ShowPlaceholders => {
+                    return Ok((key, Some(convert(&self.placeholder()))));
+                }
+                outcome => outcome?,
+            };
             let KeyOutcome::Found(current) = outcome else {
                 return Err(ClusterError::Unreached);
             };
@@ -145,6 +168,17 @@ impl Coordinator {
         &self,
         range: &KeyRange,
         below: Option<Stamp>,
+    ) -> Result<KeyPage<Listed<Summary>>, ClusterError> {
+        self.list_versions_with(range, below, OnCorruption::Fail).await
+    }
+
+    /// Like [`Self::list_versions`], with a choice for corrupt keys.
+    #[boxed]
+    pub async fn list_versions_with(
+        &self,
+        range: &KeyRange,
+        below: Option<Stamp>,
+        on_corruption: OnCorruption,
     ) -> Result<KeyPage<Listed<Summary>>, ClusterError> {
         let call = Call::ListVersions {
             range: range.clone(),
@@ -163,13 +197,20 @@ impl Coordinator {
             .values()
             .fold(Gate::Open, |combined, (_, gate)| combined.combined(*gate));
         let pages = pages.into_values().map(|(page, _)| page).collect();
-        let (keys, bound) = merge_versions::<_, NodeRules>(pages, (&range.from, below), range.limit);
+        let (keys, bound) = merge_snapshots::<_, NodeRules>(pages, (&range.from, below), range.limit);
 
-        let listings = stream::iter(keys).map(|KeyListing { key, window, listed }| async move {
+        let listings = stream::iter(keys).map(|(KeyListing { key, window, listed }, snapshots)| async move {
             if let Some(listed) = listed {
                 return Ok((key, listed));
             }
-            let KeyOutcome::Listed(listed) = self.run_on_key(range, &key, KeyCommand::List(window)).await? else {
+            let outcome = match self.run_on_key(range, &key, KeyCommand::List(window)).await {
+                Err(ClusterError::Corrupt) if on_corruption == OnCorruption::ShowPlaceholders => {
+                    let placeholder = summarize(&self.placeholder());
+                    return Ok((key, list_unreadable::<_, NodeRules>(&snapshots, window, &placeholder)));
+                }
+                outcome => outcome?,
+            };
+            let KeyOutcome::Listed(listed) = outcome else {
                 return Err(ClusterError::Unreached);
             };
             let versions = listed.versions.into_iter();
@@ -240,6 +281,7 @@ impl Coordinator {
                     place = new_place;
                     continue 'place;
                 }
+                let reply = incomplete::page_in(&body).unwrap_or(reply);
                 let Some(mut page) = page_in(reply) else { continue };
                 let bound = bound_of(&mut page);
                 *bound = bound.take().into_iter().chain(end.clone()).min();

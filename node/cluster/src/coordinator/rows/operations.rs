@@ -23,6 +23,7 @@ use crate::coordinator::quorum::hold::Hold;
 use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::{Place, Spread, Subject, Target};
 use crate::coordinator::{AttemptResult, Contention, Coordinator};
+use crate::replica::fencing::CORRUPT_ROW;
 
 /// The outcome of a write can be determined from the replicas only for the tombstone age divided by this number. The
 /// row may be deleted as soon as it is written, and replicas accept a purge after half the age by their own clocks,
@@ -35,6 +36,9 @@ pub enum ClusterError {
     /// Too few replicas responded in time. Nothing was written.
     #[error("too few replicas responded in time")]
     Unreached,
+    /// A replica has abstained from a corrupt row, and the others were no quorum. Nothing was written.
+    #[error("the data is corrupt on a replica, and too few intact replicas responded; run `trellis status`")]
+    Corrupt,
     /// The write may take effect at any time, or never.
     #[error("the outcome of the write is unknown")]
     Unknown,
@@ -61,6 +65,7 @@ impl ClusterError {
     pub(crate) fn after_rejection(self, body: &[u8]) -> Self {
         match StorageFault::decode(body) == Some(StorageFault::Overloaded) {
             true => ClusterError::Overloaded,
+            false if body.starts_with(CORRUPT_ROW) => ClusterError::Corrupt,
             false => self,
         }
     }
@@ -117,7 +122,7 @@ impl Coordinator {
         }
     }
 
-    /// Whether this node's replica of the row is corrupt. It explains a failed read.
+    /// Whether this node's replica of the row is corrupt.
     pub fn is_corrupt_here(&self, target: &Target) -> bool {
         let row = self.local_row(&target.address, Fetch::Full);
         row.is_err_and(|error| error.is_corrupt())

@@ -36,7 +36,10 @@ impl Driver<'_> {
                 ClusterError::Unknown | ClusterError::Unreached | ClusterError::Overloaded => {
                     self.operation.on(Input::Deadline)
                 }
-                error @ (ClusterError::Full | ClusterError::Unwritable(_) | ClusterError::Clock) => {
+                error @ (ClusterError::Corrupt
+                | ClusterError::Full
+                | ClusterError::Unwritable(_)
+                | ClusterError::Clock) => {
                     self.failure = Some(error);
                     self.operation.on(Input::Deadline)
                 }

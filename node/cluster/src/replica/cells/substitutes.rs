@@ -2,14 +2,14 @@
 
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_env::tags::table::HEADS;
-use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
+use trellis_spec::register::{Accepted, Cell, Content, OpId};
 use trellis_spec::row::{Manifest, Row, gate_and_fence_keys};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::Versioned;
 
+use super::summary::Listable;
 use super::{Cells, Range};
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical};
-use crate::wire::encode;
 
 /// Stands for a corrupt row in a page of a sync. Its open promise makes a sync of any release settle the row, from which
 /// this replica abstains.
@@ -34,20 +34,21 @@ pub(super) fn unmatched_row() -> Cell<Row> {
 }
 
 impl Cells {
-    /// Like [`Self::scan`] to the end of the epoch, but returns `substitute` for each corrupt row. The rows may then be
+    /// Like [`Self::scan_as`], but returns `substitute` for each corrupt row. The rows may then be
     /// from different snapshots.
-    pub(in crate::replica) fn scan_substituting(
+    pub(in crate::replica) fn scan_substituting<V: Listable>(
         &self,
         epoch: PartitionEpoch,
-        from: &[u8],
+        (from, to): (&[u8], Option<&[u8]>),
         (limit, max_bytes): (usize, usize),
-        substitute: &Cell<Row>,
-    ) -> Result<Versioned<Range>, CellsError> {
-        match self.scan(epoch, from, None, limit, max_bytes) {
+        substitute: &Cell<V>,
+    ) -> Result<Versioned<Range<V>>, CellsError> {
+        match self.scan_as(epoch, from, to, limit, max_bytes) {
             Err(error) if error.is_corrupt() && !lacks(NodeFlaw::SyncStopsAtFirstRow) => {}
             scanned => return scanned,
         }
-        let (start, end) = (physical(HEADS, epoch, from), end_of(&physical(HEADS, epoch, &[])));
+        let start = physical(HEADS, epoch, from);
+        let end = to.map_or_else(|| end_of(&physical(HEADS, epoch, &[])), |to| physical(HEADS, epoch, to));
         let Versioned { value, mut written_at } = self.rows.keys(&start, &end, limit + 1)?;
         let mut keys = value.iter().map(|key| key[PREFIX_BYTES..].to_vec());
         let (mut cells, mut bytes) = (Vec::new(), 0);
@@ -55,16 +56,21 @@ impl Cells {
             && bytes <= max_bytes
             && let Some(key) = keys.next()
         {
-            let cell = match self.load(epoch, &key, Fetch::Head) {
+            let stored = self.rows.get(&physical(HEADS, epoch, &key)).map_err(CellsError::from);
+            let loaded = stored.and_then(|stored| {
+                written_at = written_at.max(stored.written_at);
+                let Some(head) = stored.value else {
+                    return Ok(Cell::default());
+                };
+                bytes += head.len();
+                Ok(V::decode_stored(&head)?)
+            });
+            let cell = match loaded {
                 // Gates and fences are never settled. The replica derives them again from the bucket's row.
                 Err(error) if error.is_corrupt() && !gate_and_fence_keys().contains(&key) => substitute.clone(),
-                loaded => {
-                    let loaded = loaded?;
-                    written_at = written_at.max(loaded.written_at);
-                    loaded.value
-                }
+                loaded => loaded?,
             };
-            bytes += key.len() + encode(&cell).len();
+            bytes += key.len();
             cells.push((key, cell));
         }
         let bound = keys.next();

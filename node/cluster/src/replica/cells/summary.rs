@@ -32,6 +32,8 @@ const KINDS: [ChecksumKind; 2] = [ChecksumKind::FullObject, ChecksumKind::Compos
 pub trait Listable: Shape {
     /// The maximum number of rows in a page that do not count against its limit.
     const UNCOUNTED_MAX_ROWS: usize;
+    /// Whether a listing shows [placeholders](trellis_spec::listing::unreadable) for corrupt rows, instead of failing.
+    const HAS_PLACEHOLDERS: bool;
     /// Whether the row counts against the limit of a page.
     fn counts_toward_limit(cell: &Cell<Self>) -> bool;
     /// The approximate size of the row in a message.
@@ -50,6 +52,7 @@ pub trait Listable: Shape {
 
 impl Listable for Row {
     const UNCOUNTED_MAX_ROWS: usize = 0;
+    const HAS_PLACEHOLDERS: bool = false;
 
     fn counts_toward_limit(_: &Cell<Self>) -> bool {
         true
@@ -86,6 +89,7 @@ impl Listable for Row {
 impl Listable for Summary {
     /// Lets each page skip many tombstones after a mass deletion.
     const UNCOUNTED_MAX_ROWS: usize = 16 << 10;
+    const HAS_PLACEHOLDERS: bool = true;
 
     fn counts_toward_limit(cell: &Cell<Self>) -> bool {
         live(cell).is_some()

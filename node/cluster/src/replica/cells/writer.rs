@@ -388,7 +388,12 @@ impl<'a> Writer<'a> {
         let _ = self.counters(epoch, &[]);
         cold::check()?;
         let totals = self.state.totals.entry(epoch).or_default();
-        let rows = cells.scan_substituting(epoch, totals.next(), (SCAN_STEP_ROWS, usize::MAX), &unmatched_row())?;
+        let rows = cells.scan_substituting(
+            epoch,
+            (totals.next(), None),
+            (SCAN_STEP_ROWS, usize::MAX),
+            &unmatched_row(),
+        )?;
         let shadowed = cells.shadowed_among(epoch, &rows.value.cells, |key| totals.may_have_counterpart(key))?;
         let progress = totals.add_step(rows, &shadowed, periods, periods.kept_since(now_us));
         if let Some(recounted) = totals.counters().filter(|_| progress != ScanProgress::More) {

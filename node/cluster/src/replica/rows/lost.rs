@@ -21,12 +21,9 @@ use crate::replica::versions::convert::row_of;
 /// The operation ID of all placeholders.
 const PLACEHOLDER: OpId = OpId(*b"metadata is lost");
 
-/// The value that stands for an object or a version whose metadata is lost; `None` for any other row.
-pub(crate) fn placeholder(key: &[u8], ballot: Stamp, now_ms: u64) -> Option<Accepted<Row>> {
-    let (_, RowId::Version(id)) = VersionedKey::of_row(key, 0)? else {
-        return None;
-    };
-    let object = Object {
+/// The metadata that clients see in place of corrupt metadata.
+pub(crate) fn unknown_object(now_ms: u64) -> Object {
+    Object {
         version: row::VersionId::default(),
         modified_ms: now_ms,
         // A client might copy an empty object without reading it.
@@ -37,11 +34,18 @@ pub(crate) fn placeholder(key: &[u8], ballot: Stamp, now_ms: u64) -> Option<Acce
             digest: BlockName::default(),
             bytes: None,
         }),
+    }
+}
+
+/// The value that stands for an object or a version whose metadata is lost; `None` for any other row.
+pub(crate) fn placeholder(key: &[u8], ballot: Stamp, now_ms: u64) -> Option<Accepted<Row>> {
+    let (_, RowId::Version(id)) = VersionedKey::of_row(key, 0)? else {
+        return None;
     };
     let version = Version {
         id,
         stamp: id.stamp().unwrap_or_default(),
-        ..Version::legacy(object)
+        ..Version::legacy(unknown_object(now_ms))
     };
     Some(Accepted {
         ballot,

@@ -2,6 +2,7 @@
 
 pub(crate) mod corrupt;
 pub(crate) mod floors;
+pub(crate) mod incomplete;
 pub(crate) mod local;
 pub(crate) mod lost;
 pub(crate) mod pull;

@@ -98,7 +98,7 @@ impl RowReplica<'_> {
         max_bytes: usize,
     ) -> Result<Versioned<Range>, ReplicaError> {
         let cells = &self.replica.cells;
-        Ok(cells.scan_substituting(epoch, from, (limit, max_bytes), &unsettled_row())?)
+        Ok(cells.scan_substituting(epoch, (from, None), (limit, max_bytes), &unsettled_row())?)
     }
 
     /// The rows in the given leaves, starting at `from`.

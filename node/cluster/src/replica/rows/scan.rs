@@ -1,7 +1,9 @@
 //! Serves pages of rows for listings, and records pages in the trace.
 
+use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::{Admitted, Partition};
 use trellis_spec::listing::Scanned;
+use trellis_spec::listing::unreadable::{is_stand_in, stand_in};
 use trellis_spec::peer::{CallReply, scanned_rows};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{Row, RowKey};
@@ -91,8 +93,8 @@ impl RowReplica<'_> {
         Ok(range.value)
     }
 
-    /// A page of a listing.
-    pub async fn scan<V: Listable>(
+    /// A page of a listing, which may be [incomplete](super::incomplete).
+    pub(in crate::replica) async fn scan<V: Listable>(
         &self,
         context: RequestContext,
         from: &RowKey,
@@ -107,16 +109,20 @@ impl RowReplica<'_> {
             let epoch = PartitionEpoch::of(&admitted);
             // Read the gate first: if it is closed, every write that it ever admitted is visible to the scan.
             let gate = self.replica.gate(epoch, gate_key)?;
-            let range = self
-                .replica
-                .cells
-                .scan_as::<V>(epoch, from, Some(to), limit, max_bytes)?;
+            let range = self.replica.cells.scan_substituting(
+                epoch,
+                (from.as_slice(), Some(to.as_slice())),
+                (limit, max_bytes),
+                &stand_in::<V, NodeRules>(),
+            )?;
             // Rows that were read after a newer view or fence took effect must not be sent under the older one.
             let admission = self.replica.admit_for_row(context, from)?;
             self.replica.shards().check_row_fence(context, epoch, from)?;
             Ok((gate, range, admission))
         };
         let (gate, range, (fencing_input, admitted)) = self.replica.serve_page(limit, read_page).await?;
+        let is_corrupt = |(_, cell): &(RowKey, Cell<V>)| cell.accepted.as_ref().is_some_and(is_stand_in);
+        let page_recorder = page_recorder.filter(|_| !range.value.cells.iter().any(is_corrupt));
         let traced_step = page_recorder.as_ref().and_then(|page_recorder| {
             let page = Page {
                 from,

@@ -11,12 +11,13 @@ use std::collections::BTreeMap;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::DISAGREEMENTS;
 use trellis_spec::listing::Scanned;
+use trellis_spec::listing::unreadable::stand_in;
 use trellis_spec::peer::{CallReply, KeyRange, scanned_rows};
 use trellis_spec::row::{BucketId, Object, Row, RowKey, VersionedKey, successor};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::page::{CurrentPage, VersionsPage};
 use trellis_spec::version::{KeyRows, RowId, Window};
-use trellis_storage::{Position, Versioned};
+use trellis_storage::{Position, RowsError, Versioned};
 
 use super::VersionReplica;
 use super::convert::{map_snapshot, version_of};
@@ -99,7 +100,7 @@ impl VersionReplica<'_> {
     }
 
     /// The local rows of the keys in a range, durable or not. For the first key, only versions below `below` are
-    /// included.
+    /// included. Fails if any of the rows is corrupt.
     pub async fn scan_versions(
         &self,
         epoch: PartitionEpoch,
@@ -107,9 +108,14 @@ impl VersionReplica<'_> {
         below: Option<Stamp>,
     ) -> Result<Versioned<VersionsPage<Object>>, CellsError> {
         let limit = self.replica.pull_limit(range.limit);
-        self.replica
+        let page = self
+            .replica
             .read(|| self.read_versions(epoch, range, below, limit))
-            .await
+            .await?;
+        match page.value.keys.iter().any(|(_, snapshot)| snapshot.has_stand_in()) {
+            true => Err(RowsError::Corrupt.into()),
+            false => Ok(page),
+        }
     }
 
     fn read_versions(
@@ -172,9 +178,11 @@ impl VersionReplica<'_> {
             let mut snapshot = rows.snapshot::<NodeRules>(Window { below, limit: u32::MAX }, cut);
             if below.is_some() || cut.is_some() {
                 // Agreement can depend on rows outside the page.
-                let agrees = self.replica.key_agrees(epoch, &key_named(key.clone()))?;
-                snapshot.agrees = agrees.value;
-                written_at = written_at.max(agrees.written_at);
+                match self.replica.key_agrees(epoch, &key_named(key.clone())) {
+                    Ok(agrees) => (snapshot.agrees, written_at) = (agrees.value, written_at.max(agrees.written_at)),
+                    Err(error) if error.is_corrupt() => snapshot.agrees = false,
+                    Err(error) => return Err(error),
+                }
             }
             snapshots.push((key, snapshot));
         }
@@ -195,9 +203,12 @@ impl VersionReplica<'_> {
         let to = successor(&table(range.bucket, &range.prefix));
         // Each table gets half of the size limit, because a current row and a null version can accompany every version.
         let max_bytes = self.replica.limits.scan_max_bytes.div_ceil(2);
-        self.replica
-            .cells
-            .scan_as(epoch, &from, to.as_deref(), limit, max_bytes)
+        self.replica.cells.scan_substituting(
+            epoch,
+            (from.as_slice(), to.as_deref()),
+            (limit, max_bytes),
+            &stand_in::<V, NodeRules>(),
+        )
     }
 
     /// The marked keys of a range.

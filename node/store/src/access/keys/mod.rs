@@ -433,7 +433,9 @@ fn change_failed(error: ClusterError, unknown_outcome: impl FnOnce(StoreError) -
         ClusterError::Unknown | ClusterError::Full | ClusterError::Unwritable(_) | ClusterError::Overloaded => {
             unknown_outcome(write_failed(error))
         }
-        ClusterError::Unreached | ClusterError::Gated | ClusterError::Clock => write_failed(error).into(),
+        ClusterError::Unreached | ClusterError::Corrupt | ClusterError::Gated | ClusterError::Clock => {
+            write_failed(error).into()
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 use std::ops::Bound;
 use std::time::Duration;
 
-use trellis_cluster::{Coordinator, Listable, Span, checksum_of};
+use trellis_cluster::{Coordinator, Listable, OnCorruption, Span, checksum_of};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::access::owner_of;
@@ -57,7 +57,20 @@ impl Objects {
                 return Ok(null_versions(page));
             }
         }
-        self.versions.scan_versions(bucket, scan, &self.envelopes.etags).await
+        self.versions
+            .scan_versions(bucket, scan, &self.envelopes.etags, OnCorruption::ShowPlaceholders)
+            .await
+    }
+
+    /// Like [`Self::scan_versions`] in a versioned bucket, but fails if corruption makes a key unreadable.
+    pub(crate) async fn scan_readable_versions(
+        &self,
+        bucket: &BucketInfo,
+        scan: VersionScan,
+    ) -> Result<VersionPage, StoreError> {
+        self.versions
+            .scan_versions(bucket, &scan, &self.envelopes.etags, OnCorruption::Fail)
+            .await
     }
 
     /// Returns `None` if the bucket turns out to have versioning.

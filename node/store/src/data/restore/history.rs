@@ -5,7 +5,6 @@ use std::ops::Bound;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::Timestamp;
-use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::scan::Page;
 use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionScan};
 use trellis_spec::register::Fetch;
@@ -44,7 +43,7 @@ pub(super) async fn scan(
         from,
         limit,
     };
-    let Page { entries, mut resume } = store.scan_versions(bucket, scan).await?;
+    let Page { entries, mut resume } = store.objects.scan_readable_versions(bucket, scan).await?;
     for version in entries {
         let last = keys.last_mut().filter(|last| last.current.key == version.key);
         if last.as_ref().is_some_and(|last| last.earlier.is_some()) {
@@ -121,7 +120,10 @@ async fn current_version(
     let mut from = VersionBound::Key(Bound::Included(key.to_owned()));
     loop {
         let (prefix, limit) = (prefix.to_owned(), 1);
-        let page = store.scan_versions(bucket, VersionScan { prefix, from, limit }).await?;
+        let page = store
+            .objects
+            .scan_readable_versions(bucket, VersionScan { prefix, from, limit })
+            .await?;
         match (page.entries.into_iter().next(), page.resume) {
             (None, Some(VersionBound::After(next, id))) if next == key => from = VersionBound::After(next, id),
             (first, _) => return Ok(first.filter(|first| first.key.as_str() == key)),

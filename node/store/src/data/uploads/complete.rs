@@ -98,6 +98,7 @@ impl From<ClusterError> for ClaimError {
         match error {
             ClusterError::Gated => ClaimError::Gated,
             ClusterError::Unreached
+            | ClusterError::Corrupt
             | ClusterError::Unknown
             | ClusterError::Full
             | ClusterError::Unwritable(_)

@@ -5,7 +5,7 @@
 
 use std::ops::Bound;
 
-use trellis_cluster::KeyPage;
+use trellis_cluster::{ClusterError, KeyPage, OnCorruption};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
@@ -77,13 +77,14 @@ impl Versions {
         bucket: &BucketInfo,
         scan: &VersionScan,
         etags: &EtagKeys,
+        on_corruption: OnCorruption,
     ) -> Result<VersionPage, StoreError> {
         let (from, mut below) = self.start_of(bucket, scan).await?;
         let start = position(&from, below);
         let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
         let mut range = BucketIndex::of(bucket).keys(gate, &scan.prefix, from, limit.max(SCAN_MIN_ROWS));
         let page = loop {
-            let page = self.coordinator.list_versions(&range, below).await;
+            let page = self.coordinator.list_versions_with(&range, below, on_corruption).await;
             let page = page.map_err(read_failed)?;
             self.buckets.check_gate(bucket, page.gate).await?;
             let history = page.keys.first().filter(|(key, _)| *key == range.from);
@@ -151,10 +152,11 @@ impl Versions {
         let below = match (id.stamp(), ObjectKey::parse(key.clone())) {
             _ if !key.starts_with(&scan.prefix) => None,
             (Some(stamp), _) => Some(stamp),
-            (None, Ok(name)) => match self.find(bucket, &name, Some(id), Fetch::Head).await? {
-                Some(null_version) => Some(null_version.stamp),
+            (None, Ok(name)) => match self.find(bucket, &name, Some(id), Fetch::Head).await {
+                Ok(Some(null_version)) => Some(null_version.stamp),
+                Err(error) if error != read_failed(ClusterError::Corrupt) => return Err(error),
                 // A listing returns `null` as its version ID marker only for the oldest version of a key.
-                None => return Ok((just_after(key.clone().into_bytes()), None)),
+                Ok(None) | Err(_) => return Ok((just_after(key.clone().into_bytes()), None)),
             },
             (None, Err(_)) => None,
         };
