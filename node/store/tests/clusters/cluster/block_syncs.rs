@@ -5,9 +5,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_cluster::{Collector, Limits};
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::BLOCK_REFERENCES;
 use trellis_s3api::error::StoreError;
+use trellis_spec::row::Placement;
 use trellis_storage::BlockName;
 
 use super::{Cluster, INLINE_MAX_BYTES};
@@ -82,4 +84,55 @@ fn references_of_rejected_uploads_neither_use_the_reserve_nor_stall_a_transition
         fill_row_stores(&simulation, &cluster, 3).await;
         assert_third_node_is_replaced(&simulation, &cluster).await;
     });
+}
+
+#[test]
+fn two_full_replicas_that_each_miss_a_block_are_unblocked_by_a_deletion_or_a_replacement() {
+    for is_replaced in [false, true] {
+        Simulation::run(4, move |simulation| async move {
+            let limits = Limits {
+                upload_least_s: 30,
+                collect_pause_ms: 10_000,
+                ..Limits::default()
+            };
+            let cluster = Cluster::start_with_limits(&simulation, 5, 3, limits).await;
+            let partition = |byte| {
+                cluster.nodes[0]
+                    .coordinator
+                    .partition_of(&Placement::Block(BlockName::of(&block(byte))))
+            };
+            let neighbour = (2..=u8::MAX).find(|byte| partition(*byte) == partition(1)).unwrap();
+            let blocks = [block(1), block(neighbour)];
+            cluster.put(0, "deleted", &blocks[0]).await.unwrap();
+            cluster.put(0, "kept", &blocks[1]).await.unwrap();
+            simulation.sleep(SECOND).await;
+            for (node, block) in cluster.nodes[1..].iter().zip(&blocks) {
+                assert!(node.durable.blocks.lose(BlockName::of(block)));
+                node.durable.blocks.set_capacity(block.len() as u64 * 3 / 2);
+                node.coordinator.repairs().scrub_now();
+            }
+            simulation.sleep(30 * SECOND).await;
+            cluster.elect_owners(0, &[2, 3, 4]).await;
+            simulation.sleep(30 * SECOND).await;
+            assert!(!cluster.is_synced(1) && !cluster.is_synced(2));
+
+            if is_replaced {
+                cluster.elect_owners(0, &[2, 4, 5]).await;
+            } else {
+                cluster.delete(0, "deleted").await.unwrap();
+                for node in &cluster.nodes {
+                    let collector = Collector::new(node.coordinator.clone());
+                    node.process.env().spawner.spawn("collector", Box::pin(collector.run()));
+                }
+                simulation.sleep(300 * SECOND).await;
+            }
+            cluster.await_transition(&simulation, 0).await;
+            for node in [1, 3, if is_replaced { 4 } else { 2 }] {
+                assert!(
+                    cluster.nodes[node].durable.blocks.has(BlockName::of(&blocks[1])),
+                    "node {node}"
+                );
+            }
+        });
+    }
 }

@@ -293,7 +293,7 @@ impl Cluster {
         self.corrupt_all(|key| *key == rows[position]);
     }
 
-    async fn set_legal_hold(&self, name: &str, is_on: bool) {
+    pub(super) async fn set_legal_hold(&self, name: &str, is_on: bool) {
         let (origin, key, change) = (origin(), key(name), LockChange::LegalHold(is_on));
         let request = self.nodes[0]
             .store

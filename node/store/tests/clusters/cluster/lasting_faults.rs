@@ -1,13 +1,20 @@
 //! Rows under faults that do not end: full disks, dead nodes, and corruption without an intact copy.
 
+mod listings;
+mod locks;
+
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_cluster::Limits;
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::{HEADS, INLINE_BODIES};
+use trellis_link::PeerId;
 use trellis_s3api::error::StoreError;
+use trellis_storage::Change;
 
-use super::Cluster;
+use super::{Cluster, key};
 
 const BODY: Bytes = Bytes::from_static(&[7; 3000]);
 const NAMES: [&str; 3] = ["first", "middle", "stern"];
@@ -64,6 +71,35 @@ async fn with_one_corrupt_copy(simulation: &Simulation, table: u8) -> Cluster {
     cluster
 }
 
+/// Five nodes, of which the first three own all partitions. A split at `m` has completed this number of stages.
+async fn with_split(simulation: &Simulation, stages: usize) -> Cluster {
+    // A bucket cannot be split while every owner has all partitions.
+    let cluster = Cluster::start_with_replicas(simulation, 5, 4, 3, Limits::default()).await;
+    put_all(simulation, &cluster).await;
+    let store = &cluster.nodes[0].store;
+    let mut map = store.split_shard(&cluster.bucket, Some(&key("m"))).await.unwrap();
+    cluster.elect_owners(0, &[1, 2, 3]).await;
+    cluster.await_transition(simulation, 0).await;
+    simulation.sleep(HALF_MINUTE).await;
+    for _ in 0..stages {
+        map = store.sharding.advance(&map, map.current_move().unwrap()).await.unwrap();
+    }
+    cluster
+}
+
+/// Does what `trellis layout force` does if only rows hold up the replacement of node 1 by node 3.
+async fn force_without_second_node(simulation: &Simulation, cluster: &Cluster) {
+    let coordinator = &cluster.nodes[0].coordinator;
+    let (mut next, layouts) = (
+        cluster.forced_layout(0, 2, &[1], &[1, 3, 4]),
+        coordinator.layouts().now(),
+    );
+    next.forced = (next.forced).map(|forced| forced.with_stalled_transitions(&layouts.peer.knowledge));
+    trellis_cluster::force(coordinator, &next).await.unwrap();
+    cluster.await_transition(simulation, 0).await;
+    simulation.sleep(HALF_MINUTE).await;
+}
+
 #[test]
 fn repair_continues_past_a_corrupt_row_which_waits_for_the_offline_replica() {
     for table in [INLINE_BODIES, HEADS] {
@@ -71,6 +107,7 @@ fn repair_continues_past_a_corrupt_row_which_waits_for_the_offline_replica() {
             let mut cluster = with_one_corrupt_copy(&simulation, table).await;
             assert_eq!(bodies(&cluster, 2), 2);
             assert!(is_unreadable(&cluster, 2).await);
+            assert_eq!(cluster.listed_keys().await.unwrap(), NAMES);
             cluster.restart(1, cluster.nodes[1].durable.rows.clone());
             simulation.sleep(HALF_MINUTE).await;
             assert_eq!(cluster.get(2, "middle").await, Ok(BODY));
@@ -105,17 +142,13 @@ fn unconfirmed_copy_replaces_lost_metadata_only_after_a_force() {
         put_all(&simulation, &cluster).await;
         cluster.nodes[1].process.crash();
         corrupt_middle(&cluster, HEADS);
-        let coordinator = &cluster.nodes[0].coordinator;
         cluster.elect_owners(0, &[1, 3, 4]).await;
         simulation.sleep(4 * HALF_MINUTE).await;
         assert_eq!(bodies(&cluster, 3), 2);
         assert!(is_unreadable(&cluster, 3).await);
 
-        let mut next = cluster.forced_layout(0, 1, &[1], &[1, 3, 4]);
-        let layouts = coordinator.layouts().now();
-        next.forced = (next.forced).map(|forced| forced.with_stalled_transitions(&layouts.peer.knowledge));
-        trellis_cluster::force(coordinator, &next).await.unwrap();
-        cluster.await_transition(&simulation, 0).await;
+        force_without_second_node(&simulation, &cluster).await;
+        assert_eq!([0, 2, 3].map(|node| bodies(&cluster, node)), [3; 3]);
         assert_eq!(cluster.get(3, "middle").await, Ok(BODY));
     });
 }
@@ -179,4 +212,102 @@ fn failed_writes_on_a_full_majority_do_not_prevent_reads_listings_or_deletes() {
         assert_eq!(cluster.listed_keys().await.unwrap(), NAMES);
         cluster.delete(0, "first").await.unwrap();
     });
+}
+
+#[test]
+fn repair_keeps_rows_that_only_the_slowest_replica_has() {
+    Simulation::run(8, |simulation| async move {
+        let mut cluster = Cluster::three_nodes(&simulation).await;
+        simulation.sleep(SECOND).await;
+        cluster.nodes[0].process.crash();
+        for number in 0..20 {
+            for suffix in ["kept", "forgotten"] {
+                cluster.put(1, &format!("{number}-{suffix}"), &BODY).await.unwrap();
+            }
+        }
+        // Node 1 loses rows as in a rollback that goes unnoticed.
+        let rows = [HEADS, INLINE_BODIES]
+            .map(|table| cluster.physical_rows(1, table))
+            .concat();
+        let forgotten = rows.into_iter().filter(|(key, _)| key.ends_with(b"forgotten"));
+        let removals = forgotten.map(|(key, _)| (key, Change::Remove)).collect();
+        cluster.nodes[1]
+            .coordinator
+            .replica
+            .cells()
+            .rows
+            .apply(removals)
+            .unwrap();
+        simulation.sleep(SECOND).await;
+        for node in [0, 1] {
+            let [near, far] = [node, 2].map(|node| PeerId(cluster.nodes[node].member.key));
+            cluster.world.network.set_distance(near, far, Duration::from_millis(20));
+            cluster.restart(node, cluster.nodes[node].durable.rows.clone());
+        }
+        simulation.sleep(4 * HALF_MINUTE).await;
+        assert_eq!([0, 1, 2].map(|node| bodies(&cluster, node)), [40; 3]);
+    });
+}
+
+#[test]
+fn surveys_of_lost_rows_become_rare_but_a_deletion_is_noticed_promptly() {
+    Simulation::run(9, |simulation| async move {
+        let cluster = Cluster::three_nodes(&simulation).await;
+        for number in 0..10 {
+            cluster.put(0, &format!("{number}-lost"), &BODY).await.unwrap();
+        }
+        simulation.sleep(HALF_MINUTE).await;
+        for node in 0..3 {
+            cluster.corrupt_on_node(node, |key| key[0] == INLINE_BODIES && key.ends_with(b"lost"));
+        }
+        let mut replies = Vec::new();
+        for _ in 0..6 {
+            cluster.nodes[0].pulled.replies.store(0, Ordering::Relaxed);
+            simulation.sleep(2 * HALF_MINUTE).await;
+            replies.push(cluster.nodes[0].pulled.replies.load(Ordering::Relaxed));
+        }
+        assert!(replies[5] < replies[0] / 3, "{replies:?}");
+        cluster.delete(0, "0-lost").await.unwrap();
+        simulation.sleep(5 * SECOND).await;
+        assert_eq!(cluster.corrupt_rows(0).len(), 9);
+    });
+}
+
+#[test]
+fn move_beside_a_full_and_a_dead_node_finishes_once_data_is_deleted() {
+    for stages in [0, 1] {
+        Simulation::run(10, move |simulation| async move {
+            let cluster = with_split(&simulation, stages).await;
+            let ballast = || (0..24).map(|number| format!("ballast-{number}"));
+            for name in ballast() {
+                cluster.put(0, &name, &vec![1; 60_000].into()).await.unwrap();
+            }
+            let store = &cluster.nodes[0].store;
+            fill(&simulation, &cluster, &[2]).await;
+            let newer = Bytes::from_static(b"missed by the full node");
+            for name in NAMES {
+                cluster.put(0, name, &newer).await.unwrap();
+            }
+            cluster.nodes[1].process.crash();
+            cluster.elect_owners(0, &[1, 3, 5]).await;
+            [0, 2, 4].into_iter().for_each(|node| cluster.start_sharding(node));
+            simulation.sleep(2 * HALF_MINUTE).await;
+
+            for name in ballast() {
+                cluster.delete(0, &name).await.unwrap();
+            }
+            cluster.await_transition(&simulation, 0).await;
+            simulation.sleep(6 * HALF_MINUTE).await;
+            assert!(store.shard_map(&cluster.bucket).await.unwrap().current_move().is_none());
+            assert_eq!(cluster.listed_keys().await.unwrap(), NAMES);
+            for node in [0, 2, 4] {
+                let bodies = cluster.physical_rows(node, INLINE_BODIES);
+                assert_eq!(
+                    bodies.iter().filter(|(_, body)| *body == newer).count(),
+                    3,
+                    "node {node} after {stages} stages"
+                );
+            }
+        });
+    }
 }
