@@ -5,6 +5,7 @@
 
 pub mod absence;
 pub mod bandwidth;
+pub mod bulletin;
 pub mod census;
 pub mod condition;
 pub mod format;

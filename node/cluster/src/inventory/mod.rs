@@ -3,6 +3,7 @@
 //! The replica, the coordinator and the workers update them, and [`crate::health`] reads them. This module performs no
 //! I/O.
 
+pub mod bulletin;
 pub mod contact;
 pub(crate) mod copies;
 pub(crate) mod copy_counter;

@@ -14,6 +14,7 @@ use trellis_link::fanout;
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 
+use super::bulletin::BulletinBoard;
 use super::contact::{COMPARE_DELAY, Contact};
 use super::copies::Copies;
 use super::copy_counter::CopyCounter;
@@ -114,6 +115,8 @@ pub struct RepairState {
     pub scrub: Notify,
     /// Signals that an operator has requested the status, for which the disks are probed with a write.
     pub probe: Notify,
+    /// The state of the worker that notifies operators.
+    pub bulletin: BulletinBoard,
 }
 
 impl RepairState {

@@ -1,0 +1,38 @@
+//! The query for a node's [bulletin](crate::inventory::bulletin).
+
+use bytes::Bytes;
+use trellis_env::boxed;
+use trellis_link::Message;
+use trellis_spec::quorum::NodeId;
+
+use super::condition::{Inquiry, StatusServer, encode_status};
+use crate::coordinator::Coordinator;
+
+impl StatusServer<'_> {
+    pub(super) fn bulletin_reply(&self, reload: bool) -> Message {
+        let board = &self.replica.repairs().bulletin;
+        if reload {
+            board.reload.notify_one();
+        }
+        Message {
+            body: board.read(&self.replica.env),
+            ..encode_status(&())
+        }
+    }
+}
+
+/// The bulletin of a node, which may be this one. It is empty if the node has none, does not reply, or runs an older
+/// release, whose reply has no body. With `reload`, the node also reads the destinations again.
+#[boxed]
+pub async fn bulletin_of(coordinator: &Coordinator, node: NodeId, reload: bool) -> Bytes {
+    let calls = &coordinator.calls;
+    if node == calls.me {
+        return calls.own_status().bulletin_reply(reload).body;
+    }
+    if !calls.supports_condition(node) {
+        return Bytes::new();
+    }
+    let request = encode_status(&Inquiry::Bulletin { reload });
+    let reply = calls.send_once(node, request).await;
+    reply.map(|reply| reply.body).unwrap_or_default()
+}
