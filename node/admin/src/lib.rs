@@ -24,6 +24,7 @@ pub(crate) mod encodings;
 mod error;
 pub mod layout;
 pub mod metrics;
+pub mod notify;
 mod outage;
 pub mod plan;
 mod port;
@@ -77,6 +78,7 @@ pub use client::{Client, ClientError};
 pub use error::AdminError;
 pub use port::AdminPages;
 pub use socket::{SOCKET_FILE, SocketError};
+pub use status::context::report::evaluate_simulated;
 pub use status::context::serving::ServingReport;
 pub use status::context::{AdminContext, MeasuredFolders, NodeComponents};
 pub use status::health::{Cause, HealthReport, RedundancyReport, RedundancyState};
@@ -88,7 +90,9 @@ pub use status::peers::nodes::{describe_address_conflict, find_nodes, names};
 pub use status::redundancy::healing::{HealingChange, HealingGuard, HealingReport, PendingHealing};
 pub use status::storage::disks::{DiskMonitor, Disks};
 pub use status::uploads::UploadsStatus;
-pub use status::verdict::{Assessment, Problem, ProblemKind, Verdict};
+pub use status::verdict::problem::{Problem, ProblemCode, ProblemKind, Severity};
+pub use status::verdict::protection::Protection;
+pub use status::verdict::{Assessment, Verdict};
 pub use status::{
     BlockFolderStatus, BucketSummary, HealthState, HealthStatus, InvitationResponse, KeySecret, LayoutStatus, NewAlias,
     NewBucket, NewBucketKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NodeRole,

@@ -18,6 +18,7 @@ mod layout;
 mod mirror;
 mod names;
 mod node;
+mod notify;
 mod repair;
 mod running;
 mod salvage;
@@ -105,6 +106,8 @@ enum Command {
     #[command(subcommand)]
     Bandwidth(bandwidth::Bandwidth),
     Status(status::Status),
+    #[command(subcommand)]
+    Notify(notify::Notify),
     Wait(wait::Wait),
     Completions(completions::Completions),
     Man(man::Man),
@@ -154,6 +157,7 @@ pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
         Command::Worker(worker) => worker.run(),
         Command::Bandwidth(bandwidth) => bandwidth.run(),
         Command::Status(status) => status.run(),
+        Command::Notify(notify) => notify.run(),
         Command::Wait(wait) => wait.run(),
         Command::Completions(completions) => completions.run(),
         Command::Man(man) => man.run(),

@@ -27,6 +27,7 @@ mod lost_rows;
 mod machines;
 mod no_mutants;
 mod notebook;
+mod notifications;
 mod outages;
 mod partitions;
 mod revocation;

@@ -27,6 +27,7 @@ use trellis_store::KeyRights;
 
 use crate::error::{AdminError, admin_error};
 use crate::layout;
+use crate::notify::destinations;
 use crate::status::context::AdminContext;
 use crate::status::local::workers::{cluster_workers, workers};
 use crate::status::peers::settings::listeners;
@@ -85,6 +86,12 @@ pub(crate) async fn route(
             Ok(to_json(&backups::complete(context, name, parse_body(body)?).await?))
         }
         (Method::DELETE, ["v1", "backups", name]) => Ok(to_json(&backups::forget(context, name).await?)),
+        (Method::GET, ["v1", "notifications"]) => Ok(to_json(&destinations::list(context).await?)),
+        (Method::POST, ["v1", "notifications", name]) => {
+            Ok(to_json(&destinations::add(context, name, parse_body(body)?).await?))
+        }
+        (Method::POST, ["v1", "notifications", name, "test"]) => Ok(to_json(&destinations::test(context, name).await?)),
+        (Method::DELETE, ["v1", "notifications", name]) => Ok(to_json(&destinations::remove(context, name).await?)),
         (Method::GET, ["v1", "export", "keys"]) => Ok(to_json(&context.store().list_key_reports().await?)),
         (Method::POST, ["v1", "export", "secrets"]) => Ok(to_json(&export::secrets(context, actor).await?)),
         (Method::GET, ["v1", "traffic"]) => Ok(to_json(&traffic::show(context).await)),
@@ -124,6 +131,8 @@ pub(crate) async fn route(
             Ok(to_json(&healing::set_period(context, parse_body(body)?).await?))
         }
         (Method::POST, ["v1", "layout", "hold"]) => Ok(to_json(&healing::hold(context, parse_body(body)?).await?)),
+        (Method::GET, ["v1", "layout", "join"]) => Ok(to_json(&layout::join::progress(context).await?)),
+        (Method::POST, ["v1", "layout", "join"]) => Ok(to_json(&layout::join::confirm(context).await?)),
         (Method::GET, ["v1", "layout", "history"]) => Ok(to_json(&layout::history(context).await?)),
         (Method::POST, ["v1", "repair", "compare"]) => {
             cluster::compare_now(&storage_coordinator(context)?.replica);

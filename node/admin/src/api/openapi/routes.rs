@@ -28,7 +28,9 @@ use crate::api::operations::cluster_secret::{
 };
 use crate::api::operations::traffic::Traffic;
 use crate::layout::adopt::{Adopt, AdoptionReport};
+use crate::layout::join::JoinProgress;
 use crate::layout::{Applied, Apply, Change, Force, ForceReport, History, LayoutReport, Preview, StagedReport};
+use crate::notify::{DestinationReport, NewDestination};
 use crate::schemas::{Consistency, Quota, Rate};
 use crate::status::peers::settings::NodeListeners;
 use crate::{
@@ -322,10 +324,20 @@ fn cluster() -> Vec<Route> {
         post::<HealingReport>("/v1/layout/healing", "Turn automatic re-replication on or off")
             .body::<NewHealingPeriod>(),
         post::<HealingReport>("/v1/layout/hold", "Suspend automatic re-replication").body::<NewHold>(),
+        get::<JoinProgress>("/v1/layout/join", "Get the progress of this node's join"),
+        post::<JoinProgress>(
+            "/v1/layout/join",
+            "Confirm this node's join, and apply its layout if possible",
+        ),
         get::<Vec<Backup>>("/v1/backups", "List the recorded backups"),
         post::<Backup>("/v1/backups/{backup}/start", "Record the start of a run of a backup"),
         post::<Backup>("/v1/backups/{backup}/complete", "Record a complete run of a backup").body::<CompleteRun>(),
         delete::<()>("/v1/backups/{backup}", "Remove the record of a backup"),
+        get::<Vec<DestinationReport>>("/v1/notifications", "List the destinations of notifications"),
+        post::<DestinationReport>("/v1/notifications/{destination}", "Test and add a destination")
+            .body::<NewDestination>(),
+        post::<()>("/v1/notifications/{destination}/test", "Send a test notification"),
+        delete::<()>("/v1/notifications/{destination}", "Remove a destination"),
         post::<()>("/v1/repair/compare", "Start anti-entropy repair on this node"),
         post::<()>("/v1/repair/discard", "Discard a version whose metadata is lost").body::<DiscardVersion>(),
         post::<()>(
@@ -362,6 +374,7 @@ pub(super) fn parameter_description(name: &str) -> &'static str {
         "alias" => "An alias of the bucket.",
         "backup" => "The name of a backup.",
         "bucket" => "The name of a bucket.",
+        "destination" => "The name of a destination of notifications.",
         "group" => "The name of a group.",
         "id" => "The ID of a queued event.",
         "key" => "The ID or unique name of an access key.",
