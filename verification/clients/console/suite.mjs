@@ -9,6 +9,7 @@ import { consistencyChecks } from "./consistency.mjs";
 import { identityChecks } from "./identity.mjs";
 import { incidentChecks } from "./incident.mjs";
 import { itemChecks } from "./items.mjs";
+import { notificationChecks } from "./notifications.mjs";
 import { objectChecks } from "./objects.mjs";
 import { loseAndReplace } from "./replace.mjs";
 import { searchChecks } from "./search.mjs";
@@ -233,6 +234,8 @@ const checks = {
   ...itemChecks(browser, page, CONSOLE, RUN),
 
   ...consistencyChecks(page, CONSOLE, RUN),
+
+  ...notificationChecks(page, CONSOLE, RUN),
 
   ...incidentChecks(browser, page, CONSOLE, RUN),
 

@@ -58,6 +58,7 @@ const FILES: &[(&str, &[u8])] = files![
     "pages/keys.js"
     "pages/lifecycle.js"
     "pages/lock.js"
+    "pages/notifications.js"
     "pages/object.js"
     "pages/objects.js"
     "pages/overview.js"

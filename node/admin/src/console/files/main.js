@@ -6,6 +6,7 @@ import { AllBuckets } from "./pages/buckets.js";
 import { Cluster } from "./pages/cluster.js";
 import { Identity } from "./pages/identity.js";
 import { Keys } from "./pages/keys.js";
+import { Notifications } from "./pages/notifications.js";
 import { Overview } from "./pages/overview.js";
 import { Renewal } from "./pages/renewal.js";
 import { Replacement } from "./pages/replacement.js";
@@ -35,6 +36,7 @@ const SECTIONS = [
   { name: "keys", title: "Access keys", view: Keys, isFor: (me) => me.operator },
   { name: "identity", title: "Identity", view: Identity, isFor: (me) => me.operator },
   { name: "cluster", title: "Cluster", view: Cluster, detail: Replacement, isFor: (me) => me.operator },
+  { name: "notifications", title: "Notifications", view: Notifications, isFor: (me) => me.operator },
 ];
 
 /** The part of the address behind the `#`: `/buckets/photos?prefix=2026%2F`. */
