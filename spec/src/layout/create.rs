@@ -34,10 +34,13 @@ pub fn initial(members: Vec<Member>, replication_factor: u8, partitions: u32) ->
 }
 
 /// Creates layout 1.
+///
+/// Its hash identifies the cluster, and every release derives it from the configuration at each start. The result must
+/// therefore never change, and has no [zone limit](assign::zone_limit).
 pub fn first(requirements: LayoutRequirements, partitions: u32) -> Result<Layout, AssignError> {
     let draft = requirements.draft(BTreeMap::new());
     let problem = draft.requirements_for(partitions);
-    let placement = assign(&problem, &History::default())?;
+    let placement = assign::assign_within(&problem, &History::default(), None)?;
     Ok(draft.with_placement(placement))
 }
 

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Placement;
 use super::problem::{Constraints, Mobility, Problem};
-use super::requirements::{AssignError, History, Requirements};
+use super::requirements::{AssignError, History, Requirements, zone_limit};
 use crate::layout::table::Partition;
 use crate::quorum::NodeId;
 
@@ -47,7 +47,7 @@ pub enum Violation {
     Replicas(Partition),
     /// The partition is on a node that must not receive it during the current transition.
     Barred(Partition),
-    /// The partition is in too few zones.
+    /// The partition is in too few zones, or has too many replicas in one.
     Zones(Partition),
     /// The node is assigned more than its capacity.
     TooMuch(NodeId),
@@ -72,12 +72,26 @@ impl<'a> Verified<'a> {
 }
 
 /// Verifies that a placement is valid and optimal for these inputs of [`assign`](super::assign()).
+///
+/// A placement that is optimal without the [`zone_limit`] is accepted too. Initial layouts and those of earlier releases
+/// have such placements.
 pub fn check<'a>(
     requirements: &Requirements,
     history: &History,
     placement: &'a Placement,
 ) -> Result<Verified<'a>, Violation> {
-    let problem = Problem::new(requirements, history).map_err(Violation::Demand)?;
+    let limited =
+        zone_limit(requirements).and_then(|limit| check_within(requirements, history, placement, Some(limit)).ok());
+    limited.map_or_else(|| check_within(requirements, history, placement, None), Ok)
+}
+
+fn check_within<'a>(
+    requirements: &Requirements,
+    history: &History,
+    placement: &'a Placement,
+    limit: Option<usize>,
+) -> Result<Verified<'a>, Violation> {
+    let problem = Problem::new(requirements, history, limit).map_err(Violation::Demand)?;
     let sets = legal_sets(&problem, placement)?;
     let load = loads(&problem, &sets);
     let max_load = |node, size| problem.max_load(node, size);
@@ -112,12 +126,14 @@ fn legal_set(
 ) -> Result<Vec<usize>, Violation> {
     let set = problem.indices(nodes);
     let is_canonical = problem.node_ids(&set) == nodes;
+    let is_within_limit = (0..set.len()).all(|index| problem.zone_admits(set[..index].iter(), set[index]));
     match constraints.mobility {
         Mobility::Fixed if is_canonical && set == constraints.before => Ok(set),
         Mobility::Fixed => Err(Violation::Left),
         Mobility::Movable if !is_canonical || set.len() != problem.replicas => Err(Violation::Replicas(partition)),
         Mobility::Movable if !set.iter().all(|node| constraints.allows(*node)) => Err(Violation::Barred(partition)),
         Mobility::Movable if problem.zones_of(set.iter()) < problem.zones => Err(Violation::Zones(partition)),
+        Mobility::Movable if !is_within_limit => Err(Violation::Zones(partition)),
         Mobility::Movable => Ok(set),
     }
 }

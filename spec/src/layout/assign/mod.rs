@@ -39,7 +39,7 @@ pub use check::{Verified, Violation, check};
 pub use plan::{Change, NodeChange, Plan};
 pub use requirements::{
     AssignError, CAPACITY_MAX_BYTES, History, NODES_MAX, NodeSpec, PARTITIONS_MAX, Requirements, Role, ZoneRedundancy,
-    barred,
+    barred, zone_limit,
 };
 
 use super::table::{Member, Partition};
@@ -105,11 +105,26 @@ impl Placement {
 
 /// Computes the placement with the largest partitions and, among those, the fewest moves.
 ///
+/// It keeps to the [`zone_limit`], unless no complete placement does. That can happen while a transition forbids some
+/// nodes, and must not prevent the removal of a failed one.
+pub fn assign(requirements: &Requirements, history: &History) -> Result<Placement, AssignError> {
+    let replicas = usize::from(requirements.replication_factor);
+    let limited = zone_limit(requirements).and_then(|limit| assign_within(requirements, history, Some(limit)).ok());
+    let limited = limited.filter(|placement| placement.replicas.iter().all(|set| set.len() == replicas));
+    limited.map_or_else(|| assign_within(requirements, history, None), Ok)
+}
+
+/// Computes the optimal placement with at most `limit` replicas of a partition in each zone.
+///
 /// Each iteration tries the largest size that the known bottleneck can hold; the first bottleneck is the set of all
 /// nodes. Either all replicas fit, or the iteration finds a tighter bottleneck, which lowers the size (Dinkelbach's
 /// method). The last bottleneck therefore proves that the final size is maximal.
-pub fn assign(requirements: &Requirements, history: &History) -> Result<Placement, AssignError> {
-    let problem = Problem::new(requirements, history)?;
+pub(super) fn assign_within(
+    requirements: &Requirements,
+    history: &History,
+    limit: Option<usize>,
+) -> Result<Placement, AssignError> {
+    let problem = Problem::new(requirements, history, limit)?;
     let start = preferred(&problem);
     let mut bottleneck = Bottleneck::of_all(&problem, &start);
     loop {

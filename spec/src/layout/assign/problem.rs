@@ -5,6 +5,10 @@
 //! spans k zones, any b in T but not in S will do. Otherwise it spans k - 1 zones, and T, which spans k, has a node in
 //! another zone.
 //!
+//! A [zone limit](super::zone_limit) applies only if k is the number of all zones, so each zone then holds between one
+//! replica and the limit. This is still a matroid. If T has a node outside S in the zone of a, that node replaces a.
+//! Otherwise S has more nodes there than T, so at least two, and fewer than T in another zone, which can take one more.
+//!
 //! The solver relies on two consequences (Edmonds 1971): the greedy algorithm finds a legal set of minimum weight
 //! ([`Problem::cheapest`]), and a set that no single exchange improves is optimal.
 
@@ -24,6 +28,8 @@ pub(super) struct Problem {
     pub(super) partitions: Vec<Constraints>,
     pub(super) replicas: usize,
     pub(super) zones: usize,
+    /// The maximum number of a partition's replicas in one zone.
+    zone_limit: Option<usize>,
 }
 
 /// A storage node.
@@ -53,7 +59,11 @@ pub(super) enum Mobility {
 }
 
 impl Problem {
-    pub(super) fn new(requirements: &Requirements, history: &History) -> Result<Self, AssignError> {
+    pub(super) fn new(
+        requirements: &Requirements,
+        history: &History,
+        zone_limit: Option<usize>,
+    ) -> Result<Self, AssignError> {
         if !requirements.partitions.is_power_of_two() || requirements.partitions > PARTITIONS_MAX {
             return Err(AssignError::Partitions(requirements.partitions));
         }
@@ -68,6 +78,7 @@ impl Problem {
             nodes,
             replicas,
             zones,
+            zone_limit,
         };
         // Every number below `PARTITIONS_MAX` fits in a `u16`.
         for partition in (0..now).map(|number| Partition(number as u16)) {
@@ -114,7 +125,7 @@ impl Problem {
             let zone = self.nodes[node].zone;
             let is_new = !zones.contains(&zone);
             let zones_missing = self.zones.saturating_sub(zones.len() + usize::from(is_new));
-            if chosen.len() + 1 + zones_missing <= self.replicas {
+            if chosen.len() + 1 + zones_missing <= self.replicas && self.zone_admits(chosen.iter(), node) {
                 chosen.push(node);
                 zones.extend(is_new.then_some(zone));
             }
@@ -132,7 +143,14 @@ impl Problem {
         {
             return false;
         }
-        self.zones_of(set.iter().filter(|node| **node != from).chain([&to])) >= self.zones
+        let others = set.iter().filter(|node| **node != from);
+        self.zone_admits(others.clone(), to) && self.zones_of(others.chain([&to])) >= self.zones
+    }
+
+    /// Whether the zone of `node` stays within the limit if the node is added to `others`.
+    pub(super) fn zone_admits<'a>(&self, others: impl Iterator<Item = &'a usize>, node: usize) -> bool {
+        let neighbours = others.filter(|other| self.nodes[**other].zone == self.nodes[node].zone);
+        self.zone_limit.is_none_or(|limit| neighbours.count() < limit)
     }
 
     /// The number of distinct zones of these nodes.

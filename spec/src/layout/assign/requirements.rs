@@ -8,7 +8,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::layout::table::{Member, Partition};
-use crate::quorum::NodeId;
+use crate::quorum::{NodeId, majority};
 
 /// The maximum number of partitions.
 pub const PARTITIONS_MAX: u32 = 32_768;
@@ -90,7 +90,8 @@ impl Role {
 pub enum ZoneRedundancy {
     /// At least this number of zones.
     AtLeast(u8),
-    /// All zones that have storage nodes, up to one for each replica.
+    /// All zones that have storage nodes, up to one for each replica. If possible, every partition also has a
+    /// majority outside each zone ([`zone_limit`]).
     Maximum,
 }
 
@@ -185,6 +186,22 @@ pub fn barred(active: &[Vec<NodeId>]) -> BTreeSet<NodeId> {
     };
     let former_owners = older.iter().flatten().copied();
     former_owners.filter(|node| !newest.contains(node)).collect()
+}
+
+/// The maximum number of a partition's replicas in one zone, which keeps a majority outside that zone.
+///
+/// Returns `None` if the zone redundancy is a number, if the nodes cannot meet the limit, or if the required number of
+/// zones already implies it, as it does for up to four replicas.
+pub fn zone_limit(requirements: &Requirements) -> Option<usize> {
+    let replicas = usize::from(requirements.replication_factor);
+    let limit = replicas.saturating_sub(majority(replicas));
+    let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
+    for spec in requirements.nodes.iter().filter(|spec| spec.role.stores()) {
+        *zones.entry(spec.zone.as_str()).or_default() += 1;
+    }
+    let is_possible = zones.values().map(|nodes| limit.min(*nodes)).sum::<usize>() >= replicas;
+    let is_implied = zones.len() + limit > replicas;
+    (requirements.redundancy == ZoneRedundancy::Maximum && is_possible && !is_implied).then_some(limit)
 }
 
 impl From<&Member> for NodeSpec {

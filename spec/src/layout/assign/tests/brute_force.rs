@@ -77,7 +77,7 @@ fn move_count(history: &History, partition: usize, set: &Set) -> u64 {
 
 /// The optimal size and number of moves. After each partition, only the minimum number of moves is kept for each
 /// combination of loads.
-fn optimum(instance: &Instance, candidates: &[Vec<Set>]) -> (u64, u64) {
+pub(super) fn optimum(instance: &Instance, candidates: &[Vec<Set>]) -> (u64, u64) {
     let mut fewest_by_loads = BTreeMap::from([(BTreeMap::new(), 0)]);
     for (partition, sets) in candidates.iter().enumerate() {
         let mut next = BTreeMap::new();

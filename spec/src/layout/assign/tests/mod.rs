@@ -4,6 +4,7 @@ mod brute_force;
 mod constraints;
 mod examples;
 mod laws;
+mod zones;
 
 use alloc::string::ToString;
 use alloc::{format, vec};
