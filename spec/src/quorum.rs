@@ -121,6 +121,11 @@ impl ReplicaSet {
         &self.nodes
     }
 
+    /// The number of replicas that form a quorum.
+    pub fn quorum_size(&self) -> usize {
+        self.needed
+    }
+
     /// The same set and quorum size, with each node ID mapped by `map_id`.
     pub(crate) fn with_mapped_ids(&self, map_id: impl Fn(NodeId) -> NodeId) -> Self {
         ReplicaSet {
@@ -166,7 +171,7 @@ impl ReplicaSets {
     }
 
     /// The sets, oldest first.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &ReplicaSet> {
+    pub fn iter(&self) -> impl Iterator<Item = &ReplicaSet> {
         self.0.iter()
     }
 

@@ -331,6 +331,8 @@ impl Node {
         };
         let context = AdminContext::with_ports(components, ports.website_url(), ports.certificates.clone());
         spawn_worker(env, "warnings", &stop, admin::log_warnings(context.clone()));
+        spawn_worker(env, "notify", &stop, admin::notify::run(context.clone()));
+        spawn_worker(env, "join", &stop, admin::layout::join::run(context.clone()));
         spawn_worker(env, "providers", &stop, context.identity().clone().refresh_providers());
         let admin = admin::serve(env, storage_dir.path(), context.clone())?;
         let request_metrics = Metrics::new(settings.front.rates.clone());

@@ -1,5 +1,7 @@
 //! Setting up a cluster with `trellis up` and `trellis join`. Each machine is simulated by a directory.
 
+mod growth;
+
 use std::path::Path;
 
 use super::support::{Process, fails, free_ports, json, ok, spawn, status, text};

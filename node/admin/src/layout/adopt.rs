@@ -14,7 +14,7 @@ use trellis_spec::layout::{Forced, Knowledge, Layout};
 use trellis_spec::quorum::NodeId;
 
 use super::messages::join_short_ids;
-use super::{election_error, internal_error, known_nodes, newest};
+use super::{Tolerance, election_error, internal_error, known_nodes, newest};
 use crate::error::{AdminError, admin_error};
 use crate::plan::draft_forced;
 use crate::status::context::AdminContext;
@@ -40,6 +40,9 @@ pub struct AdoptionReport {
     pub rejected: Vec<String>,
     /// The IDs of the storage nodes that are offline.
     pub offline: Vec<String>,
+    /// The failures that the cluster survives once the nodes have exchanged their data.
+    #[serde(default)]
+    pub tolerance: Tolerance,
 }
 
 /// Reports the effects of an adoption, and commits it if the request confirms it.
@@ -66,6 +69,7 @@ pub async fn adopt(context: &AdminContext, request: Adopt) -> Result<AdoptionRep
         version: next.version.0,
         rejected: ids(&nodes.rejected),
         offline: ids(&nodes.offline),
+        tolerance: Tolerance::after_migration(&next, &nodes.offline),
     })
 }
 

@@ -20,8 +20,10 @@ use trellis_spec::quorum::{NodeId, majority};
 
 use super::messages::{explain, join_short_ids, short_id};
 use super::preview::{build_preview, planner};
-use super::report::{Force, ForceReport, ForcedReport};
-use super::{Staged, bad_request, clear_applied, election_error, internal_error, known_nodes, load_staged, newest};
+use super::report::{Force, ForceReport, ForcedReport, Preview};
+use super::{
+    Staged, bad_request, clear_applied, election_error, factor, internal_error, known_nodes, load_staged, newest,
+};
 use crate::error::{AdminError, admin_error};
 use crate::plan::{Draft, DraftError, losses};
 use crate::status::context::AdminContext;
@@ -231,12 +233,19 @@ async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
     let connected = members.filter(|member| context.is_connected(PeerId(member.key)));
     let connected = connected.map(|member| member.id).collect();
     let losses = losses(context.coordinator(), &draft.newest, &forced, &connected).await;
+    let desired = factor::read(context, knowledge).await;
+    let desired = desired
+        .unwrap_or_else(|_| factor::upper_bound(knowledge))
+        .max(draft.next.replication_factor);
     ForceReport {
         forced: report(knowledge, &draft.next, &forced),
         partitions: draft.next.assignment.len(),
         electors,
         electors_left,
-        preview: build_preview(context, &planner(context).count(draft).await),
+        preview: Preview {
+            desired_replication_factor: desired,
+            ..build_preview(context, &planner(context).count(draft).await)
+        },
         losses: Some(losses),
     }
 }

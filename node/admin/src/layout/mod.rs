@@ -8,14 +8,17 @@
 pub mod adopt;
 #[cfg(test)]
 pub(crate) mod encodings;
+mod factor;
 pub mod force;
 pub mod history;
+pub mod join;
 mod messages;
 pub mod preview;
 mod report;
 mod staged;
 #[cfg(test)]
 mod tests;
+mod tolerance;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -34,12 +37,13 @@ use crate::status::context::AdminContext;
 use crate::status::peers::nodes::find_nodes;
 use crate::status::redundancy::transition::{active_versions, roles};
 use messages::{explain_candidate_error, explain_capacity, join_short_ids};
-use preview::{plan_staged, planner};
+use preview::{plan_staged, planner, tolerance_of};
 
 pub use crate::plan::{
     BucketLoss, CapacityCheck, CapacityShortfall, DiskCheck, LossOutcome, Losses, LowDisk, MigrationSize, draft,
 };
 pub use crate::status::redundancy::transition::{LayoutState, Role, RoleReport, Stuck, Transition};
+pub use factor::{Advice, avoidable_zone_risk, too_few_replicas};
 pub use force::{force, preview_force};
 pub use history::history_of;
 pub(crate) use messages::short_id;
@@ -48,6 +52,7 @@ pub use report::{
     OfflinePolicy, Placement, Preview, PreviewNode, PreviewZone, StagedReport, VersionReport,
 };
 pub use staged::{Staged, StagedError, StagedNode};
+pub use tolerance::{Failures, Tolerance};
 
 /// The file in the data directory that stores the staged changes.
 const STAGED_FILE: &str = "layout-staged.json";
@@ -59,6 +64,7 @@ pub async fn show(context: &AdminContext) -> Result<LayoutReport, AdminError> {
     let newest = newest(&snapshot)?;
     let progress = history::progress(&snapshot, newest);
     let active = active_versions(&snapshot, newest);
+    let desired = factor::read(context, &snapshot.peer.knowledge).await;
     Ok(LayoutReport {
         version: newest.version.0,
         hash: trellis_s3api::object::hex(&newest.hash()),
@@ -66,6 +72,8 @@ pub async fn show(context: &AdminContext) -> Result<LayoutReport, AdminError> {
         state: LayoutState::of(active.len()),
         active: active.into_iter().collect(),
         replication_factor: newest.replication_factor,
+        desired_replication_factor: desired.unwrap_or(newest.replication_factor),
+        tolerance: tolerance_of(context, newest),
         zone_redundancy: Redundancy(newest.redundancy),
         partitions: newest.assignment.len(),
         partition_bytes: newest.proof.partition_bytes,
@@ -75,7 +83,7 @@ pub async fn show(context: &AdminContext) -> Result<LayoutReport, AdminError> {
         shares: progress.shares,
         roles: roles(context, &snapshot, newest),
         nodes: context.nodes(),
-        staged: load_staged(context)?.report(newest),
+        staged: report_staged(&load_staged(context)?, &snapshot)?,
         moving: survey.map_or_else(Vec::new, |survey| {
             history::node_migrations(&survey.redundancy, &snapshot, newest)
         }),
@@ -108,17 +116,25 @@ pub fn stage(context: &AdminContext, mut change: Change) -> Result<StagedReport,
         .stage(newest, &known_nodes(context, knowledge), knowledge.lost(), change)
         .map_err(bad_request)?;
     staged.save(&staged_file(context)).map_err(internal_error)?;
-    Ok(staged.report(newest))
+    report_staged(&staged, &snapshot)
 }
 
 /// Discards the staged changes, and returns them.
 pub fn revert(context: &AdminContext) -> Result<StagedReport, AdminError> {
     let snapshot = context.layouts();
-    let newest = newest(&snapshot)?;
     let _staging = context.lock_staged_changes();
     let staged = load_staged(context)?;
     Staged::default().save(&staged_file(context)).map_err(internal_error)?;
-    Ok(staged.report(newest))
+    report_staged(&staged, &snapshot)
+}
+
+/// Reports the staged changes, including a choice to keep the current replication factor.
+fn report_staged(staged: &Staged, snapshot: &LayoutSnapshot) -> Result<StagedReport, AdminError> {
+    let mut report = staged.report(newest(snapshot)?);
+    if staged.needs_record(&snapshot.peer.knowledge) {
+        report.replication_factor = staged.replication_factor;
+    }
+    Ok(report)
 }
 
 /// Reports the effects that applying the staged changes would have.
@@ -152,14 +168,27 @@ pub async fn apply(context: &AdminContext, apply: Apply) -> Result<Applied, Admi
         );
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
-    require_applicable(context, &planned).await?;
+    commit(context, &staged, &planned).await?;
+    clear_applied(context, &staged)?;
     let Preview { moves, copies, .. } = preview;
-    let result = cluster::elect(context.coordinator(), draft.next.clone()).await;
-    match result {
-        Ok(ElectionResult::Won) => {
-            clear_applied(context, &staged)?;
-            Ok(Applied { version, moves, copies })
+    Ok(Applied { version, moves, copies })
+}
+
+/// Elects the layout that was planned for these changes.
+async fn commit(context: &AdminContext, staged: &Staged, planned: &Planned) -> Result<(), AdminError> {
+    require_applicable(context, planned).await?;
+    let draft = &planned.draft;
+    if staged.needs_record(&context.layouts().peer.knowledge)
+        && let Err(error) = factor::record(context, &draft.next).await
+    {
+        if draft.next.requirements() == draft.newest.requirements() {
+            return Err(error.into());
         }
+        // The other changes may be the remedy, for example for a full disk.
+        tracing::warn!(%error, "cannot record the choice of the replication factor; stage and apply it again later");
+    }
+    match cluster::elect(context.coordinator(), draft.next.clone()).await {
+        Ok(ElectionResult::Won) => Ok(()),
         Ok(ElectionResult::Lost(winner)) => Err(admin_error(StatusCode::CONFLICT, lost_election_message(&winner))),
         Err(error) => Err(election_error(
             &error,
@@ -170,6 +199,15 @@ pub async fn apply(context: &AdminContext, apply: Apply) -> Result<Applied, Admi
 
 /// Previews changes without staging them, and fails if applying them would fail.
 pub async fn check(context: &AdminContext, changes: Vec<Change>) -> Result<Preview, AdminError> {
+    let staged = stage_separately(context, changes)?;
+    require_election_quorum(context, newest(&context.layouts())?)?;
+    let (planned, preview) = plan_staged(context, &staged).await?;
+    require_applicable(context, &planned).await?;
+    Ok(preview)
+}
+
+/// Stages changes in memory, without those that an operator has staged.
+fn stage_separately(context: &AdminContext, changes: Vec<Change>) -> Result<Staged, AdminError> {
     let snapshot = context.layouts();
     let (newest, knowledge) = (newest(&snapshot)?, &snapshot.peer.knowledge);
     let (mut staged, node_names) = (Staged::default(), known_nodes(context, knowledge));
@@ -178,10 +216,7 @@ pub async fn check(context: &AdminContext, changes: Vec<Change>) -> Result<Previ
             .stage(newest, &node_names, knowledge.lost(), change)
             .map_err(bad_request)?;
     }
-    require_election_quorum(context, newest)?;
-    let (planned, preview) = plan_staged(context, &staged).await?;
-    require_applicable(context, &planned).await?;
-    Ok(preview)
+    Ok(staged)
 }
 
 /// Fails if the data could not move to the planned layout now.

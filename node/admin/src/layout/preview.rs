@@ -2,7 +2,7 @@
 //!
 //! Layout changes are *staged* when an operator has requested them on one node, but has not applied them yet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::StatusCode;
 use trellis_cluster::folder::NodeName;
@@ -10,16 +10,17 @@ use trellis_config::{Redundancy, partitions};
 use trellis_link::PeerId;
 use trellis_s3api::object::hex;
 use trellis_spec::layout::assign::{self, NodeChange};
-use trellis_spec::layout::{Layout, LayoutHash, Member};
+use trellis_spec::layout::{CandidateError, Layout, LayoutHash, Member};
 use trellis_spec::quorum::NodeId;
 
 use super::messages::{explain, join_short_ids, with_node_names};
 use super::report::{OfflinePolicy, Placement, Preview, PreviewNode, PreviewZone};
 use super::staged::Staged;
-use super::{internal_error, known_nodes, newest};
+use super::{Tolerance, factor, internal_error, known_nodes, newest};
 use crate::error::{AdminError, admin_error};
 use crate::plan::{
-    CapacityCheck, DiskCheck, Draft, DraftError, PartitionSizes, Planned, Planner, RetainedNode, RetainedNodeReason,
+    CapacityCheck, CapacityError, DiskCheck, Draft, DraftError, PartitionSizes, Planned, Planner, RetainedNode,
+    RetainedNodeReason,
 };
 use crate::status::context::AdminContext;
 use crate::status::redundancy::transition::Role;
@@ -30,14 +31,61 @@ pub(super) fn planner(context: &AdminContext) -> Planner<'_, impl Fn(&Member) ->
     Planner::new(context.coordinator(), is_reachable)
 }
 
-/// Plans the next layout for the staged changes, and previews it.
+/// The tolerance of a layout after its migration, with the nodes that are connected now.
+pub(super) fn tolerance_of(context: &AdminContext, layout: &Layout) -> Tolerance {
+    let unreachable = planner(context)
+        .unreachable_nodes(layout)
+        .map(|member| member.id)
+        .collect();
+    Tolerance::after_migration(layout, &unreachable)
+}
+
+/// Plans the next layout for the staged changes, and previews it. Unless a replication factor is staged, the layout
+/// approaches the desired one.
 pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Result<(Planned, Preview), AdminError> {
     let planner = planner(context);
-    let node_names = known_nodes(context, &planner.known.peer.knowledge);
-    let requirements = staged.requirements(newest(&planner.known)?);
-    let (planned, retained) = planner
-        .plan(&requirements, staged.away == Some(OfflinePolicy::Keep))
-        .await;
+    let knowledge = &planner.known.peer.knowledge;
+    let (node_names, current) = (known_nodes(context, knowledge), newest(&planner.known)?);
+    let (requirements, before) = (staged.requirements(current), current.replication_factor);
+    let (is_explicit, keeps_offline) = (
+        staged.replication_factor.is_some(),
+        staged.away == Some(OfflinePolicy::Keep),
+    );
+    let desired = match factor::read(context, knowledge).await {
+        Err(_) if is_explicit || context.stuck().is_some() => before,
+        result => result?,
+    };
+    let (mut outcome, mut replication_warning) = (None, None);
+    if !is_explicit && let Some(raised) = factor::raise(&requirements, desired, &planner.absent_nodes(&requirements)) {
+        let (planned, retained) = planner.plan(&raised, keeps_offline).await;
+        // Replicas that the operator has not requested must not prevent the staged changes.
+        let obstacle = match &planned {
+            Ok(planned) if lacks_space(planned) => Some("the nodes have too little capacity or free disk space"),
+            Err(DraftError::Assign(_) | DraftError::Unfit(CandidateError::Replicas(_))) => {
+                Some("no such placement is possible now")
+            }
+            Ok(_) | Err(_) => None,
+        };
+        replication_warning = obstacle.map(|obstacle| {
+            format!(
+                "the replication factor cannot rise from {before} to {}, because {obstacle}",
+                raised.replication_factor
+            )
+        });
+        outcome = obstacle.is_none().then_some((planned, retained));
+    }
+    let (mut planned, retained) = match outcome {
+        Some(outcome) => outcome,
+        None => planner.plan(&requirements, keeps_offline).await,
+    };
+    if matches!(planned, Err(DraftError::Unchanged)) {
+        if staged.needs_record(knowledge) {
+            planned = planner.plan_unchanged().await;
+        } else if let Some(warning) = &replication_warning {
+            let message = format!("{warning}; add capacity, or wait until the current migration has finished");
+            return Err(admin_error(StatusCode::CONFLICT, message));
+        }
+    }
     let describe = |RetainedNode { node, why: reason }: &RetainedNode| {
         let reason = match reason {
             RetainedNodeReason::NoLayout(DraftError::Assign(error)) => with_node_names(error, &node_names),
@@ -59,14 +107,17 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
         ),
         (error, _) => admin_error(StatusCode::CONFLICT, explain(error, staged, &node_names)),
     })?;
-    let preview = build_preview(context, &planned);
-    Ok((
-        planned,
-        Preview {
-            stays: retained_message,
-            ..preview
-        },
-    ))
+    let preview = Preview {
+        stays: retained_message,
+        desired_replication_factor: factor::desired_after(desired, before, &planned.draft.next, is_explicit),
+        replication_warning,
+        ..build_preview(context, &planned)
+    };
+    Ok((planned, preview))
+}
+
+fn lacks_space(Planned { draft, stock: sizes }: &Planned) -> bool {
+    matches!(draft.fits(sizes), Err(CapacityError::TooSmall { .. })) || DiskCheck::of(draft, sizes).overflows()
 }
 
 /// Previews a planned layout, including the estimated duration of the migration and the nodes that are not connected.
@@ -79,6 +130,7 @@ pub(super) fn build_preview(context: &AdminContext, Planned { draft, stock: size
     Preview {
         seconds_while_serving: draft.max_bytes_per_node(sizes) / bytes_per_s,
         not_connected: unreachable.collect(),
+        tolerance: tolerance_of(context, &draft.next),
         ..draft.preview(sizes)
     }
 }
@@ -103,6 +155,9 @@ impl Draft {
             version: next.version.0,
             replication_factor: next.replication_factor,
             replication_factor_before: self.newest.replication_factor,
+            desired_replication_factor: next.replication_factor,
+            replication_warning: None,
+            tolerance: Tolerance::after_migration(next, &BTreeSet::new()),
             zone_redundancy: Redundancy(next.redundancy),
             usable_bytes_before: plan.usable_bytes_before,
             usable_bytes_after: plan.usable_bytes_after,

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::{Missing, WorkerReport};
 use trellis_config::Redundancy;
 
+use super::tolerance::Tolerance;
 use crate::plan::{CapacityCheck, DiskCheck, Losses, MigrationSize};
 use crate::status::NodeStatus;
 use crate::status::redundancy::transition::{LayoutState, Role, RoleReport, Stuck, Transition};
@@ -26,6 +27,12 @@ pub struct LayoutReport {
     pub active: Vec<u64>,
     /// The number of replicas of each partition.
     pub replication_factor: u8,
+    /// The replication factor that later layouts approach as storage nodes are added.
+    #[serde(default)]
+    pub desired_replication_factor: u8,
+    /// The failures that the layout survives once its migration has finished, with the nodes that are connected now.
+    #[serde(default)]
+    pub tolerance: Tolerance,
     /// The number of zones that the replicas of each partition span.
     pub zone_redundancy: Redundancy,
     /// The number of partitions.
@@ -163,7 +170,7 @@ pub enum OfflinePolicy {
 pub struct StagedReport {
     /// The staged role changes.
     pub nodes: Vec<NewRole>,
-    /// The new replication factor, if it changes.
+    /// The new replication factor, if it changes or replaces a higher desired factor.
     pub replication_factor: Option<u8>,
     /// The new zone redundancy, if it changes.
     pub zone_redundancy: Option<Redundancy>,
@@ -206,6 +213,15 @@ pub struct Preview {
     pub replication_factor: u8,
     /// The replication factor of the current layout.
     pub replication_factor_before: u8,
+    /// The replication factor that later layouts will approach as storage nodes are added.
+    #[serde(default)]
+    pub desired_replication_factor: u8,
+    /// The reason why the replication factor is not raised, although there are enough storage nodes.
+    #[serde(default)]
+    pub replication_warning: Option<String>,
+    /// The failures that the new layout survives once its migration has finished, with the nodes that are connected now.
+    #[serde(default)]
+    pub tolerance: Tolerance,
     /// The zone redundancy of the new layout.
     pub zone_redundancy: Redundancy,
     /// The usable capacity of the current layout, before replication.

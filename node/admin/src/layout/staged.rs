@@ -11,9 +11,10 @@ use trellis_cluster::folder::NodeName;
 use trellis_config::Redundancy;
 use trellis_env::blocking;
 use trellis_env::secret_file::{self, SecretFileError};
-use trellis_spec::layout::{Layout, LayoutRequirements, Member};
+use trellis_spec::layout::{Knowledge, Layout, LayoutRequirements, Member};
 use trellis_spec::quorum::NodeId;
 
+use super::factor;
 use super::messages::{join_short_ids, short_id};
 use super::report::{Change, NewRole, OfflinePolicy, StagedReport};
 use crate::status::redundancy::transition::Role;
@@ -137,6 +138,12 @@ impl Staged {
     /// Whether nothing is staged.
     pub fn is_empty(&self) -> bool {
         *self == Staged::default()
+    }
+
+    /// Whether the staged replication factor is a choice that has to be [recorded](factor).
+    pub(super) fn needs_record(&self, knowledge: &Knowledge) -> bool {
+        self.replication_factor
+            .is_some_and(|chosen| factor::needs_record(knowledge, chosen))
     }
 
     /// Stages one change. `node_names` are the nodes that it may refer to, and `lost` are those that cannot get a role.

@@ -69,6 +69,14 @@ pub fn draft_forced(
 }
 
 impl Draft {
+    /// Drafts a successor with the requirements of the newest layout, even if that changes nothing.
+    pub(crate) fn unchanged(knowledge: &Knowledge) -> Result<Self, DraftError> {
+        let newest = knowledge.newest().ok_or(DraftError::Unchanged)?;
+        let barred = barred(knowledge, |partition| knowledge.view(partition).lo);
+        let next = successor(newest, newest.requirements(), barred).map_err(DraftError::Assign)?;
+        Draft::of(knowledge, newest, next)
+    }
+
     /// Verifies that `next` is optimal and can follow `newest`, and computes the differences.
     fn of(knowledge: &Knowledge, newest: &Layout, next: Layout) -> Result<Self, DraftError> {
         next.check(Some(newest)).map_err(DraftError::NotProven)?;

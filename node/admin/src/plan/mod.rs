@@ -135,6 +135,18 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
             .await
     }
 
+    /// Plans a layout that repeats the newest one.
+    pub(crate) async fn plan_unchanged(&self) -> Result<Planned, DraftError> {
+        Ok(self.count(self.draft(Draft::unchanged).await?).await)
+    }
+
+    /// The nodes that are left out, or have been offline long enough for that.
+    pub(crate) fn absent_nodes(&self, requirements: &LayoutRequirements) -> BTreeSet<NodeId> {
+        let mut nodes = self.left_out();
+        nodes.extend(self.long_offline_nodes(requirements).iter().map(NodeName::id));
+        nodes
+    }
+
     /// Counts the data in the partitions that a draft moves.
     pub async fn count(&self, draft: Draft) -> Planned {
         let sizes = PartitionSizes::count(self.coordinator, &draft).await;

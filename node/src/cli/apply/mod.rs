@@ -93,7 +93,7 @@ impl Apply {
         admin.with_node(async |mut node| {
             let current = read_current_state(&mut node, &declared, &inputs).await?;
             let steps = plan(&declared, &inputs, &current)?;
-            check(&mut node, &steps, &current, &secrets).await?;
+            check(&admin, &mut node, &steps, &current, &secrets).await?;
             warnings::print(&mut node, &declared, &inputs, &current).await?;
             warnings::print_disabled_keys(&mut node, &declared).await?;
             inputs.policies.print_warnings();
@@ -115,7 +115,19 @@ impl Apply {
             }
             let new_keys = executor.new_keys;
             let layout = if changes_layout {
-                Some(apply_layout(&mut node).await?)
+                let mut preview = apply_layout(&mut node).await?;
+                // Lowering the factor to the number of nodes is temporary until it is repeated, but a declaration is not.
+                let factor = declared.layout.replication_factor;
+                if factor.is_some_and(|factor| factor < preview.desired_replication_factor) {
+                    let change = Change::Config {
+                        replication_factor: factor,
+                        zone_redundancy: None,
+                        away: None,
+                    };
+                    let _: StagedReport = node.post("/v1/layout/staged", &change).await?;
+                    preview = apply_layout(&mut node).await?;
+                }
+                Some(preview.version)
             } else {
                 None
             };
@@ -176,7 +188,13 @@ async fn read_current_state(
 }
 
 /// The checks that need the node or the file system. They run before the first change, and also for `--diff`.
-async fn check(node: &mut Client, steps: &[Edit], current: &CurrentState, secrets: &Path) -> CliResult {
+async fn check(
+    admin: &AdminArgs,
+    node: &mut Client,
+    steps: &[Edit],
+    current: &CurrentState,
+    secrets: &Path,
+) -> CliResult {
     if steps
         .iter()
         .any(|step| matches!(step, Edit::CreateKey(_) | Edit::SaveSecret(..)))
@@ -192,7 +210,8 @@ async fn check(node: &mut Client, steps: &[Edit], current: &CurrentState, secret
                        revert them";
         return Err(message.into());
     }
-    let _: Preview = node.post("/v1/layout/check", &changes).await?;
+    let preview: Preview = node.post("/v1/layout/check", &changes).await?;
+    super::layout::print_effects(admin, &preview);
     Ok(())
 }
 
@@ -293,19 +312,19 @@ impl Executor<'_> {
     }
 }
 
-/// Applies the staged changes, and returns the version of the new layout.
-async fn apply_layout(node: &mut Client) -> Result<u64, ClientError> {
+/// Applies the staged changes, and returns the preview of the new layout.
+async fn apply_layout(node: &mut Client) -> Result<Preview, ClientError> {
     let preview: Preview = match node.get("/v1/layout/preview").await {
         Ok(preview) => preview,
         Err(error) => return Err(revert(node, error).await),
     };
     let preconditions = layout::Apply {
         version: Some(preview.version),
-        hash: Some(preview.hash),
+        hash: Some(preview.hash.clone()),
     };
     let applied: Result<Applied, ClientError> = node.post("/v1/layout/apply", &preconditions).await;
     match applied {
-        Ok(applied) => Ok(applied.version),
+        Ok(_) => Ok(preview),
         Err(error) => Err(revert(node, error).await),
     }
 }

@@ -133,7 +133,9 @@ pub(super) fn plan(declared: &DeclaredState, inputs: &Inputs, current: &CurrentS
     key_state::create_buckets_first(&mut steps, current)?;
     let layout = &current.layout;
     let factor = declared.layout.replication_factor;
-    let factor = factor.filter(|factor| *factor != layout.replication_factor);
+    // Declaring the current factor is a change if the cluster would otherwise grow beyond it.
+    let factor =
+        factor.filter(|factor| *factor != layout.replication_factor || *factor < layout.desired_replication_factor);
     let redundancy = declared.layout.zone_redundancy;
     let redundancy = redundancy.filter(|redundancy| *redundancy != layout.zone_redundancy);
     if factor.is_some() || redundancy.is_some() {

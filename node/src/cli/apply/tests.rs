@@ -74,6 +74,8 @@ fn empty_cluster() -> CurrentState {
         state: LayoutState::Settled,
         active: vec![1],
         replication_factor: 1,
+        desired_replication_factor: 1,
+        tolerance: Default::default(),
         zone_redundancy: Redundancy::default(),
         partitions: 3,
         partition_bytes: 1,

@@ -7,9 +7,11 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::json;
-use trellis_admin::{NewNode, Status};
+use trellis_admin::layout::join::{JoinGoal, PendingJoin};
+use trellis_admin::{LinkState, Status};
 use trellis_cluster::folder::NodeName;
 use trellis_config::ConfigError;
+use trellis_config::membership::Hint;
 use trellis_config::membership::joining::{
     Invitation, JoinReply, JoinRequest, create_node_with, open_or_create_node, settings_in_reply,
 };
@@ -17,8 +19,8 @@ use trellis_config::variables::{JOIN, Variables, invalid};
 use trellis_env::Env;
 use trellis_link::joining::send_request;
 
-use super::proposal::{Proposal, is_connected};
-use super::{MachineOptions, inheritance, not_serving, options, wait_until};
+use super::proposal::Proposal;
+use super::{MachineOptions, inheritance, not_serving, wait_until};
 use crate::cli::running::runtime;
 use crate::cli::terminal::admin::exit_with_usage_error;
 use crate::cli::terminal::output::{counted, print_line, short_id};
@@ -33,7 +35,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The last machine that the invitation admits proposes a layout in which all new nodes store data, and applies it after
 /// confirmation. With --replace, this machine instead proposes to take over the role of an existing node.
 ///
-/// A layout that cannot complete, for example because it includes an unreachable node, is never applied.
+/// A layout that cannot complete, for example because it includes an unreachable node, is not applied. Once
+/// the join is confirmed, the node keeps trying, even after a restart, unless an operator assigns its role first.
 ///
 /// The node inherits the settings that nodes share, such as default encryption and webhooks, from the inviting node.
 #[derive(Debug, Args)]
@@ -107,7 +110,30 @@ impl Join {
         };
         let cluster_settings = settings_in_reply(&response);
         setup.inherited = cluster_settings.clone().unwrap_or_default();
-        create_node_with(&installation, &setup, &welcome, secret.as_ref())?;
+        let mut newcomers = welcome.newcomers.clone();
+        newcomers.retain(|node| welcome.left == 0 && !node.zone.is_empty());
+        let request = PendingJoin {
+            host: Hint {
+                name: welcome.host,
+                address: invitation.address.clone(),
+            },
+            layout_version: welcome.layout_version,
+            goal: match &replace {
+                Some(old) => JoinGoal::Replace {
+                    old: old.clone(),
+                    zone: zone.clone(),
+                    capacity_bytes: machine.capacity,
+                    disk_bytes: newcomer.capacity_bytes,
+                },
+                None => JoinGoal::Add(newcomers),
+            },
+            is_confirmed: yes,
+            awaited_member: None,
+        };
+        // Once the configuration exists, a restart runs `trellis server` instead of this command.
+        request.save(&installation.data)?;
+        create_node_with(&installation, &setup, &welcome, secret.as_ref())
+            .inspect_err(|_| drop(PendingJoin::remove(&installation.data)))?;
         audit::record(
             &installation.data,
             "join",
@@ -115,11 +141,6 @@ impl Join {
         );
         inheritance::report(cluster_settings.as_ref(), &installation.config)?;
         machine.run(&runtime, &installation, async |mut client| {
-            let host = NewNode {
-                id: welcome.host,
-                address: invitation.address.clone(),
-            };
-            let _: NewNode = client.post("/v1/nodes", &host).await?;
             wait_until(&mut client, |status| unconnected(welcome.host, status)).await?;
             print_line(format!(
                 "This machine joined the cluster as node {}.",
@@ -127,36 +148,18 @@ impl Join {
             ));
             if replace.is_none() && welcome.left > 0 {
                 print_line(format!(
-                    "{} can join with the same invitation. The last one proposes the layout.",
+                    "{} can join with the same invitation. The last one proposes the layout; until then, this node stores \
+                     no data.",
                     counted(welcome.left.into(), "more machine", "more machines")
                 ));
                 return Ok(());
             }
-            // A new node knows only the initial layout at first, and must receive the current one before it plans the
-            // next.
-            let outdated = |status: &Status| {
-                let is_outdated = status.layout.version < welcome.layout_version;
-                is_outdated.then(|| format!("this node has not received layout {} yet", welcome.layout_version))
+            let mut proposal = Proposal {
+                data_dir: &installation.data,
+                id: newcomer.id.to_string(),
+                request: request.clone(),
             };
-            wait_until(&mut client, outdated).await?;
-            let proposal = Proposal {
-                yes,
-                options: options(&installation.data),
-            };
-            if let Some(old) = &replace {
-                let capacity = (machine.capacity, newcomer.capacity_bytes);
-                proposal.replace(&mut client, old, zone, capacity).await?;
-            } else {
-                let mut newcomers = welcome.newcomers.clone();
-                newcomers.retain(|node| !node.zone.is_empty());
-                let missing = |status: &Status| newcomers.iter().find_map(|node| unconnected(node.id, status));
-                wait_until(&mut client, missing).await.map_err(|reason| {
-                    format!(
-                        "{reason}. Once it is connected, assign roles to the new nodes with `trellis layout assign`"
-                    )
-                })?;
-                proposal.add(&mut client, &newcomers).await?;
-            }
+            proposal.follow(&mut client).await?;
             wait_until(&mut client, not_serving).await?;
             print_line(format!("The node serves S3 at {}.", installation.endpoint()));
             Ok(())
@@ -174,7 +177,10 @@ fn invitation_from(variables: &Variables) -> Result<Invitation, ConfigError> {
 /// A message if the node is not connected.
 fn unconnected(name: NodeName, status: &Status) -> Option<String> {
     let id = name.to_string();
-    let is_present = status.nodes.iter().any(|node| node.id == id && is_connected(node));
+    let is_present = status
+        .nodes
+        .iter()
+        .any(|node| node.id == id && node.state == LinkState::Connected);
     (!is_present).then(|| {
         format!(
             "node {} is not connected; check that it is running and that this machine can reach its peer port",

@@ -3,6 +3,7 @@
 use clap::Args;
 use trellis_admin::layout::adopt::{self, AdoptionReport};
 
+use super::format::tolerance;
 use crate::cli::CliResult;
 use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::output::short_id;
@@ -63,9 +64,10 @@ fn format_report(report: &AdoptionReport, request: &adopt::Adopt, options: &str)
         };
         return format!("Layout {version} adopts the nodes {rejected}.\n\n{EFFECTS}{offline}\n\nNext: {next}");
     }
+    let tolerance = tolerance(&report.tolerance);
     let flag = if request.allow_offline { " --allow-offline" } else { "" };
     format!(
-        "Rejected as older copies: {rejected}.\n\n{EFFECTS}{offline}\n\nNothing has changed yet. If the current directory of \
+        "Rejected as older copies: {rejected}.\n\n{EFFECTS}{offline}\n{tolerance}\nNothing has changed yet. If the current directory of \
          one of these nodes still exists, start that instead. Otherwise run:\n  trellis layout adopt{flag} --yes-lose-data{options}"
     )
 }

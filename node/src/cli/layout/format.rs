@@ -1,6 +1,6 @@
 //! Formats single values of a layout.
 
-use trellis_admin::layout::Role;
+use trellis_admin::layout::{Preview, Role, Tolerance};
 use trellis_config::Redundancy;
 use trellis_spec::layout::assign::ZoneRedundancy;
 
@@ -26,6 +26,36 @@ pub(super) fn replication(replication_factor: u8, redundancy: Redundancy) -> Str
         "{}, in {zones}",
         counted(u64::from(replication_factor), "replica", "replicas")
     )
+}
+
+/// Formats the desired replication factor as a suffix for [`replication`], unless it has been reached.
+pub(super) fn desired(replication_factor: u8, desired: u8) -> String {
+    match desired > replication_factor {
+        true => format!("; {desired} are desired"),
+        false => String::new(),
+    }
+}
+
+/// Formats the tolerance as a paragraph. A node of an earlier release reports none.
+pub(super) fn tolerance(tolerance: &Tolerance) -> String {
+    match tolerance.summary.as_str() {
+        "" => String::new(),
+        summary => format!("\nTolerance: {summary}\n"),
+    }
+}
+
+/// Points out a change of the replication factor, or the reason why it cannot rise.
+pub(super) fn replicas_warning(preview: &Preview) -> String {
+    let (before, after) = (preview.replication_factor_before, preview.replication_factor);
+    match &preview.replication_warning {
+        Some(warning) => format!("\nTOO FEW REPLICAS: {warning}.\n"),
+        None if after == before => String::new(),
+        None if after > before => format!("\nMORE REPLICAS: the replication factor rises from {before} to {after}.\n"),
+        None if after == 1 => {
+            format!("\nONE REPLICA: there are {before} now. A single disk failure will then lose data.\n")
+        }
+        None => format!("\nFEWER REPLICAS: there are {before} now, and will be {after}.\n"),
+    }
 }
 
 /// Formats the number of partitions that a node gains and loses.

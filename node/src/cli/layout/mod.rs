@@ -19,7 +19,7 @@ use force::Force;
 use healing::Hold;
 use steps::{Apply, Assign, Config, Preview, Remove, Revert};
 
-pub(super) use steps::stage;
+pub(super) use steps::{print_effects, stage};
 
 /// Show and change the layout, which assigns partitions to nodes.
 ///

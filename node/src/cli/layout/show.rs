@@ -18,7 +18,7 @@ use trellis_admin::{LinkState, NoRole, NodeRole, NodeStatus};
 
 use super::disks::free_space_warnings;
 use super::force;
-use super::format::{change, replication, role};
+use super::format::{change, desired, replicas_warning, replication, role, tolerance};
 use super::offline::{cannot_move, left_out, not_connected_warning, returned_nodes, waiting_for};
 use crate::cli::status::state;
 use crate::cli::terminal::output::{amount, bytes, counted, format_duration, percent, short_id, table, utc_time};
@@ -48,9 +48,9 @@ pub(super) fn layout(layout: &LayoutReport, options: &str) -> String {
     );
     format!(
         "layout  {version}{epoch}{migration}
-stores  {replication}
+stores  {replication}{desired}
 size    {partitions} of up to {partition_bytes}: {usable} usable{proof}
-
+{tolerance}
 {roles}{returned}{copying}{without_role}{staged}",
         version = layout.version,
         epoch = match layout.epoch {
@@ -58,6 +58,8 @@ size    {partitions} of up to {partition_bytes}: {usable} usable{proof}
             epoch => format!(", epoch {epoch}"),
         },
         replication = replication(layout.replication_factor, layout.zone_redundancy),
+        desired = desired(layout.replication_factor, layout.desired_replication_factor),
+        tolerance = tolerance(&layout.tolerance),
         partitions = counted(layout.partitions as u64, "partition", "partitions"),
         partition_bytes = bytes(layout.partition_bytes),
         usable = bytes(layout.usable_bytes),
@@ -235,15 +237,17 @@ pub(in crate::cli) fn preview_table(preview: &Preview) -> String {
     let version = preview.version;
     format!(
         "layout  {version}, if applied
-stores  {replication}
+stores  {replication}{desired}
 size    {after} usable, currently {before}
 moves   {moves}{deferred}{proof_warning}
 
 {nodes}
 
 {zones}
-{fewer_zones}{fewer_replicas}{capacity}{disk_space}{unused}{partitions}{left_out}{warning}",
+{tolerance}{fewer_zones}{replicas}{capacity}{disk_space}{unused}{partitions}{left_out}{warning}",
         replication = replication(preview.replication_factor, preview.zone_redundancy),
+        desired = desired(preview.replication_factor, preview.desired_replication_factor),
+        tolerance = tolerance(&preview.tolerance),
         after = bytes(preview.usable_bytes_after),
         before = bytes(preview.usable_bytes_before),
         moves = moves(preview),
@@ -254,7 +258,7 @@ moves   {moves}{deferred}{proof_warning}
             Placement::NotProven => "\nfixes   the current layout, whose placement is NOT PROVEN to be optimal",
         },
         fewer_zones = fewer_zones_warning(&preview.zones),
-        fewer_replicas = fewer_replicas_warning(preview),
+        replicas = replicas_warning(preview),
         capacity = capacity_warnings(&preview.room),
         disk_space = free_space_warnings(&preview.disk_space),
         unused = unused_nodes_warning(&preview.nodes),
@@ -368,15 +372,6 @@ fn fewer_zones_warning(zones: &[PreviewZone]) -> String {
     match after < before {
         true => format!("\nFEWER ZONES: replicas are in {before} now, and will be in {after}.\n"),
         false => String::new(),
-    }
-}
-
-fn fewer_replicas_warning(preview: &Preview) -> String {
-    let (before, after) = (preview.replication_factor_before, preview.replication_factor);
-    match after {
-        _ if after >= before => String::new(),
-        1 => format!("\nONE REPLICA: there are {before} now. A single disk failure will then lose data.\n"),
-        _ => format!("\nFEWER REPLICAS: there are {before} now, and will be {after}.\n"),
     }
 }
 

@@ -7,12 +7,14 @@ use trellis_admin::{Client, ClientError};
 use trellis_config::Redundancy;
 use trellis_env::size::parse_bytes;
 
+use super::format::{replicas_warning, tolerance};
 use super::healing::{self, DurationOrOff, parse_duration_or_off};
 use super::offline::waiting_for;
 use super::{disks, show};
 use crate::cli::CliResult;
 use crate::cli::names::id_of;
 use crate::cli::terminal::admin::AdminArgs;
+use crate::cli::terminal::output::{note, print_line};
 use crate::cli::terminal::progress::{POLL_INTERVAL, Progress, Step};
 
 /// Stage a new or changed role for a node. Omitted options keep their values.
@@ -70,6 +72,9 @@ Examples:
 `trellis layout apply`.")]
 pub(in crate::cli) struct Config {
     /// The number of replicas of each object.
+    ///
+    /// Until you choose one, layouts approach 3 as storage nodes are added. Lowering it to the number of remaining nodes,
+    /// or in a forced layout, is temporary.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
     replication_factor: Option<u8>,
     /// The minimum number of zones that hold each object, or `maximum` for as many as possible.
@@ -106,8 +111,9 @@ pub(in crate::cli) struct Preview {
 
 /// Apply the staged changes as the next layout.
 ///
-/// Even without staged changes, this leaves out nodes that have been offline for a long time, and restores the
-/// roles of such nodes once they are back. `trellis layout preview` shows the result first.
+/// Even without staged changes, this raises the replication factor towards the desired one, leaves out nodes that have
+/// been offline for a long time, and restores the roles of such nodes once they are back.
+/// `trellis layout preview` shows the result first.
 ///
 /// Data is migrated in the background while clients keep working. If another layout is committed concurrently, the
 /// changes remain staged, so that you can preview and apply them again.
@@ -243,7 +249,12 @@ impl Apply {
             admin,
         } = self;
         admin.with_node(async |mut node| {
+            // If there is no preview, applying fails with a more specific message.
+            let preview: Option<layout::Preview> = node.get("/v1/layout/preview").await.ok();
             let applied: Applied = node.post("/v1/layout/apply", &layout::Apply { version, hash }).await?;
+            if let Some(preview) = preview.filter(|preview| preview.version == applied.version) {
+                print_effects(&admin, &preview);
+            }
             if wait {
                 let output = WaitOutput {
                     applied,
@@ -279,6 +290,17 @@ impl Apply {
                 )
             })
         })
+    }
+}
+
+/// Repeats the most important parts of a preview, for commands that do not show it.
+pub(in crate::cli) fn print_effects(admin: &AdminArgs, preview: &layout::Preview) {
+    if !admin.is_json() {
+        let text = [tolerance(&preview.tolerance), replicas_warning(preview)].concat();
+        print_line(text.trim_start());
+    }
+    if !preview.disk_space.low.is_empty() {
+        note(disks::free_space_warnings(&preview.disk_space).trim());
     }
 }
 

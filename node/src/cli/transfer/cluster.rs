@@ -123,7 +123,10 @@ fn key_table(report: &KeyReport, secret: Option<&str>, buckets: &[BucketSummary]
 
 fn add_layout(layout: &LayoutReport, description: &mut Description) {
     let mut table = Table::new("[layout]");
-    table.set("replication_factor", layout.replication_factor);
+    // Declaring a factor that is only limited by the number of nodes would keep it from growing.
+    if layout.replication_factor >= layout.desired_replication_factor {
+        table.set("replication_factor", layout.replication_factor);
+    }
     table.set("zone_redundancy", json!(layout.zone_redundancy));
     description.add(table);
     for member in &layout.roles {

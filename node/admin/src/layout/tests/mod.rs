@@ -13,6 +13,8 @@ use super::*;
 use crate::plan::{Draft, DraftError, PartitionSizes, draft_forced};
 
 mod capacity;
+mod growth;
+mod joins;
 
 const TIB: u64 = 1 << 40;
 const STORAGE: Role = Role::Storage { capacity_bytes: TIB };

@@ -26,6 +26,8 @@ fn layout(shares_synced: usize, is_connected: bool) -> LayoutReport {
         state: LayoutState::Settled,
         active: vec![2],
         replication_factor: 1,
+        desired_replication_factor: 1,
+        tolerance: Default::default(),
         zone_redundancy: Redundancy(ZoneRedundancy::Maximum),
         partitions: 3,
         partition_bytes: 1 << 30,

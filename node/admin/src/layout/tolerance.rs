@@ -1,0 +1,186 @@
+//! The failures that a cluster survives, and the text in which every command and page states them.
+//!
+//! The figures are guarantees: they hold for any choice of nodes or zones, and for a write that only a quorum has.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use trellis_cluster::health::format::in_use;
+use trellis_env::seeded::NodeRules;
+use trellis_spec::layout::{Knowledge, Layout};
+use trellis_spec::quorum::{NodeId, majority};
+
+/// The maximum number of zones that a summary names.
+const NAMED_ZONES_MAX: usize = 5;
+
+/// The failures that a cluster survives, in addition to those of the nodes that are already unavailable.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Tolerance {
+    /// Whether every partition has a quorum without any further failure.
+    pub has_quorums: bool,
+    /// The failures after which every partition still has a quorum.
+    pub without_stopping: Failures,
+    /// The permanent failures after which every acknowledged write is still on some node.
+    pub without_data_loss: Failures,
+    /// The zones whose failure alone takes the quorum from a partition.
+    pub critical_zones: Vec<String>,
+    /// A human-readable description of the tolerance.
+    pub summary: String,
+}
+
+/// A number of concurrent failures: either of nodes, or of entire zones.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Failures {
+    /// The number of arbitrary nodes.
+    pub nodes: usize,
+    /// The number of arbitrary zones.
+    pub zones: usize,
+}
+
+/// The number of available replicas of a partition in each zone, largest first.
+type Spread<'a> = Vec<(&'a str, usize)>;
+
+impl Tolerance {
+    /// Computes the tolerance of all active layouts. The `unavailable` nodes count as failed.
+    pub fn of(knowledge: &Knowledge, unavailable: &BTreeSet<NodeId>) -> Self {
+        let Some(newest) = knowledge.newest() else {
+            return Tolerance::default();
+        };
+        // A node is in the zone that its latest layout specifies.
+        let members = in_use(knowledge).flat_map(|layout| &layout.members);
+        let mut zones: BTreeMap<NodeId, &str> = members.map(|member| (member.id, member.zone.as_str())).collect();
+        zones.retain(|node, _| !unavailable.contains(node) && !knowledge.lost().contains(node));
+
+        let (mut serving, mut durable) = (Failures::UNLIMITED, Failures::UNLIMITED);
+        let (mut has_quorums, mut critical, mut voters) = (true, BTreeSet::new(), BTreeSet::new());
+        for partition in newest.partitions() {
+            let view = knowledge.view(partition);
+            for set in knowledge.replica_sets::<NodeRules>(partition, view).iter() {
+                voters.extend(set.nodes().iter().copied());
+                let spread = spread_of(set.nodes(), &zones);
+                let spare = total(&spread).checked_sub(set.quorum_size());
+                has_quorums &= spare.is_some();
+                serving.restrict(&spread, spare.unwrap_or(0));
+                let too_large = spread
+                    .iter()
+                    .filter(|(_, count)| spare.is_some_and(|spare| *count > spare));
+                critical.extend(too_large.map(|(zone, _)| *zone));
+            }
+            // Until the oldest layout is retired, a write may be on no more than a majority of its replicas.
+            let oldest = knowledge.layout(view.lo).unwrap_or(newest).replicas(partition);
+            let spread = spread_of(&oldest, &zones);
+            let spare = match knowledge.accepts_loss_in(partition) {
+                true => 0,
+                false => (majority(oldest.len()) - 1).saturating_sub(oldest.len() - total(&spread)),
+            };
+            durable.restrict(&spread, spare);
+        }
+        let mut tolerance = Tolerance {
+            has_quorums,
+            without_stopping: serving,
+            without_data_loss: durable,
+            critical_zones: critical.into_iter().map(str::to_owned).collect(),
+            summary: String::new(),
+        };
+        tolerance.summary = tolerance.describe(newest, voters.len(), voters.intersection(unavailable).count());
+        tolerance
+    }
+
+    /// Computes the tolerance of a layout once the migration to it has finished.
+    pub(super) fn after_migration(layout: &Layout, unavailable: &BTreeSet<NodeId>) -> Self {
+        Tolerance::of(&Knowledge::of(layout.clone()), unavailable)
+    }
+
+    /// `voters` is the number of nodes with replicas, of which `failed` are unavailable.
+    fn describe(&self, newest: &Layout, voters: usize, failed: usize) -> String {
+        if !self.has_quorums {
+            return "Survives no further failure: some partitions already have no quorum.".to_owned();
+        }
+        if voters == 1 {
+            return "A single node stores the only replica: its failure stops the cluster, and its loss destroys the data."
+                .to_owned();
+        }
+        let further = if failed == 0 { "" } else { "further " };
+        let mut text = match self.without_stopping.nodes {
+            0 if voters == 2 => "Two nodes stop when either fails.".to_owned(),
+            0 => format!("One {further}node failure can stop requests."),
+            _ => format!(
+                "Keeps serving after the failure of {}.",
+                self.without_stopping.describe(further)
+            ),
+        };
+        text += &match self.without_data_loss.nodes {
+            0 if newest.replication_factor == 1 => {
+                format!(" With one replica, the data depends on all {voters} nodes.")
+            }
+            0 => format!(" The permanent loss of one {further}node can destroy data."),
+            _ => format!(
+                " Keeps all data after the permanent loss of {}.",
+                self.without_data_loss.describe(further)
+            ),
+        };
+        if !self.critical_zones.is_empty() {
+            let (named, others) = self
+                .critical_zones
+                .split_at(self.critical_zones.len().min(NAMED_ZONES_MAX));
+            let others = if others.is_empty() { "" } else { ", among others," };
+            text += &format!(" The failure of zone {}{others} stops requests.", named.join(" or "));
+        } else if let Some(zone) = dominant_zone(newest) {
+            text += &format!(
+                " Zone {zone} has at least half of the storage nodes: while it is down, the layout cannot change, and a \
+                 node that restarts cannot serve."
+            );
+        }
+        text
+    }
+}
+
+impl Failures {
+    const UNLIMITED: Failures = Failures {
+        nodes: usize::MAX,
+        zones: usize::MAX,
+    };
+
+    /// Lowers the numbers so that no failures take more than `spare` of these replicas.
+    fn restrict(&mut self, spread: &Spread<'_>, spare: usize) {
+        let harmless = (1..=spread.len()).take_while(|zones| total(&spread[..*zones]) <= spare);
+        self.zones = self.zones.min(harmless.count());
+        self.nodes = self.nodes.min(spare);
+    }
+
+    fn describe(self, further: &str) -> String {
+        let any =
+            |count: usize, noun: &str| format!("any {count} {further}{noun}{}", if count == 1 { "" } else { "s" });
+        match self.zones {
+            0 => format!("{}, but not of a whole zone", any(self.nodes, "node")),
+            zones => format!("{} or {}", any(self.nodes, "node"), any(zones, "zone")),
+        }
+    }
+}
+
+/// Groups the nodes by zone, and skips those that are not in `zones`.
+fn spread_of<'a>(nodes: &[NodeId], zones: &BTreeMap<NodeId, &'a str>) -> Spread<'a> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for zone in nodes.iter().filter_map(|node| zones.get(node).copied()) {
+        *counts.entry(zone).or_default() += 1;
+    }
+    let mut spread: Spread<'a> = counts.into_iter().collect();
+    spread.sort_by_key(|(_, count)| Reverse(*count));
+    spread
+}
+
+fn total(spread: &[(&str, usize)]) -> usize {
+    spread.iter().map(|(_, count)| count).sum()
+}
+
+/// The zone without which the storage nodes have no majority, which elections and restarts need.
+fn dominant_zone(layout: &Layout) -> Option<&str> {
+    let storage = layout.members.iter().filter(|member| member.role.stores());
+    let zones: BTreeMap<NodeId, &str> = storage.map(|member| (member.id, member.zone.as_str())).collect();
+    let nodes: Vec<NodeId> = zones.keys().copied().collect();
+    let (zone, count) = *spread_of(&nodes, &zones).first()?;
+    (nodes.len() - count < majority(nodes.len())).then_some(zone)
+}
