@@ -110,6 +110,13 @@ export async function loseAndReplace(browser, program) {
       await button("Stage", dialog).click();
       await page.getByText(`1.0 GiB in ${zone}`).waitFor();
     }
+    // The proposed layout has three replicas, unless the operator chooses another number.
+    await page.getByText("1 → 3", { exact: true }).waitFor();
+    await page.getByText("Keeps serving after the failure of any 1 node or any 1 zone.").waitFor();
+    await button("Edit replication…").click();
+    await dialog.getByLabel("Replication factor").fill("1");
+    await button("Stage", dialog).click();
+    await page.getByText("With one replica, the data depends on all 3 nodes.").waitFor();
     await button("Edit replication…").click();
     await dialog.getByLabel("Replication factor").fill("3");
     await button("Stage", dialog).click();

@@ -17,6 +17,7 @@ import { NodeName } from "./zones.js";
  * @typedef {{ change: "assign", id: string, zone: string, role: Role, tags: string[] } | { change: "remove", id: string }} NewRole
  * @typedef {{ nodes: NewRole[], replication_factor: number | null, zone_redundancy: number | string | null, away: string | null }} StagedReport
  * @typedef {{ version: number, state: "settled" | "moving", replication_factor: number, zone_redundancy: number | string,
+ *   desired_replication_factor: number, tolerance: { summary: string },
  *   partitions: number, usable_bytes: number, shares: number, shares_synced: number, staged: StagedReport, nodes: Node[],
  *   roles: { id: string, zone: string, role: Role, partitions: number, shares: number, shares_synced: number,
  *     is_connected: boolean }[],
@@ -128,9 +129,10 @@ const DiskLine = ({ disk }) => {
 const Applied = ({ layout, open }) => html`<section class="card">
   <h2>Layout ${layout.version}</h2>
   <dl class="facts">
-    <dt>Replication</dt><dd>${some(layout.replication_factor, "replica")}, ${inZones(layout.zone_redundancy)}</dd>
+    <dt>Replication</dt><dd>${some(layout.replication_factor, "replica")}${desired(layout)}, ${inZones(layout.zone_redundancy)}</dd>
     <dt>Usable capacity</dt><dd>${bytes(layout.usable_bytes)}</dd>
   </dl>
+  <p>${layout.state === "moving" && "After the migration: "}${layout.tolerance.summary}</p>
   <${Migration} layout=${layout} />
   <button type="button" onClick=${() => open({ copies: true })}>Edit replication…</button>
 </section>`;
@@ -196,6 +198,10 @@ export const Command = ({ command }) => html`
   <${Copyable} label="Command" text=${command.text} />
   ${command.hint && html`<p class="hint">${command.hint}</p>`}
 `;
+
+/** @param {{ replication_factor: number, desired_replication_factor: number }} layout */
+export const desired = ({ replication_factor: factor, desired_replication_factor: wanted }) =>
+  wanted > factor ? ` (${wanted} desired)` : "";
 
 /** @param {number | string} redundancy */
 export const inZones = (redundancy) =>
@@ -285,11 +291,12 @@ const ForgetDialog = ({ node, reload, onClose }) => {
 
 /** @param {{ layout: Layout, stage: Stage, onClose: () => void }} props */
 function CopiesDialog({ layout, stage, onClose }) {
+  const isGrowing = layout.desired_replication_factor > layout.replication_factor;
   const save = (/** @type {FormData} */ form) => {
     const [copies, zones] = [Number(form.get("copies")), String(form.get("zones"))];
     return stage({
       change: "config",
-      replication_factor: copies === layout.replication_factor ? null : copies,
+      replication_factor: copies || null,
       zone_redundancy: zones === String(layout.zone_redundancy) ? null : zones === "maximum" ? zones : Number(zones),
     });
   };
@@ -297,8 +304,9 @@ function CopiesDialog({ layout, stage, onClose }) {
   return html`<${FormDialog} title="Replication" button="Stage" save=${save} onClose=${onClose}>
     <label>
       Replication factor
-      <input name="copies" type="number" min="1" max="9" required autofocus defaultValue=${layout.replication_factor} />
+      <input name="copies" type="number" min="1" max="9" autofocus placeholder="automatic" defaultValue=${layout.staged.replication_factor ?? (isGrowing ? "" : layout.replication_factor)} />
     </label>
+    ${isGrowing && html`<p class="hint">The factor rises to ${layout.desired_replication_factor} as storage nodes are added, unless you enter another one.</p>`}
     <label>
       Number of zones
       <select name="zones">

@@ -4,11 +4,13 @@ import { called } from "../health.js";
 import { admin } from "../session.js";
 import { bytes, duration } from "../text.js";
 import { html, Problem, useAction, useLoad } from "../ui.js";
-import { Blocking, inZones } from "./cluster.js";
+import { Blocking, desired, inZones } from "./cluster.js";
 
 /**
  * @typedef {import("./cluster.js").Layout} Layout
  * @typedef {{ version: number, hash: string, usable_bytes_before: number, usable_bytes_after: number, moves: number,
+ *   replication_factor: number, replication_factor_before: number, desired_replication_factor: number,
+ *   replication_warning: string | null, tolerance: { summary: string },
  *   copies: { counted: { bytes: number }, uncounted: number }, seconds_while_serving: number, not_connected: string[], left_out: string[],
  *   stays: string | null, room: { too_small: { id: string, lacking_bytes: number }[] }, stuck: { partitions: number, of: number } | null,
  *   disk_space: { low: { id: string, holds: string, needed_bytes: number, free_bytes: number }[], unknown: string[] },
@@ -18,7 +20,7 @@ import { Blocking, inZones } from "./cluster.js";
 /** @param {{ layout: Layout, reload: () => Promise<void> }} props */
 export function Staged({ layout, reload }) {
   const { staged } = layout;
-  const about = JSON.stringify([layout.version, staged]);
+  const about = JSON.stringify([layout.version, staged, layout.tolerance]);
   const { value: preview, error } = useLoad(() => admin("GET", "/v1/layout/preview"), [about]);
   const { isBusy, error: failed, act } = useAction();
   const name = (/** @type {string} */ id) =>
@@ -36,7 +38,7 @@ export function Staged({ layout, reload }) {
     staged.zone_redundancy && `Replicas ${inZones(staged.zone_redundancy)}`,
     staged.away && (staged.away === "keep" ? "Wait for offline nodes" : "Leave out offline nodes"),
   ].filter(Boolean);
-  // With nothing staged there is a next layout only where nodes have been away for long.
+  // With nothing staged there is a next layout only if it protects the data better, for example with more replicas.
   if (!lines.length && !preview) {
     return html`<section class="card">
       <h2>Staged changes</h2>
@@ -52,7 +54,7 @@ export function Staged({ layout, reload }) {
     await reload();
   };
   return html`<section class="card">
-    <h2>Staged changes${preview && ` for layout ${preview.version}`}</h2>
+    <h2>${lines.length ? "Staged" : "Suggested"} changes${preview && ` for layout ${preview.version}`}</h2>
     <ul class="names">${lines.map((line) => html`<li key=${line}>${line}</li>`)}</ul>
     ${preview && html`<${Effects} preview=${preview} name=${name} />`}
     ${preview?.not_connected.map((/** @type {string} */ id) => html`<${Blocking} key=${id} id=${id} layout=${layout} />`)}
@@ -71,6 +73,7 @@ function Effects({ preview, name }) {
   const warnings = [
     preview.left_out.length > 0 && `Left out because they have been offline for too long: ${names(preview.left_out)}.`,
     preview.stays,
+    preview.replication_warning && `Too few replicas: ${preview.replication_warning}.`,
     stuck && `${stuck.partitions} of ${stuck.of} partitions cannot be migrated because they have no quorum.`,
     ...room.too_small.map(({ id, lacking_bytes: lacking }) => `${name(id)} needs ${bytes(lacking)} more capacity.`),
     ...preview.disk_space.low.map(({ id, holds, needed_bytes: needed, free_bytes: free }) => {
@@ -86,10 +89,12 @@ function Effects({ preview, name }) {
   const amount = `${copies.uncounted ? "at least " : ""}${bytes(copies.counted.bytes)}`;
   return html`
     <dl class="facts">
+      <dt>Replicas</dt><dd>${preview.replication_factor_before} → ${preview.replication_factor}${desired(preview)}</dd>
       <dt>Usable capacity</dt><dd>${bytes(preview.usable_bytes_before)} → ${bytes(preview.usable_bytes_after)}</dd>
       <dt>Data to copy</dt>
       <dd>${amount}${preview.seconds_while_serving > 0 && `, taking up to ${duration(preview.seconds_while_serving)}`}</dd>
     </dl>
+    <p>${preview.tolerance.summary}</p>
     <table class="small">
       <thead><tr><th>Node</th><th class="number">Current partitions</th><th class="number">New partitions</th></tr></thead>
       <tbody>
