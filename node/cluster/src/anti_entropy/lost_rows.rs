@@ -76,8 +76,10 @@ pub(super) async fn resolve(
             .peer
             .knowledge
             .accepts_loss_in(epoch.partition);
-    let (ballot, purpose) = (coordinator.stamp(above), Purpose::Settle);
-    let value = placeholder(key, ballot, replica.dates().creation_us / 1000);
+    // The promise of a corrupt replica excludes only earlier microseconds, so the placeholder has an earlier stamp.
+    let stamp = coordinator.stamp(above);
+    let (ballot, purpose) = (coordinator.stamp(stamp), Purpose::Settle);
+    let value = placeholder(key, stamp, replica.dates().creation_us / 1000);
     let loss_of_head = |replies| {
         decide(&without_placeholders(replies), &|survey| {
             survey.loss_of_head::<NodeRules>(value.is_some(), may_revert)

@@ -7,12 +7,12 @@ use trellis_spec::listing::unreadable::{listed_instead, stand_in};
 use trellis_spec::listing::{Listing, ListingStep, ReplyFilter, Scanned};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::register::loss::{Holding, Loss, Survey, counts_unstored};
-use trellis_spec::register::{Accepted, Purpose, Reply, Request};
+use trellis_spec::register::{Accepted, Fetch, Purpose, Reply, Request};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::page::list_unreadable;
 use trellis_spec::version::{Snapshot, Version, VersionId, Window};
 
-use super::{FENCES, Findings, PLACEHOLDER, Row, id, object};
+use super::{Damage, FENCES, Findings, PLACEHOLDER, Row, id, object};
 use crate::operations::value::{Body, OpIndex, RowValue};
 use crate::worlds::rules::MutantRules;
 
@@ -68,20 +68,27 @@ impl Row {
             .without(silent)
             .filter(|node| self.replicas[*node].ceiling().is_some())
         {
-            for full in (1..1_usize << self.replicas.len()).filter(|full| full & (1 << node) == 0) {
+            for full in (0..1_usize << self.replicas.len()).filter(|full| full & (1 << node) == 0) {
                 findings.require(FENCES, !self.clone().loses_delayed_write(node, full, silent));
             }
         }
     }
 
-    /// Whether `me` stores a placeholder on unstored promises, and the others then acknowledge an older write. `full` is
-    /// a bit set.
+    /// Whether `me` stores a placeholder, and the others then acknowledge an older write. `full` is a bit set.
     fn loses_delayed_write(mut self, me: usize, full: usize, silent: Option<usize>) -> bool {
+        // As in a survey, promises are requested only if the heads indicate a loss.
+        if self.decide(None, &Request::Read(Fetch::Head), silent).is_none() {
+            return false;
+        }
         let (ballot, purpose, sets) = (Stamp::new(SURVEY_TIME, 1), Purpose::Settle, self.sets());
         let (mut replies, mut unstored) = (BTreeMap::new(), Vec::new());
         for node in self.without(silent) {
             let before = self.replicas[node].clone();
             let holding = self.replicas[node].holding(&Request::Prepare { ballot, purpose });
+            if before.ceiling().is_some() {
+                // A corrupt head keeps the promise in its ceiling.
+                self.replicas[node].damage = Some(Damage::Head(Stamp::new(SURVEY_TIME - 1, 0)));
+            }
             if full & (1 << node) != 0 && holding != Holding::Corrupt {
                 self.replicas[node] = before;
                 unstored.push((id(node), holding));
@@ -89,7 +96,7 @@ impl Row {
                 replies.insert(id(node), holding);
             }
         }
-        if unstored.is_empty() || !counts_unstored::<_, MutantRules>(&sets, id(me), &replies) {
+        if !unstored.is_empty() && !counts_unstored::<_, MutantRules>(&sets, id(me), &replies) {
             return false;
         }
         replies.extend(unstored);

@@ -20,7 +20,7 @@ use trellis_spec::register::corrupt::{raised_ceiling, restores};
 use trellis_spec::register::{Accepted, Cell, Fetch};
 use trellis_spec::row::{Blob, BlockName, Row, RowKey};
 use trellis_spec::stamp::Stamp;
-use trellis_storage::{Batch, Change, RowsError, SpaceClass, cold, corrupt_key};
+use trellis_storage::{Batch, Change, Position, RowsError, SpaceClass, cold, corrupt_key};
 
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, epoch_of, physical};
 use crate::replica::Replica;
@@ -123,6 +123,26 @@ impl Writer<'_> {
             .frozen
             .entry((epoch, key.to_vec()))
             .or_insert(ceiling))
+    }
+
+    /// Makes a corrupt row reject every value from an earlier microsecond than `promised`, also after a restart.
+    pub(super) fn raise_ceiling_of(
+        &mut self,
+        epoch: PartitionEpoch,
+        key: &[u8],
+        promised: Stamp,
+        now_us: u64,
+    ) -> Result<Position, CellsError> {
+        // The row must still accept the promised ballot itself, which repairs it.
+        let below = Stamp::new(promised.time.saturating_sub(1), 0);
+        let of_row = self.ceiling_of(epoch, key, now_us)?.max(below);
+        let of_partition = self.ceiling(epoch.partition)?.max(below);
+        // An unchanged ceiling is written too, because it may not be durable yet.
+        let entry = (ceiling_key(epoch.partition), Change::Put(encode(&of_partition)));
+        let written_at = self.cells.rows.apply_within(vec![entry], SpaceClass::Upkeep)?;
+        self.state.ceilings.current.insert(epoch.partition, of_partition);
+        self.state.ceilings.frozen.insert((epoch, key.to_vec()), of_row);
+        Ok(written_at)
     }
 
     /// Cleans up after a corrupt head was replaced: its body is unknown, and so is its share in digests and usage.

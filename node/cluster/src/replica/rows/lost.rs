@@ -5,17 +5,20 @@
 
 use std::collections::BTreeMap;
 
+use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::INLINE_BODIES;
+use trellis_spec::register::corrupt::substitute;
 use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
 use trellis_spec::row::{self, BlockName, Body, Inline, Object, Row, VersionedKey, gate_of};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{RowId, Version};
-use trellis_storage::{Change, SpaceClass, cold, corrupt_key};
+use trellis_storage::{Change, Position, SpaceClass, cold, corrupt_key};
 
 use super::corrupt::RowRepair;
 use crate::common::keyspace::{CellsError, PartitionEpoch, physical};
 use crate::replica::cells::loss_marker;
 use crate::replica::cells::writer::{Mark, RowChange};
+use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::replica::versions::convert::row_of;
 
 /// The operation ID of all placeholders.
@@ -60,6 +63,24 @@ pub(crate) fn is_placeholder(value: &Accepted<Row>) -> bool {
 }
 
 impl RowRepair<'_> {
+    /// Keeps a promise in the ceiling of a row whose head is corrupt. The replica still abstains, but a majority of
+    /// corrupt replicas could otherwise acknowledge a write that the placeholder of a concurrent survey then replaces.
+    pub(super) fn promise_without_head(
+        &self,
+        context: RequestContext,
+        key: &[u8],
+        ballot: Stamp,
+    ) -> Result<Position, ReplicaError> {
+        let mut rows = self.replica.cells.lock(context.partition);
+        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
+        let is_lost = self.replica.versions().has_lost_head(epoch, key);
+        cold::check().map_err(CellsError::from)?;
+        if !is_lost {
+            return Ok(Position::default());
+        }
+        Ok(rows.raise_ceiling_of(epoch, key, ballot, self.replica.env.clock.wall_us())?)
+    }
+
     /// Marks the corrupt body of a row as lost, if the row still has this head. Returns whether it did.
     pub(crate) fn give_up_body(
         &self,
@@ -100,6 +121,9 @@ impl RowRepair<'_> {
         if !is_lost {
             return Ok(());
         }
+        // Another replica's survey may have obtained a higher promise meanwhile.
+        let ceiling = rows.ceiling_of(epoch, key, self.replica.env.clock.wall_us())?;
+        let promised = promised.max(substitute::<Row, NodeRules>(ceiling).promised);
         let is_versioned = gate.is_versioned() || !key.starts_with(b"o");
         let versioned = VersionedKey::of_row(key, 0).filter(|_| is_versioned);
         let mark = versioned.as_ref().map(|(key, _)| Mark::disagreeing(key));

@@ -12,7 +12,7 @@ pub mod tombstone_runs;
 pub(crate) mod usage;
 
 use trellis_spec::peer::CallReply;
-use trellis_spec::register::{Fetch, Reply, Request};
+use trellis_spec::register::{Fetch, Purpose, Reply, Request};
 use trellis_spec::replica::Operation;
 use trellis_spec::row::Row;
 use trellis_spec::shard::Header;
@@ -42,7 +42,18 @@ impl RowReplica<'_> {
             gate_key: gate,
             operation: Operation::Row(request),
         };
-        let call_reply = self.replica.serve_step(step_request).await?;
+        let mut served = self.replica.serve_step(step_request).await;
+        if let Request::Prepare { ballot, purpose } = request
+            && *purpose == Purpose::Settle
+            && served.as_ref().is_err_and(ReplicaError::is_corrupt)
+        {
+            let promise = || self.replica.row_repair().promise_without_head(context, key, *ballot);
+            let written_at = self.replica.read(promise).await?;
+            self.replica.durable(written_at).await?;
+            // A write may have replaced the corrupt row before the promise, and the reply must then report it.
+            served = self.replica.serve_step(step_request).await;
+        }
+        let call_reply = served?;
         // Clients name the gate when they read an object. A read without it is a repair, or follows a body's failed
         // authentication, so the stored body is verified.
         if let (None, Request::Read(Fetch::Full), CallReply::Row { reply, .. }) = (gate, request, &call_reply)

@@ -176,6 +176,35 @@ fn corrupt_metadata_keeps_a_promise_from_before_a_restart_that_is_ahead_of_the_c
 }
 
 #[test]
+fn corrupt_metadata_rejects_a_write_that_the_placeholder_of_a_survey_would_replace() {
+    for restarts in [false, true] {
+        Simulation::run(4, move |simulation| async move {
+            let mut cluster = Cluster::three_nodes(&simulation).await;
+            cluster.nodes[1..].iter().for_each(|node| node.process.crash());
+            cluster.corrupt_metadata(0, "object");
+            let ballot = Stamp::new(cluster.nodes[0].process.env().clock.wall_us() + 3_600_000_000, 7);
+            let purpose = Purpose::Settle;
+            let promise = cluster.reply(0, "object", Request::Prepare { ballot, purpose }).await;
+            assert_eq!(promise, None);
+            if restarts {
+                cluster.restart(0, cluster.nodes[0].durable.rows.clone());
+            }
+            let accept = |ballot| {
+                Request::Accept(Accepted {
+                    ballot,
+                    op: OpId::default(),
+                    base: None,
+                    content: Content::Tombstone,
+                })
+            };
+            let older = cluster.reply(0, "object", accept(Stamp::new(ballot.time - 1, 9))).await;
+            assert!(matches!(older, Some(Reply::Nack { .. })), "{older:?}");
+            assert_eq!(cluster.reply(0, "object", accept(ballot)).await, Some(Reply::Accept));
+        });
+    }
+}
+
+#[test]
 fn a_single_node_names_corrupt_objects_until_they_are_overwritten_or_deleted() {
     Simulation::run(5, |simulation| async move {
         let cluster = Cluster::start(&simulation, 1, 1).await;
