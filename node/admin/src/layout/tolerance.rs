@@ -122,7 +122,10 @@ impl Tolerance {
                 self.without_data_loss.describe(further)
             ),
         };
-        if !self.critical_zones.is_empty() {
+        if voters - failed < majority(voters) {
+            text += " At least half of the storage nodes are down: the layout cannot change, and a node that restarts \
+                     cannot serve.";
+        } else if !self.critical_zones.is_empty() {
             let (named, others) = self
                 .critical_zones
                 .split_at(self.critical_zones.len().min(NAMED_ZONES_MAX));

@@ -211,7 +211,10 @@ fn not_serving(status: &Status, facts: &Facts) -> Option<Problem> {
     };
     let can_return = |id: &&String| !status.nodes.iter().any(|node| node.id == **id && node.is_revoked());
     let replicas = facts.system_replicas.iter().filter(can_return);
-    let labels: Vec<String> = replicas.map(|id| label(status, id)).collect();
+    let labels: Vec<String> = replicas
+        .filter(|id| **id != status.id)
+        .map(|id| label(status, id))
+        .collect();
     let action = match &status.odd {
         Some(mismatch) => mismatch.advice.clone(),
         None if labels.is_empty() => general_action.to_owned(),
@@ -230,6 +233,13 @@ impl NodeStatus {
     }
 }
 
+/// Whether a majority of the storage nodes is connected.
+fn can_change_layout(status: &Status) -> bool {
+    let storage = status.nodes.iter().filter(|node| node.role == NodeRole::Storage);
+    let is_connected = |node: &&NodeStatus| matches!(node.state, LinkState::ThisNode | LinkState::Connected);
+    2 * storage.clone().filter(is_connected).count() > storage.count()
+}
+
 fn node_problem(status: &Status, node: &NodeStatus) -> Option<Problem> {
     let is_connected = matches!(node.state, LinkState::ThisNode | LinkState::Connected);
     let problem = |code, state: &str, action: &str| {
@@ -244,12 +254,14 @@ fn node_problem(status: &Status, node: &NodeStatus) -> Option<Problem> {
         (NodeRole::Storage | NodeRole::Gateway, false) => {
             let action = match node.differs {
                 Some(setting) => format!("its {} differs from this node's; correct that", setting.name()),
-                None if status.health.state == HealthState::Unwell => {
+                None if status.health.state == HealthState::Unwell || !can_change_layout(status) => {
                     "start the node or check its network; if too many nodes have failed permanently, see \
                      `trellis layout force --help`"
                         .to_owned()
                 }
-                None => "start the node or check its network; if it has failed permanently, replace it".to_owned(),
+                None => "start the node or check its network; if it has failed permanently, replace it \
+                         (`trellis join --replace`)"
+                    .to_owned(),
             };
             problem(ProblemCode::NodeUnreachable, "is unreachable", &action)
         }

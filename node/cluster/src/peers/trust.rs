@@ -265,6 +265,12 @@ impl PeerTrust {
         self.wait(|state| state.has_majority).await
     }
 
+    /// Whether a majority has accepted this node, without waiting for that.
+    #[doc(hidden)]
+    pub fn has_majority(&self) -> bool {
+        self.state().has_majority
+    }
+
     async fn wait(&self, is_accepted: impl Fn(&TrustState) -> bool) -> bool {
         let is_decided = |state: &TrustState| state.refusal.is_some() || is_accepted(state);
         let decided = async {

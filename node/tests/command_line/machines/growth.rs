@@ -183,3 +183,35 @@ fn restarted_join_keeps_the_role_that_the_operator_assigned() {
     let request = cluster.directory.path().join("garden/data/join.json");
     nodes[1].wait_until("the request is removed", || !request.exists());
 }
+
+#[test]
+fn node_that_restarts_while_half_of_the_nodes_are_down_reports_that_it_cannot_serve() {
+    let cluster = Cluster::up();
+    let line = cluster.run("invite --machines 3");
+    let zones = ["office", "garden", "shed"];
+    for zone in zones {
+        cluster.prepare(zone, &line);
+    }
+    let [mut office, garden, shed] = zones.map(|zone| cluster.serve(zone));
+    cluster.wait_for_nodes(&mut office, 4);
+    cluster.run(&format!("layout assign {} --zone garden", cluster.id("shed")));
+    cluster.run("layout apply --wait");
+    let status = || {
+        let output = trellis(&["status", "--json", "--data", &cluster.path("office/data")]).output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+    office.wait_until("the cluster is healthy", || status().contains("\"healthy\""));
+    garden.kill();
+    shed.kill();
+    office.wait_until("the status warns of a restart", || {
+        let status = status();
+        status.contains("half of the storage nodes are down") && status.contains("trellis layout force")
+    });
+    assert!(!status().contains("no-quorum"));
+
+    office.kill();
+    cluster.serve("office").wait_until("the status reports the outage", || {
+        let status = status();
+        status.contains("no-quorum") && status.contains("has confirmed its data directory")
+    });
+}

@@ -94,7 +94,14 @@ impl AdminContext {
 
     pub(super) fn votes(&self, survey: Option<&Survey>) -> Votes {
         let connected = self.connected_nodes(&self.inner.components.mesh.status());
-        Votes::count(self.coordinator(), connected, survey)
+        let (votes, snapshot) = (Votes::count(self.coordinator(), connected, survey), self.layouts());
+        let is_unconfirmed = !self.inner.components.standing.has_majority()
+            && member(&snapshot, self.name().id()).is_some_and(|member| member.role.stores());
+        // If every request fails anyway, the unreachable nodes are the more useful explanation.
+        match is_unconfirmed && missing_system_replicas(&snapshot, &votes.readers).is_empty() {
+            true => votes.with_unconfirmed(self.name()),
+            false => votes,
+        }
     }
 
     pub(super) fn health_with(&self, votes: &Votes) -> Health {

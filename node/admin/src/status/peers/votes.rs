@@ -38,6 +38,7 @@ enum Fault {
     OldCopy,
     Excluded,
     Closed,
+    Unconfirmed,
     NewerFormat,
     OlderFormat,
     ClockBehind,
@@ -86,11 +87,18 @@ impl Votes {
         Self::with_faults(connected, faults)
     }
 
+    /// Discounts this node's replicas, which serve its own requests only after a majority has accepted its start.
+    pub(crate) fn with_unconfirmed(mut self, me: NodeName) -> Self {
+        let fault = self.faults.entry(me).or_insert(Fault::Unconfirmed);
+        *fault = Fault::Unconfirmed.min(*fault);
+        Self::with_faults(self.connected, self.faults)
+    }
+
     fn with_faults(connected: BTreeSet<PeerId>, faults: BTreeMap<NodeName, Fault>) -> Self {
         let (mut readers, mut writers) = (connected.clone(), connected.clone());
         for (name, fault) in &faults {
             match fault {
-                Fault::OldCopy | Fault::Excluded | Fault::Closed | Fault::NewerFormat => {
+                Fault::OldCopy | Fault::Excluded | Fault::Closed | Fault::Unconfirmed | Fault::NewerFormat => {
                     readers.remove(&name.key);
                     writers.remove(&name.key);
                 }
@@ -115,6 +123,10 @@ impl Votes {
                 Fault::OldCopy => (Reason::OldCopy.description(), INSPECT_NODE),
                 Fault::Excluded => ("it is excluded from the cluster", INSPECT_NODE),
                 Fault::Closed => ("it has a storage error", "check its log and its disk, then restart it"),
+                Fault::Unconfirmed => (
+                    "no majority of the storage nodes has confirmed its data directory since it started",
+                    "start the unreachable nodes",
+                ),
                 Fault::NewerFormat => ("it stores data that this node cannot read", "upgrade this node"),
                 Fault::OlderFormat => ("its version cannot store the current data format", "upgrade that node"),
                 Fault::ClockBehind => ("its clock is behind, so it rejects writes", SET_CLOCK),
