@@ -106,9 +106,13 @@ fn read_url() -> io::Result<String> {
     if stdin().is_terminal() {
         note("URL:");
     }
-    let mut line = String::new();
-    stdin().read_line(&mut line)?;
-    Ok(line.trim().to_owned())
+    for line in stdin().lines() {
+        let url = line?.trim_start_matches('\u{feff}').trim().to_owned();
+        if !url.is_empty() {
+            return Ok(url);
+        }
+    }
+    Err(io::Error::other("standard input contains no URL"))
 }
 
 fn content(destination: &DestinationReport) -> String {

@@ -50,7 +50,7 @@ impl Receiver {
     /// Starts a receiver, and adds it with these arguments of `trellis notify add` and the URL on standard input.
     fn add(servers: &Servers, arguments: &str) -> Self {
         let (receiver, file) = (Receiver::start(), servers.path("url"));
-        fs::write(&file, format!("{}\n", receiver.url)).unwrap();
+        fs::write(&file, format!("\u{feff}\r\n{} \r\n", receiver.url)).unwrap();
         let mut command = trellis(&["notify", "add", "--config", &servers.config(1)]);
         let output = command
             .args(arguments.split(' '))
@@ -231,11 +231,25 @@ fn disk_problems_arrive_once_while_other_receivers_hang_or_fail() {
 
     node.kill();
     fs::rename(servers.path("unplugged"), servers.path("b")).unwrap();
-    let space = rustix::fs::statvfs(servers.home.path()).unwrap();
-    let reserve = space.f_bavail * space.f_frsize - (512 << 20);
-    writeln!(config, "[storage]\nmin_free_bytes = {reserve}").unwrap();
-    let mut node = servers.spawn(1);
-    receiver.wait_for(&mut node, "started", "disk-filling");
+    let free_bytes = || {
+        let space = rustix::fs::statvfs(servers.home.path()).unwrap();
+        space.f_bavail * space.f_frsize
+    };
+    let original = fs::read_to_string(servers.config(1)).unwrap();
+    // The reserve leaves 512 MiB. It is set again if other processes change the free space of the disk.
+    let mut node = loop {
+        let (free, is_reported) = (free_bytes(), || receiver.count("started", "disk-filling") > 0);
+        let storage = format!("[storage]\nmin_free_bytes = {}\n", free - (512 << 20));
+        fs::write(servers.config(1), format!("{original}{storage}")).unwrap();
+        let mut node = servers.spawn(1);
+        node.wait_until("the filling disk is reported", || {
+            is_reported() || free_bytes().abs_diff(free) > 256 << 20
+        });
+        if is_reported() {
+            break node;
+        }
+        node.kill();
+    };
     receiver.wait_for(&mut node, "ended", "disk-failed");
     record_old_backup(&servers, 1);
     receiver.wait_for(&mut node, "started", "backup-old");
