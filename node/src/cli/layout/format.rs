@@ -28,10 +28,11 @@ pub(super) fn replication(replication_factor: u8, redundancy: Redundancy) -> Str
     )
 }
 
-/// Formats the desired replication factor as a suffix for [`replication`], unless it has been reached.
+/// Formats the desired replication factor as a suffix for [`replication`], if it is not reached, or is low by choice.
 pub(super) fn desired(replication_factor: u8, desired: u8) -> String {
     match desired > replication_factor {
         true => format!("; {desired} are desired"),
+        false if matches!(desired, 1 | 2) => "; as chosen, more nodes add no replicas".to_owned(),
         false => String::new(),
     }
 }
