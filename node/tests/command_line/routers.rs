@@ -64,8 +64,9 @@ fn every_status_names_the_missing_connection_between_two_nodes_that_only_dial_ou
     nodes[0].wait_until("the missing connection is named", || {
         (1..=3).all(|number| {
             let status = status(&["--config", &servers.config(number)]);
-            let parts = ["node zone-2", "node zone-3", "neither can connect to the other", "VPN"];
-            status.lines().any(|line| parts.iter().all(|part| line.contains(part)))
+            let parts = ["node zone-2", "node zone-3", "neither can connect to the other"];
+            let mut with_next_steps = status.lines().zip(status.lines().skip(1));
+            with_next_steps.any(|(line, step)| parts.iter().all(|part| line.contains(part)) && step.contains("VPN"))
         })
     });
 }
