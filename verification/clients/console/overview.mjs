@@ -69,7 +69,7 @@ export async function checkFullDisk(page, address) {
   await page.getByRole("link", { name: "Overview", exact: true }).click();
   await page.locator(".zone", { hasText: "attic" }).getByText("disk full").waitFor();
   await page.locator(".verdict", { hasText: /error .* is full.*Tolerance: \w/s }).waitFor();
-  await page.unroute("**/v1/status");
+  await page.unrouteAll({ behavior: "wait" });
 }
 
 /** Sets and removes a scheduled limit, and returns to the overview. @param {Page} page @param {string} address */
@@ -122,7 +122,7 @@ export async function checkHealing(page, address) {
   await page.getByText("cannot be left out (zones guard)").waitFor();
   await page.getByText("will be readmitted in 2 h").waitFor();
   await portray(page, "healing");
-  await page.unroute("**/v1/status");
+  await page.unrouteAll({ behavior: "wait" });
   await save("Set period…", "Hours offline", "0");
   await page.getByText("Off.", { exact: true }).waitFor();
   await page.getByRole("link", { name: "Overview", exact: true }).click();
