@@ -293,3 +293,62 @@ impl Load {
 fn is_below_limit(used_bytes: u64, total_bytes: u64) -> bool {
     u128::from(used_bytes) * 100 < u128::from(total_bytes) * u128::from(USED_PERCENT_MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flaw::Sound;
+    use crate::layout::{Announcement, Knowledge, View};
+
+    /// Four nodes with disks of 1,000 bytes, of which the first three store 10 bytes of each partition.
+    fn evidence(layout: &Layout, free_bytes: u64) -> Evidence {
+        let observation = Observation {
+            is_serving: true,
+            row_disk: Some(DiskSpace {
+                size_bytes: 1000,
+                free_bytes,
+            }),
+            partition_bytes: layout.partitions().map(|partition| (partition, 10)).collect(),
+            ..Observation::default()
+        };
+        Evidence {
+            knowledge: Knowledge::of(layout.clone()),
+            observations: (1..=4).map(|node| (NodeId(node), observation.clone())).collect(),
+            ..Evidence::default()
+        }
+    }
+
+    #[test]
+    fn receiver_must_stay_below_the_limit_of_its_disk() {
+        let layout = Layout::test(4, 1, &[0, 1, 2]);
+        for (free_bytes, expected) in [(500, Ok(())), (155, Err(Blocker::DiskSpace(NodeId(4))))] {
+            let evidence = evidence(&layout, free_bytes);
+            let guards = Guards::<Sound>::new(&evidence).unwrap();
+            assert_eq!(guards.check_receivers(&layout.followed_by(&[1, 2, 3])), expected);
+        }
+    }
+
+    #[test]
+    fn migration_lasts_until_the_last_serving_replica_is_synced() {
+        let first = Layout::test(4, 1, &[0, 1, 2]);
+        let (mut evidence, partition, version) = (evidence(&first, 500), Partition(0), first.version.next());
+        evidence.knowledge.learn(first.followed_by(&[1, 2, 3])).unwrap();
+        evidence.knowledge.adopt_view(
+            partition,
+            View {
+                lo: version,
+                hi: version,
+            },
+        );
+        let is_migrating = [2, 3, 4].map(NodeId).map(|node| {
+            let announcement = Announcement {
+                node,
+                partition,
+                version,
+            };
+            evidence.announcements.record(&evidence.knowledge, &announcement);
+            Guards::<Sound>::new(&evidence).unwrap().is_migrating(partition)
+        });
+        assert_eq!(is_migrating, [true, true, false]);
+    }
+}

@@ -10,6 +10,8 @@
 
 mod history;
 mod rotation;
+#[cfg(test)]
+mod tests;
 
 use alloc::vec::Vec;
 
@@ -94,43 +96,5 @@ impl Secrets {
             self.proposals.clear();
         }
         self.history.generation_of(secret).is_some()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use alloc::collections::BTreeSet;
-
-    use super::*;
-    use crate::flaw::Sound;
-
-    fn successor(history: &History, byte: u8) -> History {
-        let membership = Membership {
-            members: BTreeSet::from([[1; 32]]),
-            revoked: BTreeSet::new(),
-        };
-        history.successor::<Sound>(Secret([byte; 32]), &membership)
-    }
-
-    #[test]
-    fn node_that_starts_with_a_later_secret_adopts_the_earlier_ones() {
-        let second = successor(&successor(&History::new(Secret([0; 32])), 1), 2);
-        for configured in 0..=2 {
-            let mut secrets = Secrets::new(Secret([configured; 32]));
-            assert!(secrets.switch::<Sound>(second.clone()));
-            assert_eq!(*secrets.history(), second);
-        }
-        assert!(!Secrets::new(Secret([3; 32])).switch::<Sound>(second));
-    }
-
-    #[test]
-    fn oldest_proposal_is_evicted_at_the_limit() {
-        let mut secrets = Secrets::new(Secret([0; 32]));
-        let first = secrets.history().clone();
-        assert!((1..=17).all(|byte| secrets.store(successor(&first, byte))));
-        let disclose = |byte| secrets.disclose::<Sound>(Secret([byte; 32]).id(), &[1; 32]);
-        assert_eq!(disclose(1), Disclosure::Unknown);
-        assert_eq!(disclose(2), Disclosure::Proposal(successor(&first, 2)));
-        assert!(!secrets.store(successor(&successor(&first, 1), 18)));
     }
 }
