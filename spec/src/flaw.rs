@@ -818,6 +818,10 @@ flaws! {
     UnstoredPromiseTrusted,
     /// A rebuilt K2V item has an entry for a corrupt value that no other replica knows.
     UnknownValueLeftOut,
+    /// A replica whose metadata is corrupt keeps the promise to a survey in its ceiling.
+    CorruptPromiseForgotten,
+    /// A row that replaces lost metadata keeps the promises in its ceiling.
+    LossDiscardsPromise,
 }
 
 /// Selects the guards that are removed from the protocols.

@@ -284,6 +284,8 @@ pub(super) fn lost_rows() -> Claim {
             mutant(Flaw::UnreadableRowOmitted, "x:WXR"),
             mutant(Flaw::UnconfirmedVersionListed, "x:WXR"),
             mutant(Flaw::UnstoredPromiseTrusted, "rx:WXR"),
+            mutant(Flaw::CorruptPromiseForgotten, "xxx:WXR"),
+            mutant(Flaw::LossDiscardsPromise, "xxx:WXR"),
         ],
     }
 }

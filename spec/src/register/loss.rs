@@ -7,10 +7,12 @@
 
 use alloc::collections::BTreeMap;
 
-use super::cell::{Accepted, Value};
-use super::corrupt::restores;
+use super::cell::{Accepted, Cell, Value};
+use super::corrupt::{restores, substitute};
+use super::message::{Purpose, Request};
 use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, ReplicaSet, ReplicaSets, Verdict, Vote, majority};
+use crate::stamp::Stamp;
 
 /// A replica's reply about the part of a row that is corrupt on the requesting replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -43,6 +45,34 @@ pub struct Survey<'a, V> {
     pub remaining: &'a [NodeId],
     /// The replies, including that of the corrupt replica.
     pub replies: &'a BTreeMap<NodeId, Holding<V>>,
+}
+
+/// The stamp to which a replica with a corrupt head must durably raise its ceiling before it abstains from `request`.
+///
+/// A survey takes that abstention for a promise. Otherwise, a majority of corrupt replicas could acknowledge a write that
+/// the placeholder then replaces. The row must still accept the promised ballot, which repairs it, so the promise excludes
+/// only earlier microseconds. The stamp of the placeholder must be from one of those.
+pub fn promised_ceiling<V, R: Rules>(request: &Request<V>) -> Option<Stamp> {
+    let Request::Prepare {
+        ballot,
+        purpose: Purpose::Settle,
+    } = request
+    else {
+        return None;
+    };
+    (!R::lacks(Flaw::CorruptPromiseForgotten)).then(|| Stamp::new(ballot.time.saturating_sub(1), 0))
+}
+
+/// The row that replaces a corrupt head after a survey under `ballot`. The `ceiling` may include a higher promise to the
+/// survey of another replica.
+pub fn replacement<V, R: Rules>(placeholder: Option<Accepted<V>>, ballot: Stamp, ceiling: Stamp) -> Cell<V> {
+    Cell {
+        promised: match R::lacks(Flaw::LossDiscardsPromise) {
+            true => ballot,
+            false => ballot.max(substitute::<V, R>(ceiling).promised),
+        },
+        accepted: placeholder,
+    }
 }
 
 /// Whether the survey of `me` also counts the promises that full replicas could not store, given the other `replies`.
@@ -126,7 +156,6 @@ mod tests {
     use crate::flaw::Sound;
     use crate::register::tests::Text;
     use crate::register::{Content, OpId};
-    use crate::stamp::Stamp;
 
     fn value(time: u64, op: u8) -> Accepted<Text> {
         Accepted {
@@ -192,6 +221,23 @@ mod tests {
         assert_eq!(losses("ce-"), [row, row, None, revert]);
         assert_eq!(losses("co-"), [None, revert, None, revert]);
         assert_eq!([losses("ce?"), losses("cee")], [[None; 4]; 2]);
+    }
+
+    #[test]
+    fn promise_of_a_corrupt_head_admits_its_ballot_and_outlasts_a_replacement() {
+        let (ballot, purpose) = (Stamp::new(9, 1), Purpose::Settle);
+        let ceiling = promised_ceiling::<Text, Sound>(&Request::Prepare { ballot, purpose }).unwrap();
+        for row in [
+            substitute::<_, Sound>(ceiling),
+            replacement::<_, Sound>(None, Stamp::new(5, 1), ceiling),
+        ] {
+            let accepts = |time| {
+                row.serve::<Sound>(Stamp::ZERO, &Request::Accept(value(time, 1)))
+                    .changed
+                    .is_some()
+            };
+            assert_eq!([8, 9].map(accepts), [false, true]);
+        }
     }
 
     #[test]

@@ -6,13 +6,13 @@ use trellis_spec::gate::GateState;
 use trellis_spec::listing::unreadable::{listed_instead, stand_in};
 use trellis_spec::listing::{Listing, ListingStep, ReplyFilter, Scanned};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
-use trellis_spec::register::loss::{Holding, Loss, Survey, counts_unstored};
+use trellis_spec::register::loss::{Holding, Loss, Survey, counts_unstored, promised_ceiling, replacement};
 use trellis_spec::register::{Accepted, Fetch, Purpose, Reply, Request};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::page::list_unreadable;
 use trellis_spec::version::{Snapshot, Version, VersionId, Window};
 
-use super::{Damage, FENCES, Findings, PLACEHOLDER, Row, id, object};
+use super::{Damage, FENCES, Findings, PLACEHOLDER, Replica, Row, id, object};
 use crate::operations::value::{Body, OpIndex, RowValue};
 use crate::worlds::rules::MutantRules;
 
@@ -84,10 +84,10 @@ impl Row {
         let (mut replies, mut unstored) = (BTreeMap::new(), Vec::new());
         for node in self.without(silent) {
             let before = self.replicas[node].clone();
-            let holding = self.replicas[node].holding(&Request::Prepare { ballot, purpose });
-            if before.ceiling().is_some() {
-                // A corrupt head keeps the promise in its ceiling.
-                self.replicas[node].damage = Some(Damage::Head(Stamp::new(SURVEY_TIME - 1, 0)));
+            let prepare = Request::Prepare { ballot, purpose };
+            let holding = self.replicas[node].holding(&prepare);
+            if let Some((ceiling, promised)) = before.ceiling().zip(promised_ceiling::<_, MutantRules>(&prepare)) {
+                self.replicas[node].damage = Some(Damage::Head(ceiling.max(promised)));
             }
             if full & (1 << node) != 0 && holding != Holding::Corrupt {
                 self.replicas[node] = before;
@@ -106,9 +106,18 @@ impl Row {
             replies: &replies,
         };
         let write = Request::Write(object(OpIndex(1), Stamp::new(SURVEY_TIME - 1, 1), Body::Here));
-        let vote = |node: NodeId| match self.replicas[node.0 as usize].clone().serve(&write) {
-            Some(Reply::Accept) if node != id(me) => Vote::Yes,
-            Some(_) | None => Vote::No,
+        let accepts = |mut replica: Replica| replica.serve(&write) == Some(Reply::Accept);
+        let vote = |node: NodeId| {
+            let replica = &self.replicas[node.0 as usize];
+            // Another corrupt replica may first conclude an earlier survey of its own.
+            let replaced = replica.ceiling().map(|ceiling| Replica {
+                cell: replacement::<_, MutantRules>(None, Stamp::new(SURVEY_TIME - 2, 1), ceiling),
+                damage: None,
+            });
+            match node != id(me) && (accepts(replica.clone()) || replaced.is_some_and(accepts)) {
+                true => Vote::Yes,
+                false => Vote::No,
+            }
         };
         survey.loss_of_head::<MutantRules>(true, false) == Some(Loss::Row) && sets.verdict(vote) == Verdict::Reached
     }

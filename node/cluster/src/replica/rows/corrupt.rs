@@ -125,18 +125,16 @@ impl Writer<'_> {
             .or_insert(ceiling))
     }
 
-    /// Makes a corrupt row reject every value from an earlier microsecond than `promised`, also after a restart.
+    /// Raises the ceiling of a corrupt row, and that of its partition, which applies after a restart.
     pub(super) fn raise_ceiling_of(
         &mut self,
         epoch: PartitionEpoch,
         key: &[u8],
-        promised: Stamp,
+        ceiling: Stamp,
         now_us: u64,
     ) -> Result<Position, CellsError> {
-        // The row must still accept the promised ballot itself, which repairs it.
-        let below = Stamp::new(promised.time.saturating_sub(1), 0);
-        let of_row = self.ceiling_of(epoch, key, now_us)?.max(below);
-        let of_partition = self.ceiling(epoch.partition)?.max(below);
+        let of_row = self.ceiling_of(epoch, key, now_us)?.max(ceiling);
+        let of_partition = self.ceiling(epoch.partition)?.max(ceiling);
         // An unchanged ceiling is written too, because it may not be durable yet.
         let entry = (ceiling_key(epoch.partition), Change::Put(encode(&of_partition)));
         let written_at = self.cells.rows.apply_within(vec![entry], SpaceClass::Upkeep)?;

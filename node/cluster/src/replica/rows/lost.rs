@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::INLINE_BODIES;
-use trellis_spec::register::corrupt::substitute;
+use trellis_spec::register::loss::replacement;
 use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
 use trellis_spec::row::{self, BlockName, Body, Inline, Object, Row, VersionedKey, gate_of};
 use trellis_spec::stamp::Stamp;
@@ -63,13 +63,12 @@ pub(crate) fn is_placeholder(value: &Accepted<Row>) -> bool {
 }
 
 impl RowRepair<'_> {
-    /// Keeps a promise in the ceiling of a row whose head is corrupt. The replica still abstains, but a majority of
-    /// corrupt replicas could otherwise acknowledge a write that the placeholder of a concurrent survey then replaces.
+    /// Stores a [promised ceiling](trellis_spec::register::loss::promised_ceiling), if the head of the row is corrupt.
     pub(super) fn promise_without_head(
         &self,
         context: RequestContext,
         key: &[u8],
-        ballot: Stamp,
+        ceiling: Stamp,
     ) -> Result<Position, ReplicaError> {
         let mut rows = self.replica.cells.lock(context.partition);
         let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
@@ -78,7 +77,7 @@ impl RowRepair<'_> {
         if !is_lost {
             return Ok(Position::default());
         }
-        Ok(rows.raise_ceiling_of(epoch, key, ballot, self.replica.env.clock.wall_us())?)
+        Ok(rows.raise_ceiling_of(epoch, key, ceiling, self.replica.env.clock.wall_us())?)
     }
 
     /// Marks the corrupt body of a row as lost, if the row still has this head. Returns whether it did.
@@ -121,13 +120,12 @@ impl RowRepair<'_> {
         if !is_lost {
             return Ok(());
         }
-        // Another replica's survey may have obtained a higher promise meanwhile.
         let ceiling = rows.ceiling_of(epoch, key, self.replica.env.clock.wall_us())?;
-        let promised = promised.max(substitute::<Row, NodeRules>(ceiling).promised);
+        let row = replacement::<_, NodeRules>(accepted, promised, ceiling);
         let is_versioned = gate.is_versioned() || !key.starts_with(b"o");
         let versioned = VersionedKey::of_row(key, 0).filter(|_| is_versioned);
         let mark = versioned.as_ref().map(|(key, _)| Mark::disagreeing(key));
-        let change = RowChange::new(key, Cell::default(), Cell { promised, accepted });
+        let change = RowChange::new(key, Cell::default(), row);
         self.replica.record_replacement(epoch, key);
         rows.replace_all(epoch, vec![change], mark, SpaceClass::Upkeep)?;
         rows.clean_up_corrupt(epoch, key, false)?;

@@ -11,8 +11,10 @@ pub(crate) mod search;
 pub mod tombstone_runs;
 pub(crate) mod usage;
 
+use trellis_env::seeded::NodeRules;
 use trellis_spec::peer::CallReply;
-use trellis_spec::register::{Fetch, Purpose, Reply, Request};
+use trellis_spec::register::loss::promised_ceiling;
+use trellis_spec::register::{Fetch, Reply, Request};
 use trellis_spec::replica::Operation;
 use trellis_spec::row::Row;
 use trellis_spec::shard::Header;
@@ -43,11 +45,10 @@ impl RowReplica<'_> {
             operation: Operation::Row(request),
         };
         let mut served = self.replica.serve_step(step_request).await;
-        if let Request::Prepare { ballot, purpose } = request
-            && *purpose == Purpose::Settle
+        if let Some(ceiling) = promised_ceiling::<_, NodeRules>(request)
             && served.as_ref().is_err_and(ReplicaError::is_corrupt)
         {
-            let promise = || self.replica.row_repair().promise_without_head(context, key, *ballot);
+            let promise = || self.replica.row_repair().promise_without_head(context, key, ceiling);
             let written_at = self.replica.read(promise).await?;
             self.replica.durable(written_at).await?;
             // A write may have replaced the corrupt row before the promise, and the reply must then report it.
