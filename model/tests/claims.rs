@@ -32,7 +32,12 @@ const STATES_MAX: usize = 30_000;
 /// The claims without a size within [`STATES_MAX`]. Their default tests search their smallest size.
 const CLAIMS_ABOVE_LIMIT: [&str; 2] = ["elect", "caspaxos"];
 /// The claim and the script of each size whose first walks miss a witness. The default tests run all of its walks.
-const WALKED_IN_FULL: [(&str, &str); 2] = [("C12", "W|DROP"), ("L2", "W;DEL|DROP;W")];
+const WALKED_IN_FULL: [(&str, &str); 4] = [
+    ("C12", "W|DROP"),
+    ("full-replicas", "W:W|DEL;INM|R"),
+    ("full-replicas", "W:W|D0|IM0;L"),
+    ("L2", "W;DEL|DROP;W"),
+];
 
 /// Defines a default and an extended test for each claim. Unless a claim is named, it has the name of its tests, with
 /// hyphens for underscores.

@@ -284,6 +284,42 @@ pub(super) fn s4() -> Claim {
     }
 }
 
+/// The sizes and the mutant of `full-replicas` in the joint stage. Each opening leaves a write on one replica, so that the
+/// syncs must settle the row, and ends with a quorum of promises that includes unstored ones in both shards.
+pub(super) fn full_replicas() -> (Vec<Size>, Mutant) {
+    const PROPOSAL: &str = "full move 4* 1>X0 1>Y0 X Y 6@X1 6? 7@Y1 7? 6-X0 6-Y0 6-X0 6-Y0 6>X1 6>Y1";
+    const ALL_UNSTORED: &str = "full move 4* 1>X0 1>Y0 X Y 6@X1 6? 7@Y1 7? 6-X0 6-Y0 6-X1 6-Y1";
+    const WRITE: &str = "full move 5* 1>X1 1>Y1 X Y 7@X3 7? 8@Y3 8? 7-X2 7-Y2 7-X2 7-Y2 7>X1 7>X3 7>Y1 7>Y3";
+    const VERSION: &str = "full move 5* 1>X1 X Y 7@X3 7? 8@Y1 8? 7-X1 7-Y0 7-X1 7-Y0 7>X2 7>X3 7>Y1";
+    let proposal = world("W:IM|W|R", Split, [1, 1], &[Everything, Opening(PROPOSAL)]);
+    let write = world("W:W|DEL;INM|R", Split, [3, 3], &[Everything, Opening(WRITE)]);
+    let version = world(
+        "W:W|D0|IM0;L",
+        Split,
+        [3, 1],
+        &[
+            Versioned,
+            Skew,
+            TwoMovers,
+            Purges,
+            SourceLayout,
+            DestinationLayout,
+            Opening(VERSION),
+        ],
+    );
+    let sizes = [
+        walks(proposal, 22_467, 299_505),
+        walks(write, 23_115, 307_537),
+        walks(version, 19_341, 262_027),
+    ];
+    let unfenced = world("W:IM|W|R", Split, [1, 1], &[Everything, Opening(ALL_UNSTORED)]);
+    let mutant = Mutant {
+        name: "joint-unstored-vote-counts",
+        ..mutant(Flaw::UnstoredVoteCounts, unfenced, 14)
+    };
+    (sizes.into_iter().flatten().collect(), mutant)
+}
+
 /// A script and the setup in which it runs.
 pub(super) type ScriptSetup = (&'static str, Setup);
 

@@ -47,7 +47,7 @@ pub use map::{Route, Shard, ShardMap, destination_member, joint_quorum};
 pub use message::{CopyResult, Cut, Request, Response};
 pub use moves::{Change, Move, MoverStep, Overlap, Rejected, SHARDS_MAX, Stage};
 pub use rebuild::{FrozenShard, Merge, RebuildContext, Rebuilt, is_frozen_version};
-pub use repair::{RepairRoute, RepairRouter};
+pub use repair::{JointRepair, RepairRoute, RepairRouter, UnstoredVote};
 pub use transfer::{TransferPage, accepts_copies, is_copied, transfer_page};
 
 // Aliases for released names.

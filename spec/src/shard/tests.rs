@@ -224,3 +224,20 @@ fn usage_of_an_overlapping_shard_is_constant_while_its_rows_are_removed() {
     let corrected = [100, 80, 60, 130, 50].map(|reported| Overlap { shard, range, rest }.correct(usage(reported)));
     assert_eq!(corrected, [60, 60, 60, 90, 50].map(usage));
 }
+
+#[test]
+fn unstored_vote_counts_only_in_the_older_layout_of_its_shard() {
+    let sets = ReplicaSets::new([[1, 2, 3], [2, 3, 4]].map(|nodes| nodes.map(NodeId).to_vec()).to_vec());
+    let mut repair = JointRepair::new(sets.clone(), sets.clone());
+    let full = [(NodeId(2), [3, 2, 3, 3]), (destination_member(NodeId(3)), [3, 2, 3, 2])];
+    for (member, sizes) in full {
+        let UnstoredVote::Restart(quorum) = repair.on_unstored::<Sound>(member) else {
+            panic!("a majority has space");
+        };
+        assert!(quorum.iter().map(|set| set.nodes().len()).eq(sizes));
+        assert!(quorum.iter().all(|set| set.quorum_size() == 2));
+        assert_eq!(repair.on_unstored::<Sound>(member), UnstoredVote::Count);
+    }
+    let ordinary = joint_quorum::<Sound>(&sets, &sets);
+    assert_eq!(repair.on_unstored::<Sound>(NodeId(4)), UnstoredVote::Abandon(ordinary));
+}

@@ -9,7 +9,7 @@ use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
 use super::c6_transition::{ABC_THEN_ADE, ABC_THEN_BCD, configure_layouts};
-use crate::claim::{Claim, Mutant, Size};
+use crate::claim::{Claim, Mutant, Size, shards};
 use crate::operations::coordinator::CallReply;
 use crate::worlds::rows::search::drain::transition_finishes;
 use crate::worlds::rows::{Clocks, Collection, DiskLoss, Slot, State, World};
@@ -18,11 +18,12 @@ const EITHER_FILLS: &str = "A, then B, either fills";
 
 pub(crate) fn claim() -> Claim {
     let mutant = |flaw| Mutant::rule(flaw, Size::breadth_first("W", EITHER_FILLS, a_then_b));
-    Claim {
+    let (joint_sizes, joint_mutant) = shards::full_replicas();
+    let mut claim = Claim {
         name: "full-replicas",
         sentence: "C6, C7 and C9 hold although full replicas vote for a sync without storing the vote, and syncs set rows \
                    aside. The transition finishes if a majority of the newest layout has space, even if the older layout \
-                   has a failed replica in addition to the full one.",
+                   has a failed replica in addition to the full one. S1, S2 and S4 hold too.",
         source: "own",
         sizes: vec![
             Size::small("W;R", EITHER_FILLS, 17_508, a_then_b),
@@ -44,8 +45,14 @@ pub(crate) fn claim() -> Claim {
                 with_dead(world, &ABC_THEN_ADE, 2)
             }),
         ],
-        mutants: vec![mutant(Flaw::UnstoredVoteCounts), mutant(Flaw::SetAsideRowSkipped)],
-    }
+        mutants: vec![
+            mutant(Flaw::UnstoredVoteCounts),
+            mutant(Flaw::SetAsideRowSkipped),
+            joint_mutant,
+        ],
+    };
+    claim.sizes.extend(joint_sizes);
+    claim
 }
 
 fn filling(world: &mut World, layouts: &[&[u8]], small_disks: &[u8]) {

@@ -245,7 +245,7 @@ impl StepContext<'_> {
         self.perform(attempt, row, step)
     }
 
-    fn perform<A: Attempt<Value>>(
+    pub(super) fn perform<A: Attempt<Value>>(
         &mut self,
         attempt: &mut A,
         row: Row,

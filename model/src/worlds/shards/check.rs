@@ -14,6 +14,7 @@ use trellis_spec::version::{RowId, VersionId};
 
 use super::actor::{is_quorum, shard_index};
 use super::client::{Clients, History, Record, definite_operations, writer};
+use super::repair::Repair;
 use super::replica::{Replica, Row, Value, View};
 use super::state::State;
 use super::{Moves, ShardWorld};
@@ -141,6 +142,11 @@ impl ShardWorld {
             || self.setup.moves == Moves::Fixed
             || !self.setup.opening.is_empty()
             || (is_joint && state.views.contains(&View::Both))
+    }
+
+    pub(super) fn settles_unstored(&self, state: &State) -> bool {
+        let mut repairs = state.actors.iter().filter_map(|actor| actor.job.repair());
+        !self.setup.has_full_disks() || repairs.any(Repair::has_settled_unstored)
     }
 }
 

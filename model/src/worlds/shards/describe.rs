@@ -66,7 +66,7 @@ impl ShardWorld {
     fn exchange(&self, last: &State, actor: usize, message: &Message, fate: Fate) -> Vec<Event> {
         let (sender, replica) = (self.party(actor), Party::node(message.to));
         let effect = match self.serve(&mut last.clone(), message, fate) {
-            Some(served) => replica.replies(sender, reply(&served), fate == Fate::Received),
+            Some(served) => replica.replies(sender, reply(&served), fate != Fate::ResponseLost),
             None if fate == Fate::CrashBeforeFence => replica.note("crashes before it stores the fence"),
             None => replica.note("crashes after it has stored the fence"),
         };
@@ -195,6 +195,7 @@ fn reply(reply: &Reply) -> String {
             .as_ref()
             .map_or("no fence".to_owned(), |fence| format!("fence {}", fence.version)),
         Reply::Tree(_) => "digest".to_owned(),
+        Reply::Unstored(vote) => format!("{} (not stored)", self::reply(vote)),
         Reply::StaleMap => "rejected: stale map".to_owned(),
         Reply::StaleView(_) => "rejected: stale view".to_owned(),
     }

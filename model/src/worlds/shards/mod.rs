@@ -58,12 +58,16 @@ const PROPERTY: &str = "the claims hold across every move";
 /// A name, and a situation that must be reachable for a size to be meaningful.
 type Witness = (&'static str, fn(&ShardWorld, &State) -> bool);
 
-const WITNESSES: [Witness; 6] = [
+const WITNESSES: [Witness; 7] = [
     (
         "all operations, moves and layout changes finish",
         ShardWorld::has_finished,
     ),
     ("a layout changes in the joint stage", ShardWorld::has_overlap),
+    (
+        "a sync settles a row with an unstored vote",
+        ShardWorld::settles_unstored,
+    ),
     ("a session reads locally", ShardWorld::serves_locally),
     ("a content-addressed read finds an object", ShardWorld::serves_immutable),
     ("an offline read finds an object", ShardWorld::serves_offline),
@@ -187,6 +191,8 @@ pub enum Fate {
     CrashBeforeFence,
     /// The replica crashes after it has stored the whole header.
     CrashAfterFence,
+    /// The replica is full. It stores the view and the header, and replies with a vote that it has not stored.
+    Unstored,
 }
 
 impl Action {

@@ -14,6 +14,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::KeyRows;
 
 use super::actor::{Actor, Job, shard_id};
+use super::repair::Repair;
 use super::replica::{Replica, View};
 use super::state::State;
 use super::{Action, Bucket, Fate, Role, ShardWorld};
@@ -126,10 +127,14 @@ impl ShardWorld {
             let replica = |shard: &u8| self.partitions[usize::from(shard - b'X')].first + number(3);
             match word.as_bytes() {
                 b"move" => world.apply(&mut state, Action::StartMove),
+                b"full" => {}
+                [shard @ (b'X' | b'Y')] => world.apply(&mut state, Action::AdvanceLayout(usize::from(shard - b'X'))),
                 [_] => world.next_step(&mut state, number(0), None),
                 [_, b'*'] => world.complete(&mut state, number(0)),
+                [_, b'?'] => world.run_until_settling(&mut state, number(0)),
                 [_, b'!'] => world.apply(&mut state, Action::Crash(number(0))),
                 [_, b'>', shard, _] => world.next_step(&mut state, number(0), Some(replica(shard))),
+                [_, b'-', shard, _] => world.deliver_unstored(&mut state, number(0), replica(shard)),
                 [_, b'@', shard, _] => world.apply(&mut state, Action::start_repair(number(0), replica(shard))),
                 _ => unreachable!("openings of claims are well formed"),
             }
@@ -147,6 +152,25 @@ impl ShardWorld {
             if matches!(state.actors[actor].job, Job::Idle | Job::Finished) {
                 return;
             }
+        }
+    }
+
+    fn deliver_unstored(&self, state: &mut State, actor: usize, to: usize) {
+        let (Actor { job, endpoint }, fate) = (&*state.actors[actor], Fate::Unstored);
+        if job.repair().is_some_and(Repair::counts_unstored)
+            && let Some(message) = endpoint.pending.iter().position(|message| message.to == to)
+        {
+            self.apply(state, Action::Deliver { actor, message, fate });
+        }
+    }
+
+    fn run_until_settling(&self, state: &mut State, actor: usize) {
+        while state.actors[actor]
+            .job
+            .repair()
+            .is_some_and(|repair| !repair.is_settling())
+        {
+            self.next_step(state, actor, None);
         }
     }
 

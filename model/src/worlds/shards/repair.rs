@@ -11,13 +11,14 @@ use std::sync::Arc;
 
 use trellis_spec::layout::{Health, Sources, Sync, SyncInput, SyncStep};
 use trellis_spec::machine::Machine;
-use trellis_spec::register::{Accepted, Settle, SettleOutcome};
-use trellis_spec::shard::{RepairRoute, RepairRouter};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::register::{Accepted, Attempt, Settle, SettleOutcome};
+use trellis_spec::shard::{JointRepair, RepairRoute, RepairRouter, UnstoredVote};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::trace;
 use trellis_spec::version::{Request, Response};
 
-use super::actor::{Event, StepContext, shard_id};
+use super::actor::{Event, StepContext, shard_id, shard_index};
 use super::replica::{Call, Replica, Reply, Row, Value, View};
 use super::slot::{CONTROL_SLOTS, Slot, Stored};
 use crate::worlds::rules::{MutantRules, PARTITION};
@@ -31,6 +32,9 @@ pub(super) struct Repair {
     view: View,
     sync: Sync<Slot, Stored, MutantRules>,
     router: RepairRouter,
+    /// Set if disks can be full, and the row is settled in the joint stage.
+    joint: Option<JointRepair>,
+    has_counted_unstored: bool,
     phase: Phase,
 }
 
@@ -66,6 +70,8 @@ impl Repair {
                 false => Sync::entering(sources, CONTROL_SLOTS),
             },
             router: RepairRouter::default(),
+            joint: None,
+            has_counted_unstored: false,
             phase: Phase::Syncing,
         }
     }
@@ -78,10 +84,25 @@ impl Repair {
         self.phase == Phase::Finishing
     }
 
+    pub(super) fn is_settling(&self) -> bool {
+        matches!(self.phase, Phase::Settling(..))
+    }
+
+    pub(super) fn counts_unstored(&self) -> bool {
+        self.joint.is_some() && self.is_settling()
+    }
+
+    pub(super) fn has_settled_unstored(&self) -> bool {
+        self.has_counted_unstored && self.joint.is_some() && !self.is_settling()
+    }
+
     /// Handles an event, and returns whether the repair has stopped.
     pub(super) fn on(&mut self, context: &mut StepContext<'_>, event: Event) -> bool {
         if matches!(event, Event::Crash) || context.endpoint.views[self.shard] != self.view {
             return true;
+        }
+        if matches!(event, Event::NewMap | Event::NewView) {
+            self.joint = None;
         }
         let input = match (&mut self.phase, event) {
             (_, Event::Start) => SyncInput::Start,
@@ -124,6 +145,7 @@ impl Repair {
                     ControlFlow::Break(has_stopped) => return has_stopped,
                 }
             }
+            (_, Event::Reply(from, Reply::Unstored(vote))) => return self.on_unstored(context, from, *vote),
             (Phase::Settling(row, settle), event) => match context.drive(settle, *row, event) {
                 Some(SettleOutcome::Settled(value)) => {
                     let phase = Phase::Storing(*row, value);
@@ -145,6 +167,25 @@ impl Repair {
             _ => return false,
         };
         self.drive(context, input)
+    }
+
+    fn on_unstored(&mut self, context: &mut StepContext<'_>, from: NodeId, vote: Reply) -> bool {
+        let (Phase::Settling(row, settle), Some(joint)) = (&mut self.phase, &mut self.joint) else {
+            unreachable!("only a repair that counts unstored votes receives them");
+        };
+        let sets = match joint.on_unstored::<MutantRules>(from) {
+            UnstoredVote::Count => {
+                self.has_counted_unstored = true;
+                return self.on(context, Event::Reply(from, vote));
+            }
+            UnstoredVote::Restart(sets) => sets,
+            UnstoredVote::Abandon(sets) => {
+                self.joint = None;
+                sets
+            }
+        };
+        let step = settle.on_view(sets);
+        context.perform(settle, *row, step).is_some()
     }
 
     fn drive(&mut self, context: &mut StepContext<'_>, mut input: SyncInput<Slot, Stored>) -> bool {
@@ -209,6 +250,12 @@ impl Repair {
     }
 
     fn settle(&mut self, context: &mut StepContext<'_>, row: Row, above: Stamp) -> bool {
+        let (route, sets) = (context.route(row.key_name()), |shard| {
+            context.sets(shard_index(shard)).clone()
+        });
+        let destination = route.joint.filter(|_| context.world.setup.has_full_disks());
+        self.joint = destination.map(|destination| JointRepair::new(sets(route.shard), sets(destination)));
+        self.has_counted_unstored = false;
         let mut settle = Settle::new(context.quorum(row.key_name()), 0);
         let outcome = context.start_attempt(&mut settle, row, Some(above));
         self.phase = Phase::Settling(row, settle);

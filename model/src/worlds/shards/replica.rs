@@ -112,6 +112,8 @@ pub(super) enum Reply {
     Page(Pulled<Slot, Stored>),
     Fence(Option<Fence>),
     Tree(Tree),
+    /// The reply that a full replica would have sent if it had stored its vote.
+    Unstored(Box<Reply>),
     StaleMap,
     StaleView(View),
 }
@@ -224,6 +226,16 @@ impl Replica {
         fate: Fate,
         may_purge: bool,
     ) -> Option<Reply> {
+        if fate == Fate::Unstored {
+            let before = self.keys.clone();
+            let reply = self.serve(position, message, Fate::Received, may_purge)?;
+            let after = std::mem::replace(&mut self.keys, before);
+            return Some(if after == self.keys {
+                reply
+            } else {
+                Reply::Unstored(Box::new(reply))
+            });
+        }
         let request = message.step_request();
         if matches!(fate, Fate::CrashBeforeFence | Fate::CrashAfterFence) {
             let operation = Operation::Enter;

@@ -38,7 +38,9 @@ pub struct Setup {
     pub local: Option<LocalReads>,
     /// Steps that lead to a rare situation, from which the search starts. `move` starts a move, `2` is the next step of
     /// actor 2, `2>X1` delivers its request to node 1 of the first shard, `2*` runs it until it stops, `2!` crashes it,
-    /// and `2@Y1` makes it start a repair or a comparison of that replica.
+    /// and `2@Y1` makes it start a repair or a comparison of that replica. `2?` runs that repair until it settles a row.
+    /// `X` or `Y` elects the second layout of that shard. With `full`, any replica in a transition can lack the space for a
+    /// vote that a sync requests in the joint stage, and `2-X1` delivers a request with that result.
     pub opening: &'static str,
 }
 
@@ -97,6 +99,12 @@ impl Moves {
     }
 }
 
+impl Setup {
+    pub(super) fn has_full_disks(&self) -> bool {
+        self.opening.contains("full")
+    }
+}
+
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let moves = match self.moves {
@@ -124,6 +132,7 @@ impl fmt::Display for Setup {
             (self.duplicates, "two movers"),
             (self.purges, "purges"),
             (is_local(|local| local.comparisons > 0), "comparisons"),
+            (self.has_full_disks(), "full disks"),
             (!self.opening.is_empty(), "after an opening"),
         ];
         let mut enabled = options.iter().filter(|(is_enabled, _)| *is_enabled);

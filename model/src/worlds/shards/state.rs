@@ -167,6 +167,10 @@ impl ShardWorld {
                 (Fate::ResponseLost, self.setup.delays && request.writes()),
                 (Fate::CrashBeforeFence, can_crash),
                 (Fate::CrashAfterFence, can_crash),
+                (
+                    Fate::Unstored,
+                    request.view == View::Both && job.repair().is_some_and(Repair::counts_unstored),
+                ),
             ];
             let possible = fates
                 .into_iter()
@@ -343,7 +347,7 @@ impl ShardWorld {
     /// Returns whether the request can have changed a row.
     fn deliver(&self, state: &mut State, actor: usize, index: usize, fate: Fate) -> bool {
         let message = state.actors[actor].endpoint.pending[index].clone();
-        if let (Some(reply), Fate::Received) = (self.serve(state, &message, fate), fate) {
+        if let (Some(reply), Fate::Received | Fate::Unstored) = (self.serve(state, &message, fate), fate) {
             let endpoint = &mut Arc::make_mut(&mut state.actors[actor]).endpoint;
             endpoint.pending.remove(index);
             let event = if let Reply::StaleView(view) = reply {

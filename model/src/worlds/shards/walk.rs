@@ -130,6 +130,7 @@ fn weight(state: &State, action: Action, distant: &[usize]) -> u64 {
             let to = state.actors[actor].endpoint.pending[message].to;
             let weight = match fate {
                 Fate::Received => 20,
+                Fate::Unstored => 6,
                 Fate::ResponseLost => 2,
                 Fate::CrashBeforeFence | Fate::CrashAfterFence => 1,
             };

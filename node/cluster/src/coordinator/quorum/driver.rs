@@ -14,12 +14,14 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use trellis_env::Boxed;
+use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::gate::Gate;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::Audience;
 use trellis_spec::row::RowKey;
+use trellis_spec::shard::UnstoredVote;
 use trellis_storage::StorageFault;
 
 use super::misses::{PendingAcks, ack_of};
@@ -28,6 +30,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Place;
 use crate::coordinator::routing::route::is_redirection;
 use crate::replica::fencing::CORRUPT_ROW;
+use crate::wire::decode;
 
 /// The outcome of an attempt, and what the replies showed about gates and disks.
 pub struct AttemptResult<O> {
@@ -138,6 +141,7 @@ impl<'a> Quorum<'a> {
         {
             nodes.retain(|node| sources.contains(node));
         }
+        let counts_unstored = self.place.joint_repair.is_some();
         for (rank, node) in nodes.into_iter().enumerate() {
             let call = call_for(node, rank < with_body);
             self.is_repairing |= repairs_row(&call);
@@ -146,6 +150,9 @@ impl<'a> Quorum<'a> {
                 let (reply, body) = pending.await;
                 let mut received = RoundReply::new(round, node, reply, StorageFault::decode(&body));
                 received.is_corrupt = body == CORRUPT_ROW;
+                if counts_unstored && received.reply == CallReply::Full {
+                    received.unstored = decode(&body).ok();
+                }
                 received
             }));
         }
@@ -170,7 +177,7 @@ impl<'a> Quorum<'a> {
     /// Waits for the next event. `row` returns the key that determines the attempt's shard.
     pub(in crate::coordinator) async fn next(&mut self, row: &(dyn Fn() -> RowKey + Sync)) -> Event {
         loop {
-            let received = match poll_fn(|context| self.poll_reply(context)).await {
+            let mut received = match poll_fn(|context| self.poll_reply(context)).await {
                 Ok(received) => received,
                 Err(timeout) => return Event::Timeout(timeout),
             };
@@ -178,6 +185,9 @@ impl<'a> Quorum<'a> {
                 && let Some(new_place) = self.coordinator.redirect(&self.place, &row(), &received.reply).await
             {
                 return Event::View(self.move_to(new_place));
+            }
+            if let Some(sets) = self.on_unstored(&mut received) {
+                return Event::View(sets);
             }
             if self.tracker.record(&received) {
                 return Event::Reply(received.round, received.node, received.reply);
@@ -195,6 +205,27 @@ impl<'a> Quorum<'a> {
                 return Event::Rejected;
             }
         }
+    }
+
+    /// Turns an unstored vote into an ordinary reply if it counts, or returns the quorum on which to start again.
+    fn on_unstored(&mut self, received: &mut RoundReply) -> Option<ReplicaSets> {
+        let reply = *received.unstored.take()?;
+        // A new view or map replaces the place, and thereby ends the counting.
+        match self
+            .place
+            .joint_repair
+            .as_mut()?
+            .on_unstored::<NodeRules>(received.node)
+        {
+            UnstoredVote::Count => {
+                let gate = Gate::Open;
+                received.reply = CallReply::Row { reply, gate };
+                return None;
+            }
+            UnstoredVote::Restart(sets) => self.place.sets = sets,
+            UnstoredVote::Abandon(sets) => (self.place.sets, self.place.joint_repair) = (sets, None),
+        }
+        Some(self.place.sets.clone())
     }
 
     /// Keeps the calls running until the straggler timer expires, but holds back their replies for [`Self::next`]. The

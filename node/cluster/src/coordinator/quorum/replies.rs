@@ -10,6 +10,7 @@ use trellis_spec::gate::Gate;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use trellis_spec::register::{Purpose, Reply, Request};
+use trellis_spec::row::Row;
 use trellis_spec::version::{self, Response};
 use trellis_storage::StorageFault;
 
@@ -29,6 +30,8 @@ pub struct RoundReply {
     fault: Option<StorageFault>,
     /// Whether the replica has abstained from a corrupt row.
     pub(super) is_corrupt: bool,
+    /// The vote that a full replica has not stored, if the attempt may count it.
+    pub(super) unstored: Option<Box<Reply<Row>>>,
 }
 
 impl RoundReply {
@@ -39,6 +42,7 @@ impl RoundReply {
             reply,
             fault,
             is_corrupt: false,
+            unstored: None,
         }
     }
 }

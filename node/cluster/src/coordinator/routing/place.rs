@@ -10,6 +10,7 @@ use trellis_spec::layout::{LayoutMark, Partition, View};
 use trellis_spec::peer::{Call, Envelope};
 use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::row::{Address, Placement, RowKey, gate_of};
+use trellis_spec::shard::JointRepair;
 
 use super::route::ShardRoute;
 use crate::coordinator::Coordinator;
@@ -68,6 +69,8 @@ pub struct Place {
     pub(in crate::coordinator) route: Option<Arc<ShardRoute>>,
     /// Set if the requests to this place hold their key, so that replicas delay other writes of it.
     pub(in crate::coordinator) holder: Option<Arc<Holder>>,
+    /// Set if an attempt counts the votes that full replicas have not stored.
+    pub(in crate::coordinator) joint_repair: Option<Box<JointRepair>>,
 }
 
 impl Place {
@@ -129,6 +132,7 @@ impl Coordinator {
             spread,
             route: None,
             holder: None,
+            joint_repair: None,
         }
     }
 

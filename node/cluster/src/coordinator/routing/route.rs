@@ -17,11 +17,11 @@ use trellis_link::Lane;
 use trellis_spec::layout::{Partition, View};
 use trellis_spec::local;
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::quorum::NodeId;
+use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::row::{Address, BucketId, Placement, RowKey};
 use trellis_spec::shard::{
-    Fence, Header, KeySpan, ShardId, ShardMap, destination_member, joint_quorum, object_key_of, relocate, row_bound,
-    row_range, shard_of_row,
+    Fence, Header, JointRepair, KeySpan, ShardId, ShardMap, destination_member, joint_quorum, object_key_of, relocate,
+    row_bound, row_range, shard_of_row,
 };
 
 use super::place::{Place, Spread};
@@ -44,6 +44,8 @@ struct Destination {
     header: Header,
     /// The member IDs of its replicas in the joint quorum.
     members: Vec<NodeId>,
+    /// The other half of the joint quorum.
+    source_sets: ReplicaSets,
 }
 
 impl ShardRoute {
@@ -71,6 +73,15 @@ impl Place {
             end,
         }));
         Place { route, ..self }
+    }
+
+    /// The same place, for a sync that settles a row. In the joint stage, it counts unstored votes.
+    pub(crate) fn for_sync(mut self) -> Place {
+        if let Some(destination) = self.route.as_ref().and_then(|route| route.destination.as_ref()) {
+            let (source, destination) = (destination.source_sets.clone(), destination.place.sets.clone());
+            self.joint_repair = Some(Box::new(JointRepair::new(source, destination)));
+        }
+        self
     }
 
     /// The node that a member of the quorum stands for.
@@ -161,8 +172,9 @@ impl Coordinator {
         let route = map.route::<NodeRules>(key);
         let mut place = self.place_shard(route.shard, spread);
         let destination = route.joint.map(|shard| {
-            let place = self.place_shard(shard, spread);
+            let (source_sets, place) = (place.sets.clone(), self.place_shard(shard, spread));
             Destination {
+                source_sets,
                 members: place.sets.members().into_iter().map(destination_member).collect(),
                 header: map.header::<NodeRules>(shard),
                 place,

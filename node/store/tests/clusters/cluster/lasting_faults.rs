@@ -274,7 +274,7 @@ fn surveys_of_lost_rows_become_rare_but_a_deletion_is_noticed_promptly() {
 }
 
 #[test]
-fn move_beside_a_full_and_a_dead_node_finishes_once_data_is_deleted() {
+fn dead_node_is_replaced_beside_a_full_one_in_either_stage_of_a_move() {
     for stages in [0, 1] {
         Simulation::run(10, move |simulation| async move {
             let cluster = with_split(&simulation, stages).await;
@@ -291,12 +291,14 @@ fn move_beside_a_full_and_a_dead_node_finishes_once_data_is_deleted() {
             cluster.nodes[1].process.crash();
             cluster.elect_owners(0, &[1, 3, 5]).await;
             [0, 2, 4].into_iter().for_each(|node| cluster.start_sharding(node));
-            simulation.sleep(2 * HALF_MINUTE).await;
+            cluster.await_transition(&simulation, 0).await;
+            for name in NAMES {
+                assert_eq!(cluster.get(4, name).await.as_ref(), Ok(&newer));
+            }
 
             for name in ballast() {
                 cluster.delete(0, &name).await.unwrap();
             }
-            cluster.await_transition(&simulation, 0).await;
             simulation.sleep(6 * HALF_MINUTE).await;
             assert!(store.shard_map(&cluster.bucket).await.unwrap().current_move().is_none());
             assert_eq!(cluster.listed_keys().await.unwrap(), NAMES);
