@@ -23,6 +23,8 @@ use crate::coordinator::routing::place::Place;
 /// An operation's option to hold its key. It costs nothing until it is placed, and is released when it is dropped.
 pub struct Hold<'a> {
     coordinator: &'a Coordinator,
+    /// Holds that are placed up to this much later take priority over this one.
+    deferral_us: u64,
     holder: OnceLock<Arc<Holder>>,
     /// Whether the attempt in progress is a read that its caller can repeat.
     is_reading: AtomicBool,
@@ -62,10 +64,18 @@ impl<'a> Hold<'a> {
     pub fn new(coordinator: &'a Coordinator) -> Self {
         Hold {
             coordinator,
+            deferral_us: 0,
             holder: OnceLock::new(),
             is_reading: AtomicBool::new(false),
             needs_reread: AtomicBool::new(false),
         }
+    }
+
+    /// The hold of a writer. Other holders overtake it for a quarter of the request deadline.
+    pub(in crate::coordinator) fn of_writer(coordinator: &'a Coordinator) -> Self {
+        let mut hold = Hold::new(coordinator);
+        hold.deferral_us = coordinator.limits.request_deadline_ms.saturating_mul(1000) / 4;
+        hold
     }
 
     /// Makes all further requests of the operation hold its key.
@@ -122,8 +132,10 @@ impl<'a> Hold<'a> {
 
     fn holder(&self) -> &Arc<Holder> {
         self.holder.get_or_init(|| {
+            // The issuer is changed too, so that a deferred ID cannot equal a later stamp of this node.
+            let (Stamp { time, by }, deferral_us) = (self.coordinator.stamp(Stamp::ZERO), self.deferral_us);
             Arc::new(Holder {
-                id: HoldId(self.coordinator.stamp(Stamp::ZERO)),
+                id: HoldId(Stamp::new(time.saturating_add(deferral_us), by.0 ^ deferral_us)),
                 placed_at: self.coordinator.env.clock.monotonic(),
                 nodes: Mutex::default(),
             })

@@ -17,6 +17,9 @@ pub enum Contention {
     /// Background work abandons its attempt, because settling above a client's proposal would force the client to
     /// retry.
     Yielding,
+    /// The operation waits for an older [holder](trellis_spec::hold) of its key. Its retries do not preempt that one, and
+    /// the key is idle from the release until the next retry, so the backoff stays short.
+    Queued,
 }
 
 /// The number of retries of an operation, and the start of its latest attempt.
@@ -54,7 +57,12 @@ impl Coordinator {
             return;
         }
         let max_backoff = elapsed.max(Duration::from_millis(2)) * (1 << retries.count.min(5));
-        let max_backoff = max_backoff.min(Duration::from_millis(self.limits.contention_pause_max_ms));
+        let limit = Duration::from_millis(self.limits.contention_pause_max_ms);
+        let max_backoff = max_backoff.min(if contention == Contention::Queued {
+            limit / 10
+        } else {
+            limit
+        });
         let fraction = u32::try_from(self.env.random_u64() % 1024).unwrap_or(0);
         self.env.clock.sleep(max_backoff * fraction / 1024).await;
         retries.started = self.env.clock.monotonic();

@@ -91,7 +91,8 @@ impl Coordinator {
                         .hold
                         .and_then(|hold| hold.on_rejection(&mut escalation, &quorum.place));
                     if retry.is_none_or(|retry| retry.needs_backoff) {
-                        self.back_off(&mut retries, contention).await;
+                        self.back_off(&mut retries, retry.map_or(contention, |_| Contention::Queued))
+                            .await;
                     }
                     // Stay above the previous stamp even if the clock went back. Otherwise an earlier value that a
                     // minority accepted could override the one that is acknowledged now.

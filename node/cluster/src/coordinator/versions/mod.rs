@@ -150,10 +150,15 @@ impl Coordinator {
             false => Spread::Majorities,
         };
         let place = self.place_key(target.key.bucket, &target.key.key, spread);
-        let hold = Hold::new(self);
         // A conditional PUT of the null version needs four round trips without interference, so competing ones would
         // preempt each other indefinitely.
-        let may_hold = is_read(&command) || matches!(command, KeyCommand::Amend(..) | KeyCommand::PutNullIf(..));
+        let hold = match matches!(command, KeyCommand::PutNullIf(..)) {
+            true => Some(Hold::of_writer(self)),
+            false => (is_read(&command) || matches!(command, KeyCommand::Amend(..))).then(|| Hold::new(self)),
+        };
+        // Writers replace the null version. If its change held the key only after a rejection, it would wait for them twice:
+        // first as a delayed request, and then as the youngest holder.
+        let is_holding = options.is_contended || matches!(command, KeyCommand::Amend(VersionId::Null, _));
         let reread = is_read(&command).then(|| command.clone());
         let operation = Operation::new(command, place.sets.clone(), options.op, options.until_us);
         let operation = operation.with_clause(options.clause).delegating();
@@ -162,7 +167,8 @@ impl Coordinator {
                 true => Contention::Unlikely,
                 false => Contention::Expected,
             },
-            hold: may_hold.then_some(&hold),
+            hold: hold.as_ref(),
+            escalation: Escalation::new(is_holding),
             reread,
             ..Driver::new(self, target, operation, place, options)
         };
@@ -247,7 +253,7 @@ impl<'a> Driver<'a> {
             quorum: Quorum::new(coordinator, place).with_strict_deadline(),
             contention: Contention::Expected,
             hold: None,
-            escalation: Escalation::new(options.is_contended),
+            escalation: Escalation::default(),
             reread: None,
             retries_max: u32::MAX,
             options,
@@ -323,7 +329,14 @@ impl<'a> Driver<'a> {
     async fn prepare_retry(&mut self, retries: &mut Retries) {
         let next = (self.hold).and_then(|hold| hold.on_rejection(&mut self.escalation, &self.quorum.place));
         if next.is_none_or(|next| next.needs_backoff) {
-            self.coordinator.back_off(retries, self.contention).await;
+            // The repairs of a holder carry its hold too.
+            let contention = self
+                .quorum
+                .place
+                .holder
+                .as_ref()
+                .map_or(self.contention, |_| Contention::Queued);
+            self.coordinator.back_off(retries, contention).await;
         }
         if let Some(command) = &self.reread
             && next.is_some_and(|next| next.retry == Retry::Reread)

@@ -232,6 +232,33 @@ fn older_replica_serves_the_requests_of_a_holder() {
 }
 
 #[test]
+fn tag_changes_at_all_sites_take_turns_with_conditional_writes_of_a_null_version() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = &Cluster::with_versioning(simulation, Versioning::Suspended).await;
+        cluster.put("hot", b"first").await.unwrap();
+        cluster.move_apart(ROUND_TRIP);
+        let (origin, bucket, key) = (&cluster.origin, &cluster.bucket, &key("hot"));
+        let clients = (0..6).map(|client| async move {
+            let store = &cluster.stores[client % 3];
+            for number in 0..20 {
+                if client < 3 {
+                    let change = InternalMetadataChange::from([(TAGS.to_owned(), Some(format!("{client}={number}")))]);
+                    store.change_beside(origin, bucket, key, change).await.unwrap();
+                } else {
+                    let mut put = PutObject::default();
+                    put.condition.if_match = Some(EtagSet::Any);
+                    // Writers may fail because of each other.
+                    _ = store
+                        .put_object(origin, bucket, key, put, Body::from_bytes(vec![number]))
+                        .await;
+                }
+            }
+        });
+        join_all(clients).await;
+    });
+}
+
+#[test]
 fn write_outlasts_the_hold_of_a_failed_reader() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::with_versioning(simulation, Versioning::Unversioned).await;
