@@ -49,6 +49,7 @@ use machines::{attempt, blocks, deletion, pages, sync};
 pub use report::{Divergence, FullReport, Mismatch, ReplayReport};
 use rules::elector::Ballots;
 use rules::fencing::Request;
+use rules::issuers::Issuers;
 use rules::layouts::{Layouts, SnapshotPosition};
 use rules::rows::Rows;
 use rules::{fencing, purge, replica, row_step, scans};
@@ -202,6 +203,7 @@ struct Replay {
     counts: ReplayCounts,
     item_counts: ItemCounts,
     nodes: BTreeMap<NodeId, Node>,
+    issuers: Issuers,
 }
 
 impl Replay {
@@ -284,7 +286,10 @@ impl Replay {
         let counts = &mut self.counts;
         let counter = ReplayCounts::counter_for(&record);
         let result = match record {
-            Record::Attempt(run) => node_state.check_attempt(node, &run)?,
+            Record::Attempt(run) => {
+                self.issuers.check(node, &run)?;
+                node_state.check_attempt(node, &run)?
+            }
             Record::Listing(run) => node_state.check_listing(node, &run)?,
             Record::Placed(run) => node_state.check_placement(node, &run)?,
             Record::Sync(run) => sync::sync(node, &run)?,

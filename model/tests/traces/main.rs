@@ -313,6 +313,16 @@ fn unstored_or_spurious_row_change_is_reported() {
 }
 
 #[test]
+fn issuer_id_of_another_node_is_reported() {
+    let mut other = header(1, 0);
+    if let Entry::Record(Record::Opened(opened)) = &mut other {
+        opened.node = NODES[1];
+    }
+    let report = replay([header(1, 0), other].map(|header| part(1, &[header, attempt()])));
+    assert_contains(&report.to_string(), &["expected  an issuer ID of its own"]);
+}
+
+#[test]
 fn driver_deviating_from_its_attempt_is_reported() {
     let text = forged_report(|entries| _ = entries[ATTEMPT].attempt().events.remove(2));
     assert_contains(

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_model::claim::transcript::for_nodes;
+use trellis_model::trace;
 
 use super::experiment::{Experiment, ExperimentError, NO_LAYOUT_CHANGED, WorkloadSpec};
 use super::nemesis::{Fault, Schedule, harness};
@@ -16,7 +17,7 @@ use super::operator::Operator;
 use super::replay::ScenarioRunner;
 use super::{Outcome, buckets, chain, mixed, race};
 use crate::clock::Clock;
-use crate::cluster::{Launch, Shape};
+use crate::cluster::{Launch, Shape, Traces};
 
 /// The environment variable that selects the bug in a test build.
 pub const BUG_VARIABLE: &str = "TRELLIS_SEEDED_BUG";
@@ -41,7 +42,7 @@ pub enum RunKind {
     Mixed,
     /// The `mixed` workload, with links cut for long enough that requests and stragglers time out.
     Cuts,
-    /// The `mixed` workload on one key, with clock skew.
+    /// The `mixed` workload on one key, with clock skew. Its traces are replayed.
     Clocks,
     /// Buckets are deleted while clients write to them.
     Buckets,
@@ -300,7 +301,13 @@ impl BugSearch {
             self.seed.wrapping_add(run.into()),
         );
         experiment.launch.harness.environment = environment;
-        Ok(first_violation(experiment.run().await))
+        let violation = first_violation(experiment.run().await);
+        let (None, Some(traces)) = (&violation, &experiment.launch.trace) else {
+            return Ok(violation);
+        };
+        let files: Vec<_> = trace::read_directory(&traces.directory)?.collect::<Result<_, _>>()?;
+        let divergence = trace::replay(files).divergence;
+        Ok(divergence.map(|divergence| abbreviate(&format!("the trace diverges in {}", divergence.wrong.machine))))
     }
 
     /// Replays the counterexample with this name on real processes.
@@ -333,6 +340,10 @@ impl BugSearch {
             seed,
             applied_count: Arc::default(),
         };
+        let trace = (run_kind == Clocks).then(|| Traces {
+            directory: directory.join("traces"),
+            percent: 100,
+        });
         Experiment {
             work: run_kind.work(seed),
             launch: Launch {
@@ -344,7 +355,7 @@ impl BugSearch {
                 } else {
                     Shape::Servers
                 },
-                trace: None,
+                trace,
                 harness: harness(&faults),
             },
             schedule: Schedule {

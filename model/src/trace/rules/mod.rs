@@ -2,6 +2,7 @@
 
 pub(super) mod elector;
 pub(super) mod fencing;
+pub(super) mod issuers;
 pub(super) mod layouts;
 pub(super) mod purge;
 pub(super) mod replica;
