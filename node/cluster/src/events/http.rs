@@ -76,7 +76,10 @@ impl Connection {
     fn request(&self, message: Bytes) -> Result<Request<Full<Bytes>>, Failure> {
         let url = &self.webhook.url;
         let (_, host) = split_credentials(url.authority().map_or("", |authority| authority.as_str()));
-        let mut request = Request::post(url)
+        // The HTTP library logs the authority of a URL at the levels `debug` and `trace`.
+        let mut without_credentials = url.clone().into_parts();
+        without_credentials.authority = Some(host.parse()?);
+        let mut request = Request::post(without_credentials)
             .header(HOST, host)
             .header(CONTENT_TYPE, "application/json")
             .header(USER_AGENT, concat!("trellis/", env!("CARGO_PKG_VERSION")));
