@@ -12,6 +12,7 @@ const EFFECTS: &str = "\
 Each object, bucket and access key gets the newest state that any node has.
   - Changes since the backups ARE LOST, unless a node that was not restored has them.
   - Objects, keys and permissions that were deleted since the backups may reappear.
+  - Retention periods and legal holds may return to their state in the backups.
   - Lifecycle rules are paused until you confirm them, because they may be outdated.
   - Requests need all replicas until the nodes have exchanged their data.";
 
