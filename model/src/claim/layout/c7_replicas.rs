@@ -57,14 +57,14 @@ pub(crate) fn claim() -> Claim {
             })
             .took(2),
             Size::long_breadth_first("W", "ABC, then BCD", abc_then_bcd).took(97),
-            Size::large("INM", "AB, then BC", 5_256_562, ab_then_bc).took(527),
+            Size::large("INM", "AB, then BC", 5_599_438, ab_then_bc).took(527),
             Size::long_strides("INM", "AB, then BC, in strides", None, ab_then_bc),
             Size::long_strides("W", "ABC, then BCD, in strides", None, abc_then_bcd_one_settler),
             Size::long_strides("W", "ABC, then ADE, in strides", None, abc_then_ade_one_settler),
             Size::long_walk(
                 "W|INM",
                 "ABC, then BCD, nodes crash, many walks",
-                2_070_997,
+                2_074_904,
                 abc_then_bcd_with_crash,
             )
             .took(46),

@@ -40,8 +40,8 @@ pub(crate) fn claim() -> Claim {
                 purging,
             )
             .took(4),
-            Size::long_strides("W", "ABC, then BCD, B dead", 28_279, abc_then_bcd_one_settler).took(12),
-            Size::long_walk("INM;R@1", "ABC, then BCD, B dead, many walks", 1_306_359, abc_then_bcd).took(164),
+            Size::long_strides("W", "ABC, then BCD, B dead", 28_389, abc_then_bcd_one_settler).took(12),
+            Size::long_walk("INM;R@1", "ABC, then BCD, B dead, many walks", 1_307_113, abc_then_bcd).took(164),
         ],
         mutants: vec![
             Mutant::rule(

@@ -23,7 +23,7 @@ pub(crate) fn claim() -> Claim {
             Size::small("W;R|W", "available", 86_184, available).took(1),
             Size::large("W|W|R", "available", 1_424_448, available),
             Size::large("W;R|W;R", "strict", 453_052, strict).took(7),
-            Size::large("W;R|W;R", "available", 6_191_059, available),
+            Size::large("W;R|W;R", "available", 6_740_996, available),
             Size::five_replicas("W|W|RR", "available", available),
         ],
         mutants: vec![

@@ -40,7 +40,7 @@ pub(crate) fn claim() -> Claim {
             .took(0),
             Size::large("W|IM|R", "strict, clocks in order", 803_009, ordered).took(16),
             Size::large("W;R|IM", "available, clocks in order", 303_888, ordered_available).took(6),
-            Size::large("W;RR|IM", "available, clocks in order", 7_741_012, ordered_available),
+            Size::large("W;RR|IM", "available, clocks in order", 8_936_205, ordered_available),
             Size::long_breadth_first("W|INM|R", "strict", strict),
             Size::long_breadth_first("W|IM|R", "strict", strict),
             Size::long_breadth_first("W|IM|R", "available, clocks in order", ordered_available),
