@@ -295,11 +295,8 @@ impl BugSearch {
         run: u32,
     ) -> std::io::Result<Option<String>> {
         let directory = tempfile::tempdir()?;
-        let mut experiment = self.experiment(
-            run_kind,
-            directory.path().to_owned(),
-            self.seed.wrapping_add(run.into()),
-        );
+        let seed = self.seed.wrapping_add(run.into());
+        let mut experiment = self.experiment(run_kind, directory.path().to_owned(), seed);
         experiment.launch.harness.environment = environment;
         let violation = first_violation(experiment.run().await);
         let (None, Some(traces)) = (&violation, &experiment.launch.trace) else {
