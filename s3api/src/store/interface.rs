@@ -9,7 +9,7 @@ use super::multipart::{Completion, PartInfo};
 use super::scan::{BucketPage, BucketScan, ObjectPage, Scan, UploadId, UploadPage, UploadScan};
 use super::search::{self, Search, SearchPage};
 use super::sessions::{SessionError, SessionSigner};
-use super::versions::{self, DeleteObject, Deletion, ObjectVersion, VersionPage, VersionScan, if_null};
+use super::versions::{self, DeleteObject, Deletion, ObjectVersion, TrackedPage, VersionPage, VersionScan, if_null};
 use super::{CompleteUpload, CopyObject, NewUpload, ObjectReader, Origin, PartPage, PartTarget, PutObject};
 use crate::access::identity::{Attached, Identity, Signer};
 use crate::body::Body;
@@ -540,6 +540,16 @@ pub trait ObjectStore: KeyRing + 'static {
         scan: VersionScan,
     ) -> impl Future<Output = Result<VersionPage, StoreError>> + Send {
         versions::scan_null(self, bucket, scan)
+    }
+
+    /// Like [`scan_versions`](Self::scan_versions), with the change token of each version.
+    fn scan_tracked_versions(
+        &self,
+        bucket: &BucketInfo,
+        scan: VersionScan,
+    ) -> impl Future<Output = Result<TrackedPage, StoreError>> + Send {
+        let page = self.scan_versions(bucket, scan);
+        async move { page.await.map(versions::without_tokens) }
     }
 
     /// A version ID marker with which [`scan_versions`](Self::scan_versions) resumes at this non-null version itself,

@@ -69,6 +69,25 @@ pub struct ListedVersion {
     pub object: Option<ListedObject>,
 }
 
+/// A listed version with its change token.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TrackedVersion {
+    /// The version.
+    pub listed: ListedVersion,
+    /// An opaque value that changes with the version's content, headers, tags, ACL, lock or annotations, and possibly at
+    /// other times. `None` if the store cannot determine one.
+    pub token: Option<u128>,
+}
+
+/// A [`VersionPage`] with change tokens.
+pub type TrackedPage = Page<TrackedVersion, VersionBound>;
+
+pub(super) fn without_tokens(Page { entries, resume }: VersionPage) -> TrackedPage {
+    let entries = entries.into_iter().map(|listed| TrackedVersion { listed, token: None });
+    let entries = entries.collect();
+    Page { entries, resume }
+}
+
 /// Which versions of a bucket to list. They are ordered by key, and newest first within a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionScan {
@@ -112,7 +131,13 @@ pub async fn list_version_page<S: ObjectStore>(
     bucket: &BucketInfo,
     query: Query,
 ) -> Result<(Listing<ListedVersion>, Option<VersionBound>), StoreError> {
-    list_version_page_until(store, bucket, query, || false).await
+    let (Listing { entries, truncated }, next) = list_version_page_until(store, bucket, query, false, || false).await?;
+    let entries = entries.into_iter().map(|entry| match entry {
+        Entry::Item(version) => Entry::Item(version.listed),
+        Entry::Prefix(prefix) => Entry::Prefix(prefix),
+    });
+    let entries = entries.collect();
+    Ok((Listing { entries, truncated }, next))
 }
 
 /// Like [`list_version_page`], but truncates the page early once `is_late` returns true.
@@ -120,8 +145,9 @@ pub(crate) async fn list_version_page_until<S: ObjectStore>(
     store: &S,
     bucket: &BucketInfo,
     query: Query,
+    with_tokens: bool,
     is_late: impl Fn() -> bool,
-) -> Result<(Listing<ListedVersion>, Option<VersionBound>), StoreError> {
+) -> Result<(Listing<TrackedVersion>, Option<VersionBound>), StoreError> {
     let mut builder = ListingBuilder::new(query);
     while let Some((prefix, from, limit)) = builder.next_scan() {
         let from = match from {
@@ -130,7 +156,11 @@ pub(crate) async fn list_version_page_until<S: ObjectStore>(
                 VersionBound::After(key, VersionId::parse(&id).ok_or(StoreError::InvalidVersionId)?)
             }
         };
-        let page = store.scan_versions(bucket, VersionScan { prefix, from, limit }).await?;
+        let scan = VersionScan { prefix, from, limit };
+        let page = match with_tokens {
+            true => store.scan_tracked_versions(bucket, scan).await?,
+            false => without_tokens(store.scan_versions(bucket, scan).await?),
+        };
         builder.add_page(Page {
             entries: page.entries,
             resume: page.resume.map(UploadBound::from),
@@ -145,14 +175,15 @@ pub(crate) async fn list_version_page_until<S: ObjectStore>(
 
 fn position_between<S: ObjectStore>(
     store: &S,
-    last: &Entry<ListedVersion>,
-    following: &Entry<ListedVersion>,
+    last: &Entry<TrackedVersion>,
+    following: &Entry<TrackedVersion>,
 ) -> VersionBound {
     let name = last.name().to_owned();
-    let Some(last) = last.item() else {
+    let Some(last) = last.item().map(|last| &last.listed) else {
         return VersionBound::Key(Bound::Excluded(name));
     };
-    let older = following.item().filter(|following| following.key == last.key);
+    let following = following.item().map(|following| &following.listed);
+    let older = following.filter(|following| following.key == last.key);
     match older {
         Some(older) if last.version.is_null() => VersionBound::After(
             name,
@@ -177,6 +208,12 @@ impl From<VersionBound> for UploadBound {
 impl Listed for ListedVersion {
     fn key(&self) -> &str {
         self.key.as_str()
+    }
+}
+
+impl Listed for TrackedVersion {
+    fn key(&self) -> &str {
+        self.listed.key()
     }
 }
 

@@ -99,6 +99,14 @@ impl BucketIndex {
         Address::annotations(self.bucket, Self::SHARDS, key.as_str().as_bytes(), version)
     }
 
+    /// The common prefix of the annotation rows of all objects.
+    pub(crate) fn all_annotations(self) -> RowKey {
+        let version = VersionId([0; 16]);
+        let mut prefix = Address::annotations(self.bucket, Self::SHARDS, b"", version).key;
+        prefix.truncate(prefix.len() - version.0.len());
+        prefix
+    }
+
     /// An object or upload row that a scan returned.
     pub fn row(self, key: RowKey) -> Target {
         Target {

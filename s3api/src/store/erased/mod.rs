@@ -21,7 +21,7 @@ use super::multipart::{Completion, PartInfo};
 use super::scan::{BucketPage, BucketScan, ObjectPage, Scan, UploadId, UploadPage, UploadScan};
 use super::search::{Search, SearchPage};
 use super::sessions::{SessionError, SessionSigner};
-use super::versions::{DeleteObject, Deletion, ObjectVersion, VersionPage, VersionScan};
+use super::versions::{DeleteObject, Deletion, ObjectVersion, TrackedPage, VersionPage, VersionScan};
 use super::{CompleteUpload, CopyObject, NewUpload, ObjectStore, Origin, PartPage, PartTarget, PutObject};
 use crate::access::identity::{Attached, Signer};
 use crate::body::Body;
@@ -281,6 +281,7 @@ erase! {
             origin: &Origin, bucket: &BucketInfo, key: &ObjectKey, version: Option<&VersionId>, change: LockChange
         ) -> Result<ObjectInfo, StoreError>;
         fn search(bucket: &BucketInfo, search: Search) -> Result<SearchPage, StoreError>;
+        fn scan_tracked_versions(bucket: &BucketInfo, scan: VersionScan) -> Result<TrackedPage, StoreError>;
         fn scan_versions(bucket: &BucketInfo, scan: VersionScan) -> Result<VersionPage, StoreError>;
         fn put_version_annotation(
             origin: &Origin, bucket: &BucketInfo, object: ObjectVersion<'_>, put: PutAnnotation, text: Body

@@ -18,7 +18,7 @@ use trellis_s3api::store::annotations::{AnnotationName, AnnotationPage, Annotati
 use trellis_s3api::store::multipart::{Completion, PartInfo};
 use trellis_s3api::store::scan::{BucketPage, BucketScan, ObjectPage, Scan, UploadId, UploadPage, UploadScan};
 use trellis_s3api::store::search::{Search, SearchPage};
-use trellis_s3api::store::versions::{DeleteObject, Deletion, ObjectVersion, VersionPage, VersionScan};
+use trellis_s3api::store::versions::{DeleteObject, Deletion, ObjectVersion, TrackedPage, VersionPage, VersionScan};
 use trellis_s3api::store::{
     CompleteUpload, CopyObject, NewUpload, ObjectStore, Origin, PartPage, PartTarget, PutObject, SessionError,
     SessionSigner,
@@ -312,6 +312,10 @@ impl ObjectStore for ClusterStore {
         self.objects
             .restore(origin, ObjectRef::version(bucket, object)?, &condition)
             .await
+    }
+
+    async fn scan_tracked_versions(&self, bucket: &BucketInfo, scan: VersionScan) -> Result<TrackedPage, StoreError> {
+        self.objects.scan_tracked_versions(bucket, &scan).await
     }
 
     async fn scan_versions(&self, bucket: &BucketInfo, scan: VersionScan) -> Result<VersionPage, StoreError> {

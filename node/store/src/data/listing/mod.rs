@@ -2,4 +2,5 @@
 
 pub(crate) mod scan;
 pub(crate) mod search;
+pub(crate) mod tokens;
 pub(crate) mod version_rows;

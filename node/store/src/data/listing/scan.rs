@@ -17,9 +17,10 @@ use trellis_s3api::object::{ObjectKey, Timestamp};
 use trellis_s3api::store::scan::{ListedObject, ObjectPage, Scan, UploadBound, UploadInfo, UploadPage, UploadScan};
 use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionPage, VersionScan};
 use trellis_spec::listing::{Page, ReplyFilter};
-use trellis_spec::register::{Content, Value};
+use trellis_spec::register::{Content, OpId, Value};
 use trellis_spec::row::{Gate, Row, RowKey, Summary, Upload};
 
+use super::tokens::{Revision, RevisionPage, without_revisions};
 use crate::buckets::Buckets;
 use crate::common::ids::{format_upload_id, parse_upload_id};
 use crate::common::index::BucketIndex;
@@ -32,6 +33,9 @@ use crate::read_failed;
 /// The minimum number of rows to request. In a range with many tombstones, even a short page must read many rows.
 pub(crate) const SCAN_MIN_ROWS: usize = 128;
 
+/// A page of the objects in a bucket without versioning.
+type UnversionedPage = trellis_s3api::store::scan::Page<(ListedObject, Revision), String>;
+
 impl Objects {
     /// Objects in key order.
     #[boxed]
@@ -39,7 +43,7 @@ impl Objects {
         if self.buckets.versioning(bucket).await?.is_none()
             && let Some(page) = self.scan_unversioned(bucket, scan).await?
         {
-            return Ok(page);
+            return Ok(without_revisions(page));
         }
         self.versions.scan_current(bucket, scan, &self.envelopes.etags).await
     }
@@ -47,6 +51,14 @@ impl Objects {
     /// Versions and delete markers in key order, newest first within a key.
     #[boxed]
     pub async fn scan_versions(&self, bucket: &BucketInfo, scan: &VersionScan) -> Result<VersionPage, StoreError> {
+        self.scan_revisions(bucket, scan).await.map(without_revisions)
+    }
+
+    pub(super) async fn scan_revisions(
+        &self,
+        bucket: &BucketInfo,
+        scan: &VersionScan,
+    ) -> Result<RevisionPage, StoreError> {
         if self.buckets.versioning(bucket).await?.is_none() {
             let from = match &scan.from {
                 VersionBound::Key(bound) => bound.clone(),
@@ -71,10 +83,11 @@ impl Objects {
         self.versions
             .scan_versions(bucket, &scan, &self.envelopes.etags, OnCorruption::Fail)
             .await
+            .map(without_revisions)
     }
 
     /// Returns `None` if the bucket turns out to have versioning.
-    async fn scan_unversioned(&self, bucket: &BucketInfo, scan: &Scan) -> Result<Option<ObjectPage>, StoreError> {
+    async fn scan_unversioned(&self, bucket: &BucketInfo, scan: &Scan) -> Result<Option<UnversionedPage>, StoreError> {
         let index = BucketIndex::of(bucket);
         let prefix = index.objects_from(scan.prefix.as_bytes());
         let from = match &scan.from {
@@ -93,9 +106,12 @@ impl Objects {
             String::from_utf8(row_key).ok()
         };
         let entries = live_page.rows.into_iter();
-        Ok(Some(ObjectPage {
+        Ok(Some(UnversionedPage {
             entries: entries
-                .filter_map(|(row_key, summary)| listed_object(key(row_key)?, summary, &self.envelopes.etags))
+                .filter_map(|(row_key, summary, op)| {
+                    let object = listed_object(key(row_key)?, summary, &self.envelopes.etags)?;
+                    Some((object, Revision::Unversioned(op)))
+                })
                 .collect(),
             resume: live_page.resume.and_then(key),
         }))
@@ -119,7 +135,7 @@ impl Uploads {
             let (key, upload) = index.upload_key(row_key)?;
             Some((String::from_utf8(key).ok()?, format_upload_id(upload)))
         };
-        let entry = |(row_key, value): &(RowKey, Row)| {
+        let entry = |(row_key, value, _): &(RowKey, Row, OpId)| {
             let (key, id) = key(row_key)?;
             let upload = open_upload(value)?;
             let initiated = Timestamp::from_ms(upload.initiated_ms);
@@ -214,7 +230,8 @@ async fn scan_until_live<V: Listable>(
 
 /// A page of live rows. If more may follow, `resume` is the last row key that the page covers.
 struct LivePage<V> {
-    rows: Vec<(RowKey, V)>,
+    /// Each row with the operation that wrote it.
+    rows: Vec<(RowKey, V, OpId)>,
     resume: Option<RowKey>,
     /// The gate, as the replicas reported it.
     gate: Gate,
@@ -227,12 +244,12 @@ impl<V: Value> LivePage<V> {
             .rows
             .into_iter()
             .filter_map(|(key, accepted)| match accepted.content {
-                Content::Value(value) => Some((key, value)),
+                Content::Value(value) => Some((key, value, accepted.op)),
                 Content::Tombstone => None,
             });
         let mut live = live.fuse();
-        let rows: Vec<(RowKey, V)> = live.by_ref().take(limit).collect();
-        let last_returned = rows.last().map(|(key, _)| key.clone());
+        let rows: Vec<(RowKey, V, OpId)> = live.by_ref().take(limit).collect();
+        let last_returned = rows.last().map(|(key, ..)| key.clone());
         let resume = live.next().map_or(last_scanned, |_| last_returned);
         LivePage { rows, resume, gate }
     }
@@ -252,7 +269,7 @@ fn uploads_start(index: BucketIndex, from: &UploadBound) -> RowKey {
 }
 
 /// The objects of a bucket without versioning, as versions.
-fn null_versions(page: ObjectPage) -> VersionPage {
+fn null_versions(page: UnversionedPage) -> RevisionPage {
     let version = |object: ListedObject| ListedVersion {
         key: object.key.clone(),
         version: VersionId::null(),
@@ -260,8 +277,12 @@ fn null_versions(page: ObjectPage) -> VersionPage {
         modified: object.modified,
         object: Some(object),
     };
-    VersionPage {
-        entries: page.entries.into_iter().map(version).collect(),
+    RevisionPage {
+        entries: page
+            .entries
+            .into_iter()
+            .map(|(object, revision)| (version(object), revision))
+            .collect(),
         resume: page.resume.map(|key| VersionBound::Key(Bound::Excluded(key))),
     }
 }

@@ -12,7 +12,7 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectKey, Timestamp};
 use trellis_s3api::store::scan::{ObjectPage, Page, Scan};
-use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionPage, VersionScan};
+use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionScan};
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{RowKey, Summary};
 use trellis_spec::stamp::Stamp;
@@ -23,6 +23,7 @@ use super::Versions;
 use super::convert::{client_id, is_delete_marker, modified, stored_id};
 use crate::common::index::BucketIndex;
 use crate::data::listing::scan::{SCAN_MIN_ROWS, just_after, listed_object};
+use crate::data::listing::tokens::{Revision, RevisionPage};
 use crate::encryption::etags::EtagKeys;
 use crate::read_failed;
 
@@ -78,7 +79,7 @@ impl Versions {
         scan: &VersionScan,
         etags: &EtagKeys,
         on_corruption: OnCorruption,
-    ) -> Result<VersionPage, StoreError> {
+    ) -> Result<RevisionPage, StoreError> {
         let (from, mut below) = self.start_of(bucket, scan).await?;
         let start = position(&from, below);
         let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
@@ -111,7 +112,7 @@ impl Versions {
                 None => VersionBound::Key(Bound::Included(text(key)?)),
             })
         });
-        let mut entries = Vec::new();
+        let (mut entries, mut last_stamp) = (Vec::new(), Stamp::ZERO);
         for (key, history) in page.keys {
             let Some(key) = text(key).and_then(|key| ObjectKey::parse(key).ok()) else {
                 continue;
@@ -131,16 +132,17 @@ impl Versions {
             };
             for version in history.versions {
                 if entries.len() == limit {
-                    return Ok(truncated(entries));
+                    return Ok(truncated(entries, last_stamp));
                 }
-                let (stamp, is_latest) = (version.stamp, history.current == Some(version.stamp));
+                last_stamp = version.stamp;
+                let is_latest = history.current == Some(version.stamp);
+                let revision = Revision::Versioned(version.stamp, version.revision);
                 let entry = listed_version(&key, version, is_latest, newer, etags);
                 newer = Some(entry.modified);
-                entries.push((entry, stamp));
+                entries.push((entry, revision));
             }
         }
-        let entries = entries.into_iter().map(|(entry, _)| entry).collect();
-        Ok(VersionPage { entries, resume })
+        Ok(Page { entries, resume })
     }
 
     /// The first key of a scan, and the stamp below which its versions are listed.
@@ -182,13 +184,12 @@ fn empty_page<T, P>() -> Page<T, P> {
 
 /// Builds a full page. Even after a null version, the listing resumes at a stamp (or at the next key), because the null
 /// version's place among the key's versions would otherwise have to be looked up.
-fn truncated(entries: Vec<(ListedVersion, Stamp)>) -> VersionPage {
-    let resume = entries.last().map(|(last, stamp)| match *stamp {
+fn truncated(entries: Vec<(ListedVersion, Revision)>, last_stamp: Stamp) -> RevisionPage {
+    let resume = entries.last().map(|(last, _)| match last_stamp {
         Stamp::ZERO => VersionBound::Key(Bound::Excluded(last.key.to_string())),
         stamp => VersionBound::After(last.key.to_string(), client_id(VersionId::Stamped(stamp))),
     });
-    let entries = entries.into_iter().map(|(entry, _)| entry).collect();
-    VersionPage { entries, resume }
+    Page { entries, resume }
 }
 
 /// Converts a version into an entry of a listing. `newer` is the time of the next newer version, if it is known.

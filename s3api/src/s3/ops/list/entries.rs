@@ -10,10 +10,11 @@ use super::write_common_prefixes;
 use crate::http::budget::meter;
 use crate::http::xml::Writer;
 use crate::object::STANDARD;
+use crate::object::import::CHANGE_TOKEN;
 use crate::s3::ops::response::{KeyEncoding, write_checksum_kind, write_identity};
 use crate::store::listing::{self, Entry, Listing};
 use crate::store::scan::ListedObject;
-use crate::store::versions::ListedVersion;
+use crate::store::versions::TrackedVersion;
 
 /// The approximate size of an entry without its key.
 const ENTRY_BYTES: usize = 352;
@@ -44,9 +45,9 @@ impl XmlEntry for ListedObject {
     }
 }
 
-impl XmlEntry for ListedVersion {
+impl XmlEntry for TrackedVersion {
     fn element(&self) -> &'static str {
-        if self.object.is_some() {
+        if self.listed.object.is_some() {
             "Version"
         } else {
             "DeleteMarker"
@@ -57,13 +58,14 @@ impl XmlEntry for ListedVersion {
     /// milliseconds.
     fn write_details(&self, writer: &mut Writer) {
         writer
-            .text("VersionId", self.version.as_str())
-            .value("IsLatest", self.is_latest)
-            .time_ms("LastModified", self.modified);
+            .text("VersionId", self.listed.version.as_str())
+            .value("IsLatest", self.listed.is_latest)
+            .time_ms("LastModified", self.listed.modified)
+            .optional(CHANGE_TOKEN, self.token.map(|token| format!("{token:032x}")));
     }
 
     fn object(&self) -> Option<&ListedObject> {
-        self.object.as_ref()
+        self.listed.object.as_ref()
     }
 }
 
@@ -135,6 +137,7 @@ mod tests {
     use crate::http::xml::document;
     use crate::object::version::VersionId;
     use crate::object::{Etag, ObjectKey, Timestamp};
+    use crate::store::versions::ListedVersion;
 
     fn format_listing(entry: impl XmlEntry, encoding: KeyEncoding, owner: Option<&str>) -> String {
         let listing = &Listing {
@@ -160,7 +163,7 @@ mod tests {
             checksum: Some((Algorithm::Crc32c, ChecksumKind::Composite)),
             storage_class: None,
         };
-        let as_version = ListedVersion {
+        let listed = ListedVersion {
             key: object.key.clone(),
             version: VersionId::null(),
             is_latest: true,
@@ -183,7 +186,7 @@ mod tests {
              <Owner><DisplayName>o&amp;</DisplayName><ID>o&amp;</ID></Owner>{class}</Version>"
         );
         assert_eq!(
-            format_listing(as_version, KeyEncoding::Url, Some("o&")),
+            format_listing(TrackedVersion { listed, token: None }, KeyEncoding::Url, Some("o&")),
             document("List", &version)
         );
     }

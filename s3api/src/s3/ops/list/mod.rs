@@ -6,6 +6,7 @@ mod search;
 
 use std::ops::Bound;
 
+use super::import::is_inspecting;
 use super::response::KeyEncoding;
 use crate::bucket::Action;
 use crate::http::error::S3Error;
@@ -131,7 +132,8 @@ pub(crate) async fn versions(server: &ServerState, request: &S3Request) -> Resul
         query.from = VersionBound::After(key.to_owned(), parse_version("version-id-marker", version)?).into();
     }
     let limit = query.limit;
-    let (listing, position) = list_version_page_until(&server.store, &bucket, query, page_timer()).await?;
+    let (listing, position) =
+        list_version_page_until(&server.store, &bucket, query, is_inspecting(request), page_timer()).await?;
     let next = listing.entries.last().filter(|_| listing.truncated);
     let next_version = match &position {
         Some(VersionBound::After(_, version)) => version.as_str(),
