@@ -85,6 +85,10 @@ impl DeclaredState {
     pub(super) fn postpone_rules(&mut self) {
         for bucket in &mut self.bucket {
             (bucket.lifecycle, bucket.default_retention, bucket.quota) = (None, None, None);
+            // A policy can deny the uploads. It can also restrict public access, which must not start without it.
+            if bucket.policy.take().is_some() {
+                bucket.public = bucket.public.filter(|is_public| !is_public);
+            }
         }
     }
 }

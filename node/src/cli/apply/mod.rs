@@ -63,7 +63,8 @@ pub(super) struct Apply {
     /// Validate the file and show the changes without making them.
     #[arg(long)]
     diff: bool,
-    /// Leave out lifecycle rules, default retentions and quotas, which would expire, lock or reject restored objects.
+    /// Leave out lifecycle rules, default retentions, quotas and bucket policies, which would expire, lock or reject
+    /// restored objects.
     ///
     /// Apply the file again without this option after the restore.
     #[arg(long)]
