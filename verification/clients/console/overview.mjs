@@ -26,6 +26,24 @@ export async function checkTrafficAndMap(page, endpoints) {
     .locator(".zone", { hasText: "office" })
     .getByText(/⇄ [\d.]+ m?s/)
     .waitFor();
+  await checkLastBackup(page);
+}
+
+/** @param {Page} page The overview. */
+async function checkLastBackup(page) {
+  const { card } = tools(page, "");
+  const started = Date.now() - 3 * 3600 * 1000;
+  const json = [
+    { name: "nightly", last_started_ms: started, complete_as_of_ms: started },
+    { name: "weekly", last_started_ms: started, complete_as_of_ms: null },
+  ];
+  await page.route("**/v1/backups", (route) => route.fulfill({ json }));
+  await page.reload();
+  await card("nightly").getByText(" ago").waitFor();
+  await card("weekly").getByText("is in progress or has failed").waitFor();
+  await page.unroute("**/v1/backups");
+  await page.reload();
+  await card("Requests").waitFor();
 }
 
 /** @param {Page} page @param {string} address */

@@ -2,8 +2,8 @@
 
 import { describeContent } from "../counts.js";
 import { amount, called, isUp, POLL_SECONDS, VERDICTS, verdictOf } from "../health.js";
-import { admin } from "../session.js";
-import { bytes, duration, percent, sentence, shortId, some } from "../text.js";
+import { admin, now } from "../session.js";
+import { bytes, date, duration, percent, sentence, shortId, some } from "../text.js";
 import { html, Live, Meter, Names, useLoad } from "../ui.js";
 import { TrafficCharts } from "./traffic.js";
 import { ZoneMap } from "./zones.js";
@@ -18,6 +18,7 @@ import { ZoneMap } from "./zones.js";
 const USAGE_POLL_SECONDS = 30;
 const TRAFFIC_POLL_SECONDS = 10;
 const LOSSES_POLL_SECONDS = 60;
+const BACKUPS_POLL_SECONDS = 60;
 
 /** The totals of all buckets, or null if the usage of any bucket is unknown. @returns {Promise<Usage | null>} */
 async function loadUsage() {
@@ -50,6 +51,7 @@ export function Overview({ status }) {
             <${Replication} status=${status.value} />
             <${Nodes} status=${status.value} layout=${layout.value} />
           </div>
+          ${status.value.overall.state !== "unavailable" && html`<${Backups} />`}
           <h2 class="section">Zones and nodes <span class="hint">with round-trip times from this node</span></h2>
           <${ZoneMap} status=${status.value} sources=${traffic.value?.nodes ?? []} />
           <h2 class="section">Traffic <span class="hint">of the cluster in the last hour</span></h2>
@@ -57,6 +59,27 @@ export function Overview({ status }) {
       }
     <//>
   `;
+}
+
+/** The last complete run of each recorded backup. The verdict reports that there is none. */
+function Backups() {
+  /** @type {{ name: string, last_started_ms: number, complete_as_of_ms: number | null }[] | null} */
+  const backups = useLoad(() => admin("GET", "/v1/backups"), [], BACKUPS_POLL_SECONDS).value;
+  if (!backups?.length) return null;
+  const age = (/** @type {number} */ ms) => duration(Math.max(0, Math.round((now() - ms) / 1000)));
+  return html`<h2 class="section">Last backup</h2>
+    <div class="cards quarters">
+      ${backups.map(
+        ({ name, last_started_ms: started, complete_as_of_ms: complete }) => html`<section class="card" key=${name}>
+          <h3>${name}</h3>
+          <p class="figure">${complete === null ? "Not completed" : `${age(complete)} ago`}</p>
+          <p class="hint">
+            ${complete !== null && `Contains the data written before ${date(complete)}.`}
+            ${started !== complete && ` The run of ${date(started)} is in progress or has failed.`}
+          </p>
+        </section>`,
+      )}
+    </div>`;
 }
 
 /** The data of which no reachable node has an intact copy, if there is any. */
