@@ -18,7 +18,7 @@ use crate::api::access::export::ExportedCredentials;
 use crate::api::access::import::{ImportedBucketKey, KeyExpiry};
 use crate::api::access::key_policies::{AccessCheck, AccessDecision, AttachmentChange};
 use crate::api::access::me::Profile;
-use crate::api::access::permissions::KeyPermission;
+use crate::api::access::permissions::{BucketAccess, KeyPermission};
 use crate::api::access::policies::{GroupChange, GroupReport, NewPolicy, PolicyReport};
 use crate::api::buckets::search::{SearchRequest, SearchResults};
 use crate::api::operations::backups::{Backup, CompleteRun};
@@ -226,6 +226,7 @@ fn buckets() -> Vec<Route> {
             "Change the permissions of an access key, or of everyone, in a bucket",
         )
         .body::<NewRight>(),
+        get::<BucketAccess>("/v1/buckets/{bucket}/access", "List everyone who can use a bucket"),
         get::<Exposure>(
             "/v1/buckets/{bucket}/exposure",
             "List what makes a bucket or its objects public; scans objects for up to 30 seconds",
