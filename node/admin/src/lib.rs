@@ -45,8 +45,8 @@ pub use api::access::import::{
 pub use api::access::key_names::matching_keys;
 pub use api::access::key_policies::{ADMIN_ACTION, AccessCheck, AccessDecision, AttachmentChange};
 pub use api::access::key_state::KeyDetails;
-pub use api::access::me::{Me, MyBucket, MyFolder, Profile};
-pub use api::access::permissions::KeyPermission;
+pub use api::access::me::{Me, MyBucket, MyFolder, MyStorage, Profile};
+pub use api::access::permissions::{BucketAccess, EffectiveAccess, KeyPermission};
 pub use api::access::policies::{GroupChange, GroupReport, NewPolicy, PolicyReport};
 pub use api::access::tokens::{NewToken, Scope, TokenSecret, TokenSummary};
 pub use api::buckets::bucket_name;
