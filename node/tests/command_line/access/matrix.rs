@@ -125,6 +125,7 @@ pub(super) const ADMIN_ROUTES: &[Rule] = &[
         "DELETE /v1/buckets/{bucket}/aliases/{alias}",
     ]),
     (&[Operator, ReadToken, BucketsToken, AllToken], &[
+        "GET /v1/buckets/{bucket}/access",
         "GET /v1/buckets/{bucket}/shards",
         "GET /v1/buckets/{bucket}/documents",
         "GET /v1/keys",
