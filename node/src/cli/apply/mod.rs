@@ -115,6 +115,7 @@ impl Apply {
                     .map_err(|error| format!("{step}: {error}"))?;
             }
             let new_keys = executor.new_keys;
+            warnings::print_after(&mut node, &steps).await?;
             let layout = if changes_layout {
                 let mut preview = apply_layout(&mut node).await?;
                 // Lowering the factor to the number of nodes is temporary until it is repeated, but a declaration is not.
