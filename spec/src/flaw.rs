@@ -822,6 +822,8 @@ flaws! {
     CorruptPromiseForgotten,
     /// A row that replaces lost metadata keeps the promises in its ceiling.
     LossDiscardsPromise,
+    /// A listing merges abridged pages only if they omit the same rows.
+    OmissionsNotCompared,
 }
 
 /// Selects the guards that are removed from the protocols.

@@ -25,6 +25,7 @@ pub(super) fn claim() -> Claim {
             Size::small("W;W@1|LIST", "strict, one row a page", 20_800, paged).took(0),
             Size::small("W|W@1|LIST", "strict, one row a page", 73_636, paged).took(2),
             Size::small("W;DEL|LIST", "strict, skipping", 18_690, skipping).took(1),
+            Size::small("W;DEL|LIST", "strict, abridged pages", 18_690, abridging).took(1),
             Size::walk(
                 "W;DEL|W@1|LIST;LIST",
                 "strict, skipping, ABC, then BCD",
@@ -73,6 +74,10 @@ pub(super) fn claim() -> Claim {
             Mutant::rule(
                 Flaw::SkipWithoutDigest,
                 Size::breadth_first("W;DEL|LIST;LIST", "strict, skipping", skipping),
+            ),
+            Mutant::rule(
+                Flaw::OmissionsNotCompared,
+                Size::breadth_first("W;DEL|LIST;LIST", "strict, abridged pages", abridging),
             ),
             Mutant::named(
                 "page-of-oldest-layout",
@@ -145,6 +150,11 @@ fn strict(world: &mut World) {
 fn paged(world: &mut World) {
     strict(world);
     world.page_limit = 1;
+}
+
+fn abridging(world: &mut World) {
+    strict(world);
+    world.abridges = true;
 }
 
 fn skipping(world: &mut World) {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use trellis_spec::flaw::Rules;
 use trellis_spec::gate::Emptiness;
+use trellis_spec::listing::abridge::{Abridge, Omissions};
 use trellis_spec::listing::{
     Listing, ListingStep, Page, ReplyFilter, Scanned, Skip, SkipStep, TombstoneRun, Tombstones,
 };
@@ -25,14 +26,22 @@ pub struct Pages<R> {
     sets: ReplicaSets,
     reply_filter: ReplyFilter,
     suspects: Suspects,
-    /// Whether to try to skip tombstones before each page.
-    skips: bool,
+    first_request: FirstRequest,
     from: Key,
     /// The exclusive end of the range, or `None` to read all objects.
     end: Option<Key>,
     round: u32,
     rows: BTreeMap<Key, Accepted<RowValue>>,
     phase: Phase<R>,
+}
+
+/// The request with which each page starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[repr(u8)]
+enum FirstRequest {
+    CompletePage,
+    Skip,
+    AbridgedPage,
 }
 
 /// The progress of the current page.
@@ -47,6 +56,7 @@ enum Phase<R> {
         round_offset: u32,
     },
     Skipping(Skip<Key, R>),
+    Abridging(Listing<Key, RowValue, R>, Omissions),
 }
 
 /// How a bucket deletion treats *suspects*: rows on which no majority agrees.
@@ -80,7 +90,7 @@ impl<R: Rules> Pages<R> {
             sets,
             reply_filter,
             suspects,
-            skips: false,
+            first_request: FirstRequest::CompletePage,
             from: Key(0),
             end: None,
             round,
@@ -95,9 +105,13 @@ impl<R: Rules> Pages<R> {
 
     /// Requests the next page.
     pub fn scan(&mut self) -> PagesMove {
-        match self.skips {
-            true => self.send_scan(Phase::Skipping(Skip::new(self.sets.clone()))),
-            false => self.request_rows(),
+        match self.first_request {
+            FirstRequest::CompletePage => self.request_rows(),
+            FirstRequest::Skip => self.send_scan(Phase::Skipping(Skip::new(self.sets.clone()))),
+            FirstRequest::AbridgedPage => {
+                let listing = Listing::new(self.sets.clone(), self.reply_filter);
+                self.send_scan(Phase::Abridging(listing, Omissions::default()))
+            }
         }
     }
 
@@ -121,9 +135,17 @@ impl<R: Rules> Pages<R> {
     }
 
     /// Handles a replica's reply.
-    pub fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> PagesMove {
+    pub fn on_answer(&mut self, round: u32, from: NodeId, mut reply: CallReply) -> PagesMove {
+        if let (Phase::Abridging(_, omissions), CallReply::Scanned(scanned)) = (&mut self.phase, &mut reply)
+            && round == self.round
+            && !omissions.admit::<R>(scanned.abridge(1))
+        {
+            return self.request_rows();
+        }
         match (&mut self.phase, reply) {
-            (Phase::Scanning(listing), CallReply::Scanned(scanned)) if round == self.round => {
+            (Phase::Scanning(listing) | Phase::Abridging(listing, _), CallReply::Scanned(scanned))
+                if round == self.round =>
+            {
                 match listing.on_scanned(from, scanned) {
                     ListingStep::Wait => PagesMove::Move(Move::Wait),
                     ListingStep::Overtaken => PagesMove::Overtaken,
@@ -145,7 +167,9 @@ impl<R: Rules> Pages<R> {
                 let step = read.on_reply(round - *round_offset, from, reply);
                 self.on_read_step(step)
             }
-            (Phase::Scanning(_) | Phase::Skipping(_) | Phase::Repairing { .. }, _) => PagesMove::Move(Move::Wait),
+            (Phase::Scanning(_) | Phase::Abridging(..) | Phase::Skipping(_) | Phase::Repairing { .. }, _) => {
+                PagesMove::Move(Move::Wait)
+            }
         }
     }
 
@@ -223,7 +247,7 @@ impl<R: Rules> Pages<R> {
     /// Continues with a fresh stamp.
     pub fn stamped(&mut self, stamp: Stamp) -> PagesMove {
         match &mut self.phase {
-            Phase::Scanning(_) | Phase::Skipping(_) => PagesMove::Move(Move::Wait),
+            Phase::Scanning(_) | Phase::Abridging(..) | Phase::Skipping(_) => PagesMove::Move(Move::Wait),
             Phase::Repairing { read, .. } => {
                 let step = read.again(stamp);
                 self.on_read_step(step)
@@ -235,7 +259,7 @@ impl<R: Rules> Pages<R> {
     pub fn on_view(&mut self, sets: ReplicaSets) -> PagesMove {
         self.sets = sets;
         match &mut self.phase {
-            Phase::Scanning(_) | Phase::Skipping(_) => self.scan(),
+            Phase::Scanning(_) | Phase::Abridging(..) | Phase::Skipping(_) => self.scan(),
             Phase::Repairing { read, .. } => {
                 let step = read.on_view(self.sets.clone());
                 self.on_read_step(step)
@@ -246,12 +270,18 @@ impl<R: Rules> Pages<R> {
     /// Handles the straggler timeout: continues without the missing replies.
     pub fn on_patience(&mut self) -> PagesMove {
         match &mut self.phase {
-            Phase::Scanning(_) | Phase::Skipping(_) => PagesMove::Move(Move::Wait),
+            Phase::Scanning(_) | Phase::Abridging(..) | Phase::Skipping(_) => PagesMove::Move(Move::Wait),
             Phase::Repairing { read, .. } => {
                 let step = read.on_patience();
                 self.on_read_step(step)
             }
         }
+    }
+}
+
+impl AsRef<[u8]> for Key {
+    fn as_ref(&self) -> &[u8] {
+        std::slice::from_ref(&self.0)
     }
 }
 
@@ -275,7 +305,21 @@ impl<R: Rules> List<R> {
 
     /// Sets whether the listing tries to skip tombstones before each page.
     pub fn skipping(self, skips: bool) -> Self {
-        List(Pages { skips, ..self.0 })
+        let first_request = if skips {
+            FirstRequest::Skip
+        } else {
+            FirstRequest::CompletePage
+        };
+        List(Pages {
+            first_request,
+            ..self.0
+        })
+    }
+
+    /// Makes the listing request abridged pages first.
+    pub(crate) fn abridging(mut self) -> Self {
+        self.0.first_request = FirstRequest::AbridgedPage;
+        self
     }
 }
 

@@ -36,6 +36,8 @@ pub struct OperationSpec {
     pub suspects: Suspects,
     /// Whether listings try to skip tombstones before each page.
     pub skips: bool,
+    /// Whether listings request abridged pages first.
+    pub abridges: bool,
     /// If set, listings are searches for the object that this operation wrote.
     pub matching: Option<OpIndex>,
 }
@@ -85,6 +87,7 @@ pub fn coordinator<R: Rules + Send + Sync + 'static>(spec: &OperationSpec, sets:
         Kind::Head => read(Fetch::Head),
         Kind::List => match spec.matching {
             Some(matching) => Box::new(Find::<R>::new(sets, matching)),
+            None if spec.abridges => Box::new(List::<R>::new(sets).abridging()),
             None => Box::new(List::<R>::new(sets).skipping(spec.skips)),
         },
         Kind::Elect => {

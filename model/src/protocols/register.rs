@@ -118,6 +118,7 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
             keys: 1,
             suspects: Suspects::Count,
             skips: false,
+            abridges: false,
             matching: None,
         };
         let members = ctx.config.members.iter().map(|member| NodeId(u64::from(*member)));

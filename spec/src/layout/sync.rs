@@ -98,6 +98,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Machine<SyncInput<K, V>> for Sync<K, V,
 
     fn on(&mut self, input: SyncInput<K, V>) -> SyncStep<K, V> {
         match input {
+            SyncInput::Start if self.settling().is_some() => SyncStep::Again { above: Stamp::ZERO },
             SyncInput::Start => self.start(),
             SyncInput::Pulled(round, from, pulled) => self.on_pulled(round, from, pulled),
             SyncInput::Raised => self.on_raised(),
@@ -151,6 +152,29 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         sync.gates = (!is_skipped).then_some((gates.start, gates.end));
         sync.from = sync.first_key();
         sync
+    }
+
+    /// Creates a sync that only settles one row for another sync with the same sources. Rows are independent, so a
+    /// driver can run several of these at once.
+    ///
+    /// After [`SyncInput::Start`], it ends with [`SyncStep::Done`], which must not be announced, or with
+    /// [`SyncStep::Pull`] if the row was set aside. The other sync then gets [`SyncInput::Rerouted`] or
+    /// [`SyncInput::SetAside`].
+    pub fn of_row(sources: Sources, key: K) -> Self {
+        let (unsettled, bound) = (Vec::new(), None);
+        let (page, settle) = (Page { unsettled, bound }, Settle::new(sources.settled.clone(), 0));
+        let mut sync = Sync::new(sources);
+        sync.phase = Phase::Settling { page, key, settle };
+        sync
+    }
+
+    /// The rows of the page that follow the one being settled, last first, each with the stamp that its ballot must
+    /// exceed.
+    pub fn queued_rows(&self) -> &[(K, Stamp)] {
+        let Phase::Settling { page, .. } = &self.phase else {
+            return &[];
+        };
+        &page.unsettled
     }
 
     /// The replicas from which the sync pulls, and on which it settles rows.

@@ -5,6 +5,7 @@
 //! tombstone on which a majority does not agree is a *suspect*. It is read with [`Read`](crate::register::Read), which
 //! repairs it, before the page is returned. Only then are tombstones removed and keys grouped into common prefixes.
 
+pub mod abridge;
 mod merge;
 mod skip;
 pub mod unreadable;

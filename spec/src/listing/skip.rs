@@ -1,4 +1,4 @@
-//! Skipping runs of tombstones.
+//! Skipping runs of tombstones. Other [dead rows](super::abridge), such as finished uploads, count as tombstones here.
 //!
 //! A [listing](super) that finds only tombstones queries the replicas for the end of the run, and for its digest. If a
 //! majority agrees on both, the range contains no live row and no row that needs a repair, and the listing continues
@@ -12,6 +12,7 @@ use core::marker::PhantomData;
 
 use serde::{Deserialize, Serialize};
 
+use super::abridge::is_dead;
 use crate::digest::leaves::hash;
 use crate::flaw::{Flaw, Rules};
 use crate::layout::row_digest;
@@ -37,12 +38,16 @@ impl Tombstones {
     /// Adds the next row and returns true, unless the run ends before it because the row is live or `limit` has been
     /// reached.
     pub fn try_add<V: Value>(&mut self, key: &[u8], accepted: &Accepted<V>, limit: u64) -> bool {
-        let is_added = accepted.content.live().is_none() && self.count < limit;
+        let is_added = is_dead(accepted) && self.count < limit;
         if is_added {
-            let sum = hash(key, &[&row_digest(accepted)]);
-            self.add_all(Tombstones { count: 1, sum });
+            self.insert(key, &[&row_digest(accepted)]);
         }
         is_added
+    }
+
+    pub(super) fn insert(&mut self, key: &[u8], fields: &[&[u8]]) {
+        let sum = hash(key, fields);
+        self.add_all(Tombstones { count: 1, sum });
     }
 
     #[doc(hidden)]

@@ -27,6 +27,10 @@ pub trait Value: Clone + Debug + PartialEq + Eq + PartialOrd + Ord + Hash {
     fn keeps_stamp(&self) -> bool {
         false
     }
+    /// Whether listings show the value. If not, they treat it [like a tombstone](crate::listing::abridge).
+    fn is_listed(&self) -> bool {
+        true
+    }
 }
 
 /// The ID of the S3 operation that wrote a value. It is preserved when the value is accepted again under a higher

@@ -350,6 +350,11 @@ impl Value for Row {
     fn keeps_stamp(&self) -> bool {
         self.gate().is_some() || self.fence().is_some()
     }
+
+    fn is_listed(&self) -> bool {
+        self.upload().is_none_or(Upload::is_unfinished)
+            && self.bucket().is_none_or(|bucket| bucket.state != BucketState::Deleted)
+    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! The modules of `trellis_spec` define the types under test, and `docs/concepts/glossary.md` defines terms such as
 //! layout, view and stamp.
 
+mod abridged_versions;
 mod healing;
 mod secrets;
 mod stale_replies;

@@ -48,10 +48,19 @@ struct Driver<'a> {
 pub(crate) fn sync(node: NodeId, run: &SyncRun) -> Result<MachineCounts, Mismatch> {
     let (partition, node) = (run.sources.partition().0, describe::node(node));
     let name = format!("a sync of partition {partition} at {node}");
-    // A sync starts at the first row, unless its node is entering the partition and does not serve it yet.
+    // A sync starts at the first row, unless its node is entering the partition, or it only settles one row.
     let sync = match run.events.first() {
         Some(SyncEvent::Told(_, SyncStep::Pull { from: Some(_), .. })) => {
             Sync::entering(run.sources.clone(), gate_and_fence_keys())
+        }
+        Some(SyncEvent::Told(_, SyncStep::Again { .. })) => {
+            let key = run.events.iter().find_map(|event| {
+                let SyncEvent::Told(_, SyncStep::Ask(key, _)) = event else {
+                    return None;
+                };
+                Some(key.clone())
+            });
+            Sync::of_row(run.sources.clone(), key.unwrap_or_default())
         }
         Some(_) | None => Sync::new(run.sources.clone()),
     };
@@ -184,7 +193,7 @@ fn describe_input(input: &SyncInput) -> String {
         SyncInput::Unstored(round, from, _) => {
             format!("{} cannot store its vote in round {round}", describe::node(*from))
         }
-        SyncInput::Rerouted => "the row was settled through the shard map".to_owned(),
+        SyncInput::Rerouted => "the row was settled separately".to_owned(),
         SyncInput::Copied(blocked) => format!("the rows are copied, except {}", blocked.len()),
         SyncInput::Again(stamp) => format!("continue under {}", describe::stamp(*stamp)),
         SyncInput::Reply(round, from, reply) => {

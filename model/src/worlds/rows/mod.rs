@@ -150,6 +150,8 @@ pub struct World {
     pub suspects: Suspects,
     /// Whether listings try to skip tombstones before each page.
     pub skips: bool,
+    /// Whether listings request abridged pages first.
+    pub abridges: bool,
     /// If set, listings are searches for the object that this operation wrote.
     pub matching: Option<OpIndex>,
     /// The maximum number of rows in a reply to a scan.
@@ -209,6 +211,7 @@ impl World {
             body: Body::Absent,
             suspects: Suspects::Count,
             skips: false,
+            abridges: false,
             matching: None,
             page_limit: usize::MAX,
             sorted: true,

@@ -70,7 +70,7 @@ pub enum SyncInput<K, V> {
     Patience,
     /// The state of the bucket of the row that is being settled.
     Gated(GatedRow),
-    /// The row that is being settled belongs to a shard, and the driver has handled it instead
+    /// The driver has handled the row that is being settled, with [`Sync::of_row`] or through its shard map
     /// ([`repair_route`](crate::shard::ShardMap::repair_route)).
     Rerouted,
     /// The reply that a replica would have sent in this round if it had the space to store its vote.

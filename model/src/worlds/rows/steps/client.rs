@@ -157,6 +157,7 @@ impl World {
             keys: self.script.keys(),
             suspects: self.suspects,
             skips: self.skips,
+            abridges: self.abridges,
             matching: self.matching,
         };
         let sets = if self.script.is_election() {
