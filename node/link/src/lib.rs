@@ -58,7 +58,7 @@ pub use roster::{AddressConflict, LaneState, LaneStatus, PeerStatus};
 pub use traffic::{Flow, Progress, RateEstimate, Traffic};
 
 /// The newest link version, which determines the messages that nodes can exchange.
-pub const VERSION: u16 = 17;
+pub const VERSION: u16 = 18;
 /// The oldest supported link version, which is that of the first release.
 pub const FIRST_VERSION: u16 = 7;
 /// The first link version in which nodes report their health to each other.
@@ -107,6 +107,8 @@ pub const SINCE_HOLDS: u16 = 16;
 pub const SINCE_OBJECT_COUNTS: u16 = 16;
 /// The first link version in which the cluster secret can be rotated.
 pub const SINCE_SECRET_ROTATION: u16 = 16;
+/// The first link version in which replicas can omit dead or known rows from a page.
+pub const SINCE_ABRIDGED_PAGES: u16 = 18;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]

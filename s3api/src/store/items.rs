@@ -174,6 +174,17 @@ pub trait ItemStore: ObjectStore {
         limit: usize,
     ) -> impl Future<Output = Result<RangePage<Item>, StoreError>> + Send;
 
+    /// Like [`read_items`](Self::read_items), but the store may omit items that have only tombstones.
+    fn read_live_items(
+        &self,
+        bucket: &BucketInfo,
+        partition: &str,
+        range: &KeyRange,
+        limit: usize,
+    ) -> impl Future<Output = Result<RangePage<Item>, StoreError>> + Send {
+        self.read_items(bucket, partition, range, limit)
+    }
+
     /// Reads the first page of the partition keys that have a live value. The page has at most `limit` keys, which must
     /// be positive.
     fn read_index(

@@ -151,6 +151,13 @@ impl Redact for DirectedKey {
     }
 }
 
+impl AsRef<[u8]> for DirectedKey {
+    fn as_ref(&self) -> &[u8] {
+        let (DirectedKey::Ascending(key) | DirectedKey::Descending(Reverse(key))) = self;
+        key
+    }
+}
+
 impl DirectedKey {
     pub(crate) fn into_key(self) -> RowKey {
         match self {

@@ -71,6 +71,7 @@ use holds::HeldKeys;
 use items::{ItemReplica, Items};
 use page_slots::PageSlots;
 use rows::RowReplica;
+use rows::abridged::AbridgedCall;
 use rows::corrupt::RowRepair;
 use rows::floors::ActivePulls;
 use shards::{ShardReplica, ShardState};
@@ -342,7 +343,7 @@ impl Replica {
         let (mut context, mut call) = (RequestContext::of(&envelope), envelope.call);
         let mut header = None;
         if let Call::Shard(carried) = call {
-            let Some(inner) = std::mem::replace(&mut payload, Payload::Nothing).into_call() else {
+            let Some(inner) = payload.take_call() else {
                 return (CallReply::Failed, Bytes::new());
             };
             (header, call) = (Some(carried), inner);
@@ -366,6 +367,7 @@ impl Replica {
             return (rejection, Bytes::new());
         }
         let _slot = self.page_slots.acquire_for(&call).await;
+        let abridged = AbridgedCall::of(&call, &payload);
         let result = match call {
             Call::Row { key, gate, request } => {
                 let gate = gate.as_deref();
@@ -431,7 +433,10 @@ impl Replica {
             Call::Forget(tombstones) => Box::pin(self.rows().purge(context, &tombstones)).await,
         };
         match result {
-            Ok(call_reply) => rows::incomplete::wrap(call_reply),
+            Ok(call_reply) => match abridged {
+                Some(call) => self.rows().abridge(context, *call, call_reply).await,
+                None => rows::incomplete::wrap(call_reply),
+            },
             Err(rejection) => Box::pin(self.reject(rejection)).await,
         }
     }

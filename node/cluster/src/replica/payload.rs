@@ -1,11 +1,12 @@
 //! The data that accompanies a request.
 
 use bytes::Bytes;
+use trellis_env::tags::message::ENVELOPE;
 use trellis_spec::peer::Call;
 use trellis_spec::row::BlockName;
 use trellis_storage::Block;
 
-use crate::wire::{decode, encode};
+use crate::wire::encode;
 
 /// The body of a request.
 pub enum Payload {
@@ -13,7 +14,7 @@ pub enum Payload {
     Nothing,
     /// A block that this node has hashed.
     Named(Block),
-    /// Unverified data: a block that a peer sent, a request about items, or an encoded call to a shard.
+    /// Unverified data: a block that a peer sent, a request about items, an abridgement, or an encoded call to a shard.
     Received(Bytes),
     /// The call that [`Call::Shard`] wraps.
     Call(Box<Call>),
@@ -39,11 +40,15 @@ impl Payload {
         }
     }
 
-    /// The call that [`Call::Shard`] wraps.
-    pub(super) fn into_call(self) -> Option<Call> {
-        match self {
+    /// Removes the call that [`Call::Shard`] wraps. The remaining bytes are the payload of that call.
+    pub(super) fn take_call(&mut self) -> Option<Call> {
+        match std::mem::replace(self, Payload::Nothing) {
             Payload::Call(call) => Some(*call),
-            Payload::Received(data) => decode(&data).ok(),
+            Payload::Received(data) => {
+                let (call, rest) = postcard::take_from_bytes(data.strip_prefix(&[ENVELOPE])?).ok()?;
+                *self = Payload::Received(data.slice_ref(rest));
+                Some(call)
+            }
             Payload::Nothing | Payload::Named(_) => None,
         }
     }

@@ -14,12 +14,11 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::Settings;
 use trellis_s3api::store::Rest;
 use trellis_s3api::store::scan::{BucketPage, BucketScan};
-use trellis_spec::listing::ReplyFilter;
 use trellis_spec::row::{Address, BucketId, BucketState, Placement, RowKey, successor};
 
 use super::{Buckets, info, name_row};
 use crate::common::ids::bucket_id;
-use crate::common::support::system_table;
+use crate::common::support::{existing_buckets, system_table};
 use crate::read_failed;
 
 /// The number of bucket rows that are read concurrently.
@@ -91,7 +90,7 @@ impl Buckets {
     pub(super) async fn listed_buckets(&self) -> Result<Vec<ListedBucket>, StoreError> {
         let (names, rows) = tokio::join!(
             system_table(&self.coordinator, b"n"),
-            system_table(&self.coordinator, b"b")
+            existing_buckets(&self.coordinator)
         );
         let named_ids: BTreeSet<BucketId> = names?.iter().filter_map(|(_, row)| name_row(row)).collect();
         let buckets = rows?.into_iter().filter_map(|(_, row)| {
@@ -159,12 +158,7 @@ impl Buckets {
             limit: (scan.limit.saturating_add(EXTRA_NAMES)).min(self.coordinator.limits.scan_max_rows),
             gate: None,
         };
-        let page = self
-            .coordinator
-            .list_rows(&span, ReplyFilter::All)
-            .await
-            .map_err(read_failed)?
-            .page;
+        let page = self.coordinator.list_live_rows(&span).await.map_err(read_failed)?.page;
         let names = page.live().filter_map(|(key, row)| Some((key.clone(), name_row(row)?)));
         let rest = if page.bound.is_some() { Rest::More } else { Rest::End };
         Ok((names.collect(), rest))

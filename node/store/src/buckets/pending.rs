@@ -12,7 +12,6 @@ use trellis_cluster::Span;
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::bucket::{BucketId, BucketInfo};
 use trellis_s3api::error::StoreError;
-use trellis_spec::listing::ReplyFilter;
 use trellis_spec::row::{UploadId, UploadState};
 
 use super::quota::Quotas;
@@ -104,7 +103,7 @@ impl Quotas {
         let index = BucketIndex::of(bucket);
         let mut span = Some(index.span(index.uploads_from(b"", None), self.coordinator.limits.scan_max_rows));
         while let Some(current) = span {
-            let listing = self.coordinator.list_rows(&current, ReplyFilter::All).await;
+            let listing = self.coordinator.list_live_rows(&current).await;
             let page = listing.map_err(read_failed)?.page;
             // The parts of an upload that is being completed are skipped, because its object counts instead.
             let open_uploads = page.live().filter_map(|(key, row)| {

@@ -108,6 +108,19 @@ pub(crate) async fn deadline_for<'a>(
 
 /// All live rows of a table of the system partition.
 pub(crate) async fn system_table(coordinator: &Coordinator, prefix: &[u8]) -> Result<Vec<(RowKey, Row)>, StoreError> {
+    read_table(coordinator, prefix, prefix.starts_with(b"b")).await
+}
+
+/// The table of buckets without the deleted ones, whose rows are kept for ever.
+pub(crate) async fn existing_buckets(coordinator: &Coordinator) -> Result<Vec<(RowKey, Row)>, StoreError> {
+    read_table(coordinator, b"b", false).await
+}
+
+async fn read_table(
+    coordinator: &Coordinator,
+    prefix: &[u8],
+    needs_deleted_buckets: bool,
+) -> Result<Vec<(RowKey, Row)>, StoreError> {
     let to = successor(prefix).expect("table tags are below 0xff");
     let mut from = prefix.to_vec();
     let mut rows = Vec::new();
@@ -120,10 +133,11 @@ pub(crate) async fn system_table(coordinator: &Coordinator, prefix: &[u8]) -> Re
             limit,
             gate: None,
         };
-        let listing = coordinator
-            .list_rows(&span, ReplyFilter::All)
-            .await
-            .map_err(read_failed)?;
+        let listing = match needs_deleted_buckets {
+            true => coordinator.list_rows(&span, ReplyFilter::All),
+            false => coordinator.list_live_rows(&span),
+        };
+        let listing = listing.await.map_err(read_failed)?;
         rows.extend(listing.page.live().map(|(key, row)| (key.clone(), row.clone())));
         match listing.page.bound {
             Some(bound) => from = bound,

@@ -118,6 +118,7 @@ impl Scan {
         bucket: &BucketInfo,
     ) -> Result<RangePage<Item>, StoreError> {
         let Cursor { range, page_limit, .. } = &self.cursor;
+        let partition = self.search.partition();
         let mut page = match range.start.as_ref().filter(|_| self.search.single_item) {
             Some(sort) => {
                 let key = self.key(sort.clone());
@@ -127,11 +128,8 @@ impl Scan {
                     next: None,
                 }
             }
-            None => {
-                store
-                    .read_items(bucket, self.search.partition(), range, *page_limit)
-                    .await?
-            }
+            None if self.search.tombstones => store.read_items(bucket, partition, range, *page_limit).await?,
+            None => store.read_live_items(bucket, partition, range, *page_limit).await?,
         };
         page.entries.retain(|(_, item)| self.search.matches(item));
         Ok(page)

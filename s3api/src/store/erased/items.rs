@@ -33,6 +33,9 @@ erase! {
     fn read_items(
         bucket: &BucketInfo, partition: &str, range: &KeyRange, limit: usize
     ) -> Result<RangePage<Item>, StoreError>;
+    fn read_live_items(
+        bucket: &BucketInfo, partition: &str, range: &KeyRange, limit: usize
+    ) -> Result<RangePage<Item>, StoreError>;
     fn read_index(
         bucket: &BucketInfo, range: &KeyRange, limit: usize
     ) -> Result<RangePage<PartitionCounts>, StoreError>;

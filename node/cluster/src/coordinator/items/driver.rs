@@ -13,6 +13,7 @@ use trellis_env::seeded::NodeRules;
 use trellis_link::{Lane, SINCE_ITEM_CALLS};
 use trellis_s3api::budget;
 use trellis_spec::causal::{Input, Rejection, Request, Response, Step, is_rejected_by_all};
+use trellis_spec::listing::abridge::Omissions;
 use trellis_spec::machine::Machine;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
@@ -80,6 +81,9 @@ struct Round {
     events: FuturesUnordered<Boxed<'static, Event>>,
     /// The number of replicas that have rejected the request because its item is full.
     rejections: usize,
+    omissions: Omissions,
+    /// Whether the round has ended because `omissions` did not admit a page.
+    has_mismatch: bool,
 }
 
 impl Coordinator {
@@ -136,6 +140,7 @@ impl Coordinator {
             step = input.map_or(Step::Wait, |input| machine.on(input));
         };
         let is_item_full = current.as_ref().is_some_and(|round| round.rejections > 0);
+        let has_mismatch = current.as_ref().is_some_and(|round| round.has_mismatch);
         let mut is_rejected_by_all = false;
         if let Some(round) = current.as_mut().filter(|_| M::is_item_full(&outcome)) {
             is_rejected_by_all = Box::pin(self.await_rejections(round, &quorum.place)).await;
@@ -146,6 +151,7 @@ impl Coordinator {
         let mut result = quorum.finish(outcome);
         result.rejections.by_all |= is_rejected_by_all;
         result.rejections.is_item_full = is_item_full;
+        result.rejections.has_mismatch = has_mismatch;
         result
     }
 
@@ -167,6 +173,8 @@ impl Coordinator {
             call,
             events,
             rejections: 0,
+            omissions: Omissions::default(),
+            has_mismatch: false,
         }
     }
 
@@ -208,6 +216,12 @@ impl Coordinator {
         if let (Some(ItemReply::Watching(nonce)), Some(mut subscription)) = (&reply, subscription) {
             subscription.confirm(*nonce);
             (round.events).push(Box::pin(async move { Event::Fired(node, subscription.fired().await) }));
+        }
+        if let Some(ItemReply::Abridged(_, omitted)) = &reply
+            && !round.omissions.admit::<NodeRules>(*omitted)
+        {
+            round.has_mismatch = true;
+            return Some(Input::Deadline);
         }
         match reply.and_then(M::response) {
             Some(response) => Some(Input::Response(round.number, node, response)),

@@ -76,7 +76,19 @@ impl ChangeCursor {
 impl ItemClient<'_> {
     /// Reads the first page of a range, with at most `limit` items.
     pub async fn read_page(&self, range: &ItemRange, limit: usize) -> Result<ItemPage<Siblings<Blob>>, ItemError> {
-        let mut page = self.resolve_suspects(self.scan(range, limit, None).await?).await?;
+        self.read_page_with(range, limit, true).await
+    }
+
+    /// Like [`Self::read_page`]. Unless the caller `needs_deleted` items, the page can omit them.
+    pub async fn read_page_with(
+        &self,
+        range: &ItemRange,
+        limit: usize,
+        needs_deleted: bool,
+    ) -> Result<ItemPage<Siblings<Blob>>, ItemError> {
+        let mut page = self
+            .resolve_suspects(self.scan(range, limit, None, needs_deleted).await?)
+            .await?;
         // Each replica respects the limit, but they can have different items.
         let excess = page.entries.split_off(limit.min(page.entries.len()));
         page.next = excess.into_iter().next().map(|(key, _)| key).or(page.next);
@@ -127,7 +139,7 @@ impl ItemClient<'_> {
     #[boxed]
     pub async fn read_changes(&self, mut cursor: ChangeCursor) -> Result<ChangedItems, ItemError> {
         loop {
-            let page = self.scan(&cursor.range, usize::MAX, Some(&cursor.since)).await?;
+            let page = self.scan(&cursor.range, usize::MAX, Some(&cursor.since), true).await?;
             cursor.changes.add_page::<_, _, NodeRules>(&page);
             let ItemPage {
                 entries: mut items,
@@ -153,22 +165,35 @@ impl ItemClient<'_> {
         range: &ItemRange,
         limit: usize,
         since: Option<&Marker>,
+        needs_deleted: bool,
     ) -> Result<Page<DirectedKey, Blob>, ItemError> {
-        let place = self.place(&range.parent);
-        let (mut content_from, count) = self.coordinator.recipients(&place, Audience::All);
-        content_from.truncate(count);
-        let call_for = |()| {
-            ItemCall::Scan(ScanRequest {
-                range: range.clone(),
-                limit: u32::try_from(limit).unwrap_or(u32::MAX),
-                content_from: content_from.clone(),
-                since: since.cloned(),
-            })
-        };
-        let scan = (self.coordinator).exchange::<Scan<DirectedKey, Blob, NodeRules>>(place, (), call_for, None);
-        let result = scan.await;
-        let error = result.rejections.of_range();
-        Ok(self.record_gate(result).ok_or(error)?)
+        let mut is_abridged = !needs_deleted;
+        loop {
+            let place = self.place(&range.parent);
+            is_abridged = is_abridged && self.coordinator.can_omit_dead_rows(&place);
+            let (mut content_from, count) = self.coordinator.recipients(&place, Audience::All);
+            content_from.truncate(count);
+            let call = if is_abridged {
+                ItemCall::ScanAbridged
+            } else {
+                ItemCall::Scan
+            };
+            let call_for = |()| {
+                call(ScanRequest {
+                    range: range.clone(),
+                    limit: u32::try_from(limit).unwrap_or(u32::MAX),
+                    content_from: content_from.clone(),
+                    since: since.cloned(),
+                })
+            };
+            let scan = (self.coordinator).exchange::<Scan<DirectedKey, Blob, NodeRules>>(place, (), call_for, None);
+            let result = scan.await;
+            if !result.rejections.has_mismatch {
+                let error = result.rejections.of_range();
+                return Ok(self.record_gate(result).ok_or(error)?);
+            }
+            is_abridged = false;
+        }
     }
 
     /// Resolves the suspects of a page, and drops those that turn out to have no value.
@@ -209,7 +234,7 @@ impl Exchange for Scan<DirectedKey, Blob, NodeRules> {
     }
 
     fn response(reply: ItemReply) -> Option<Self::Response> {
-        let ItemReply::Scanned(scanned) = reply else {
+        let (ItemReply::Scanned(scanned) | ItemReply::Abridged(scanned, _)) = reply else {
             return None;
         };
         Some(scanned)

@@ -54,6 +54,8 @@ pub struct Rejections {
     pub(in crate::coordinator) by_all: bool,
     /// Whether a replica rejected a write because its K2V item is full.
     pub(in crate::coordinator) is_item_full: bool,
+    /// Whether the replicas have omitted different K2V items from their pages.
+    pub(in crate::coordinator) has_mismatch: bool,
     has_met_corruption: bool,
     /// The first fault that a replica named, if the rejections left no quorum.
     fault: Option<StorageFault>,
@@ -200,6 +202,7 @@ impl ReplyTracker {
         Rejections {
             by_all: self.is_full(sets),
             is_item_full: false,
+            has_mismatch: false,
             has_met_corruption: self.has_met_corruption,
             fault: self.fault.filter(|_| self.is_quorum_impossible(sets)),
         }

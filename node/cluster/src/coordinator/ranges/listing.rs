@@ -8,9 +8,10 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::{Lane, SINCE_SUMMARIES};
 use trellis_spec::gate::Gate;
+use trellis_spec::listing::abridge::{Omissions, is_dead};
 use trellis_spec::listing::unreadable::listed_instead;
 use trellis_spec::listing::{ListingStep, Page, ReplyFilter};
-use trellis_spec::register::Fetch;
+use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Address, Object, Row, RowKey};
 use trellis_spec::shard::relocate;
 use trellis_spec::trace::ListingEvent;
@@ -21,6 +22,7 @@ use crate::coordinator::routing::route::is_redirection;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::coordinator::{Coordinator, REPAIR_BATCH_ROWS};
 use crate::replica::cells::summary::{Listable, Span, map_accepted};
+use crate::replica::rows::abridged::{Abridgement, omitted_in};
 use crate::replica::rows::incomplete;
 use crate::replica::rows::lost::unknown_object;
 
@@ -43,6 +45,8 @@ enum Scan<V> {
     Failed(ClusterError),
     /// The view or the shard map has changed, and this is the new place.
     Moved(Place),
+    /// The replicas have omitted different rows.
+    Mismatch,
 }
 
 impl Coordinator {
@@ -54,27 +58,48 @@ impl Coordinator {
 
     /// Like [`Self::list_rows`], for either rows or object summaries.
     pub async fn list_as<V: Listable>(&self, span: &Span, filter: ReplyFilter) -> Result<Listed<V>, ClusterError> {
-        let listed = self.scan_with_deadline(span, filter).await?;
+        let listed = self.scan_with_deadline(span, filter, None).await?;
         self.repair_suspects(span, listed).await
     }
 
+    /// Like [`Self::list_as`], for a caller that needs no [dead rows](trellis_spec::listing::abridge). They are omitted,
+    /// or appear as tombstones.
+    pub async fn list_live<V: Listable>(&self, span: &Span) -> Result<Listed<V>, ClusterError> {
+        let listed = self.scan_with_deadline::<V>(span, ReplyFilter::All, Some(&Abridgement::DeadRows));
+        let mut listed = self.repair_suspects(span, listed.await?).await?;
+        for row in listed.page.rows.values_mut() {
+            if is_dead(row) {
+                row.content = Content::Tombstone;
+            }
+        }
+        Ok(listed)
+    }
+
+    /// Like [`Self::list_live`], for entire rows.
+    #[boxed]
+    pub async fn list_live_rows(&self, span: &Span) -> Result<Listed, ClusterError> {
+        self.list_live(span).await
+    }
+
     /// Reads one page of a range without repairing its suspects. It has every acknowledged row, and possibly
-    /// unacknowledged ones.
+    /// unacknowledged ones. The page of a bucket deletion can omit dead rows.
     #[boxed]
     pub async fn list_unrepaired(&self, span: &Span, filter: ReplyFilter) -> Result<Listed, ClusterError> {
-        self.scan_with_deadline(span, filter).await
+        let abridgement = (filter != ReplyFilter::All).then_some(&Abridgement::DeadRows);
+        self.scan_with_deadline(span, filter, abridgement).await
     }
 
     async fn scan_with_deadline<V: Listable>(
         &self,
         span: &Span,
         filter: ReplyFilter,
+        abridgement: Option<&Abridgement>,
     ) -> Result<Listed<V>, ClusterError> {
         let place = self.place_row(&span.placement, &span.from, Spread::Majorities);
         let deadline = self.deadline_at(&place);
         tokio::select! {
             biased;
-            scanned = self.scan(place, span, filter) => scanned,
+            scanned = self.scan(place, span, filter, abridgement) => scanned,
             () = deadline => Err(ClusterError::Unreached),
         }
     }
@@ -86,16 +111,21 @@ impl Coordinator {
         mut place: Place,
         span: &Span,
         filter: ReplyFilter,
+        mut abridgement: Option<&Abridgement>,
     ) -> Result<Listed<V>, ClusterError> {
         let (mut remaining_span, mut earlier_pages, mut shard_count) = (None, None, 1);
         loop {
             let (listed, has_shard_ended) = match self
-                .scan_at(&place, remaining_span.as_ref().unwrap_or(span), filter)
+                .scan_at(&place, remaining_span.as_ref().unwrap_or(span), filter, abridgement)
                 .await
             {
                 Scan::Listed(listed) => (listed, false),
                 Scan::ShardEnded(listed) => (listed, true),
                 Scan::Failed(error) => return Err(error),
+                Scan::Mismatch => {
+                    abridgement = None;
+                    continue;
+                }
                 Scan::Moved(new_place) => {
                     place = new_place;
                     continue;
@@ -120,7 +150,14 @@ impl Coordinator {
     }
 
     /// Reads one page from the shard at `place`.
-    async fn scan_at<V: Listable>(&self, place: &Place, span: &Span, filter: ReplyFilter) -> Scan<V> {
+    async fn scan_at<V: Listable>(
+        &self,
+        place: &Place,
+        span: &Span,
+        filter: ReplyFilter,
+        abridgement: Option<&Abridgement>,
+    ) -> Scan<V> {
+        let abridgement = abridgement.filter(|_| self.can_omit_dead_rows(place));
         let end = place.row_end(&span.from, &span.to);
         let clipped = end.clone().map(|to| Span { to, ..span.clone() });
         let span = clipped.as_ref().unwrap_or(span);
@@ -129,10 +166,10 @@ impl Coordinator {
         for node in self.nearest_first(place.sets.members()) {
             listing.record_event(|run| run.events.push(ListingEvent::Asked(node)));
             let call = V::call(span, self.calls.supports(place.node_of(node), SINCE_SUMMARIES));
-            let pending_reply = self.call_member(place, node, Lane::Control, call);
+            let pending_reply = self.call_abridged(place, node, Lane::Control, call, abridgement);
             calls.push(async move { (node, pending_reply.await) });
         }
-        let (mut gate, mut error) = (Gate::Open, ClusterError::Unreached);
+        let (mut gate, mut error, mut omissions) = (Gate::Open, ClusterError::Unreached, Omissions::default());
         while let Some((node, (reply, body))) = calls.next().await {
             if is_redirection(&reply)
                 && let Some(new_place) = self.redirect(place, &span.from, &reply).await
@@ -146,6 +183,9 @@ impl Coordinator {
                 error = error.after_rejection(&body);
                 continue;
             };
+            if !omissions.admit::<NodeRules>(omitted_in(&body)) {
+                return Scan::Mismatch;
+            }
             if let Some(bucket) = place.sharded_bucket() {
                 let keys = page.rows.iter_mut().map(|(key, _)| key).chain(&mut page.bound);
                 keys.for_each(|key| relocate(key, bucket));

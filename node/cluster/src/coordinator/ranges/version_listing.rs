@@ -14,6 +14,7 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::gate::Gate;
+use trellis_spec::listing::abridge::Omissions;
 use trellis_spec::listing::{Listing, ListingStep, ReplyFilter};
 use trellis_spec::peer::{Call, CallReply, KeyRange};
 use trellis_spec::quorum::{ReplicaSets, Verdict, Vote};
@@ -31,13 +32,14 @@ use crate::coordinator::rows::operations::ClusterError;
 use crate::coordinator::versions::{KeyCommand, KeyOptions, KeyOutcome, KeyTarget};
 use crate::coordinator::{Coordinator, REPAIR_BATCH_ROWS};
 use crate::replica::cells::summary::summarize;
+use crate::replica::rows::abridged::{Abridgement, omitted_in};
 use crate::replica::rows::incomplete;
 use crate::replica::rows::search::hit;
 use crate::replica::versions::convert::map_version;
 
 /// A page of keys.
 pub struct KeyPage<T> {
-    /// The keys, in order.
+    /// The keys, in order. Deleted keys can be omitted.
     pub keys: Vec<(RowKey, T)>,
     /// The first key that was not examined; `None` at the end of the range.
     pub bound: Option<RowKey>,
@@ -258,14 +260,16 @@ impl Coordinator {
     ) -> Result<(ReplicaSets, Replies<T>), ClusterError> {
         let mut place = self.place_key(range.bucket, &range.from, Spread::Majorities);
         let mut deadline = self.deadline_at(&place);
+        let mut abridgement = Some(&Abridgement::DeadRows);
         'place: loop {
+            abridgement = abridgement.filter(|_| self.can_omit_dead_rows(&place));
             let (mut calls, mut pages) = (FuturesUnordered::new(), Replies::new());
             for member in place.sets.members() {
-                let pending_reply = self.call_member(&place, member, Lane::Control, call.clone());
+                let pending_reply = self.call_abridged(&place, member, Lane::Control, call.clone(), abridgement);
                 calls.push(async move { (member, pending_reply.await) });
             }
             let end = place.key_end().filter(|end| end.starts_with(&range.prefix)).cloned();
-            let mut error = ClusterError::Unreached;
+            let (mut error, mut omissions) = (ClusterError::Unreached, Omissions::default());
             loop {
                 let (member, (reply, body)) = tokio::select! {
                     biased;
@@ -283,6 +287,10 @@ impl Coordinator {
                 }
                 let reply = incomplete::page_in(&body).unwrap_or(reply);
                 let Some(mut page) = page_in(reply) else { continue };
+                if !omissions.admit::<NodeRules>(omitted_in(&body)) {
+                    abridgement = None;
+                    continue 'place;
+                }
                 let bound = bound_of(&mut page);
                 *bound = bound.take().into_iter().chain(end.clone()).min();
                 pages.insert(member, page);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use trellis_env::seeded::NodeRules;
 use trellis_env::{Boxed, boxed};
-use trellis_link::Lane;
+use trellis_link::{Lane, SINCE_ABRIDGED_PAGES};
 use trellis_spec::layout::{Partition, View};
 use trellis_spec::local;
 use trellis_spec::peer::{Call, CallReply};
@@ -26,7 +26,9 @@ use trellis_spec::shard::{
 
 use super::place::{Place, Spread};
 use crate::coordinator::Coordinator;
+use crate::replica::rows::abridged::Abridgement;
 use crate::replica::{Payload, ReplyWithBody};
+use crate::wire::encode;
 
 /// The shards to which the requests for a [`Place`] are sent.
 #[derive(Debug)]
@@ -226,9 +228,30 @@ impl Coordinator {
         lane: Lane,
         call: Call,
     ) -> Boxed<'static, ReplyWithBody> {
+        self.call_abridged(place, member, lane, call, None)
+    }
+
+    /// Whether the replicas of a place can agree on the dead rows that they omit. Digests cover the stored keys, which
+    /// differ between the two shards of a joint place.
+    pub(in crate::coordinator) fn can_omit_dead_rows(&self, place: &Place) -> bool {
+        let is_current = |node| self.calls.supports(node, SINCE_ABRIDGED_PAGES);
+        !place.is_joint() && place.sets.members().into_iter().all(is_current)
+    }
+
+    /// Like [`Self::call_member`], for a page from which the member may omit rows.
+    pub(crate) fn call_abridged(
+        &self,
+        place: &Place,
+        member: NodeId,
+        lane: Lane,
+        call: Call,
+        abridgement: Option<&Abridgement>,
+    ) -> Boxed<'static, ReplyWithBody> {
+        let body = abridgement.map(encode);
         let holder = place.holder.as_ref().map(|holder| holder.enlist(place.node_of(member)));
         let Some(route) = &place.route else {
-            return (self.calls).call_holding(member, lane, place.envelope(call), Payload::Nothing, holder);
+            let payload = body.map_or(Payload::Nothing, Payload::Received);
+            return (self.calls).call_holding(member, lane, place.envelope(call), payload, holder);
         };
         let (node, place, header) = match route.destination_of(member) {
             Some((destination, node)) => (node, &destination.place, &destination.header),
@@ -236,7 +259,11 @@ impl Coordinator {
         };
         let call = Box::new(relocated(call, header.fence.shard));
         let envelope = place.envelope(Call::Shard(Box::new(header.clone())));
-        (self.calls).call_holding(node, lane, envelope, Payload::Call(call), holder)
+        let payload = match body {
+            Some(body) => Payload::Received([&encode(&call)[..], &body[..]].concat().into()),
+            None => Payload::Call(call),
+        };
+        (self.calls).call_holding(node, lane, envelope, payload, holder)
     }
 }
 

@@ -12,6 +12,7 @@ use trellis_spec::causal::index::{Occupancy, Totals};
 use trellis_spec::causal::range::{RangeReport, Scanned};
 use trellis_spec::causal::sync::{SourcePage, Summary};
 use trellis_spec::causal::{Marker, Request, Response};
+use trellis_spec::listing::Tombstones;
 use trellis_spec::peer::CallReply;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{Blob, BucketId, RowKey};
@@ -49,6 +50,8 @@ pub(crate) enum ItemCall {
     Summary,
     /// Requests a page of a sync.
     Pull(PullRequest),
+    /// Requests an [abridged](trellis_spec::listing::abridge) page of a range.
+    ScanAbridged(ScanRequest),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -100,6 +103,8 @@ pub(crate) enum ItemReply {
     Watching(u64),
     /// The response does not fit the control lane. The request must be repeated on the bulk lane.
     TooLarge,
+    /// A page, and the digest of the deleted items that it omits.
+    Abridged(Scanned<DirectedKey, Blob>, Tombstones),
 }
 
 /// The reply to a call about items, with its decoded body.

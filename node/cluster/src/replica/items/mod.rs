@@ -148,7 +148,7 @@ impl ItemReplica<'_> {
         watch: Option<WatchId>,
     ) -> Result<(CallReply, ItemReply), ReplicaError> {
         let slots = &self.replica.page_slots;
-        let mut slot = match matches!(call, ItemCall::Scan(_)) {
+        let mut slot = match matches!(call, ItemCall::Scan(_) | ItemCall::ScanAbridged(_)) {
             true => Some(slots.acquire().await),
             false => None,
         };
@@ -193,13 +193,16 @@ impl ItemReplica<'_> {
             }
             ItemCall::Item(_, Request::Read(_)) | ItemCall::Occupancy(_) | ItemCall::Summary => 0,
             ItemCall::Item(..) => self.replica.cells.ready().await.map(|()| 0)?,
-            ItemCall::Scan(ScanRequest { limit, .. }) | ItemCall::Index(_, limit) => self.replica.pull_limit(*limit),
+            ItemCall::Scan(ScanRequest { limit, .. })
+            | ItemCall::ScanAbridged(ScanRequest { limit, .. })
+            | ItemCall::Index(_, limit) => self.replica.pull_limit(*limit),
             ItemCall::Pull(_) => pull::PAGE_ITEMS,
         };
         let execute = |limit| match call {
             ItemCall::Item(key, request @ Request::Read(_)) => self.read_item(context, key, request),
             ItemCall::Item(key, request) => self.change_item(context, key, request, watch),
             ItemCall::Scan(request) => self.scan_items(context, request, limit),
+            ItemCall::ScanAbridged(request) => self.scan_items(context, request, limit).map(|page| self.abridge(page)),
             ItemCall::Index(range, _) => self.scan_index(context, range, limit),
             ItemCall::Occupancy(bucket) => self.occupancy(context, *bucket),
             ItemCall::Summary => self.summarize_items(context),

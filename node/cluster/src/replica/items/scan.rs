@@ -62,6 +62,15 @@ impl ItemReplica<'_> {
         })
     }
 
+    /// Replaces the deleted items of a page with their digest.
+    pub(super) fn abridge(&self, mut served: Served) -> Served {
+        if let ItemReply::Scanned(mut page) = served.reply {
+            let omitted = self.replica.omit_dead_rows(&mut page);
+            served.reply = ItemReply::Abridged(page, omitted);
+        }
+        served
+    }
+
     /// Builds a page from item rows in the direction of the range. `next` is the first key that was not examined.
     fn page_of(
         &self,

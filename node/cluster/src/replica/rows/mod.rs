@@ -1,8 +1,10 @@
 //! The replica's side of the protocols on rows: registers, listings, searches, local reads, purges and syncs.
 
+pub(crate) mod abridged;
 pub(crate) mod corrupt;
 pub(crate) mod floors;
 pub(crate) mod incomplete;
+pub mod known_runs;
 pub(crate) mod local;
 pub(crate) mod lost;
 pub(crate) mod pull;

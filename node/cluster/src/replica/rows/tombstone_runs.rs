@@ -1,4 +1,4 @@
-//! Runs of consecutive tombstones, which listings skip ([`trellis_spec::listing::Skip`]).
+//! Runs of consecutive tombstones and other dead rows, which listings skip ([`trellis_spec::listing::Skip`]).
 //!
 //! The digest of each run is cached until one of its rows changes.
 
@@ -109,6 +109,21 @@ impl Writer<'_> {
 }
 
 impl RowReplica<'_> {
+    /// The key at which a local scan can continue after dead rows, which is `to` at the end of the range. It passes the
+    /// cached runs, and reads at most one step of rows.
+    pub async fn skip_dead_rows(&self, epoch: PartitionEpoch, from: RowKey, to: &RowKey) -> Result<RowKey, CellsError> {
+        let mut skipped = CachedRun {
+            end: from,
+            ..CachedRun::default()
+        };
+        let skip = || {
+            let mut rows = self.replica.cells.lock(epoch.partition);
+            rows.skip_tombstones(epoch, &mut skipped, to, u64::MAX).map(|_| ())
+        };
+        self.replica.read(skip).await?;
+        Ok(skipped.end)
+    }
+
     /// Summarises the tombstones at the start of a range, at most `limit` of them.
     pub(in crate::replica) async fn summarize_tombstones(
         &self,

@@ -194,11 +194,16 @@ impl Items {
         bucket: &BucketInfo,
         range: ItemRange,
         limit: usize,
+        needs_deleted: bool,
     ) -> Result<RangePage<Item>, StoreError> {
         let (client, mut page) = (self.client(), ItemPage::default());
         if self.buckets.may_have_items(bucket).await? {
             page = self
-                .check_read(bucket, &client, client.read_page(&range, limit).await)
+                .check_read(
+                    bucket,
+                    &client,
+                    client.read_page_with(&range, limit, needs_deleted).await,
+                )
                 .await?;
         }
         Ok(page_of(page, &range, item_of))
@@ -323,8 +328,19 @@ impl ItemStore for ClusterStore {
         limit: usize,
     ) -> Result<RangePage<Item>, StoreError> {
         self.items
-            .read_range(bucket, range_of(bucket, partition, range), limit.max(1))
+            .read_range(bucket, range_of(bucket, partition, range), limit.max(1), true)
             .await
+    }
+
+    async fn read_live_items(
+        &self,
+        bucket: &BucketInfo,
+        partition: &str,
+        range: &KeyRange,
+        limit: usize,
+    ) -> Result<RangePage<Item>, StoreError> {
+        let range = range_of(bucket, partition, range);
+        self.items.read_range(bucket, range, limit.max(1), false).await
     }
 
     async fn read_index(

@@ -16,7 +16,7 @@ use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{ObjectKey, Timestamp};
 use trellis_s3api::store::scan::{ListedObject, ObjectPage, Scan, UploadBound, UploadInfo, UploadPage, UploadScan};
 use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionPage, VersionScan};
-use trellis_spec::listing::{Page, ReplyFilter};
+use trellis_spec::listing::Page;
 use trellis_spec::register::{Content, OpId, Value};
 use trellis_spec::row::{Gate, Row, RowKey, Summary, Upload};
 
@@ -197,7 +197,7 @@ async fn scan_until_live<V: Listable>(
             from,
             ..BucketIndex::of(bucket).span(prefix.clone(), row_limit)
         };
-        let listing = coordinator.list_as::<V>(&span, ReplyFilter::All).await;
+        let listing = coordinator.list_live::<V>(&span).await;
         let listing = listing.map_err(read_failed)?;
         buckets.check_gate(bucket, listing.gate).await?;
         gate = gate.combined(listing.gate);

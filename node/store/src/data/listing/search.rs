@@ -13,7 +13,6 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::search::{FoundObject, Search, SearchPage};
 use trellis_spec::gate::{Gate, GateState};
-use trellis_spec::listing::ReplyFilter;
 use trellis_spec::row::RowKey;
 use trellis_spec::search::{Hit, Section};
 
@@ -190,7 +189,7 @@ impl Searcher<'_> {
         let mut span = index.span(index.objects_from(prefix.as_bytes()), limit);
         span.from = index.objects_from(&from);
         span.to = end.map_or(span.to, |end| index.objects_from(end));
-        let listing = coordinator.list_rows(&span, ReplyFilter::All).await?;
+        let listing = coordinator.list_live_rows(&span).await?;
         let object_key = |row: &RowKey| index.object_key(row).map(<[u8]>::to_vec);
         let live = listing.page.live();
         Ok(KeyPage {

@@ -3,7 +3,6 @@
 use trellis_cluster::{Coordinator, Span, version_of};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
-use trellis_spec::listing::ReplyFilter;
 use trellis_spec::row::Object;
 use trellis_spec::version::Version;
 
@@ -39,7 +38,7 @@ impl<'a> VersionRows<'a> {
         let Some(span) = self.remaining.pop() else {
             return Ok(None);
         };
-        let listing = self.coordinator.list_rows(&span, ReplyFilter::All).await;
+        let listing = self.coordinator.list_live_rows(&span).await;
         let page = listing.map_err(read_failed)?.page;
         let versions = page.live().filter_map(|(row, value)| {
             let key = String::from_utf8_lossy(&self.index.version_key(row)?).into_owned();

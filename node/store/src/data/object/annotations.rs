@@ -22,7 +22,6 @@ use trellis_s3api::store::annotations::{
     Annotation, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation, prepare_copy, seal,
 };
 use trellis_s3api::store::scan::Page;
-use trellis_spec::listing::ReplyFilter;
 use trellis_spec::register::{Accepted, Content, Fetch};
 use trellis_spec::row::{Address, Annotation as AnnotationRow, NeededBy, Object, Row, VersionId, successor};
 use trellis_spec::stamp::Stamp;
@@ -269,7 +268,7 @@ impl Objects {
                 limit: (scan.limit + 1).min(self.coordinator.limits.scan_max_rows),
                 gate: None,
             };
-            let listing = self.coordinator.list_rows(&span, ReplyFilter::All).await;
+            let listing = self.coordinator.list_live_rows(&span).await;
             let page = listing.map_err(read_failed)?.page;
             for (key, row) in page.rows {
                 let name = key.strip_prefix(&annotations.key[..]);
