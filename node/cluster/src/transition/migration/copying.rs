@@ -18,7 +18,7 @@ use crate::common::amount::Amount;
 use crate::coordinator::fetching::SizedReply;
 
 /// The number of inline bodies that are fetched concurrently.
-const CONCURRENT_BODIES: usize = 8;
+const CONCURRENT_BODIES: usize = 32;
 
 /// The rows of a page that were not stored.
 #[derive(Default)]

@@ -23,6 +23,7 @@ pub(crate) mod rate_limiter;
 mod rows;
 mod scope;
 mod set_aside;
+mod settling;
 mod sharded;
 mod unavailable;
 

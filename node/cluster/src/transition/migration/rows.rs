@@ -4,60 +4,100 @@
 //!
 //! A *place* is a partition with its replicas in the active layouts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::mpsc;
 use trellis_env::Boxed;
 use trellis_env::seeded::{NodeFlaw, lacks};
-use trellis_link::Lane;
+use trellis_link::{Lane, SINCE_ABRIDGED_PAGES};
 use trellis_locks::Mutex;
 use trellis_spec::digest::leaves::Extent;
-use trellis_spec::layout::{GatedRow, Sync, SyncInput, SyncStep};
+use trellis_spec::layout::{Pulled, Sync, SyncInput, SyncStep};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
-use trellis_spec::register::{Audience, Fetch, Request, RoundRequest};
-use trellis_spec::row::{BucketId, Row, RowKey, bucket_of, gate_of};
+use trellis_spec::register::Cell;
+use trellis_spec::row::{BucketId, Row, RowKey};
 use trellis_spec::shard::RepairRouter;
 use trellis_spec::stamp::Stamp;
 
 use super::own_page::OwnPage;
 use super::set_aside::{Obstacle, Obstacles, SetAside, explain};
-use super::sharded::{Routed, redirects};
+use super::sharded::redirects;
 use super::{Interrupted, PartitionSync, Purpose, Scope};
-use crate::coordinator::Contention;
 use crate::coordinator::quorum::recorded::{self, RecordedSync};
-use crate::coordinator::quorum::retry::Retries;
-use crate::coordinator::routing::place::{Place, Spread};
+use crate::coordinator::routing::place::Place;
 use crate::replica::ReplyWithBody;
+use crate::replica::rows::abridged::Abridgement;
+use crate::replica::rows::known_runs;
 use crate::wire::{decode, encode};
 
-type Step = SyncStep<RowKey, Row>;
+pub(super) type Step = SyncStep<RowKey, Row>;
 /// A round, a replica, and its reply unless the call has timed out.
 type SourceReply = (u32, NodeId, Option<ReplyWithBody>);
 /// The sources whose pull has ended, and the size of each reply.
 type PageSizes = Arc<Mutex<Vec<(NodeId, u64)>>>;
 
-/// The state of the driver during one pass over a partition.
+/// The state of the driver during one pass over a partition, or while it settles one row.
 #[derive(Default)]
 pub(super) struct Pass {
-    calls: FuturesUnordered<Boxed<'static, SourceReply>>,
-    round: u32,
+    pub(super) calls: FuturesUnordered<Boxed<'static, SourceReply>>,
+    pub(super) round: u32,
     /// The replicas that have not served the current page or row.
-    obstacles: Obstacles,
-    pages: PageSizes,
+    pub(super) obstacles: Obstacles,
+    pub(super) pages: PageSizes,
     own_page: OwnPage,
-    router: RepairRouter,
+    pub(super) router: RepairRouter,
     /// The bucket and the shard of the row that is being settled, if it is in one.
-    shard: Option<(BucketId, Place)>,
+    pub(super) shard: Option<(BucketId, Place)>,
     /// The last row whose request a replica has rejected because of its shard map.
-    redirected: Option<RowKey>,
+    pub(super) redirected: Option<RowKey>,
     /// The rows of the current page whose copies did not fit.
-    without_space: BTreeSet<RowKey>,
-    set_aside: SetAside,
+    pub(super) without_space: BTreeSet<RowKey>,
+    pub(super) set_aside: SetAside,
+    own_rows: Option<OwnRows>,
+    /// The size of the largest inline body that any source has for each row of the current page.
+    pub(super) inline_bytes: BTreeMap<RowKey, u64>,
+}
+
+/// The rows of this node's current page, which the sources [need not send](known_runs).
+struct OwnRows {
+    rows: Vec<(RowKey, Cell<Row>)>,
+    runs: Abridgement,
+}
+
+impl Pass {
+    /// The state in which a row of the current page is settled.
+    pub(super) fn for_row(&mut self, key: &RowKey) -> Pass {
+        let mut pass = Pass {
+            pages: self.pages.clone(),
+            router: self.router.clone(),
+            without_space: self.without_space.take(key).into_iter().collect(),
+            ..Pass::default()
+        };
+        pass.set_aside.is_full = self.set_aside.is_full;
+        pass
+    }
+
+    /// Restores the rows that a source has omitted according to `body`. Returns `None` if that is malformed.
+    fn complete(&self, page: &mut Pulled<RowKey, Row>, body: &[u8]) -> Option<()> {
+        if body.is_empty() {
+            return Some(());
+        }
+        let omitted: Vec<usize> = decode(body).ok()?;
+        known_runs::restore(&mut page.rows, &omitted, &self.own_rows.as_ref()?.rows)
+    }
+
+    fn record_sizes(&mut self, page: &Pulled<RowKey, Row>) {
+        for (key, cell) in &page.rows {
+            if let Some(row) = cell.accepted.as_ref().and_then(|accepted| accepted.content.live()) {
+                let bytes = self.inline_bytes.entry(key.clone()).or_default();
+                *bytes = row.inline_bytes().max(*bytes);
+            }
+        }
+    }
 }
 
 impl<S: Scope> PartitionSync<'_, S> {
@@ -66,8 +106,6 @@ impl<S: Scope> PartitionSync<'_, S> {
         let (recorder, extent) = (self.coordinator.replica.recorder(), self.scope.extent());
         let mut protocol = recorded::sync(recorder, Sync::new(self.sources.clone()), extent);
         let mut pass = Pass::default();
-        let mut retries = Retries::new(self.coordinator.env.clock.monotonic());
-        let (mut stamp, mut previous_key) = (Stamp::ZERO, None);
         let mut step = protocol.on(SyncInput::Start);
         loop {
             self.check_view()?;
@@ -86,17 +124,13 @@ impl<S: Scope> PartitionSync<'_, S> {
                     if from.is_none() {
                         pass.set_aside.check(self.coordinator, &self.place).await?;
                     }
-                    pass.own_page = self.pull_own_page(round, extent, from.as_ref()).await;
                     let pull = Call::Pull {
                         extent,
                         from,
                         limit: self.page_limit(),
                     };
+                    self.pull_own_page(&mut pass, &pull).await;
                     self.pull_from_all(&mut pass, round, &pull, self.step_timeout());
-                    SyncStep::Wait
-                }
-                SyncStep::Ask(key, round_request) => {
-                    self.settle_at_all(&mut pass, &key, &round_request);
                     SyncStep::Wait
                 }
                 SyncStep::Raise(floor) => {
@@ -108,97 +142,15 @@ impl<S: Scope> PartitionSync<'_, S> {
                     pass.without_space = uncopied.without_space;
                     protocol.on(SyncInput::Copied(uncopied.blocked))
                 }
-                SyncStep::Again { above } => {
-                    let settling = protocol.settling().cloned();
-                    let is_retry = settling == previous_key;
-                    if !is_retry {
-                        // This is a different row, with no known contention.
-                        retries = Retries::new(self.coordinator.env.clock.monotonic());
-                        previous_key = settling;
-                        pass.obstacles.clear();
-                    }
-                    if let Some(next) = self.divert(&mut protocol, &mut pass, above.max(stamp)).await? {
-                        step = next;
-                        continue;
-                    }
-                    if is_retry {
-                        self.coordinator.back_off(&mut retries, Contention::Expected).await;
-                    }
-                    stamp = self.coordinator.stamp(above.max(stamp));
-                    protocol.on(SyncInput::Again(stamp))
-                }
-                SyncStep::Gated(key) => {
-                    let bucket = pass.shard.as_ref().map(|(bucket, _)| *bucket).or(bucket_of(&key));
-                    match self.gatekeeper.behind_gate(bucket.ok_or(Interrupted::Gated)?).await {
-                        GatedRow::BucketGone => protocol.on(SyncInput::Gated(GatedRow::BucketGone)),
-                        // Other partitions are synced until the deletion is decided.
-                        GatedRow::BucketThere => return Err(Interrupted::Gated),
-                    }
-                }
+                SyncStep::Again { above } => self.settle_page(&mut protocol, &mut pass, above).await?,
+                SyncStep::Ask(..) | SyncStep::Gated(_) => return Err(Interrupted::Unreached),
                 SyncStep::Wait => self.next_step(&mut protocol, &mut pass, self.step_timeout()).await?,
             };
         }
     }
 
-    /// Returns the next step if the row that is about to be settled is set aside, or is handled through its shard map.
-    async fn divert(
-        &self,
-        protocol: &mut RecordedSync<'_>,
-        pass: &mut Pass,
-        above: Stamp,
-    ) -> Result<Option<Step>, Interrupted> {
-        let Some(key) = protocol.settling().cloned() else {
-            return Ok(None);
-        };
-        // Settling a row that does not fit would only rewrite it on the other replicas.
-        if pass.without_space.remove(&key) || (pass.set_aside.is_full && !self.has_live_value(&key).await) {
-            pass.obstacles.insert(self.coordinator.me(), Obstacle::Full);
-        }
-        if self.is_obstructed(protocol, pass) {
-            self.discard_failed_write(&key, &pass.obstacles, above).await;
-            return self.set_aside(protocol, pass).map(Some);
-        }
-        let is_redirected = pass.redirected.as_ref() == Some(&key);
-        pass.shard = match self.route_sharded(&mut pass.router, &key, above, is_redirected).await? {
-            Routed::Here(shard) => shard,
-            Routed::Handled => return Ok(Some(protocol.on(SyncInput::Rerouted))),
-            Routed::Failed(obstacle) => {
-                pass.obstacles
-                    .extend(obstacle.map(|obstacle| (self.coordinator.me(), obstacle)));
-                return self.set_aside(protocol, pass).map(Some);
-            }
-        };
-        Ok(None)
-    }
-
-    /// Settles a row on the value of the full replicas, if they are a quorum. The value that they have no space for was
-    /// then never acknowledged, and would otherwise fill their disks again as soon as the operator has freed some space.
-    async fn discard_failed_write(&self, key: &RowKey, obstacles: &Obstacles, above: Stamp) {
-        let vote = |node| match obstacles.get(&node).is_some_and(|obstacle| obstacle.is_full()) {
-            true => Vote::Yes,
-            false => Vote::No,
-        };
-        let has_others = self.place.sets.members().into_iter().any(|node| vote(node) == Vote::No);
-        if has_others && self.place.sets.verdict(vote) == Verdict::Reached {
-            // The coordinator turns to a quorum that rejects its proposal as full. The next pass checks the result.
-            let (place, key) = self
-                .coordinator
-                .place_stored(self.place.partition, key, Spread::Majorities);
-            self.coordinator.settle(place, &key, above, Contention::Expected).await;
-        }
-    }
-
-    async fn has_live_value(&self, key: &RowKey) -> bool {
-        let replica = &self.coordinator.replica;
-        let Some(epoch) = replica.epoch(self.place.partition) else {
-            return false;
-        };
-        let cell = replica.read(|| replica.cells().load(epoch, key, Fetch::Head)).await;
-        cell.is_ok_and(|cell| cell.value.accepted.is_some_and(|value| value.content.live().is_some()))
-    }
-
     /// Whether some replica has rejected the row that is being settled, and the other connected ones are no quorum.
-    fn is_obstructed(&self, protocol: &RecordedSync<'_>, pass: &Pass) -> bool {
+    pub(super) fn is_obstructed(&self, protocol: &RecordedSync<'_>, pass: &Pass) -> bool {
         let vote = |node| match pass.obstacles.get(&node) {
             None | Some(Obstacle::Unstored) if self.coordinator.is_connected(node) => Vote::Open,
             None | Some(_) => Vote::No,
@@ -207,25 +159,32 @@ impl<S: Scope> PartitionSync<'_, S> {
             && (protocol.settling_sets()).is_some_and(|sets| sets.verdict(vote) == Verdict::Impossible)
     }
 
-    fn set_aside(&self, protocol: &mut RecordedSync<'_>, pass: &mut Pass) -> Result<Step, Interrupted> {
-        let key = protocol.settling().filter(|_| !lacks(NodeFlaw::SyncStopsAtFirstRow));
-        let (key, obstacles) = (key.ok_or(Interrupted::Unreached)?, std::mem::take(&mut pass.obstacles));
-        pass.set_aside.add(self.coordinator.me(), key.clone(), obstacles);
-        Ok(protocol.on(SyncInput::SetAside))
+    /// Reads this node's page before those of the sources, unless the partition is new here. A repair may [count it
+    /// early](OwnPage::Held).
+    async fn pull_own_page(&self, pass: &mut Pass, pull: &Call) {
+        (pass.own_page, pass.own_rows) = (OwnPage::Delayed, None);
+        if self.scope.extent() == Extent::Everything || self.sources.is_only_source() {
+            return;
+        }
+        let reply = self.pull(self.coordinator.me(), pull.clone(), None, self.step_timeout());
+        let Some((CallReply::Pulled(page), _)) = reply.await else {
+            return;
+        };
+        if S::PURPOSE == Purpose::Repair {
+            pass.own_page = OwnPage::Held(page.clone());
+        }
+        let runs = Abridgement::KnownRuns(known_runs::digests(&page.rows));
+        pass.own_rows = Some(OwnRows { rows: page.rows, runs });
     }
 
-    /// Reads this node's page for a repair, which may [count it early](OwnPage::Held).
-    async fn pull_own_page(&self, round: u32, extent: Extent, from: Option<&RowKey>) -> OwnPage {
-        if S::PURPOSE != Purpose::Repair || self.sources.is_only_source() {
-            return OwnPage::Delayed;
-        }
-        let (from, limit) = (from.cloned(), self.page_limit());
-        let (me, pull) = (self.coordinator.me(), Call::Pull { extent, from, limit });
-        let reply = self.call(&self.place, (round, me), Lane::Bulk, pull, self.step_timeout());
-        let (.., Some((CallReply::Pulled(page), _))) = reply.await else {
-            return OwnPage::Delayed;
+    /// Whether there is no quorum of pages without this node's.
+    fn needs_own_page(&self) -> bool {
+        let vote = |node| match node != self.coordinator.me() && self.coordinator.is_connected(node) {
+            true => Vote::Open,
+            false => Vote::No,
         };
-        OwnPage::Held(page)
+        self.sources.is_only_source()
+            || (S::PURPOSE == Purpose::Repair && self.sources.pulled_sets().verdict(vote) == Verdict::Impossible)
     }
 
     /// Charges the pages that have arrived to the limit on background traffic.
@@ -291,9 +250,16 @@ impl<S: Scope> PartitionSync<'_, S> {
             pass.obstacles.insert(node, obstacle);
         }
         match reply {
-            CallReply::Pulled(pulled) => {
-                let pages = pass.own_page.on_page(self.coordinator.me(), node, pulled).into_iter();
-                let mut steps = pages.map(|(node, page)| protocol.on(SyncInput::Pulled(round, node, page)));
+            CallReply::Pulled(mut pulled) => {
+                if pass.complete(&mut pulled, &body).is_none() {
+                    pass.obstacles.insert(node, Obstacle::Failing);
+                    return SyncStep::Wait;
+                }
+                let pages = pass.own_page.on_page(self.coordinator.me(), node, pulled);
+                pages.iter().for_each(|(_, page)| pass.record_sizes(page));
+                let mut steps = pages
+                    .into_iter()
+                    .map(|(node, page)| protocol.on(SyncInput::Pulled(round, node, page)));
                 steps.find(|step| *step != SyncStep::Wait).unwrap_or(SyncStep::Wait)
             }
             CallReply::Row { reply, .. } => {
@@ -332,8 +298,9 @@ impl<S: Scope> PartitionSync<'_, S> {
         let page_sizes = PageSizes::default();
         let pull = |&node: &NodeId| -> Boxed<'static, SourceReply> {
             let page_sizes = page_sizes.clone();
-            let pending_reply = self.call(&self.place, (round, node), Lane::Bulk, pull.clone(), timeout);
-            if node != me || self.sources.is_only_source() {
+            let page = self.pull(node, pull.clone(), pass.own_rows.as_ref(), timeout);
+            let pending_reply = async move { (round, node, page.await) };
+            if node != me || self.needs_own_page() {
                 return Box::pin(async move {
                     let reply = pending_reply.await;
                     let bytes = reply.2.as_ref().map_or(0, |(page, _)| encode(page).len() as u64);
@@ -355,66 +322,21 @@ impl<S: Scope> PartitionSync<'_, S> {
             })
         };
         pass.calls = sources.iter().map(pull).collect();
+        pass.inline_bytes.clear();
         (pass.round, pass.pages, pass.obstacles) = (round, page_sizes, Obstacles::new());
     }
 
-    fn settle_at_all(&self, pass: &mut Pass, key: &RowKey, round_request: &RoundRequest<Row>) {
-        let RoundRequest {
-            round,
-            audience,
-            request,
-        } = round_request;
-        let nodes = match *audience {
-            Audience::All => self.sources.settle_nodes(),
-            Audience::One(node) => vec![node],
-        };
-        let place = pass.shard.as_ref().map_or(&self.place, |(_, place)| place);
-        // Any quorum of promises is correct, but one that omits the only holder of a value replaces it with a tombstone.
-        // That holder may have the last copy, if another replica was restored unnoticed. Every quorum includes this
-        // node, so its promise is held back until the sources of the page have replied, or are late.
-        let awaits_sources = S::PURPOSE == Purpose::Repair && matches!(request, Request::Prepare { .. });
-        let (outstanding, replied) = mpsc::channel::<()>(1);
-        let mut replied = awaits_sources.then_some(replied);
-        for node in nodes {
-            let (key, gate, request) = (key.clone(), gate_of(key), request.clone());
-            let call = Call::Row { key, gate, request };
-            let pending_reply = self.call(place, (*round, node), Lane::Control, call, self.step_timeout());
-            if let Some(mut replied) = replied.take_if(|_| node == self.coordinator.me()) {
-                let timer = self.coordinator.straggler_timer(&self.place);
-                pass.calls.push(Box::pin(async move {
-                    let reply = pending_reply.await;
-                    tokio::select! {
-                        biased;
-                        _ = replied.recv() => reply,
-                        () = timer => reply,
-                    }
-                }));
-            } else {
-                let has_sent_page = pass
-                    .pages
-                    .lock()
-                    .iter()
-                    .any(|&(source, bytes)| source == node && bytes > 0);
-                let guard = (has_sent_page && self.coordinator.is_connected(node)).then(|| outstanding.clone());
-                pass.calls.push(Box::pin(async move {
-                    let _guard = guard;
-                    pending_reply.await
-                }));
-            }
-        }
-        pass.round = *round;
-    }
-
-    fn call(
+    /// Requests a page, without the rows that are in `own` if the source supports that.
+    fn pull(
         &self,
-        place: &Place,
-        (round, node): (u32, NodeId),
-        lane: Lane,
-        call: Call,
+        node: NodeId,
+        pull: Call,
+        own: Option<&OwnRows>,
         timeout: Duration,
-    ) -> Boxed<'static, SourceReply> {
-        let pending = self.coordinator.call_member(place, node, lane, call);
-        let pending = self.coordinator.calls.transfer(node, lane, timeout, pending);
-        Box::pin(async move { (round, node, pending.await) })
+    ) -> Boxed<'static, Option<ReplyWithBody>> {
+        let calls = &self.coordinator.calls;
+        let own = own.filter(|_| node != calls.me && calls.supports(node, SINCE_ABRIDGED_PAGES));
+        let pending = (self.coordinator).call_abridged(&self.place, node, Lane::Bulk, pull, own.map(|own| &own.runs));
+        calls.transfer(node, Lane::Bulk, timeout, pending)
     }
 }
