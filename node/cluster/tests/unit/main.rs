@@ -35,6 +35,7 @@ mod peers_refusal;
 mod peers_trust;
 mod peers_trust_rotation;
 mod replica_cells;
+mod replica_known_runs;
 mod replica_shards_sizes;
 mod replica_step;
 mod replica_summary;

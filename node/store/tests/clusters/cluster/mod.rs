@@ -8,6 +8,7 @@
 mod background_limits;
 mod block_syncs;
 mod bucket_deletions;
+mod catching_up;
 mod clocks;
 mod content_addressing;
 mod contention;
@@ -15,6 +16,7 @@ mod copies;
 mod corrupt_kinds;
 mod corrupt_versions;
 mod corruption;
+mod dead_rows;
 mod disk_share;
 mod events;
 mod idle;
