@@ -161,10 +161,10 @@ groups:
           runbook: "Check the kernel log and the disk's SMART data (smartctl), and replace the disk: docs/operate/disks.md"
 
       - alert: TrellisBlocksNotRead
-        expr: time() - trellis_blocks_read_since_timestamp_seconds > 45 * 86400
+        expr: time() - trellis_blocks_read_since_timestamp_seconds > 60 * 86400
         labels: { severity: warning }
         annotations:
-          summary: "Some blocks have not been scrubbed for more than 45 days"
+          summary: "Some blocks have not been scrubbed for more than 60 days"
           runbook: "Run `trellis worker list` on each node for the progress of the scrub: docs/operate/monitoring.md"
 
       - alert: TrellisLayoutStuck

@@ -144,7 +144,7 @@ impl Default for Limits {
             sync_busy_bytes_per_s: 32 << 20,
             repair_pause_ms: 600_000,
             absent_after_s: 900,
-            scrub_pause_s: 7 * 24 * 3600,
+            scrub_pause_s: 30 * 24 * 3600,
             scrub_bytes_per_s: 32 << 20,
             clock_skew_max_ms: 10_000,
             inline_max_bytes: 64 << 10,
