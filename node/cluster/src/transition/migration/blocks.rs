@@ -33,6 +33,8 @@ const PAGE_REFERENCES: u32 = 500;
 const _: () = assert!(PAGE_REFERENCES > LOOKUP_LIMIT);
 /// The number of blocks that each partition's sync fetches concurrently.
 const CONCURRENT_BLOCKS: usize = 4;
+/// A repair of small blocks is bound by round trips, so it fetches up to this many times more.
+const SMALL_BLOCKS_FACTOR_MAX: u64 = 4;
 
 /// The references that the sources have reported.
 #[derive(Default)]
@@ -55,7 +57,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         let (mut missing, mut lost, mut first_unavailable) = (BTreeSet::new(), LostBlocks::default(), None);
         let mut fetches = futures_util::stream::iter(by_block.into_values())
             .map(|references| self.adopt_all(references, &reporters))
-            .buffer_unordered(CONCURRENT_BLOCKS);
+            .buffer_unordered(self.concurrent_blocks());
         while let Some(adopted) = fetches.next().await {
             for unavailable in adopted? {
                 missing.insert(unavailable.reference.block);
@@ -76,6 +78,15 @@ impl<S: Scope> PartitionSync<'_, S> {
         }
         self.check_view()?;
         Ok(self.scope.outcome(self.sources.announcement()))
+    }
+
+    fn concurrent_blocks(&self) -> usize {
+        let factor =
+            self.coordinator.limits.block_bytes as u64 / self.coordinator.scheduler.expected_block_bytes().max(1);
+        match S::PURPOSE {
+            Purpose::Repair => CONCURRENT_BLOCKS * factor.clamp(1, SMALL_BLOCKS_FACTOR_MAX) as usize,
+            Purpose::Transition => CONCURRENT_BLOCKS,
+        }
     }
 
     /// The references of a majority of every older active set, all under one view.
