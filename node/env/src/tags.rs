@@ -26,6 +26,8 @@ pub mod message {
         CHANGES = b'd';
         /// A query for older undelivered events of a key.
         EVENTS = b'e';
+        /// A request between garbage collectors. The reply starts with the same tag.
+        GARBAGE = b'G';
         /// A greeting, by which peers check each other's commit position and clock.
         GREETING = b'g';
         /// A query about a node's health. The reply starts with the same tag.
@@ -82,6 +84,9 @@ pub mod table {
         EVENTS = b'e';
         /// The purge watermark of each partition.
         FLOORS = b'f';
+        /// The hints of the garbage collector, subdivided by [`garbage_record`](super::garbage_record). Earlier
+        /// releases ignore them.
+        GARBAGE = b'g';
         /// Replicated rows, without their inline bodies.
         HEADS = b'h';
         /// Inline bodies. Listings do not need them, so they are stored only in the log, however small they are.
@@ -133,6 +138,26 @@ pub mod event_record {
         WAITING = b'w';
         /// A pending change, which is recorded before the write and whose outcome is not known yet.
         EXPECTED = b'x';
+    }
+}
+
+/// The second byte of a key in [`table::GARBAGE`].
+pub mod garbage_record {
+    tags! {
+        /// A single row, which exists if the node has ever stored an annotation.
+        ANNOTATED = b'A';
+        /// The versions that have new dependents.
+        ADDED = b'a';
+        /// The queue of versions that may be dead.
+        CANDIDATES = b'c';
+        /// The versions that local rows have stopped referring to.
+        DROPPED = b'd';
+        /// The index of the block references and rows that depend on each version.
+        DEPENDENTS = b'i';
+        /// Lists of dropped versions, by recipient.
+        NOTICES = b'n';
+        /// A single row: the progress of the sweep.
+        SWEEP = b's';
     }
 }
 

@@ -107,6 +107,8 @@ pub const SINCE_HOLDS: u16 = 16;
 pub const SINCE_OBJECT_COUNTS: u16 = 16;
 /// The first link version in which the cluster secret can be rotated.
 pub const SINCE_SECRET_ROTATION: u16 = 16;
+/// The first link version in which nodes notify each other of dropped versions.
+pub const SINCE_GARBAGE_NOTICES: u16 = 18;
 /// The first link version in which replicas can omit dead or known rows from a page.
 pub const SINCE_ABRIDGED_PAGES: u16 = 18;
 

@@ -1,7 +1,7 @@
 //! The block references in the row store, and the deletion marks of blocks that have no reference left.
 //!
 //! Both are stored in the block's partition. The key of a reference is `partition, block, version`, and that of a mark
-//! is `partition, block`. Garbage collection scans these tables, so a restart loses no pending work.
+//! is `partition, block`. Each reference is also indexed by its version (`dependents`).
 //!
 //! The digest tree of a partition's references, which replicas compare, is updated in the same step that adds or
 //! removes a reference (`RunningTotal`).
@@ -20,6 +20,7 @@ use trellis_spec::layout::Partition;
 use trellis_spec::row::{BlockName, BlockReference, VersionId, successor};
 use trellis_storage::{Batch, Change, Position, Rows, RowsError, SpaceClass, Versioned};
 
+use super::dependents::Dependent;
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical};
 use crate::common::running_total::{PartitionLocks, RunningTotal, ScanProgress};
 use crate::wire::{decode, encode};
@@ -102,6 +103,7 @@ impl References {
             mark_key(partition, reference.block),
         );
         let mut batch: Batch = vec![(key.clone(), Change::Put(encode(reference)))];
+        Dependent::of_reference(partition, reference).stage_addition(&mut batch);
         if self.exists(&mark)? {
             batch.push((mark, Change::Remove));
         }
@@ -131,6 +133,17 @@ impl References {
     /// Whether this reference is stored.
     pub fn has(&self, partition: Partition, reference: &BlockReference) -> Result<bool, CellsError> {
         Ok(self.rows.get(&reference_key(partition, reference))?.value.is_some())
+    }
+
+    /// The reference that an entry of the index points to.
+    pub(crate) fn get(&self, entry: &Dependent) -> Result<Option<BlockReference>, CellsError> {
+        let key = [&entry.key[..], &entry.version.0].concat();
+        let stored = self.rows.get(&physical(
+            BLOCK_REFERENCES,
+            PartitionEpoch::of_blocks(entry.partition),
+            &key,
+        ))?;
+        Ok(stored.value.as_deref().map(decode).transpose()?)
     }
 
     /// Whether the block has any other reference.
@@ -211,6 +224,7 @@ impl References {
     ) -> Result<Position, CellsError> {
         let key = reference_key(partition, reference);
         let mut batch: Batch = vec![(key.clone(), Change::Remove)];
+        Dependent::of_reference(partition, reference).stage_removal(&mut batch);
         batch.extend(mark.map(|mark| (mark_key(partition, reference.block), Change::Put(encode(&mark)))));
         let mut trees = self.trees.lock(partition);
         let existed = self.rows.get(&key)?.value.is_some();

@@ -10,3 +10,4 @@ pub mod reader;
 pub mod recorded;
 pub mod row_names;
 pub mod running_total;
+pub mod tombstone_ranges;

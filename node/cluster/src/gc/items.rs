@@ -1,11 +1,13 @@
 //! Garbage collection of K2V items (`docs/design/k2v.md`): old tombstones, and the items that remain in deleted
 //! buckets.
 
+use std::ops::Range;
+
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use trellis_env::boxed;
 use trellis_spec::layout::Partition;
 use trellis_spec::register::Fetch;
-use trellis_spec::row::{Address, Row};
+use trellis_spec::row::{Address, Row, RowKey};
 
 use crate::common::item_keys::bucket_in;
 use crate::coordinator::Coordinator;
@@ -29,23 +31,38 @@ pub(super) enum CollectError {
 }
 
 /// Purges the items of a partition that have only tombstones from before `before_ms`, and adds their number to
-/// `purged`. It needs only a quorum. Returns the time after which `before_ms` selects one of the items that it has
-/// found.
+/// `purged`. It needs only a quorum.
 #[boxed]
 pub(super) async fn collect(
     coordinator: &Coordinator,
     partition: Partition,
     before_ms: u64,
     purged: &mut u64,
-) -> Result<u64, CollectError> {
+) -> Result<(), CollectError> {
+    let tracked = &coordinator.replica.cells().item_tombstones;
+    let ranges = tracked.take_due(partition, before_ms);
+    let result = collect_ranges(coordinator, partition, ranges.clone(), before_ms, purged).await;
+    result.inspect_err(|_| tracked.restore(partition, ranges))
+}
+
+async fn collect_ranges(
+    coordinator: &Coordinator,
+    partition: Partition,
+    mut ranges: Vec<Range<RowKey>>,
+    before_ms: u64,
+    purged: &mut u64,
+) -> Result<(), CollectError> {
     let (replica, client) = (&coordinator.replica, &ItemClient::new(coordinator));
-    let (mut from, mut oldest_ms) = (Vec::new(), u64::MAX);
-    loop {
+    let mut deleted = Vec::new();
+    while let Some(Range { start, end }) = ranges.pop() {
         let context = coordinator.place_of(partition, Spread::Majorities).sync_context();
         let permit = replica.disk_permit().await;
-        let page = replica.items().sweep_items(context, &from, before_ms).await?;
+        let page = replica.items().sweep_items(context, (&start, &end), before_ms).await?;
         drop(permit);
-        oldest_ms = oldest_ms.min(page.oldest_ms.unwrap_or(u64::MAX));
+        if let Some(next) = page.next {
+            ranges.push(next..end);
+            coordinator.throttle_steps(1).await;
+        }
         for keys in page.gated.chunk_by(|a, b| bucket_in(a) == bucket_in(b)) {
             let bucket = Target::of(Address::bucket(bucket_in(&keys[0])));
             if let Some(bucket) = coordinator
@@ -57,7 +74,12 @@ pub(super) async fn collect(
                 replica.items().discard_items(context, keys, &bucket.state).await?;
             }
         }
-        let purges = stream::iter(page.deleted).map(|key| async move { client.purge(&key, before_ms).await });
+        deleted.extend(page.deleted);
+        let batch = match deleted.len() >= CONCURRENT_PURGES || ranges.is_empty() {
+            true => std::mem::take(&mut deleted),
+            false => Vec::new(),
+        };
+        let purges = stream::iter(batch).map(|key| async move { client.purge(&key, before_ms).await });
         let outcomes: Vec<bool> = purges.buffer_unordered(CONCURRENT_PURGES).try_collect().await?;
         *purged += outcomes.iter().filter(|is_purged| **is_purged).count() as u64;
         if outcomes.contains(&false) || page.has_old_sibling {
@@ -65,10 +87,6 @@ pub(super) async fn collect(
             // repair would not notice that.
             replica.items().set_items_need_sync(context, true).await?;
         }
-        match page.next {
-            Some(next) => from = next,
-            None => return Ok(oldest_ms),
-        }
-        coordinator.throttle_steps(1).await;
     }
+    Ok(())
 }

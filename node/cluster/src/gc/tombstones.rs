@@ -1,10 +1,9 @@
 //! The tombstone GC of one node: purges old tombstones.
 //!
-//! Each round scans the local rows, and queries all replicas about the old tombstones. A tombstone is purged if every
+//! Each round reads the old tombstones of the local rows, and queries all replicas about them. A tombstone is purged if every
 //! replica holds it or has already purged it. This node purges it last, so that it retries until all other replicas
 //! have confirmed. Each replica applies the rules of [`trellis_spec::tombstone`] itself; this module only selects
-//! candidates. A partition is not scanned again until this node commits or one of its tombstones is old enough, so that
-//! an idle disk can spin down.
+//! candidates. It scans only the [ranges](crate::common::tombstone_ranges) that contain an old tombstone.
 //!
 //! Some rows need preparation. A tombstone is first copied to any replica that is missing it, either because it missed
 //! the deletion or because it executed a purge request that others did not receive. A row that has only an old promise,
@@ -13,6 +12,7 @@
 //! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +28,6 @@ use trellis_spec::shard::{Fence, object_key_of};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::{is_unsettled, tombstone_ballot};
 use trellis_spec::trace::PurgeDecision;
-use trellis_storage::Position;
 
 use super::items;
 use super::round::Round;
@@ -83,10 +82,6 @@ struct OldRows {
 pub struct TombstoneGc {
     coordinator: Arc<Coordinator>,
     counts: PurgeCounts,
-    /// For each partition, this node's last commit before the last complete scan, and the `oldest_us` of that scan.
-    scans: BTreeMap<Partition, (Position, u64)>,
-    /// The time of the oldest tombstone or unsettled row that the current scan has found.
-    oldest_us: u64,
 }
 
 impl TombstoneGc {
@@ -95,8 +90,6 @@ impl TombstoneGc {
         TombstoneGc {
             coordinator,
             counts: PurgeCounts::default(),
-            scans: BTreeMap::new(),
-            oldest_us: 0,
         }
     }
 
@@ -162,32 +155,30 @@ impl TombstoneGc {
         self.counts
     }
 
-    /// Purges the old tombstones of a partition's rows and K2V items, unless the last scan shows that there are none.
+    /// Purges the old tombstones of a partition's rows and K2V items.
     async fn collect(&mut self, partition: Partition) -> Result<Progress, CellsError> {
-        let coordinator = self.coordinator.clone();
-        let (until_us, last_commit) = (self.until_us(partition), coordinator.replica.last_commit());
-        let is_current = |(commit, oldest_us): &(Position, u64)| Some(*commit) == last_commit && until_us < *oldest_us;
-        if self.scans.get(&partition).is_some_and(is_current) {
-            let is_blocked = self.is_blocked(&coordinator.place_of(partition, Spread::Majorities));
-            return Ok(if is_blocked {
-                Progress::Blocked
-            } else {
-                Progress::Finished
-            });
+        let (coordinator, until_us) = (self.coordinator.clone(), self.until_us(partition));
+        if let Err(error) = items::collect(&coordinator, partition, until_us / 1000, &mut self.counts.tombstones).await
+        {
+            tracing::debug!(?partition, %error, "cannot purge deleted K2V items; this will be retried");
         }
-        self.oldest_us =
-            match items::collect(&coordinator, partition, until_us / 1000, &mut self.counts.tombstones).await {
-                Ok(oldest_ms) => oldest_ms.saturating_mul(1000),
-                Err(error) => {
-                    tracing::debug!(?partition, %error, "cannot purge deleted K2V items; this will be retried");
-                    0
-                }
-            };
-        let progress = self.walk(partition).await?;
-        if let (Progress::Finished, Some(commit)) = (progress, last_commit) {
-            self.scans.insert(partition, (commit, self.oldest_us));
+        let place = coordinator.place_of(partition, Spread::Majorities);
+        if self.is_blocked(&place) {
+            return Ok(Progress::Blocked);
         }
-        Ok(progress)
+        let Some(epoch) = coordinator.replica.epoch(partition) else {
+            return Ok(Progress::Finished);
+        };
+        let tracked = &coordinator.replica.cells().row_tombstones;
+        let ranges = tracked.take_due(partition, until_us);
+        for table in PURGEABLE_TABLES {
+            let result = self.walk_table(&place, epoch, table, &ranges).await;
+            if !matches!(result, Ok(Progress::Finished)) {
+                tracked.restore(partition, ranges);
+                return result;
+            }
+        }
+        Ok(Progress::Finished)
     }
 
     /// Whether the partition is in a layout transition, or one of its replicas does not respond.
@@ -202,46 +193,50 @@ impl TombstoneGc {
         place.view.lo < place.view.hi || !absent.is_empty()
     }
 
-    async fn walk(&mut self, partition: Partition) -> Result<Progress, CellsError> {
-        let place = self.coordinator.place_of(partition, Spread::Majorities);
-        if self.is_blocked(&place) {
-            return Ok(Progress::Blocked);
-        }
-        let Some(epoch) = self.coordinator.replica.epoch(partition) else {
-            return Ok(Progress::Finished);
-        };
-        for table in PURGEABLE_TABLES {
-            if self.walk_table(&place, epoch, table).await? == Progress::Blocked {
-                return Ok(Progress::Blocked);
+    /// Purges the old tombstones in the parts of these ranges that belong to a table.
+    #[boxed]
+    async fn walk_table(
+        &mut self,
+        place: &Place,
+        epoch: PartitionEpoch,
+        table: &[u8],
+        ranges: &[Range<RowKey>],
+    ) -> Result<Progress, CellsError> {
+        let coordinator = self.coordinator.clone();
+        let (cells, max_bytes) = (coordinator.replica.cells(), coordinator.limits.scan_max_bytes);
+        let table_end = successor(table).expect("a table's tag is below 0xff");
+        // Short ranges are combined into one page.
+        let mut page = Vec::new();
+        for range in ranges {
+            let (mut from, end) = (range.start.as_slice().max(table).to_vec(), (&range.end).min(&table_end));
+            while from < *end {
+                let permit = coordinator.replica.disk_permit().await;
+                let found = cells.scan_intact(epoch, &from, end, REQUEST_MAX_ROWS - page.len(), max_bytes)?;
+                drop(permit);
+                page.extend(found.cells);
+                let is_full = found.bound.is_some() || page.len() >= REQUEST_MAX_ROWS;
+                if is_full && self.collect_page(place, std::mem::take(&mut page)).await == Progress::Blocked {
+                    return Ok(Progress::Blocked);
+                }
+                from = found.bound.unwrap_or_else(|| end.clone());
             }
         }
-        Ok(Progress::Finished)
+        Ok(self.collect_page(place, page).await)
     }
 
     #[boxed]
-    async fn walk_table(&mut self, place: &Place, epoch: PartitionEpoch, table: &[u8]) -> Result<Progress, CellsError> {
-        let coordinator = self.coordinator.clone();
-        let max_bytes = coordinator.limits.scan_max_bytes;
-        let end = successor(table).expect("a table's tag is below 0xff");
-        let mut from = table.to_vec();
-        loop {
-            coordinator.throttle_steps(1).await;
-            let cells = coordinator.replica.cells();
-            let permit = coordinator.replica.disk_permit().await;
-            let range = cells.scan_intact(epoch, &from, &end, REQUEST_MAX_ROWS, max_bytes)?;
-            drop(permit);
-            let mut old = OldRows::of(range.cells);
-            let times = old.tombstones.iter().chain(&old.unsettled).map(|(_, stamp)| stamp.time);
-            self.oldest_us = times.fold(self.oldest_us, u64::min);
-            old.retain_until(self.until_us(place.partition));
-            if self.purge_and_settle(place, old).await == Progress::Blocked {
-                return Ok(Progress::Blocked);
-            }
-            match range.bound {
-                Some(bound) => from = bound,
-                None => return Ok(Progress::Finished),
-            }
+    async fn collect_page(&mut self, place: &Place, page: Vec<(RowKey, Cell<Row>)>) -> Progress {
+        if page.is_empty() {
+            return Progress::Finished;
         }
+        let mut old = OldRows::of(page);
+        let tracked = &self.coordinator.replica.cells().row_tombstones;
+        for (key, stamp) in old.tombstones.iter().chain(&old.unsettled) {
+            tracked.record(place.partition, key, Some(stamp.time));
+        }
+        self.coordinator.throttle_steps(1).await;
+        old.retain_until(self.until_us(place.partition));
+        self.purge_and_settle(place, old).await
     }
 
     /// The time of the newest tombstone that this node checks. The replicas use staggered ages, so that usually only

@@ -1,11 +1,9 @@
-//! Estimates how much space garbage collection will reclaim and when, for operators who are waiting for free space.
-//!
-//! A *reference* records that an object version uses a block. A block that loses its last reference gets a *deletion
-//! mark*, and is deleted after a grace period.
+//! Estimates how much space garbage collection will reclaim, when, and what it is waiting for.
 
 use std::collections::BTreeMap;
 
-use trellis_locks::{Mutex, MutexGuard};
+use serde::{Deserialize, Serialize};
+use trellis_locks::Mutex;
 use trellis_spec::row::BlockName;
 
 /// Times are rounded up to a multiple of this interval.
@@ -16,85 +14,66 @@ const SAMPLE_BLOCKS: usize = 32;
 /// Bytes by the time at which they may be deleted, in microseconds of this node's clock.
 pub type ByTime = BTreeMap<u64, u64>;
 
-/// The reclaimable space that the last round found.
-#[derive(Debug, Default)]
-pub struct ReclaimableSpace(Mutex<ByTime>);
+/// What the collection of a version is waiting for. The order of the variants is part of the stored format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum WaitReason {
+    /// A conclusive reply from a majority of the replicas of its row.
+    #[default]
+    Quorum,
+    /// The deadline until which its write can still commit.
+    UploadTimeout,
+    /// The end of the grace period for downloads.
+    Grace,
+    /// The end of its multipart upload.
+    OpenUpload,
+}
 
-/// The reclaimable blocks that the current round has found, by due time.
+type Amounts = BTreeMap<(u64, WaitReason), u64>;
+
+/// The reclaimable bytes that the last round found.
+#[derive(Debug, Default)]
+pub struct ReclaimableSpace(Mutex<Amounts>);
+
+/// The reclaimable blocks that the current round has found.
 #[derive(Default)]
 pub struct ReclaimableBlocks {
-    /// Marked blocks in their grace period.
-    marked: BTreeMap<u64, u64>,
-    /// Referenced blocks whose versions have all been replaced.
-    referenced: BTreeMap<u64, u64>,
-    /// The block whose references are being scanned, and its due time if it is reclaimable.
-    current: Option<(BlockName, Option<u64>)>,
+    counts: Amounts,
     pub sample: Vec<BlockName>,
 }
 
 impl ReclaimableSpace {
-    pub fn set(&self, estimate: ByTime) {
-        *self.table() = estimate;
+    /// Replaces the estimate, assuming that each block has the size `block_bytes`.
+    pub fn set(&self, mut blocks: ReclaimableBlocks, block_bytes: u64) {
+        for amount in blocks.counts.values_mut() {
+            *amount = amount.saturating_mul(block_bytes);
+        }
+        *self.0.lock() = blocks.counts;
     }
 
-    /// The estimate of the last round.
+    /// The bytes by their due time.
     pub fn by_time(&self) -> ByTime {
-        self.table().clone()
+        let mut by_time = ByTime::new();
+        for ((due_us, _), bytes) in self.0.lock().iter() {
+            *by_time.entry(*due_us).or_default() += bytes;
+        }
+        by_time
     }
 
-    fn table(&self) -> MutexGuard<'_, ByTime> {
-        self.0.lock()
+    /// The bytes that are waiting for this reason.
+    pub fn waiting_for(&self, reason: WaitReason) -> u64 {
+        let amounts = self.0.lock();
+        let matching = amounts.iter().filter(|(key, _)| key.1 == reason);
+        matching.map(|(_, bytes)| bytes).sum()
     }
 }
 
 impl ReclaimableBlocks {
-    /// Starts a scan of the deletion marks.
-    pub fn begin_marks(&mut self) {
-        self.marked.clear();
-    }
-
-    /// Counts a marked block that is deleted at `due_us`.
-    pub fn mark(&mut self, block: BlockName, due_us: u64) {
-        count(&mut self.marked, due_us);
-        self.take_sample(block);
-    }
-
-    /// Counts a reference that cannot be dropped yet. `due_us` is set if its version was replaced. References must be
-    /// ordered by block.
-    pub fn refer(&mut self, block: BlockName, due_us: Option<u64>) {
-        match &mut self.current {
-            Some((current, due)) if *current == block => *due = due.zip(due_us).map(|(left, right)| left.max(right)),
-            Some(_) | None => {
-                self.end_block();
-                self.current = Some((block, due_us));
-            }
-        }
-    }
-
-    /// Finishes the current block, when the scan of references reaches another block or ends.
-    pub fn end_block(&mut self) {
-        if let Some((block, Some(due_us))) = self.current.take() {
-            count(&mut self.referenced, due_us);
-            self.take_sample(block);
-        }
-    }
-
-    /// The reclaimable bytes, assuming that each block has the size `block_bytes`.
-    pub fn sum(self, block_bytes: u64) -> ByTime {
-        let mut bytes = ByTime::new();
-        for (due_us, blocks) in self.marked.into_iter().chain(self.referenced) {
-            *bytes.entry(due_us).or_default() += blocks.saturating_mul(block_bytes);
-        }
-        bytes
-    }
-
-    fn take_sample(&mut self, block: BlockName) {
+    /// Counts `count` blocks that are deleted at `due_us`. `example` is one of them.
+    pub fn add(&mut self, reason: WaitReason, due_us: u64, count: u64, example: BlockName) {
+        let due_us = due_us.div_ceil(GRANULARITY_US).saturating_mul(GRANULARITY_US);
+        *self.counts.entry((due_us, reason)).or_default() += count;
         if self.sample.len() < SAMPLE_BLOCKS {
-            self.sample.push(block);
+            self.sample.push(example);
         }
     }
-}
-
-fn count(table: &mut BTreeMap<u64, u64>, due_us: u64) {
-    *table.entry(due_us.next_multiple_of(GRANULARITY_US)).or_default() += 1;
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -108,6 +108,8 @@ pub struct RepairState {
     pub due: Due,
     /// The space that garbage collection will reclaim, and when.
     pub reclaimable: ReclaimableSpace,
+    /// Whether an operator has requested a sweep for garbage.
+    pub(crate) is_sweep_requested: AtomicBool,
     pub recovery: RecoveryProgress,
     /// The timers of automatic re-replication.
     pub healing: HealingState,
@@ -160,8 +162,9 @@ impl RepairState {
         self.due.retain(assigned);
     }
 
-    /// Starts a scrub of all blocks now.
+    /// Starts a scrub of all blocks now, and a sweep for garbage with the collector's next round.
     pub fn scrub_now(&self) {
+        self.is_sweep_requested.store(true, Ordering::Relaxed);
         self.scrub.notify_one();
     }
 

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use trellis_env::Boxed;
 use trellis_env::tags::message::{
-    BANDWIDTH, CHANGES, CONDITION, EVENTS, GOSSIP, GREETING, HOLD, RECALL, RELEASE, SECRET, STORE_FROM, USAGE, WATCHES,
+    BANDWIDTH, CHANGES, CONDITION, EVENTS, GARBAGE, GOSSIP, GREETING, HOLD, RECALL, RELEASE, SECRET, STORE_FROM, USAGE,
+    WATCHES,
 };
 use trellis_link::{Keychain, Message, PeerId, Service, VERSION};
 use trellis_s3api::front::record_small_request;
@@ -17,6 +18,7 @@ use trellis_spec::peer::{CallReply, Envelope};
 use super::relay::StoreFrom;
 use super::{Payload, Replica};
 use crate::event_peers::serve_events;
+use crate::gc::blocks::notices;
 use crate::gossip::LayoutServer;
 use crate::health::condition::StatusServer;
 use crate::wire::{DecodeError, decode, encode, readable_format};
@@ -47,6 +49,10 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
         }
         Some((&CHANGES, _)) => {
             let reply = Box::pin(replica.serve_changes(&message)).await;
+            reply.unwrap_or_else(|| message_of(&CallReply::Failed))
+        }
+        Some((&GARBAGE, _)) => {
+            let reply = Box::pin(notices::serve(replica, &message)).await;
             reply.unwrap_or_else(|| message_of(&CallReply::Failed))
         }
         Some((&EVENTS, request)) => serve_events(replica, request),

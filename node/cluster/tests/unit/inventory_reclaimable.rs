@@ -1,23 +1,15 @@
 //! Tests of `inventory::reclaimable`.
 
-use trellis_cluster::inventory::reclaimable::{ByTime, ReclaimableBlocks};
+use trellis_cluster::inventory::reclaimable::{ByTime, ReclaimableBlocks, ReclaimableSpace, WaitReason};
 use trellis_spec::row::BlockName;
 
 #[test]
-fn block_is_reclaimable_when_its_last_version_is_deleted() {
-    let (mut reclaimable, block) = (ReclaimableBlocks::default(), |number| BlockName([number; 32]));
-    reclaimable.mark(block(0), 1);
-    reclaimable.begin_marks();
-    reclaimable.mark(block(1), 1_500_000);
-    for (number, due_us) in [
-        (2, Some(1)),
-        (2, Some(2_000_000)),
-        (3, Some(1)),
-        (3, None),
-        (4, Some(1)),
-    ] {
-        reclaimable.refer(block(number), due_us);
-    }
-    reclaimable.end_block();
-    assert_eq!(reclaimable.sum(10), ByTime::from([(1_000_000, 10), (2_000_000, 20)]));
+fn space_is_summed_by_time_and_by_reason() {
+    let (mut blocks, space) = (ReclaimableBlocks::default(), ReclaimableSpace::default());
+    blocks.add(WaitReason::Grace, 1, 1, BlockName::default());
+    blocks.add(WaitReason::Grace, 1_500_000, 2, BlockName::default());
+    blocks.add(WaitReason::Quorum, 2_000_000, 4, BlockName::default());
+    space.set(blocks, 10);
+    assert_eq!(space.by_time(), ByTime::from([(1_000_000, 10), (2_000_000, 60)]));
+    assert_eq!(space.waiting_for(WaitReason::Grace), 30);
 }

@@ -10,6 +10,7 @@ mod common_amount;
 mod common_item_keys;
 mod common_limits;
 mod common_row_names;
+mod common_tombstone_ranges;
 mod coordinator_replies;
 mod encodings;
 mod events;

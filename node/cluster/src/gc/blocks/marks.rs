@@ -4,51 +4,50 @@ use std::pin::pin;
 
 use futures_util::{StreamExt, stream};
 
-use super::rate_limit::Speed;
 use super::{CONCURRENCY, Collector, STEP_ROWS};
 use crate::blocks::block_store::{BlockStoreError, DeleteOutcome};
 use crate::blocks::references::MarkedBlock;
+use crate::inventory::reclaimable::WaitReason;
 
 impl Collector {
     pub(super) async fn walk_marks(&mut self) -> Result<(), BlockStoreError> {
         let grace_us = self.grace_us();
-        self.reclaimable.begin_marks();
         // The grace period of a mark with a future date counts from when the mark was first found.
-        let (started, first_found_at) = (self.coordinator.env.clock.monotonic(), self.future.marks.take());
+        let (started, first_found_at) = (
+            self.coordinator.env.clock.monotonic(),
+            self.future_marks_found_at.take(),
+        );
         let are_future_due = first_found_at.is_some_and(|found_at| started.saturating_sub(found_at) >= self.grace());
         let mut from = None;
         while self.coordinator.allows_deletion() {
             let page = self.block_store().references().walk_marks(from, STEP_ROWS)?;
             if !page.found.is_empty() {
-                self.quiet.require_scan();
+                self.idle_at = None;
             }
             let due_us = |marked: &MarkedBlock| marked.mark.since_us.saturating_add(grace_us);
             let is_future = |marked: &MarkedBlock| self.coordinator.is_far_ahead(marked.mark.since_us);
             if !are_future_due && page.found.iter().any(is_future) {
-                self.future.marks = first_found_at.or(Some(started));
+                self.future_marks_found_at = first_found_at.or(Some(started));
             }
             let now_us = self.coordinator.due_us();
             let is_due = |marked: &MarkedBlock| due_us(marked) <= now_us || (are_future_due && is_future(marked));
             let (due, not_due): (Vec<MarkedBlock>, Vec<MarkedBlock>) = page.found.into_iter().partition(is_due);
             for marked in not_due {
-                self.reclaimable.mark(marked.block, due_us(&marked));
+                self.reclaimable
+                    .add(WaitReason::Grace, due_us(&marked), 1, marked.block);
             }
             let (count, block_store) = (due.len() as u64, self.block_store());
-            let (replica, block_store, is_urgent) =
-                (&self.coordinator.replica, &block_store, self.speed == Speed::Urgent);
+            let (this, block_store) = (&*self, &block_store);
             let deletions = stream::iter(due).map(|marked| {
                 let now_us = now_us.max(due_us(&marked));
                 async move {
-                    let _permit = match is_urgent {
-                        true => None,
-                        false => Some(replica.disk_permit().await),
-                    };
+                    let _permit = this.disk_permit().await;
                     block_store.delete(marked, now_us, grace_us).await
                 }
             });
             let mut deletions = pin!(deletions.buffer_unordered(CONCURRENCY));
             while let Some(deleted) = deletions.next().await {
-                self.collected.blocks += u64::from(deleted? == DeleteOutcome::Done);
+                self.state.lock().collected.blocks += u64::from(deleted? == DeleteOutcome::Done);
             }
             match page.next {
                 Some(next) => from = Some(next),

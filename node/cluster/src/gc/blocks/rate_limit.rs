@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use super::{CollectionCounts, Collector};
+use crate::inventory::disk_share::DiskPermit;
 
 /// The maximum multiple of the configured rate.
 const SPEEDUP_MAX: u32 = 16;
@@ -46,16 +47,16 @@ impl Speed {
 }
 
 impl Collector {
-    /// Waits for the next round. The wait is shortened as soon as space is short.
+    /// Waits for the next round. The wait is shortened as soon as space is short, and skipped during a sweep.
     pub(super) async fn pause(&self) {
         let clock = &self.coordinator.env.clock;
         let (started, interval) = (
             clock.monotonic(),
             Duration::from_millis(self.coordinator.limits.collect_pause_ms),
         );
-        loop {
+        while !self.sweep.is_behind {
             let delay = match self.speed == Speed::Urgent || self.block_store().is_low_on_space() {
-                true if self.collected != CollectionCounts::default() => return,
+                true if self.collected() != CollectionCounts::default() => return,
                 true => interval.min(URGENT_DELAY.max(DELAY_PER_ROUND_FACTOR * self.last_round_duration)),
                 false => interval,
             };
@@ -64,6 +65,22 @@ impl Collector {
                 return;
             }
             clock.sleep(remaining.min(SPACE_CHECK_INTERVAL)).await;
+        }
+    }
+
+    /// How long a round may spend on a sweep before it checks the candidates.
+    pub(super) fn sweep_time(&self) -> Duration {
+        match self.speed {
+            Speed::Throttled(_) => Duration::from_millis(self.coordinator.limits.collect_pause_ms),
+            Speed::Urgent => URGENT_DELAY,
+        }
+    }
+
+    /// Waits for the share of disk time that background work has, unless space is short.
+    pub(super) async fn disk_permit(&self) -> Option<DiskPermit<'_>> {
+        match self.speed {
+            Speed::Throttled(_) => Some(self.coordinator.replica.disk_permit().await),
+            Speed::Urgent => None,
         }
     }
 
@@ -79,7 +96,7 @@ impl Collector {
         self.coordinator.env.clock.sleep(delay).await;
     }
 
-    /// Throttles checks of live versions. An idle node does not speed them up, because every round repeats them.
+    /// Throttles the sweep. An idle node does not speed it up, because it rarely finds garbage.
     pub(super) async fn throttle_live_checks(&self, steps: u64) {
         let speedup = match self.speed {
             Speed::Throttled(speedup) => speedup,

@@ -14,6 +14,7 @@
 //! A *cell* is this replica's state of one register: its promise and its accepted value.
 
 pub mod counters;
+mod garbage;
 pub mod object_counts;
 pub(super) mod reserve;
 pub(super) mod substitutes;
@@ -33,8 +34,10 @@ use trellis_spec::tombstone::Periods;
 use trellis_storage::{Position, Rows, RowsError, Versioned, corrupt_key};
 
 use super::items::tables::ITEM_TABLES;
+use crate::blocks::dependents::InlineDrops;
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, epoch_of, physical};
 use crate::common::running_total::{PartitionLocks, SharedGuard};
+use crate::common::tombstone_ranges::TombstoneRanges;
 use crate::wire::decode;
 use summary::Listable;
 use writer::{PartitionState, Writer};
@@ -46,6 +49,11 @@ pub struct Cells {
     pub periods: Periods,
     /// Whether the usage counters in the row store are valid.
     pub(super) has_counters: bool,
+    pub(crate) inline_drops: InlineDrops,
+    /// The rows that may have to be purged, with times in microseconds.
+    pub(crate) row_tombstones: TombstoneRanges,
+    /// The K2V items that may have to be purged, pruned or discarded, with times in milliseconds.
+    pub(crate) item_tombstones: TombstoneRanges,
     /// The locks of all partitions, and the in-memory state that they protect.
     partitions: PartitionLocks<PartitionState>,
 }
@@ -63,6 +71,9 @@ impl Cells {
             rows,
             periods,
             has_counters: true,
+            inline_drops: InlineDrops::default(),
+            row_tombstones: TombstoneRanges::default(),
+            item_tombstones: TombstoneRanges::default(),
             partitions: PartitionLocks::new(),
         }
     }

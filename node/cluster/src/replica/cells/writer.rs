@@ -24,6 +24,7 @@ use super::object_counts::{ObjectCounts, ShadowChanges};
 use super::substitutes::unmatched_row;
 use super::totals::{EpochTotals, RowSum};
 use super::{Cells, body_digest, has_separate_body, live_mut, loss_marker};
+use crate::blocks::dependents;
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
 use crate::common::running_total::{ExclusiveGuard, ScanProgress};
 use crate::replica::items::tables::ITEM_TABLES;
@@ -188,7 +189,8 @@ impl<'a> Writer<'a> {
         Ok(stored.is_ok_and(|stored| stored.value.map(|body| BlockName::of(&body)) == body_digest(after)))
     }
 
-    /// Applies the batch that stores these rows, and updates the stamp ceiling and the counters in the same batch.
+    /// Applies the batch that stores these rows, and updates the stamp ceiling, the counters and the hints for garbage
+    /// collection in the same batch.
     fn commit(
         &mut self,
         epoch: PartitionEpoch,
@@ -207,10 +209,12 @@ impl<'a> Writer<'a> {
         };
         for (key, before, after) in rows {
             self.stage_counters(epoch, key, before, after, &mut batch)?;
+            dependents::stage_change(epoch.partition, key, before, after, &mut batch);
         }
         let position = self.apply_counted(epoch, batch, space_class)?;
         for (key, before, after) in rows {
             self.record_ceiling(epoch, key, ceiling);
+            self.cells.inline_drops.record(before, after);
             if let Some(ledger) = self.state.ledgers.get_mut(&epoch)
                 && before.ballot() != after.ballot()
             {
@@ -412,6 +416,7 @@ impl<'a> Writer<'a> {
         after: &Cell<Row>,
         position: Position,
     ) {
+        self.cells.track_tombstones(epoch.partition, key, before, after);
         if let Some(tombstone_runs) = self.state.tombstone_runs.get_mut(&epoch) {
             tombstone_runs.change(key);
         }

@@ -379,6 +379,7 @@ impl ItemReplica<'_> {
             state,
             watches,
             change_logs: &self.replica.items.change_logs,
+            tombstones: &self.replica.cells.item_tombstones,
             tracer,
         })?)
     }

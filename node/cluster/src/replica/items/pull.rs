@@ -340,6 +340,10 @@ impl ItemWriter<'_> {
         let class = for_content.map_or(SpaceClass::Upkeep, |class| space_class(&batch, class));
         self.commit_staged(&batch, staged, class)
             .inspect_err(|_| self.state.replica.abandon_sync())?;
+        // A sync passes no gate, so these items may belong to a deleted bucket.
+        for (key, _) in &batch.items {
+            self.tombstones.record(self.tables.epoch.partition, key, Some(0));
+        }
         Ok((step, amount))
     }
 }

@@ -32,24 +32,22 @@ pub(crate) struct SweepPage {
     pub(crate) has_old_sibling: bool,
     /// The items whose bucket may have been deleted, because its gate is closed.
     pub(crate) gated: Vec<RowKey>,
-    /// The time of the first deletion that a later sweep must examine. It is 0 if an item needs another sweep
-    /// regardless of its age.
-    pub oldest_ms: Option<u64>,
     /// The start of the next page, if there is one.
     pub next: Option<RowKey>,
 }
 
 impl ItemReplica<'_> {
-    /// Finds the candidates in the page that starts at `from`, and prunes its early dots.
+    /// Finds the candidates in the first page of a range, prunes its early dots, and records the items that a later
+    /// sweep must examine.
     pub(crate) async fn sweep_items(
         &self,
         context: RequestContext,
-        from: &[u8],
+        (from, to): (&[u8], &[u8]),
         before_ms: u64,
     ) -> Result<SweepPage, ReplicaError> {
         let find_candidates = |tables: Tables<'_>| -> Result<_, CellsError> {
             let (mut page, mut with_early_dots) = (SweepPage::default(), Vec::new());
-            let LoadedPage { items, next } = tables.page(from, None, STEP_ITEMS)?.value;
+            let LoadedPage { items, next } = tables.page(from, Some(to), STEP_ITEMS)?.value;
             page.next = next;
             let mut last_gate = None;
             for (key, loaded) in items {
@@ -69,7 +67,12 @@ impl ItemReplica<'_> {
                     false if is_live => deletions_ms.filter(|time_ms| *time_ms >= before_ms).min(),
                     false => deletions_ms.max(),
                 };
-                page.oldest_ms = page.oldest_ms.into_iter().chain(deleted_ms).min();
+                if deleted_ms.is_some() {
+                    self.replica
+                        .cells
+                        .item_tombstones
+                        .record(tables.epoch.partition, &key, deleted_ms);
+                }
                 if gate.is_closed() {
                     page.gated.push(key.clone());
                 } else if is_old && !item.entries.is_empty() {

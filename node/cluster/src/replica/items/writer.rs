@@ -24,6 +24,7 @@ use super::tables::{StoredItem, Tables};
 use super::traced::Tracer;
 use super::watches::Watches;
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of};
+use crate::common::tombstone_ranges::TombstoneRanges;
 use crate::wire::{SINCE_ITEMS, encode};
 
 /// The maximum number of rows in a batch whose changes need not be atomic.
@@ -68,6 +69,7 @@ pub(super) struct ItemWriter<'a> {
     pub(super) state: &'a mut PartitionItems,
     pub(super) watches: &'a Watches,
     pub(super) change_logs: &'a ChangeLogs,
+    pub(super) tombstones: &'a TombstoneRanges,
     pub(super) tracer: Tracer<'a>,
 }
 
@@ -134,7 +136,13 @@ impl ItemWriter<'_> {
         self.apply(changes, space_class)?;
         self.state.replica.commit::<_, NodeRules>(batch);
         self.change_logs.record(self.tables.epoch, batch);
-        for ((key, _), delta) in batch.items.iter().zip(deltas) {
+        for ((key, ItemChange { item, .. }), delta) in batch.items.iter().zip(deltas) {
+            let deletions = item.entries.values().filter(|entry| entry.length.is_none());
+            // Early dots are pruned regardless of their age.
+            let times_ms = deletions
+                .map(|entry| entry.time_ms)
+                .chain((!item.early.is_empty()).then_some(0));
+            self.tombstones.record(self.tables.epoch.partition, key, times_ms.min());
             self.state.audit.record(key, delta);
             self.watches.fire(key);
         }

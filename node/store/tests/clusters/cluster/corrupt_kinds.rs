@@ -27,9 +27,9 @@ const SMALL: Bytes = Bytes::from_static(b"small");
 
 /// The kinds of rows: the letter of a table, followed for replicated rows by the first letter of their key. *Block
 /// marks*, which flag blocks that have no references left, have separate tests.
-const KINDS: &str = "ha hb hc he hg hk hl hm hn ho hp hu hv ia ib ic io ip iv B K P U V W c f l r s u";
+const KINDS: &str = "ha hb hc he hg hk hl hm hn ho hp hu hv ia ib ic io ip iv B K P U V W c f g l r s u";
 /// The kinds that can be derived from other rows of the same replica, or from the bucket's row.
-const DERIVED_KINDS: &str = "hc hg ic B K P U W c f l r s u";
+const DERIVED_KINDS: &str = "hc hg ic B K P U W c f g l r s u";
 
 /// Whether a key of the row store is of one of these kinds.
 fn is_among(stored_key: &[u8], kinds: &str) -> bool {

@@ -282,8 +282,8 @@ fn node_that_missed_a_delete_collects_its_blocks_after_a_restart() {
         assert_eq!(cluster.stored_blocks(&[0, 1]), block_hashes(&new));
         assert!(cluster.stored_blocks(&[2]).is_superset(&block_hashes(&old)));
         cluster.restart(2);
-        // The node's stale row still refers to the object, and is only occasionally checked against a quorum.
-        cluster.sleep(COLLECTION_TIME * 4).await;
+        // The node's stale row still refers to the object, and only the notices of its peers show the deletion.
+        cluster.sleep(COLLECTION_TIME).await;
         assert_eq!(cluster.stored_blocks(&[2]), block_hashes(&new));
     });
 }

@@ -14,6 +14,7 @@ mod encryption_keys;
 mod entries;
 mod events;
 mod full_disk;
+mod garbage_queue;
 mod incomplete_uploads;
 mod key_deletion;
 mod keys;

@@ -1,0 +1,173 @@
+//! The durable queue of *candidates*: the versions that have local dependents and may be dead.
+//!
+//! Only the rounds write the queue. Other tasks leave flags and notices, which a round moves into the queue before it
+//! checks them, so a change during a check always causes another check.
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use trellis_env::boxed;
+use trellis_env::tags::garbage_record::{ADDED, ANNOTATED, CANDIDATES, DEPENDENTS};
+use trellis_spec::row::{BlockName, VersionId};
+use trellis_storage::{Batch, Change, SpaceClass};
+
+use super::rate_limit::Speed;
+use super::{CONCURRENCY, Collector, STEP_ROWS, notices};
+use crate::blocks::block_store::BlockStoreError;
+use crate::blocks::dependents::{ALL_QUEUED, record_key, version_in};
+use crate::common::keyspace::{CellsError, end_of};
+use crate::inventory::reclaimable::WaitReason;
+use crate::wire::{decode, encode};
+
+/// An entry of the queue. The default is due immediately, and also replaces a corrupt entry.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Candidate {
+    /// Whether a replica has reported the version as dropped, so that the local copy of its row is no evidence.
+    pub is_dropped: bool,
+    pub wait: Wait,
+    /// The number of local blocks that are expected to be freed, and one of them.
+    pub blocks: Option<(u64, BlockName)>,
+}
+
+/// Why a candidate stays in the queue. The default is a retry in the next round.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Wait {
+    pub reason: WaitReason,
+    /// The time of the next check.
+    pub retry_us: u64,
+    /// The expected end of the grace period, if that has started.
+    pub grace_end_us: Option<u64>,
+}
+
+impl Collector {
+    /// Queues the versions that have new dependents, and those in notices.
+    #[boxed]
+    pub(super) async fn admit_candidates(&self) -> Result<(), BlockStoreError> {
+        let mut from = record_key(ADDED, &[]);
+        let end = end_of(&from);
+        loop {
+            let keys = self.keys(&from, &end, STEP_ROWS)?;
+            let Some(last) = keys.last() else { break };
+            from = end_of(last);
+            let versions = keys.iter().filter_map(|key| version_in(key)).collect();
+            self.admit(keys, versions, false).await?;
+        }
+        notices::create(&self.coordinator).await?;
+        let mut after = Bytes::new();
+        while let Some((key, mut notice)) = notices::next_for(self.rows(), self.coordinator.me(), &after)? {
+            if self.has_prefix(&record_key(ANNOTATED, &[]))? {
+                notice.versions.append(&mut notice.inline);
+            }
+            self.admit(vec![key.clone()], notice.versions, true).await?;
+            after = key;
+        }
+        Ok(())
+    }
+
+    /// Atomically replaces the records `sources` with candidates that are due.
+    async fn admit(&self, sources: Vec<Bytes>, versions: Vec<VersionId>, is_dropped: bool) -> Result<(), CellsError> {
+        let mut batch: Batch = sources.into_iter().map(|key| (key, Change::Remove)).collect();
+        let permit = self.disk_permit().await;
+        for version in versions {
+            if !is_dropped || version == ALL_QUEUED || self.has_prefix(&record_key(DEPENDENTS, &version.0))? {
+                let key = record_key(CANDIDATES, &version.0);
+                let queued = || decode::<Candidate>(&self.rows().get(&key).ok()?.value?).ok();
+                let candidate = Candidate {
+                    is_dropped: is_dropped || queued().is_some_and(|queued| queued.is_dropped),
+                    ..Candidate::default()
+                };
+                batch.push((key, Change::Put(encode(&candidate))));
+            }
+        }
+        drop(permit);
+        self.apply(batch, SpaceClass::Upkeep).await?;
+        self.throttle_removals(1).await;
+        Ok(())
+    }
+
+    /// Checks the candidates that are due, and counts the space of those that remain.
+    #[boxed]
+    pub(super) async fn walk_candidates(&mut self) -> Result<(), BlockStoreError> {
+        let are_all_due = self.has_prefix(&record_key(CANDIDATES, &ALL_QUEUED.0))?;
+        let mut from = record_key(CANDIDATES, &[]);
+        let end = end_of(&from);
+        loop {
+            let page = self
+                .rows()
+                .scan(&from, &end, STEP_ROWS)
+                .map_err(CellsError::from)?
+                .value;
+            let Some((last, _)) = page.last() else { return Ok(()) };
+            from = end_of(last);
+            let mut updates = Vec::new();
+            for (key, value) in page {
+                let candidate = decode(&value).unwrap_or_default();
+                updates.extend(version_in(&key).map(|version| self.update(version, candidate, are_all_due)));
+            }
+            let results: Vec<_> = stream::iter(updates).buffer_unordered(CONCURRENCY).collect().await;
+            let mut batch = Batch::new();
+            for result in results {
+                let (remaining, change) = result?;
+                batch.extend(change);
+                remaining
+                    .into_iter()
+                    .for_each(|candidate| self.count_waiting(candidate));
+            }
+            self.apply(batch, SpaceClass::Upkeep).await?;
+            self.throttle_removals(1 + self.take_steps()).await;
+        }
+    }
+
+    /// Checks a candidate if it is due. Returns it if it stays in the queue, and the change to the queue.
+    #[boxed]
+    async fn update(&self, version: VersionId, old: Candidate, is_forced: bool) -> Result<Update, BlockStoreError> {
+        // A time far ahead was set by a wrong clock.
+        let has_expired =
+            old.wait.retry_us <= self.coordinator.due_us() || self.coordinator.is_far_ahead(old.wait.retry_us);
+        // While space is short, the grace period is shorter and starts earlier.
+        let is_due = old.wait.reason != WaitReason::OpenUpload && (has_expired || self.speed == Speed::Urgent);
+        if !(is_due || is_forced) {
+            return Ok((Some(old), None));
+        }
+        let key = record_key(CANDIDATES, &version.0);
+        let Some(new) = self.collect_version(version, old.is_dropped).await? else {
+            let mut state = self.state.lock();
+            state.dead_since.remove(&version);
+            state.replaced_since.remove(&version);
+            return Ok((None, Some((key, Change::Remove))));
+        };
+        // Storing the result of every early check would use up the reserve of a full disk.
+        let change = (has_expired && new != old).then(|| (key, Change::Put(encode(&new))));
+        Ok((Some(new), change))
+    }
+
+    fn count_waiting(&mut self, Candidate { wait, blocks, .. }: Candidate) {
+        if wait.reason != WaitReason::OpenUpload {
+            self.idle_at = None;
+        }
+        if let Some((count, example)) = blocks {
+            let check_us = wait.retry_us.max(self.coordinator.due_us());
+            let grace_end_us = wait.grace_end_us.unwrap_or(check_us.saturating_add(self.grace_us()));
+            self.reclaimable
+                .add(wait.reason, grace_end_us.max(check_us), count, example);
+        }
+    }
+
+    pub(super) fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Bytes>, CellsError> {
+        Ok(self.rows().keys(from, to, limit)?.value)
+    }
+
+    fn has_prefix(&self, prefix: &[u8]) -> Result<bool, CellsError> {
+        Ok(!self.keys(prefix, &end_of(prefix), 1)?.is_empty())
+    }
+
+    pub(super) async fn apply(&self, batch: Batch, class: SpaceClass) -> Result<(), CellsError> {
+        if !batch.is_empty() {
+            self.rows().ready().await?;
+            self.rows().apply_within(batch, class)?;
+        }
+        Ok(())
+    }
+}
+
+type Update = (Option<Candidate>, Option<(Bytes, Change)>);
