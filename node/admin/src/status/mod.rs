@@ -287,7 +287,7 @@ pub struct StorageStatus {
 }
 
 /// The space of deleted or overwritten data, which is reclaimed automatically.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ReclaimableSpace"))]
 pub struct ReclaimableSpace {
     /// The estimated amount of reclaimable space.
@@ -297,6 +297,15 @@ pub struct ReclaimableSpace {
     /// The estimated number of seconds until the node accepts new data again. Null if it accepts new data now, or if
     /// the reclaimable space is not enough.
     pub writes_in_s: Option<u64>,
+    /// The part of `bytes` that waits for the timeout of its upload, until which the upload could still commit.
+    #[serde(default)]
+    pub upload_timeout_bytes: u64,
+    /// The part of `bytes` that waits for the grace period for downloads.
+    #[serde(default)]
+    pub grace_bytes: u64,
+    /// The part of `bytes` that waits for a quorum to confirm its deletion. The estimated times do not include that wait.
+    #[serde(default)]
+    pub quorum_bytes: u64,
 }
 
 /// A directory that stores blocks, possibly on a dedicated disk.

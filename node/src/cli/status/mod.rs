@@ -299,8 +299,24 @@ fn reclaimable_space(storage: &StorageStatus) -> String {
         None if is_full => "; that is not enough for new data: delete more data or add capacity".to_owned(),
         None => String::new(),
     };
+    let reasons = [
+        (
+            space.upload_timeout_bytes,
+            "the upload timeout, because it was written recently",
+        ),
+        (space.grace_bytes, "the grace period for downloads"),
+        (
+            space.quorum_bytes,
+            "a quorum, which takes longer while nodes are offline",
+        ),
+    ];
+    let reasons = reasons.map(|(size, reason)| match size {
+        0 => String::new(),
+        size => format!("\n           {} is waiting for {reason}", bytes(size)),
+    });
+    let reasons = reasons.concat();
     format!(
-        "\n         {} of deleted data will be reclaimed within {}{next_step}",
+        "\n         {} of deleted data will be reclaimed within {}{next_step}{reasons}",
         bytes(space.bytes),
         format_duration(space.all_in_s.max(1))
     )
@@ -428,11 +444,17 @@ mod tests {
                     bytes: 5_000_000,
                     all_in_s: 90,
                     writes_in_s,
+                    grace_bytes: 5_000_000,
+                    ..ReclaimableSpace::default()
                 }),
             })
         };
         let soon = output(Some(45));
         assert!(soon.contains("new data will be accepted in about 45 s"), "{soon}");
+        assert!(
+            soon.ends_with("is waiting for the grace period for downloads"),
+            "{soon}"
+        );
         assert!(output(None).contains("that is not enough for new data"));
     }
 }
