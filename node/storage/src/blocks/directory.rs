@@ -18,6 +18,7 @@ mod faults;
 pub(crate) mod inode_order;
 mod recent;
 mod subdirectories;
+mod usage;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -42,6 +43,7 @@ use checksum_cache::ChecksumCache;
 pub(crate) use chunks::CHUNK_BYTES;
 use faults::read_error;
 use recent::RecentBlocks;
+use usage::Usage;
 
 const INCOMING_DIR: &str = "incoming";
 const QUARANTINE_DIR: &str = "damaged";
@@ -51,6 +53,7 @@ const SCRATCH_FILE: &str = "folder.new";
 const LEAVES: [&str; 16] = [
     "0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "a", "b", "c", "d", "e", "f",
 ];
+const LEAF_COUNT: usize = 256 * LEAVES.len();
 
 /// The blocks on one disk.
 pub(crate) struct BlockDir {
@@ -63,6 +66,7 @@ pub(crate) struct BlockDir {
     /// Whether a write has found that a file or a directory was removed externally.
     may_lack_dirs: AtomicBool,
     writes: WriteCounter,
+    usage: Mutex<Usage>,
     syncs: DirSyncs,
     /// Whether a read that uses only the page cache has succeeded.
     supports_cached_reads: AtomicBool,
@@ -97,6 +101,7 @@ impl BlockDir {
         packing: Packing,
     ) -> Result<Self, OpenError> {
         let block_dir = Self {
+            usage: Mutex::new(Usage::load(files.as_ref(), dir)),
             files,
             dir: dir.to_owned(),
             min_free_bytes,
@@ -228,6 +233,7 @@ impl BlockDir {
             file.sync_data()?;
             self.unsynced().insert(block.name());
             self.files.rename(&incoming, &self.path(block.name(), form))?;
+            self.usage.lock().add(block.name(), data.len() as u64);
             // The block may also have an unreadable file in the other form (raw or compressed).
             self.remove_if_exists(&self.path(block.name(), form.other()))
         });
@@ -239,6 +245,17 @@ impl BlockDir {
             }
             Err(error) => Err(self.handle_write_error(error)),
         }
+    }
+
+    /// Removes a block's file if it exists, and subtracts it from the usage.
+    fn remove_counted(&self, name: BlockName, form: Form) -> io::Result<()> {
+        let path = self.path(name, form);
+        let length = self.files.size(&path);
+        self.remove_if_exists(&path)?;
+        if let Ok(Some(length)) = length {
+            self.usage.lock().subtract(name, length);
+        }
+        Ok(())
     }
 
     fn remove_if_exists(&self, path: &Path) -> io::Result<()> {
@@ -297,7 +314,8 @@ impl BlockDir {
             // Another reader has already moved it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(self.handle_write_error(error)),
-            Ok(()) => {}
+            // The file may no longer have the length with which it was counted.
+            Ok(()) => self.usage.lock().invalidate(name),
         }
         self.sync(parent(&quarantined))?;
         self.sync(parent(&path))?;
@@ -344,7 +362,7 @@ impl BlockDir {
         // Sync even if the file is absent: an earlier process may have removed it and crashed before syncing.
         self.ensure_dirs(name)?;
         for form in Form::ALL {
-            let removed = self.remove_if_exists(&self.path(name, form));
+            let removed = self.remove_counted(name, form);
             removed.map_err(|error| self.handle_write_error(error))?;
         }
         self.sync(&self.leaf(name))
@@ -394,6 +412,12 @@ impl BlockDir {
         self.dir.join(&text[..2]).join(&text[2..3])
     }
 
+    /// The second-level directory with this number, in the order of hashes.
+    fn leaf_at(&self, number: usize) -> PathBuf {
+        let (byte, leaf) = (number / LEAVES.len(), number % LEAVES.len());
+        self.dir.join(format!("{byte:02x}")).join(LEAVES[leaf])
+    }
+
     fn path(&self, name: BlockName, form: Form) -> PathBuf {
         let file = format!("{name}{}", form.suffix());
         self.dir.join(&file[..2]).join(&file[2..3]).join(file)
@@ -430,7 +454,7 @@ impl BlockDir {
     fn sync_new(&self, name: BlockName) -> Result<(), BlocksError> {
         self.sync_block(name).inspect_err(|_| {
             for form in Form::ALL {
-                if let Err(error) = self.remove_if_exists(&self.path(name, form)) {
+                if let Err(error) = self.remove_counted(name, form) {
                     tracing::warn!(%name, %error, "cannot remove a block that failed to sync");
                 }
             }

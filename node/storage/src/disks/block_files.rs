@@ -1,17 +1,19 @@
 //! The block store on real files: a node's disks, accessed through two small thread pools.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use trellis_locks::{Condvar, Mutex};
 
 use trellis_env::{Boxed, Random};
 
+use super::disk::Disk;
 use super::pool::Pool;
 use super::walk::BlockWalk;
 use super::{BlockDirectoryInfo, BlockFolderConfig, Disks};
@@ -28,6 +30,9 @@ const READ_THREADS: usize = 4;
 const WRITE_THREADS: usize = 24;
 /// The interval between checks for disks that went offline or returned.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The time after which a recount of a disk's usage pauses, and the length of the pause as a multiple of the work.
+const RECOUNT_TIME: Duration = Duration::from_millis(250);
+const RECOUNT_PAUSE_FACTOR: u32 = 4;
 
 /// Where and how a node stores its blocks.
 #[derive(Debug, Clone, Default)]
@@ -78,7 +83,13 @@ impl BlockFiles {
         self.disks.write_progress()
     }
 
-    /// Starts monitoring the disks. `on_change` is called when one goes offline or returns.
+    /// The space that blocks use in each directory that is online and has been counted. This never waits for a disk.
+    pub fn used_bytes(&self) -> BTreeMap<PathBuf, u64> {
+        let used = |disk: &Disk| Some((disk.path().to_owned(), disk.dir()?.used_bytes()?));
+        self.disks.disks.iter().filter_map(used).collect()
+    }
+
+    /// Starts monitoring the disks and their usage. `on_change` is called when one goes offline or returns.
     pub fn watch(&self, on_change: impl Fn() + Send + 'static) -> io::Result<DiskWatch> {
         let (disks, stop) = (self.disks.clone(), Arc::new(StopSignal::default()));
         let signal = stop.clone();
@@ -90,10 +101,19 @@ impl BlockFiles {
             }
         };
         let thread = Builder::new().name("block-disks".to_owned()).spawn(watch)?;
-        Ok(DiskWatch {
+        let mut watch = DiskWatch {
             stop,
-            thread: Some(thread),
-        })
+            threads: vec![thread],
+        };
+        // Each disk has its own thread, because one that stalls must not delay the others or the polls.
+        for number in 0..self.disks.count() {
+            let (disks, stop) = (self.disks.clone(), watch.stop.clone());
+            let maintain = move || maintain_usage(&disks.disks[number], &stop);
+            watch
+                .threads
+                .push(Builder::new().name("block-usage".to_owned()).spawn(maintain)?);
+        }
+        Ok(watch)
     }
 
     /// Verifies the hash of a block from another node. It is batched with other blocks, which takes less time per
@@ -208,17 +228,37 @@ impl Blocks for BlockFiles {
     }
 }
 
-/// The thread that monitors a node's disks. Dropping this stops it.
+/// Recounts and saves the usage counters of a disk as needed, and saves them once more after the signal.
+#[expect(clippy::disallowed_methods, reason = "this thread runs only on real disks")]
+fn maintain_usage(disk: &Disk, stop: &StopSignal) {
+    let is_stopped = || *stop.requested.lock();
+    loop {
+        let (is_last, started, mut pause) = (is_stopped(), Instant::now(), POLL_INTERVAL);
+        if let Some(dir) = disk.dir() {
+            dir.recount_usage(&|| started.elapsed() >= RECOUNT_TIME, &is_stopped);
+            pause = pause.max(started.elapsed() * RECOUNT_PAUSE_FACTOR);
+            if let Err(error) = dir.save_usage() {
+                tracing::debug!(path = %disk.path().display(), %error, "cannot save the usage of a block directory");
+            }
+        }
+        if is_last {
+            return;
+        }
+        stop.wait(pause);
+    }
+}
+
+/// The threads that monitor a node's disks. Dropping this stops them.
 pub struct DiskWatch {
     stop: Arc<StopSignal>,
-    thread: Option<JoinHandle<()>>,
+    threads: Vec<JoinHandle<()>>,
 }
 
 impl Drop for DiskWatch {
     fn drop(&mut self) {
         *self.stop.requested.lock() = true;
         self.stop.changed.notify_all();
-        if let Some(thread) = self.thread.take() {
+        for thread in self.threads.drain(..) {
             // A panic of the thread has already been logged.
             let _ = thread.join();
         }

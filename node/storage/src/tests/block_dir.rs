@@ -7,9 +7,10 @@ use std::sync::Arc;
 use super::SeededRandom;
 use super::blocks::block;
 use crate::blocks::directory::BlockDir;
+use crate::blocks::directory::inode_order::InodeOrder;
 use crate::blocks::packing::Packing;
 use crate::disks::rooted::RootedFiles;
-use crate::files::Files;
+use crate::files::{Files, OpenFor};
 use crate::memory::{LOSSES, Loss, SimDisk};
 use crate::{BlockName, BlocksError};
 
@@ -72,6 +73,51 @@ fn cut_the_power_at_every_step(packing: Packing) {
             0
         );
     }
+}
+
+#[test]
+fn usage_follows_changes_and_survives_a_restart_without_a_recount() {
+    let disk = SimDisk::new();
+    let dir = open_dir(&disk, 0);
+    // Block 3 needs two pages, and the others one.
+    for number in [1, 2, 3, 3] {
+        dir.put(&block(number)).unwrap();
+    }
+    for number in [2, 2, 4] {
+        dir.remove(block(number).name()).unwrap();
+    }
+    assert_eq!(dir.used_bytes(), Some(3 * 4096));
+    dir.save_usage().unwrap();
+    let steps = disk.steps();
+    dir.save_usage().unwrap();
+    assert_eq!(disk.steps(), steps, "an idle disk is not written");
+    assert_eq!(open_dir(&disk, 0).used_bytes(), Some(3 * 4096));
+}
+
+#[test]
+fn usage_is_recounted_if_its_file_is_missing_outdated_or_corrupt() {
+    let disk = SimDisk::new();
+    let pages = |dir: &BlockDir| {
+        dir.recount_usage(&|| false, &|| false);
+        dir.used_bytes().unwrap() / 4096
+    };
+    open_dir(&disk, 0).put(&block(1)).unwrap();
+    let dir = open_dir(&disk, 0);
+    assert_eq!(pages(&dir), 1);
+    dir.save_usage().unwrap();
+    dir.put(&block(3)).unwrap();
+    dir.remove(block(1).name()).unwrap();
+
+    let (dir, mut scrub) = (open_dir(&disk, 0), InodeOrder::after(None, 100));
+    assert_eq!(pages(&dir), 1);
+    while !scrub.is_finished {
+        scrub.step(&dir, 100);
+    }
+    assert_eq!(pages(&dir), 2);
+
+    let file = disk.open(Path::new("/usage"), OpenFor::Write).unwrap();
+    file.write_at(0, b"corrupt").unwrap();
+    assert_eq!(pages(&open_dir(&disk, 0)), 2);
 }
 
 #[test]

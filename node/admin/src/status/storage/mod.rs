@@ -20,10 +20,10 @@ use super::storage::disks::{inodes, write_admission};
 use super::storage::sampler::Sampler;
 use super::{BlockFolderStatus, ReclaimableSpace, StorageStatus};
 
-/// The maximum number of files to count in a directory. Beyond it, the reported size is a lower bound.
-const FILES_COUNTED_MAX: usize = 1_000_000;
-/// How long a caller waits before it gets the previous count. Counting is slow in a store with many blocks.
+/// How long a caller waits for a measurement before it gets the previous one.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for the sizes of the commit log and the index, on which no problem depends.
+const SIZES_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Storage without any figures or faults.
 pub(crate) const UNMEASURED: StorageStatus = StorageStatus {
@@ -43,8 +43,8 @@ pub(crate) const UNMEASURED: StorageStatus = StorageStatus {
 #[derive(Default)]
 pub(crate) struct StorageMonitor {
     free_space: Sampler<FreeSpace>,
-    /// This measurement is expensive, because it visits every block file.
-    sizes: Sampler<BTreeMap<PathBuf, u64>>,
+    /// The sizes of the commit log and the index, which consist of few, large files.
+    sizes: Sampler<[u64; 2]>,
     inodes: Sampler<Vec<(String, Inodes)>>,
 }
 
@@ -101,28 +101,19 @@ impl StorageMonitor {
     pub(crate) async fn status(&self, components: &NodeComponents) -> StorageStatus {
         let (free, blocks) = self.free_space(components).await;
         let (free_bytes, min_free_bytes) = (free.unwrap_or_default(), components.min_free_bytes);
-        let available = blocks.iter().filter(|directory| is_available(directory));
-        let measured_paths = [&components.folders.log, &components.folders.index].into_iter();
-        let measured_paths: Vec<PathBuf> = measured_paths
-            .chain(available.map(|directory| &directory.path))
-            .cloned()
-            .collect();
-        let count = move || {
-            let sized = measured_paths
-                .into_iter()
-                .map(|directory| (directory_bytes(&directory), directory));
-            sized.map(|(bytes, directory)| (directory, bytes)).collect()
-        };
-        let sizes = self
+        let row_directories = [components.folders.log.clone(), components.folders.index.clone()];
+        let count = move || row_directories.map(|directory| directory_bytes(&directory));
+        let [log_bytes, index_bytes] = self
             .sizes
             .measure_throttled(
                 &components.env,
-                MEASURE_TIMEOUT,
+                SIZES_TIMEOUT,
                 components.rows.durable_so_far().0,
                 count,
             )
             .await
             .unwrap_or_default();
+        let sizes = components.blocks.used_bytes();
         let size = |directory: &Path| sizes.get(directory).copied();
         let with_size = |directory: BlockDirectoryInfo| directory_status(size(&directory.path), directory);
         let block_directories: Vec<BlockFolderStatus> = blocks.into_iter().map(with_size).collect();
@@ -144,8 +135,8 @@ impl StorageMonitor {
         StorageStatus {
             start_counter: components.opened.start_counter,
             commit_counter: components.opened.commit_counter,
-            log_bytes: size(&components.folders.log).unwrap_or_default(),
-            index_bytes: size(&components.folders.index).unwrap_or_default(),
+            log_bytes,
+            index_bytes,
             blocks_bytes: block_directories
                 .iter()
                 .filter_map(|directory| directory.used_bytes)
@@ -202,7 +193,7 @@ fn free_bytes(directory: &Path) -> Option<u64> {
 fn directory_bytes(directory: &Path) -> u64 {
     const SECTOR_BYTES: u64 = 512;
     let mut pending = vec![directory.to_owned()];
-    let (mut bytes, mut counted) = (0, 0);
+    let mut bytes = 0;
     while let Some(directory) = pending.pop() {
         for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
             let Ok(metadata) = entry.metadata() else { continue };
@@ -210,10 +201,6 @@ fn directory_bytes(directory: &Path) -> u64 {
                 pending.push(entry.path());
             } else {
                 bytes += metadata.blocks() * SECTOR_BYTES;
-            }
-            counted += 1;
-            if counted == FILES_COUNTED_MAX {
-                return bytes;
             }
         }
     }

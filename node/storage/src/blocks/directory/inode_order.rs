@@ -15,7 +15,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::faults::read_error;
-use super::{BlockDir, BlockName, BlockNames, Form, INCOMING_DIR, LEAVES};
+use super::{BlockDir, BlockName, BlockNames, Form, INCOMING_DIR, LEAF_COUNT};
 use crate::files::{FileHandle, OpenFor};
 
 /// The number of entries that are sorted in memory: 5 MiB.
@@ -24,7 +24,6 @@ pub(crate) const RUN_ENTRIES: usize = 1 << 17;
 const CHUNK_ENTRIES: usize = 256;
 const ENTRY_BYTES: usize = 40;
 const CHECKSUM_BYTES: usize = 4;
-const LEAF_COUNT: usize = 256 * LEAVES.len();
 /// One step lists this many subdirectories, or fewer if they have [`STEP_ENTRIES`] entries.
 const STEP_LEAVES: usize = 64;
 const STEP_ENTRIES: usize = 1024;
@@ -117,10 +116,11 @@ impl InodeOrder {
         }
         let (end, mut count, mut result) = (LEAF_COUNT.min(self.listed_leaves + STEP_LEAVES), 0, Ok(()));
         while self.listed_leaves < end && count < STEP_ENTRIES {
-            let (byte, leaf) = (self.listed_leaves / LEAVES.len(), self.listed_leaves % LEAVES.len());
+            let leaf = self.listed_leaves;
             self.listed_leaves += 1;
-            match entries_in(dir, &dir.dir.join(format!("{byte:02x}")).join(LEAVES[leaf])) {
+            match entries_in(dir, &dir.leaf_at(leaf)) {
                 Ok(entries) => {
+                    dir.usage.lock().verify(leaf, entries.iter().map(|entry| entry.name));
                     count += entries.len();
                     entries.into_iter().for_each(|entry| self.push(dir, entry));
                 }
