@@ -293,7 +293,14 @@ impl Digests<'_> {
 
     /// Spot-checks blocks that were present. If one has disappeared, a whole directory may have, so all block
     /// partitions are marked as unverified. A health query thus detects the loss before the next anti-entropy repair.
+    ///
+    /// The query waits for the check, so a disk that is slow or asleep gets a smaller sample.
     pub(crate) async fn spot_check_blocks(&self) {
+        const TIMEOUT: Duration = Duration::from_millis(300);
+        let _ = self.replica.env.timeout(TIMEOUT, self.check_first_blocks()).await;
+    }
+
+    async fn check_first_blocks(&self) {
         const SAMPLES: usize = 256;
         let complete = self.replica.repairs().copies.complete(&self.replica.layouts().now());
         let step = (complete.len() / SAMPLES).max(1);
