@@ -23,6 +23,7 @@ use trellis_storage::{Batch, Change, Position, Rows, RowsError, SpaceClass, Vers
 use super::Cells;
 use super::writer::Writer;
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical};
+use crate::common::reader;
 use crate::wire::{decode, encode};
 
 /// The key of the row that holds the number of the last start that maintained the counters.
@@ -158,6 +159,23 @@ fn counters_change(epoch: PartitionEpoch, bucket: BucketId, usage: UsageCounters
 
 fn completeness_mark(epoch: PartitionEpoch) -> (Bytes, Change) {
     (physical(TALLIES, epoch, &[]), Change::Put(encode(&())))
+}
+
+impl Cells {
+    /// The buckets and shards that have unfinished uploads in an epoch; `None` if its counters are unavailable.
+    pub async fn shards_with_uploads(&self, epoch: PartitionEpoch) -> Option<Vec<BucketId>> {
+        let read = || {
+            let mut rows = self.lock(epoch.partition);
+            let counters = rows.counted(epoch).ok()??.counters.iter();
+            Some(
+                counters
+                    .filter(|(_, usage)| usage.uploads > 0)
+                    .map(|(id, _)| *id)
+                    .collect(),
+            )
+        };
+        reader::read(self.rows.as_ref(), read).await
+    }
 }
 
 impl Writer<'_> {

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use trellis_cluster::common::keyspace::PartitionEpoch;
 use trellis_cluster::{Amount, Coordinator, Swapped, Worker};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
@@ -112,18 +113,37 @@ impl UploadExpiry {
             partitions.filter(move |partition| layout.holds(me, *partition))
         });
         for partition in local_partitions {
-            self.scan_partition(partition, &mut totals).await?;
+            for prefix in self.prefixes(partition).await {
+                self.scan_prefix(partition, &prefix, &mut totals).await?;
+            }
         }
         Ok(totals)
     }
 
+    /// The key prefixes of the rows to scan. Shards that have only finished uploads are omitted.
+    async fn prefixes(&self, partition: Partition) -> Vec<RowKey> {
+        let replica = &self.coordinator.replica;
+        let Some(epoch) = replica.epoch(partition) else {
+            return Vec::new();
+        };
+        match replica.cells().shards_with_uploads(epoch).await {
+            Some(shards) => shards.iter().map(|shard| shard.uploads_from(b"", None)).collect(),
+            None => vec![UPLOADS.to_vec()],
+        }
+    }
+
     #[boxed]
-    async fn scan_partition(&self, partition: Partition, totals: &mut UnfinishedUploads) -> Result<(), StoreError> {
+    async fn scan_prefix(
+        &self,
+        partition: Partition,
+        prefix: &[u8],
+        totals: &mut UnfinishedUploads,
+    ) -> Result<(), StoreError> {
         let mut last_lookup: Option<(BucketId, Option<BucketInfo>)> = None;
-        let mut from = Some(UPLOADS.to_vec());
+        let mut from = Some(prefix.to_vec());
         while let Some(start) = from {
             let permit = self.coordinator.replica.disk_permit().await;
-            let (candidates, next) = self.candidates(partition, &start)?;
+            let (candidates, next) = self.candidates(partition, prefix, start).await?;
             drop(permit);
             for candidate in candidates {
                 let id = candidate.bucket;
@@ -145,13 +165,21 @@ impl UploadExpiry {
     }
 
     /// Reads one step of rows. Returns the uploads that may be unfinished, and the start of the next step.
-    fn candidates(&self, partition: Partition, from: &RowKey) -> Result<(Vec<Candidate>, Option<RowKey>), StoreError> {
+    async fn candidates(
+        &self,
+        partition: Partition,
+        prefix: &[u8],
+        from: RowKey,
+    ) -> Result<(Vec<Candidate>, Option<RowKey>), StoreError> {
         let replica = &self.coordinator.replica;
         let Some(epoch) = replica.epoch(partition) else {
             return Ok((Vec::new(), None));
         };
-        let (end, max_bytes) = (successor(UPLOADS), self.coordinator.limits.scan_max_bytes);
-        let range = replica.cells().scan(epoch, from, end.as_deref(), STEP_ROWS, max_bytes);
+        let Some(from) = skip_finished(&self.coordinator, epoch, prefix, from).await else {
+            return Ok((Vec::new(), None));
+        };
+        let (end, max_bytes) = (successor(prefix), self.coordinator.limits.scan_max_bytes);
+        let range = replica.cells().scan(epoch, &from, end.as_deref(), STEP_ROWS, max_bytes);
         let range = range.map_err(|error| StoreError::Internal(error.to_string()))?.value;
         let rows = range.cells.into_iter();
         let is_unfinished_upload = |cell: &Cell<Row>| {
@@ -263,6 +291,23 @@ impl Uploads {
             Ok(Swapped::Written(_)) | Err(_) => Ok(()),
         }
     }
+}
+
+/// Advances a scan of the local upload rows with this prefix past finished uploads. Returns `None` at their end.
+pub(crate) async fn skip_finished(
+    coordinator: &Coordinator,
+    epoch: PartitionEpoch,
+    prefix: &[u8],
+    from: RowKey,
+) -> Option<RowKey> {
+    let end = successor(prefix)?;
+    let skipped = coordinator
+        .replica
+        .rows()
+        .skip_dead_rows(epoch, from.clone(), &end)
+        .await;
+    // The scan reports an unreadable row when it reaches that row.
+    Some(skipped.unwrap_or(from)).filter(|from| *from < end)
 }
 
 fn upload_in(accepted: &Accepted<Row>) -> Option<&Upload> {
