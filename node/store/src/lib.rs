@@ -184,6 +184,7 @@ impl ClusterStore {
             committer,
             day_ms: DAY_MS,
             counters: Arc::default(),
+            steps: Arc::default(),
         });
         let upload_expiry = Arc::new(UploadExpiry {
             coordinator: coordinator.clone(),

@@ -29,6 +29,15 @@ const INTERVAL: Duration = Duration::from_secs(3600);
 pub(super) type PausedLifecycles = Mutex<BTreeSet<BucketName>>;
 
 impl Buckets {
+    /// The buckets that may have lifecycle rules, because they have settings.
+    pub(crate) async fn configured_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
+        let buckets = self.listed_buckets().await?.into_iter();
+        Ok(buckets
+            .filter(|bucket| bucket.has_settings)
+            .map(|bucket| bucket.info)
+            .collect())
+    }
+
     /// The cached settings of a bucket, or `None` if its lifecycle rules are paused.
     pub(crate) async fn settings_for_lifecycle(
         &self,
@@ -110,12 +119,10 @@ impl Buckets {
     #[boxed]
     async fn find_paused_lifecycles(&self) -> Result<BTreeSet<BucketName>, StoreError> {
         let mut paused = BTreeSet::new();
-        for bucket in self.listed_buckets().await? {
-            if bucket.has_settings {
-                self.coordinator.throttle_steps(1).await;
-                if self.is_lifecycle_paused(&bucket.info).await? {
-                    paused.insert(bucket.info.name);
-                }
+        for bucket in self.configured_buckets().await? {
+            self.coordinator.throttle_steps(1).await;
+            if self.is_lifecycle_paused(&bucket).await? {
+                paused.insert(bucket.name);
             }
         }
         Ok(paused)

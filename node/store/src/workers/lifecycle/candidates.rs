@@ -11,6 +11,7 @@ use trellis_spec::gate::GateState;
 use trellis_spec::lifecycle::{History, Policy};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{Object, Row, RowKey, UploadId, successor};
+use trellis_spec::shard::ShardId;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{Snapshot, Version, Window};
 
@@ -18,6 +19,7 @@ use super::STEP_ROWS;
 use super::rules::Rules;
 use crate::common::index::BucketIndex;
 use crate::data::listing::scan::just_after;
+use crate::data::uploads::idle::skip_finished;
 
 /// An object, key or upload for which a rule is due according to this node's rows.
 pub(super) enum Candidate {
@@ -28,7 +30,15 @@ pub(super) enum Candidate {
     Upload(ObjectKey, UploadId),
 }
 
+impl Candidate {
+    pub(super) fn key(&self) -> &ObjectKey {
+        let (Candidate::Object(key) | Candidate::Versions(key) | Candidate::Upload(key, _)) = self;
+        key
+    }
+}
+
 /// The position of a scan.
+#[derive(Clone)]
 pub(super) enum Cursor {
     /// At this row of the objects of a bucket without versioning.
     Objects(RowKey),
@@ -43,18 +53,26 @@ pub(super) enum Cursor {
 /// The candidates of one step, and the position of the next step.
 pub(super) type Step = (Vec<Candidate>, Option<Cursor>);
 
-/// Reads the next rows of one shard. The scan ends early if this node no longer stores them.
+/// Reads the next rows of one shard: those of uploads, or of objects with this prefix. The scan ends early if this node
+/// no longer stores them.
 pub(super) async fn scan(
     coordinator: &Coordinator,
-    index: BucketIndex,
+    shard: ShardId,
+    prefix: &str,
     rules: &Rules,
     cursor: Cursor,
 ) -> Result<Step, StoreError> {
     let (replica, layouts) = (&coordinator.replica, coordinator.layouts().now());
-    let newest = layouts.peer.knowledge.newest();
+    let (index, newest) = (BucketIndex::from_id(shard), layouts.peer.knowledge.newest());
     let Some(epoch) = newest.and_then(|layout| replica.epoch(index.placement().partition(layout))) else {
         return Ok((Vec::new(), None));
     };
+    if matches!(cursor, Cursor::Uploads(_))
+        && let Some(shards) = replica.cells().shards_with_uploads(epoch).await
+        && !shards.contains(&shard)
+    {
+        return Ok((Vec::new(), None));
+    }
     let scan_rows = |table: RowKey, from: &RowKey, next: fn(RowKey) -> Cursor| {
         let (end, max_bytes) = (successor(&table), coordinator.limits.scan_max_bytes);
         let range = replica.cells().scan(epoch, from, end.as_deref(), STEP_ROWS, max_bytes);
@@ -64,14 +82,18 @@ pub(super) async fn scan(
         Ok((due_rows.collect(), range.bound.map(next)))
     };
     let (from, mut below, mut history) = match cursor {
-        Cursor::Objects(from) => return scan_rows(index.objects_from(b""), &from, Cursor::Objects),
-        Cursor::Uploads(from) => return scan_rows(index.uploads_from(b"", None), &from, Cursor::Uploads),
+        Cursor::Objects(from) => return scan_rows(index.objects_from(prefix.as_bytes()), &from, Cursor::Objects),
+        Cursor::Uploads(from) => {
+            let table = index.uploads_from(b"", None);
+            let from = skip_finished(coordinator, epoch, &table, from).await;
+            return from.map_or(Ok((Vec::new(), None)), |from| scan_rows(table, &from, Cursor::Uploads));
+        }
         Cursor::Key(from) => (from, None, History::default()),
         Cursor::Below(from, below, history) => (from, below, *history),
     };
 
     // A scan of local rows does not check the bucket's gate, so any value will do.
-    let range = index.keys(GateState::default(), "", from, STEP_ROWS);
+    let range = index.keys(GateState::default(), prefix, from, STEP_ROWS);
     let page = replica
         .versions()
         .scan_versions(epoch, &range, below)

@@ -8,27 +8,27 @@
 
 mod candidates;
 mod rules;
+mod scan;
 pub(crate) mod versions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_cluster::{Amount, Coordinator, Worker};
 use trellis_env::boxed;
-use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::bucket::{BucketId, BucketInfo};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectKey, Timestamp};
 use trellis_s3api::settings::Setting;
 use trellis_s3api::settings::lifecycle::{Action, Lifecycle};
 use trellis_spec::register::{Content, Fetch};
-use trellis_spec::row::{Placement, Row, RowKey, UploadId};
-use trellis_storage::Position;
+use trellis_spec::row::{Row, UploadId};
 
 use crate::buckets::Buckets;
 use crate::common::cause::ChangeCause;
-use crate::common::ids::bucket_id;
 use crate::common::index::BucketIndex;
 use crate::common::support::CoordinatorExt;
 use crate::data::commit::{Commit, CommitMode, CommitResult, Committer, Outcome};
@@ -36,13 +36,17 @@ use crate::data::object::Objects;
 use crate::data::object::attributes::STORAGE_CLASS;
 use crate::data::uploads::Uploads;
 use crate::read_failed;
-use candidates::{Candidate, Cursor};
 use rules::Rules;
+use scan::{BucketScan, EmptyScan};
 
 /// The number of rounds per day. Actions become due at midnight.
 const ROUNDS_PER_DAY: u64 = 24;
 /// The number of rows that one step of a scan reads.
 const STEP_ROWS: usize = 256;
+/// The number of buckets whose scans advance concurrently.
+const CONCURRENT_BUCKETS: usize = 4;
+/// The number of steps that share one sleep of the rate limit, because timers are too coarse for a single step.
+const STEPS_PER_SLEEP: u64 = 16;
 
 /// The counters of the lifecycle worker since the process started.
 #[derive(Debug, Default)]
@@ -53,14 +57,13 @@ pub struct LifecycleCounters {
     pub rounds: AtomicU64,
 }
 
-/// The shards in which nothing can become due before the next midnight or the next commit of this node. They are not
-/// scanned again, so that an idle disk can spin down.
+/// The state of the worker between time slices.
 #[derive(Default)]
-struct FinishedShards {
-    /// That day's number, and this node's last commit.
-    as_of: Option<(u64, Position)>,
-    /// The rules with which each shard was scanned.
-    rules: BTreeMap<Placement, Lifecycle>,
+struct Schedule {
+    /// The unfinished scans, in the order of their next slices.
+    queue: VecDeque<BucketScan>,
+    /// The buckets whose last scan found nothing due.
+    empty: BTreeMap<BucketId, EmptyScan>,
 }
 
 /// The worker that applies lifecycle rules.
@@ -74,6 +77,8 @@ pub(crate) struct LifecycleWorker {
     /// The length of a day in lifecycle rules, in milliseconds.
     pub(crate) day_ms: u64,
     pub counters: Arc<LifecycleCounters>,
+    /// The steps since the last sleep. The lock is held during a sleep, so that all actions share one rate limit.
+    pub(crate) steps: Arc<tokio::sync::Mutex<u64>>,
 }
 
 impl LifecycleWorker {
@@ -84,43 +89,71 @@ impl LifecycleWorker {
         let clock = &env.clock;
         progress.register(Worker::Lifecycle);
         let interval = Duration::from_millis((self.day_ms / ROUNDS_PER_DAY).max(1));
-        let mut finished = FinishedShards::default();
+        let mut schedule = Schedule::default();
         loop {
             clock.sleep(interval).await;
             self.coordinator.pause_until_date_known(Worker::Lifecycle).await;
             self.coordinator.pause_until_reconciled(Worker::Lifecycle).await;
             progress.begin(env, Worker::Lifecycle, 0);
-            match self.buckets.all_buckets().await {
-                Ok(buckets) => {
-                    self.apply_to_buckets(&buckets, &mut finished).await;
-                    self.counters.rounds.fetch_add(1, Ordering::Relaxed);
+            // If a backlog takes longer than the interval, the other buckets are scanned again meanwhile.
+            loop {
+                let listing = self.enqueue_buckets(&mut schedule).await;
+                self.run_slices(&mut schedule, self.now() + interval).await;
+                match listing {
+                    Ok(()) => _ = self.counters.rounds.fetch_add(1, Ordering::Relaxed),
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to list buckets for lifecycle rules; retrying in the next run");
+                        progress.failed(env, Worker::Lifecycle, &format!("cannot list the buckets: {error}"));
+                    }
                 }
-                Err(error) => {
-                    tracing::warn!(%error, "failed to list buckets for lifecycle rules; retrying in the next run");
-                    progress.failed(env, Worker::Lifecycle, &format!("cannot list the buckets: {error}"));
+                if schedule.queue.is_empty() {
+                    break;
                 }
             }
             progress.end(env, Worker::Lifecycle);
         }
     }
 
-    async fn apply_to_buckets(&self, buckets: &[BucketInfo], finished: &mut FinishedShards) {
-        let day = self.coordinator.due_ms() / self.day_ms.max(1);
-        let as_of = self.coordinator.replica.last_commit().map(|commit| (day, commit));
-        if std::mem::replace(&mut finished.as_of, as_of) != as_of || as_of.is_none() {
-            finished.rules.clear();
+    /// Adds a scan for each bucket that may have rules, unless one is in progress.
+    async fn enqueue_buckets(&self, schedule: &mut Schedule) -> Result<(), StoreError> {
+        let buckets = self.buckets.configured_buckets().await?;
+        let queued: BTreeSet<BucketId> = schedule.queue.iter().map(|scan| scan.bucket.id).collect();
+        let mut empty = std::mem::take(&mut schedule.empty);
+        for bucket in buckets.into_iter().filter(|bucket| !queued.contains(&bucket.id)) {
+            let previous = empty.remove(&bucket.id);
+            schedule.queue.push_back(BucketScan::new(bucket, previous));
         }
+        Ok(())
+    }
+
+    /// Advances the scans in round-robin order, until all have finished or the monotonic time is `until`.
+    async fn run_slices(&self, schedule: &mut Schedule, until: Duration) {
         let (env, progress) = (&self.coordinator.env, self.coordinator.worker_progress());
-        for bucket in buckets.iter().filter(|bucket| !self.local_shards(bucket).is_empty()) {
-            self.coordinator.throttle_steps(1).await;
-            match self.apply_to_bucket(bucket, finished).await {
-                Ok(0) | Err(StoreError::NoSuchBucket) => {}
-                Ok(changes) => {
-                    let bucket = bucket.name.as_str();
-                    tracing::info!(bucket, changes, "applied lifecycle rules");
+        let mut slices = FuturesUnordered::new();
+        loop {
+            while slices.len() < CONCURRENT_BUCKETS
+                && self.now() < until
+                && let Some(mut scan) = schedule.queue.pop_front()
+            {
+                slices.push(async move {
+                    self.coordinator.throttle_steps(1).await;
+                    let result = self.advance(&mut scan).await;
+                    (scan, result)
+                });
+            }
+            let Some((scan, result)) = slices.next().await else {
+                return;
+            };
+            let (bucket, changes) = (scan.bucket.name.as_str(), scan.changes);
+            match result {
+                Ok(true) => {
+                    schedule.queue.push_back(scan);
+                    continue;
                 }
+                Ok(false) if changes > 0 => tracing::info!(bucket, changes, "applied lifecycle rules"),
+                Ok(false) => schedule.empty.extend(scan.empty.map(|empty| (scan.bucket.id, empty))),
+                Err(StoreError::NoSuchBucket) => {}
                 Err(error) => {
-                    let bucket = bucket.name.as_str();
                     tracing::warn!(bucket, %error, "failed to apply all lifecycle rules; retrying in the next run");
                     progress.failed(env, Worker::Lifecycle, &format!("bucket {bucket}: {error}"));
                 }
@@ -129,67 +162,17 @@ impl LifecycleWorker {
         }
     }
 
-    /// Applies the rules of a bucket, and returns the number of changes.
-    async fn apply_to_bucket(&self, bucket: &BucketInfo, finished: &mut FinishedShards) -> Result<u64, StoreError> {
-        let mut changes = 0;
-        for index in self.local_shards(bucket) {
-            changes += self.apply_to_shard(bucket, index, finished).await?;
+    /// Counts one step against the rate limit.
+    async fn throttle(&self) {
+        let mut steps = self.steps.lock().await;
+        *steps += 1;
+        if *steps >= STEPS_PER_SLEEP {
+            self.coordinator.throttle_steps(std::mem::take(&mut *steps)).await;
         }
-        Ok(changes)
     }
 
-    async fn apply_to_shard(
-        &self,
-        bucket: &BucketInfo,
-        index: BucketIndex,
-        finished: &mut FinishedShards,
-    ) -> Result<u64, StoreError> {
-        let Some(rules) = self.rules_of(bucket).await? else {
-            return Ok(0);
-        };
-        if finished.rules.get(&index.placement()) == Some(&rules.lifecycle) {
-            return Ok(0);
-        }
-        let objects = match self.buckets.versioning(bucket).await? {
-            Some(_) => Cursor::Key(RowKey::new()),
-            None => Cursor::Objects(index.objects_from(b"")),
-        };
-        let (objects, uploads) = (rules.affect_objects().then_some(objects), index.uploads_from(b"", None));
-        let (lifecycle, mut changes, mut is_finished) = (rules.lifecycle, 0, true);
-        for mut next in [objects, Some(Cursor::Uploads(uploads))] {
-            // The rules are read for every step, because they may have been changed or removed.
-            while let Some(cursor) = next {
-                let Some(rules) = self.rules_of(bucket).await? else {
-                    return Ok(changes);
-                };
-                let mut due_candidates;
-                let permit = self.coordinator.replica.disk_permit().await;
-                (due_candidates, next) = candidates::scan(&self.coordinator, index, &rules, cursor).await?;
-                drop(permit);
-                is_finished &= due_candidates.is_empty()
-                    && rules.lifecycle == lifecycle
-                    && !rules.has_expiring_lock.load(Ordering::Relaxed);
-                // All replicas find the same candidates. In random order, they share the work instead of competing for
-                // it.
-                due_candidates.sort_by_cached_key(|_| self.coordinator.env.random_u64());
-                for candidate in due_candidates {
-                    self.coordinator.throttle_steps(2).await;
-                    if !self.coordinator.allows_deletion() {
-                        return Ok(changes);
-                    }
-                    changes += match &candidate {
-                        Candidate::Object(key) => self.apply_to_object(bucket, &rules, key).await?,
-                        Candidate::Versions(key) => self.apply_to_versions(bucket, key).await?,
-                        Candidate::Upload(key, upload) => self.abort_if_due(bucket, &rules, key, *upload).await?,
-                    };
-                }
-                self.coordinator.throttle_steps(1).await;
-            }
-        }
-        if is_finished {
-            finished.rules.insert(index.placement(), lifecycle);
-        }
-        Ok(changes)
+    fn now(&self) -> Duration {
+        self.coordinator.env.clock.monotonic()
     }
 
     /// The rules of a bucket, if it has any that this version understands and that are not paused.
@@ -204,20 +187,6 @@ impl LifecycleWorker {
             day_ms: self.day_ms,
             has_expiring_lock: AtomicBool::new(false),
         }))
-    }
-
-    /// The shards of a bucket that this node stores.
-    fn local_shards(&self, bucket: &BucketInfo) -> Vec<BucketIndex> {
-        let (layouts, map) = (
-            self.coordinator.layouts().now(),
-            self.coordinator.shard_maps.of(bucket_id(bucket)),
-        );
-        let is_local = |index: &BucketIndex| {
-            let newest = layouts.peer.knowledge.newest();
-            newest.is_some_and(|layout| layout.holds(layouts.peer.me, index.placement().partition(layout)))
-        };
-        let shards = map.shards().iter().map(|shard| BucketIndex::from_id(shard.id));
-        shards.filter(is_local).collect()
     }
 
     async fn abort_if_due(

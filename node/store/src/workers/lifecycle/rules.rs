@@ -23,11 +23,6 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    /// Whether any rule can act on an object or a version.
-    pub(super) fn affect_objects(&self) -> bool {
-        self.lifecycle.prefixes().next().is_some()
-    }
-
     pub(super) fn is_upload_due(&self, key: &ObjectKey, upload: &Upload) -> bool {
         let subject = Subject::Upload {
             key: key.as_str(),

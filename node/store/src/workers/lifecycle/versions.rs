@@ -20,20 +20,24 @@ use crate::data::object::delete::{DeleteResult, VersionDeletion};
 use crate::data::object::locate::ObjectRef;
 use crate::data::versions::unexpected;
 
+/// The number of changes after which the work on a key is interrupted, so that a long history does not delay other keys.
+pub(super) const KEY_CHANGES_MAX: u64 = 256;
+
 impl LifecycleWorker {
     /// Lists the versions of a key on a quorum and applies the actions that are due. Returns the number of changes.
     #[boxed]
     pub(super) async fn apply_to_versions(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<u64, StoreError> {
         let (mut scan, mut changes) = (KeyScan::new(u32::try_from(STEP_ROWS).unwrap_or(u32::MAX)), 0);
-        let versions = &self.objects.versions;
+        let (versions, mut is_first_change) = (&self.objects.versions, true);
         loop {
             match scan.step::<NodeRules>() {
+                Step::List(_) if changes >= KEY_CHANGES_MAX => return Ok(changes),
                 Step::List(window) => {
                     let Some(rules) = self.rules_of(bucket).await? else {
                         return Ok(changes);
                     };
                     if window.below.is_some() {
-                        self.coordinator.throttle_steps(1).await;
+                        self.throttle().await;
                     }
                     let KeyOutcome::Listed(listed) = versions.run(bucket, key, KeyCommand::List(window)).await? else {
                         return Err(unexpected());
@@ -46,9 +50,12 @@ impl LifecycleWorker {
                 }
                 Step::Read(id) => scan.on_current(versions.find(bucket, key, Some(id), Fetch::Head).await?.as_ref()),
                 Step::Apply(change) => {
+                    // The caller has counted the first change against the rate limit.
+                    if !std::mem::take(&mut is_first_change) {
+                        self.throttle().await;
+                    }
                     changes += self.apply_to_version(bucket, key, change).await?;
                     scan.on_applied();
-                    self.coordinator.throttle_steps(1).await;
                 }
                 Step::Done => return Ok(changes),
             }
