@@ -6,6 +6,7 @@
 #![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
 
 mod cluster;
+mod costs;
 mod fixtures;
 mod store;
 mod unit;

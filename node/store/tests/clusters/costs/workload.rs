@@ -1,0 +1,337 @@
+//! Fills a cluster to a given size, and measures the same work on it.
+
+use std::ops::Bound::Unbounded;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use trellis_cluster::{Limits, ReplicaService, assess_redundancy};
+use trellis_env::simulation::{SimulatedNode, Simulation};
+use trellis_link::simulated::{Faults, SimulatedNetwork};
+use trellis_link::{Network, PeerId};
+use trellis_s3api::body::Body;
+use trellis_s3api::bucket::{BucketInfo, BucketName};
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::version::VersionId;
+use trellis_s3api::settings::versioning::Versioning;
+use trellis_s3api::settings::{Setting, SettingsChange};
+use trellis_s3api::store::scan::{Scan, UploadBound, UploadScan};
+use trellis_s3api::store::versions::{DeleteObject, VersionBound, VersionScan};
+use trellis_s3api::store::{NewUpload, ObjectStore, PutObject};
+use trellis_spec::layout::{Member, initial};
+use trellis_storage::{Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows};
+use trellis_store::assembly::{NodeBuilder, NodeParts};
+use trellis_store::{ClusterStore, SecretWrapping};
+
+use super::meter::{Cost, Costs, Meter, charged_to};
+use crate::fixtures::{get, key, member, origin};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+/// One node more than there are replicas, so that some coordinators have no replica.
+const NODES: u8 = 4;
+const PAGE: usize = 10;
+const RULES: &str = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>tmp/</Prefix></Filter>\
+    <Expiration><Days>30</Days></Expiration></Rule></LifecycleConfiguration>";
+
+#[derive(Clone, Copy)]
+pub(super) struct Size {
+    /// The number of objects and of versions, each with a block. There are half as many open uploads.
+    pub live: usize,
+    /// The number of deleted objects, deleted versions and finished uploads.
+    pub deleted: usize,
+    /// The number of additional buckets, and of deleted ones.
+    pub buckets: usize,
+}
+
+struct Cluster {
+    simulation: Simulation,
+    network: SimulatedNetwork,
+    meter: Meter,
+    processes: Vec<SimulatedNode>,
+    stores: Vec<ClusterStore>,
+    costs: Costs,
+}
+
+struct Buckets {
+    plain: BucketInfo,
+    versioned: BucketInfo,
+    /// All its objects are deleted.
+    drained: BucketInfo,
+}
+
+/// The costs of all workers and requests in a cluster of this size.
+pub(super) fn measure(size: Size) -> Costs {
+    Simulation::run(1, |simulation| async move {
+        let mut cluster = Cluster::start(simulation);
+        let buckets = cluster.fill(size).await;
+        cluster.measure_workers(&buckets.plain).await;
+        cluster.measure_requests(&buckets).await;
+        cluster.measure_repairs(&buckets.plain).await;
+        cluster.costs
+    })
+}
+
+impl Cluster {
+    fn start(simulation: Simulation) -> Self {
+        let mut cluster = Cluster {
+            network: SimulatedNetwork::new(&simulation, Faults::none()),
+            simulation,
+            meter: Meter::default(),
+            processes: Vec::new(),
+            stores: Vec::new(),
+            costs: Costs::new(),
+        };
+        (1..=NODES).for_each(|number| cluster.start_node(&member(number)));
+        cluster
+    }
+
+    fn start_node(&mut self, me: &Member) {
+        let (process, meter) = (self.simulation.node("site"), &self.meter);
+        let mut env = process.env();
+        env.spawner = meter.wrap(env.spawner.clone());
+        let latency = Duration::from_millis(1);
+        let flush = Flush::After {
+            least: latency,
+            most: latency,
+        };
+        let (rows, opened) = MemoryRows::open(&MemoryDisk::new(), env.clone(), flush).unwrap();
+        let parts = NodeParts {
+            id: me.id,
+            key: PeerId(me.key),
+            layout: initial((1..=NODES).map(member).collect(), 3, 16).unwrap(),
+            rows: meter.wrap(rows),
+            opened,
+            blocks: meter.wrap(MemoryBlocks::open(&MemoryBlockDisk::new(), env.clone(), latency)),
+            peer_logs: Arc::default(),
+            limits: Limits {
+                inline_max_bytes: 0,
+                ..Limits::default()
+            },
+        };
+        let attach = |service: ReplicaService| {
+            let endpoint = self
+                .network
+                .attach(&process, PeerId(me.key), meter.wrap(Arc::new(service)));
+            let network: Arc<dyn Network> = meter.wrap(endpoint);
+            (network, ())
+        };
+        let builder = NodeBuilder::open(&env, parts).unwrap();
+        let (node, ()) = builder.connect(SecretWrapping::new(&[7; 32]), attach).unwrap();
+        for (name, worker) in node.workers(Arc::new(|_| {})) {
+            self.costs.insert(name.to_owned(), Cost::default());
+            env.spawner.spawn(name, Box::pin(charged_to(name.to_owned(), worker)));
+        }
+        self.processes.push(process);
+        self.stores.push(node.store);
+    }
+
+    /// Deleted keys sort before live ones, so that the first page of a listing has to pass them.
+    async fn fill(&self, size: Size) -> Buckets {
+        let (store, origin) = (&self.stores[0], origin());
+        let plain = create_bucket(store, "plain").await;
+        let versioned = create_bucket(store, "versioned").await;
+        let drained = create_bucket(store, "drained").await;
+        for (bucket, setting, document) in [
+            (&plain, Setting::Lifecycle, Some(RULES.to_owned())),
+            (&versioned, Setting::Lifecycle, Some(RULES.to_owned())),
+            (&versioned, Setting::Versioning, Versioning::Enabled.document()),
+        ] {
+            let change = SettingsChange::from([(setting, document)]);
+            store.change_settings(&origin, bucket, change).await.unwrap();
+        }
+        for number in 0..size.live {
+            let name = format!("live/{number:04}");
+            put(store, &plain, &name).await;
+            put(store, &versioned, &name).await;
+            if number % 2 == 0 {
+                store
+                    .create_upload(&origin, &plain, &key(&name), NewUpload::default())
+                    .await
+                    .unwrap();
+            }
+        }
+        for number in 0..size.deleted {
+            let name = format!("deleted/{number:04}");
+            for bucket in [&plain, &versioned, &drained] {
+                let version = put(store, bucket, &name).await;
+                let request = DeleteObject {
+                    version,
+                    ..DeleteObject::default()
+                };
+                store.delete(&origin, bucket, &key(&name), request).await.unwrap();
+            }
+            let upload = store
+                .create_upload(&origin, &plain, &key(&name), NewUpload::default())
+                .await
+                .unwrap();
+            store.abort_upload(&origin, &plain, &key(&name), &upload).await.unwrap();
+        }
+        for number in 0..size.buckets {
+            create_bucket(store, &format!("live-{number}")).await;
+            let bucket = create_bucket(store, &format!("deleted-{number}")).await;
+            store.delete_bucket(&origin, &bucket).await.unwrap();
+        }
+        Buckets {
+            plain,
+            versioned,
+            drained,
+        }
+    }
+
+    /// Measures an hour with one PUT and one DELETE, after every worker has processed the initial data.
+    async fn measure_workers(&mut self, bucket: &BucketInfo) {
+        self.simulation.sleep(65 * MINUTE - self.simulation.now()).await;
+        self.meter.take();
+        put(&self.stores[0], bucket, "new").await;
+        delete(&self.stores[0], bucket, "live/0000").await;
+        self.simulation.sleep(60 * MINUTE).await;
+        self.costs.extend(self.meter.take());
+    }
+
+    async fn measure_requests(&mut self, buckets: &Buckets) {
+        let Buckets {
+            plain,
+            versioned,
+            drained,
+        } = buckets;
+        let scan = Scan {
+            prefix: String::new(),
+            from: Unbounded,
+            limit: PAGE,
+        };
+        self.request("PUT", async |store| _ = put(store, plain, "new").await)
+            .await;
+        self.request("GET", async |store| _ = get(store, plain, "new").await.unwrap())
+            .await;
+        self.request("DELETE", async |store| delete(store, plain, "new").await)
+            .await;
+        self.request("ListObjects", async |store| {
+            assert_eq!(store.scan(plain, scan.clone()).await.unwrap().entries.len(), PAGE);
+        })
+        .await;
+        self.request("ListObjects, versioned", async |store| {
+            assert_eq!(store.scan(versioned, scan.clone()).await.unwrap().entries.len(), PAGE);
+        })
+        .await;
+        self.request("ListObjects, drained", async |store| {
+            assert_eq!(store.scan(drained, scan.clone()).await.unwrap().resume, None);
+        })
+        .await;
+        self.request("ListObjectVersions", async |store| {
+            let mut scan = VersionScan {
+                prefix: String::new(),
+                from: VersionBound::Key(Unbounded),
+                limit: PAGE,
+            };
+            while scan.limit > 0 {
+                let page = store.scan_versions(versioned, scan.clone()).await.unwrap();
+                (scan.from, scan.limit) = (page.resume.unwrap(), scan.limit - page.entries.len());
+            }
+        })
+        .await;
+        self.request("ListMultipartUploads", async |store| {
+            let mut scan = UploadScan {
+                prefix: String::new(),
+                from: UploadBound::Key(Unbounded),
+                limit: PAGE,
+            };
+            while scan.limit > 0 {
+                let page = store.scan_uploads(plain, scan.clone()).await.unwrap();
+                let (key, upload) = page.resume.unwrap();
+                (scan.from, scan.limit) = (UploadBound::After(key, upload), scan.limit - page.entries.len());
+            }
+        })
+        .await;
+        self.request("ListBuckets", async |store| {
+            _ = store.list_buckets(&origin().caller).await.unwrap()
+        })
+        .await;
+        // A simulated node has no admin API, so these make the queries on which its two reports are based.
+        self.request("status", async |store| {
+            assert!(assess_redundancy(&store.coordinator).await.lacks.is_empty());
+            store.all_shard_moves().await.unwrap();
+        })
+        .await;
+        self.request("metrics", async |store| {
+            trellis_admin::evaluate_simulated(&store.coordinator).await.unwrap();
+            let buckets = store.all_buckets().await.unwrap();
+            assert_eq!(store.usage(&buckets).await.len(), buckets.len());
+        })
+        .await;
+        charged_to(
+            "DeleteBucket".to_owned(),
+            self.stores[0].delete_bucket(&origin(), drained),
+        )
+        .await
+        .unwrap();
+        self.record("DeleteBucket", "DeleteBucket", SECOND).await;
+    }
+
+    /// Measures a request through each node, after a first one that may fill caches.
+    async fn request(&mut self, name: &str, request: impl AsyncFn(&ClusterStore)) {
+        for account in ["warm-up", name] {
+            for store in &self.stores {
+                charged_to(account.to_owned(), Box::pin(request(store))).await;
+            }
+        }
+        self.record(name, name, SECOND).await;
+    }
+
+    async fn measure_repairs(&mut self, bucket: &BucketInfo) {
+        // At least one of the two nodes has a replica of the bucket.
+        for offline in [NODES - 1, NODES].map(|number| PeerId(member(number).key)) {
+            for peer in (1..=NODES).map(|number| PeerId(member(number).key)) {
+                self.network.cut(peer, offline);
+                self.network.cut(offline, peer);
+            }
+            for number in 0..PAGE {
+                put(&self.stores[0], bucket, &format!("missed/{}/{number}", offline.0[0])).await;
+            }
+            self.simulation.sleep(20 * SECOND).await;
+            self.network.heal();
+            self.simulation.sleep(MINUTE).await;
+            assert!(assess_redundancy(&self.stores[0].coordinator).await.lacks.is_empty());
+        }
+        self.record("catching up", "repairer", SECOND).await;
+        self.stores[0].coordinator.replica.repairs().scrub.notify_one();
+        self.record("scrub", "scrubber", MINUTE).await;
+        for store in &self.stores {
+            store
+                .coordinator
+                .replica
+                .repairs()
+                .is_sweep_requested
+                .store(true, Ordering::Relaxed);
+        }
+        self.record("sweep", "collector", 2 * MINUTE).await;
+    }
+
+    /// Lets background work continue for `duration`, and records the cost of an account, which must not be zero.
+    async fn record(&mut self, name: &str, account: &str, duration: Duration) {
+        self.simulation.sleep(duration).await;
+        self.costs.insert(name.to_owned(), self.meter.take()[account]);
+    }
+}
+
+async fn create_bucket(store: &ClusterStore, name: &str) -> BucketInfo {
+    store
+        .create_bucket(&origin(), &BucketName::parse(name).unwrap())
+        .await
+        .unwrap()
+}
+
+async fn put(store: &ClusterStore, bucket: &BucketInfo, name: &str) -> Option<VersionId> {
+    let body = Body::from_bytes(format!("{}/{name}", bucket.name).into_bytes());
+    let object = store
+        .put_object(&origin(), bucket, &key(name), PutObject::default(), body)
+        .await;
+    VersionId::from_metadata(&object.unwrap().metadata)
+}
+
+async fn delete(store: &ClusterStore, bucket: &BucketInfo, name: &str) {
+    store
+        .delete_object(&origin(), bucket, &key(name), WriteCondition::none())
+        .await
+        .unwrap();
+}
