@@ -14,9 +14,11 @@
 //! | `transfer` | The content of a version. |
 //! | `key`, `items`, `settings` | The mirror of one key, of a bucket's K2V items, and of its settings. |
 //! | `job`, `run` | The mirror of one bucket, and of all. |
+//! | `backup` | Encrypted snapshots, which are restored by mirroring them. |
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
 
+pub mod backup;
 mod bucket;
 mod client;
 mod error;

@@ -1,0 +1,229 @@
+//! Creates a snapshot, one bucket after another.
+
+mod catalogue;
+mod digest;
+mod items;
+mod objects;
+
+use std::collections::BTreeMap;
+
+use super::entry::{Configuration, Details, Document, StoredBucket};
+use super::repository::Summary;
+use super::{Backup, gaps, unless_stopped};
+use crate::bucket::{BUCKET_ACL, Bucket, Reading, VERSIONING, Versioning};
+use crate::client::Client;
+use crate::error::{Error, Result};
+use crate::loss::Loss;
+use crate::profile::Profile;
+use crate::report::Phase;
+use crate::run::list_buckets;
+use crate::settings::{COPIED, PUBLIC_ACCESS_BLOCK};
+use catalogue::Catalogue;
+use items::Items;
+use objects::Objects;
+
+/// The data to back up.
+pub struct Source {
+    pub profile: Profile,
+    /// The only bucket; `None` for all buckets.
+    pub bucket: Option<String>,
+    /// The buckets to omit.
+    pub excluded: Vec<String>,
+    /// The buckets that are known to exist, even if ListBuckets hides them from the profile's key.
+    pub known_buckets: Vec<String>,
+    pub configuration: Configuration,
+    /// The time of the snapshot, which precedes the export of the configuration.
+    pub started_ms: u64,
+}
+
+impl Backup {
+    /// Creates a snapshot, which can be incomplete. Returns `None` if the run stopped early; the report has the cause.
+    pub async fn create(&self, source: &Source) -> Option<Summary> {
+        let result = Box::pin(self.write_snapshot(source)).await;
+        result.inspect_err(|error| self.session.halt(error.to_string())).ok()
+    }
+
+    async fn write_snapshot(&self, source: &Source) -> Result<Summary> {
+        let (session, profile) = (&self.session, &source.profile);
+        let (s3, k2v) = (Client::s3(session, profile)?, Client::k2v(session, profile)?);
+        let summary = Summary {
+            time_ms: source.started_ms,
+            source: match &source.bucket {
+                Some(bucket) => format!("{}/{bucket}", profile.name),
+                None => profile.name.clone(),
+            },
+            ..Summary::default()
+        };
+        let names = unless_stopped(session, self.select_buckets(source, &s3)).await?;
+        let (run, bases) = unless_stopped(session, self.repository.start()).await?;
+        if let Some(previous) = &bases.snapshot {
+            check_source(&previous.summary, &summary.source, &names)?;
+        }
+        session.report().buckets.clone_from(&names);
+        let mut catalogue = Catalogue::new(self, run, summary, bases.checkpoint.or(bases.snapshot));
+        let mut details = Details {
+            buckets: BTreeMap::new(),
+            configuration: source.configuration.clone(),
+        };
+        for name in names {
+            let earlier_losses = self.unaccepted_losses();
+            let result = Box::pin(self.store_bucket(&mut catalogue, &s3, k2v.as_ref(), &name)).await;
+            if let Some(error) = catalogue.run.failure() {
+                return Err(error);
+            }
+            let mut stored = match result {
+                Ok(Some(stored)) => stored,
+                Ok(None) if source.bucket.is_none() => continue,
+                Ok(None) => return Err(Error::Other(format!("{} has no bucket {name}", profile.name))),
+                Err(error) if session.stop.is_cancelled() || matches!(error, Error::Unavailable(_)) => {
+                    session.halt(error.to_string());
+                    if let Err(cause) = catalogue.checkpoint(Vec::new()).await {
+                        self.fail(format!("cannot save the progress: {cause}"));
+                    }
+                    return Err(error);
+                }
+                Err(error) => {
+                    session.fail(&name, None, error.to_string());
+                    catalogue.keep_base(&name);
+                    StoredBucket {
+                        error: Some(error.to_string()),
+                        ..StoredBucket::default()
+                    }
+                }
+            };
+            let losses = self
+                .unaccepted_losses()
+                .into_iter()
+                .filter(|loss| !earlier_losses.contains(loss));
+            stored.omissions = losses.map(|(loss, _)| loss.name().to_owned()).collect();
+            session.count(|counts| counts.buckets += u64::from(stored.error.is_none()));
+            details.buckets.insert(name, stored);
+        }
+        let failures = gaps(&session.report());
+        catalogue.finish(&details, failures).await
+    }
+
+    /// The losses of the run so far, each with its count.
+    fn unaccepted_losses(&self) -> Vec<(Loss, u64)> {
+        let report = self.session.report();
+        report
+            .losses
+            .iter()
+            .filter(|loss| !loss.accepted)
+            .map(|loss| (loss.name, loss.count))
+            .collect()
+    }
+
+    async fn select_buckets(&self, source: &Source, client: &Client) -> Result<Vec<String>> {
+        let listed = list_buckets(client, source.bucket.is_none()).await?.buckets;
+        let mut names: Vec<String> = match &source.bucket {
+            Some(bucket) => vec![bucket.clone()],
+            None => listed.into_keys().chain(source.known_buckets.iter().cloned()).collect(),
+        };
+        names.sort();
+        names.dedup();
+        for name in source.excluded.iter().filter(|name| !names.contains(name)) {
+            self.note(&format!("--exclude names {name}, but the source has no such bucket."));
+        }
+        names.retain(|name| !source.excluded.contains(name));
+        match &self.location {
+            Some((endpoint, bucket)) if *endpoint == client.endpoint && names.contains(bucket) => {
+                Err(Error::Other(format!(
+                    "the repository is in the bucket {bucket} of the source, so each snapshot would contain all earlier ones; \
+                 use another store, or pass --exclude {bucket}"
+                )))
+            }
+            Some(_) | None => Ok(names),
+        }
+    }
+
+    /// Adds a bucket's objects and items to the catalogue, and returns its settings; `None` if it does not exist.
+    async fn store_bucket(
+        &self,
+        catalogue: &mut Catalogue<'_>,
+        s3: &Client,
+        k2v: Option<&Client>,
+        name: &str,
+    ) -> Result<Option<StoredBucket>> {
+        let session = &self.session;
+        session.start_phase(name, Phase::Listing, 0);
+        let mut bucket = unless_stopped(session, Bucket::open(s3, name)).await?;
+        if !bucket.exists {
+            return Ok(None);
+        }
+        bucket.lists_tokens = true;
+        let listing = unless_stopped(session, bucket.list()).await?;
+        let mut stored = unless_stopped(session, self.read_settings(&bucket)).await?;
+        // The key may not read the versioning state, or versioning was enabled just now.
+        if listing.has_version_ids && !bucket.is_versioned() {
+            bucket.versioning = Versioning::Enabled;
+            let body = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>".to_owned();
+            stored.settings.insert(
+                VERSIONING.query.to_owned(),
+                Document {
+                    body,
+                    ..Document::default()
+                },
+            );
+        }
+        if bucket.is_minio() && listing.count > 0 {
+            session.lose(
+                Loss::UnlistedKeys,
+                name,
+                None,
+                "a snapshot contains only the listed keys".to_owned(),
+            );
+        }
+        let (has_items, may_have_k2v) = (bucket.has_items, bucket.may_have_k2v());
+
+        session.start_phase(name, Phase::Objects, listing.count);
+        let objects = Objects::new(bucket, &stored, listing, catalogue.run.clone())?;
+        catalogue.merge(name, objects).await?;
+
+        session.start_phase(name, Phase::Items, 0);
+        if let Some(client) = k2v {
+            catalogue.merge(name, Items::new(client, name)).await?;
+        } else if has_items.unwrap_or(may_have_k2v) {
+            let detail = format!(
+                "the bucket may have items, but the profile {} has no k2v_endpoint_url",
+                s3.profile.name
+            );
+            session.lose(Loss::K2v, name, None, detail);
+        }
+        Ok(Some(stored))
+    }
+
+    async fn read_settings(&self, bucket: &Bucket) -> Result<StoredBucket> {
+        let mut stored = StoredBucket {
+            content_addressing: bucket.content_addressing.clone(),
+            ..StoredBucket::default()
+        };
+        for setting in COPIED.into_iter().chain([VERSIONING, PUBLIC_ACCESS_BLOCK, BUCKET_ACL]) {
+            match bucket.read(setting, None).await? {
+                Reading::Present(reply, _) => {
+                    drop(stored.settings.insert(setting.query.to_owned(), Document::of(&reply)))
+                }
+                Reading::Denied(error) => self.session.lose(Loss::BucketSettings, &bucket.name, None, error),
+                Reading::Absent | Reading::Unsupported => {}
+            }
+        }
+        Ok(stored)
+    }
+}
+
+/// Rejects a run whose snapshots would displace those of the real source when the repository is pruned.
+fn check_source(previous: &Summary, source: &str, buckets: &[String]) -> Result<()> {
+    if previous.source != source {
+        return Err(Error::Other(format!(
+            "the repository holds snapshots of {}, not of {source}; use that name for the source, or another repository",
+            previous.source
+        )));
+    }
+    if buckets.is_empty() && previous.buckets > 0 {
+        return Err(Error::Other(format!(
+            "{source} has no buckets that its key can see, but the previous snapshot has some; check the profile, or restore \
+             the cluster first"
+        )));
+    }
+    Ok(())
+}

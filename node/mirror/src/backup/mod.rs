@@ -1,0 +1,131 @@
+//! Encrypted, incremental snapshots of a store.
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `repository` | The files of a backup: their encryption, checking and pruning. |
+//! | `entry` | The contents of a snapshot. |
+//! | `create` | Merges the listings of a store with its previous snapshot. |
+//! | `restore` | Mirrors a snapshot into a store, or writes it to a directory. |
+
+mod create;
+mod entry;
+mod repository;
+mod restore;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use trellis_env::{Boxed, Env};
+
+use crate::error::{Error, Result};
+use crate::options::Options;
+use crate::profile::{Endpoint, Profile};
+use crate::report::{Progress, Report};
+use crate::session::Session;
+pub use create::Source;
+pub use entry::Configuration;
+pub use repository::{
+    Address, CheckReport, Destination, InitReport, Key, Problem, PruneReport, Repository, Retention, RunId,
+    SnapshotList, Summary, fuzz,
+};
+pub use restore::{Restore, Scope, Selector};
+pub(crate) use restore::{StoredBody, View};
+
+/// A run of `trellis backup create` or `trellis backup restore`.
+pub struct Backup {
+    session: Arc<Session>,
+    repository: Repository,
+    /// The store and the bucket of the repository, unless it is a directory.
+    location: Option<(Endpoint, String)>,
+    started: Duration,
+}
+
+impl Backup {
+    /// Opens a repository. `profile` is the profile that the address names, if any.
+    pub async fn open(
+        env: Env,
+        address: &Address,
+        profile: Option<&Profile>,
+        key: Key,
+        options: Options,
+    ) -> Result<Backup> {
+        let started = env.clock.monotonic();
+        let session = Arc::new(Session::new(env, options));
+        let repository = Repository::open(Destination::in_session(&session, address, profile)?, key).await?;
+        let location = match address {
+            Address::Bucket { bucket, .. } => profile.map(|profile| (profile.s3_endpoint(), bucket.clone())),
+            Address::Directory(_) => None,
+        };
+        Ok(Backup {
+            session,
+            repository,
+            location,
+            started,
+        })
+    }
+
+    /// The progress within the current bucket.
+    pub fn progress(&self) -> Progress {
+        self.session.progress().clone()
+    }
+
+    /// Makes the run save its progress and fail.
+    pub fn interrupt(&self) {
+        self.session
+            .halt("interrupted; run the same command to continue".to_owned());
+    }
+
+    /// Adds a note to the report.
+    pub fn note(&self, note: &str) {
+        self.session.note(note);
+    }
+
+    /// Adds a failure to the report, which makes the run incomplete.
+    pub fn fail(&self, detail: String) {
+        self.session.fail("", None, detail);
+    }
+
+    /// The result of the run so far.
+    pub fn report(&self) -> Report {
+        let mut report = self.session.report().clone();
+        report.complete = gaps(&report) == 0;
+        report.dry_run = self.session.options.dry_run;
+        let duration = self.session.env.clock.monotonic().saturating_sub(self.started);
+        report.duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        report
+    }
+}
+
+/// The number of failures, and of losses that were not accepted.
+fn gaps(report: &Report) -> u64 {
+    let losses = report.losses.iter().filter(|loss| !loss.accepted);
+    report.failure_count + losses.map(|loss| loss.count).sum::<u64>()
+}
+
+/// Runs a step that can be abandoned at any point.
+async fn unless_stopped<T>(session: &Session, step: impl Future<Output = Result<T>>) -> Result<T> {
+    let result = session.stop.run_until_cancelled(step).await;
+    result.unwrap_or_else(|| Err(Error::Other("interrupted".to_owned())))
+}
+
+/// Runs `work` in a separate task, which is cancelled when the returned future is dropped.
+fn spawn<T: Send + 'static>(env: &Env, work: Boxed<'static, Result<T>>) -> Boxed<'static, Result<T>> {
+    let (mut sender, receiver) = oneshot::channel();
+    let task = async move {
+        let result = tokio::select! {
+            result = work => result,
+            () = sender.closed() => return,
+        };
+        let _ = sender.send(result);
+    };
+    env.spawner.spawn("transfer a key", Box::pin(task));
+    Box::pin(async move {
+        let result = receiver.await;
+        result.unwrap_or_else(|_| {
+            Err(Error::Other(
+                "a task ended unexpectedly; run the command again".to_owned(),
+            ))
+        })
+    })
+}
