@@ -1,5 +1,6 @@
-//! `trellis mirror`.
+//! `trellis mirror`, and the options, progress display and report that `trellis backup` shares with it.
 
+use std::convert::Infallible;
 use std::error::Error;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -23,7 +24,7 @@ const EXAMPLES: usize = 3;
 /// The number of failures that the text report shows.
 const FAILURES: usize = 30;
 
-type Failure = Box<dyn Error + Send + Sync>;
+pub(super) type Failure = Box<dyn Error + Send + Sync>;
 
 /// Copy one bucket or all buckets from one S3 store to another.
 ///
@@ -53,17 +54,14 @@ pub(super) struct Mirror {
     #[arg(value_name = "DESTINATION", value_parser = Location::parse)]
     destination: Location,
     /// Report what would be copied, and change nothing.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "record")]
     dry_run: bool,
     /// Read every version from both stores, and compare the content. With --dry-run, any difference is a failure.
     #[arg(long)]
     verify: bool,
-    /// Accept these losses, separated by commas. The report names each loss.
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = Loss::parse)]
-    accept_loss: Vec<Loss>,
-    /// Treat the destination as a backup: store lifecycle rules disabled, and keep its own rules and default retention.
+    /// Treat the destination as a backup: store the source's policy, ACLs and rules without applying them.
     ///
-    /// A mirror from the backup without this option enables the rules again. Implies --overwrite.
+    /// A mirror from the backup without this option restores them. Implies --overwrite.
     #[arg(long)]
     backup: bool,
     /// Resolve conflicts in favour of the source: also replace objects, items and settings that are not earlier copies.
@@ -78,6 +76,21 @@ pub(super) struct Mirror {
     /// Do not compare the metadata, tags, ACLs, locks and annotations of versions that the destination already has.
     #[arg(long)]
     quick: bool,
+    /// A file with one BUCKET/KEY on each line, for keys that the source does not list.
+    #[arg(long, value_name = "FILE")]
+    extra_keys: Option<PathBuf>,
+    #[command(flatten)]
+    record: RecordArgs,
+    #[command(flatten)]
+    transfer: TransferArgs,
+}
+
+/// The options of all commands that copy objects.
+#[derive(Debug, Args)]
+pub(super) struct TransferArgs {
+    /// Accept these losses, separated by commas. The report names each loss.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = Loss::parse)]
+    accept_loss: Vec<Loss>,
     /// Limit the transfer rate, as in 10Mbit/s or 2MB/s.
     #[arg(long, value_name = "RATE", value_parser = units::parse_rate)]
     rate_limit: Option<u64>,
@@ -90,17 +103,12 @@ pub(super) struct Mirror {
     /// A file with a key for SSE-C objects: 32 bytes, raw or in Base64 or hexadecimal. Can be repeated.
     #[arg(long, value_name = "FILE")]
     sse_c_key_file: Vec<PathBuf>,
-    /// A file with one BUCKET/KEY on each line, for keys that the source does not list.
-    #[arg(long, value_name = "FILE")]
-    extra_keys: Option<PathBuf>,
-    #[command(flatten)]
-    record: RecordArgs,
     /// Do not show progress.
     #[arg(long, short)]
     quiet: bool,
     /// Print the report as JSON.
     #[arg(long)]
-    json: bool,
+    pub(super) json: bool,
 }
 
 impl Mirror {
@@ -121,24 +129,17 @@ impl Mirror {
         );
         let rename = |name: String| (name.clone(), self.destination.bucket.clone().unwrap_or(name));
         let (buckets, options) = (self.source.bucket.clone().map(rename), self.options()?);
-        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-        let report = runtime.block_on(async {
+        let report = block_on(async {
             let mirror = trellis_mirror::Mirror::new(Env::real(), [&source, &destination], buckets, options)?;
-            self.supervise(&mirror).await
-        });
-        // A name lookup that hangs must not delay the exit.
-        runtime.shutdown_background();
-        let report = report?;
-        print(self.json, &report, || format_report(&report))?;
-        match (report.complete, report.failure_count) {
-            (true, _) => Ok(report),
-            (false, 0) => Err(Exit(UNACCEPTED_LOSS).into()),
-            (false, _) => Err(Exit(1).into()),
-        }
+            self.transfer
+                .supervise(mirror.run(), &|| mirror.progress(), &|| mirror.interrupt())
+                .await
+        })?;
+        print(self.transfer.json, &report, || format_report(&report, "mirror"))?;
+        require_complete(report)
     }
 
     fn options(&self) -> Result<Options, Failure> {
-        let customer_keys = self.sse_c_key_file.iter().map(|path| CustomerKey::read(path));
         let mut options = Options {
             dry_run: self.dry_run,
             verify: self.verify,
@@ -147,36 +148,67 @@ impl Mirror {
             delete: self.delete,
             allow_empty_source: self.allow_empty_source,
             quick: self.quick,
-            accepted: self.accept_loss.iter().copied().collect(),
-            bytes_per_s: self.rate_limit,
-            concurrency: self.concurrency,
-            retries: self.retries,
-            customer_keys: customer_keys.collect::<Result<_, _>>()?,
             // A backup replaces every value, and so needs no ledger.
             ledger_directory: ledger_directory().filter(|_| !self.backup),
-            ..Options::default()
+            ..self.transfer.options()?
         };
         if let Some(path) = &self.extra_keys {
             options.read_extra_keys(path)?;
         }
         Ok(options)
     }
+}
 
-    /// Runs the mirror while showing its progress. A signal interrupts it, and a second one exits immediately.
-    async fn supervise(&self, mirror: &trellis_mirror::Mirror) -> Result<Report, Failure> {
-        let (mut signals, mut run) = (Signals::listen()?, pin!(mirror.run()));
+impl TransferArgs {
+    pub(super) fn options(&self) -> Result<Options, Failure> {
+        let customer_keys = self.sse_c_key_file.iter().map(|path| CustomerKey::read(path));
+        Ok(Options {
+            accepted: self.accept_loss.iter().copied().collect(),
+            bytes_per_s: self.rate_limit,
+            concurrency: self.concurrency,
+            retries: self.retries,
+            customer_keys: customer_keys.collect::<Result<_, _>>()?,
+            ..Options::default()
+        })
+    }
+
+    /// Runs a transfer while showing its progress. A signal interrupts it, and a second one exits immediately.
+    pub(super) async fn supervise<T>(
+        &self,
+        run: impl Future<Output = T>,
+        progress: &dyn Fn() -> trellis_mirror::Progress,
+        interrupt: &dyn Fn(),
+    ) -> Result<T, Failure> {
+        let (mut signals, mut run) = (Signals::listen()?, pin!(run));
         let with_progress = async {
             tokio::select! {
                 report = &mut run => report,
-                report = show_progress(mirror), if !self.quiet => report,
+                never = show_progress(progress), if !self.quiet => match never {},
             }
         };
         if let Some(report) = signals.run_until_signal(with_progress).await {
             return Ok(report);
         }
         note("Stopping; a second signal exits immediately.");
-        mirror.interrupt();
+        interrupt();
         signals.run_until_signal(run).await.ok_or_else(|| Exit(1).into())
+    }
+}
+
+pub(super) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let result = runtime.block_on(work);
+    // A name lookup that hangs must not delay the exit.
+    runtime.shutdown_background();
+    result
+}
+
+/// Converts the report of an incomplete run to its exit code.
+pub(super) fn require_complete(report: Report) -> Result<Report, Failure> {
+    match (report.complete, report.failure_count) {
+        (true, _) => Ok(report),
+        (false, 0) => Err(Exit(UNACCEPTED_LOSS).into()),
+        (false, _) => Err(Exit(1).into()),
     }
 }
 
@@ -189,11 +221,11 @@ fn ledger_directory() -> Option<PathBuf> {
 }
 
 /// Shows the progress until it is dropped.
-async fn show_progress(mirror: &trellis_mirror::Mirror) -> Report {
+async fn show_progress(progress: &dyn Fn() -> trellis_mirror::Progress) -> Infallible {
     let (mut display, mut previous_bytes, mut bytes_per_s) = (Progress::new(), 0, 0);
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let progress = mirror.progress();
+        let progress = progress();
         let recent = (progress.bytes - previous_bytes) as f64 / POLL_INTERVAL.as_secs_f64();
         (previous_bytes, bytes_per_s) = (progress.bytes, (3 * bytes_per_s + recent as u64) / 4);
         let unit = match progress.phase {
@@ -216,7 +248,7 @@ async fn show_progress(mirror: &trellis_mirror::Mirror) -> Report {
     }
 }
 
-fn format_finding(finding: &Finding) -> String {
+pub(super) fn format_finding(finding: &Finding) -> String {
     match (finding.bucket.as_str(), &finding.key) {
         ("", _) => format!("  {}", finding.detail),
         (bucket, None) => format!("  {bucket}: {}", finding.detail),
@@ -236,7 +268,8 @@ fn format_findings<'a>(findings: impl Iterator<Item = &'a Finding>, count: u64, 
     lines.join("\n")
 }
 
-fn format_report(report: &Report) -> String {
+/// `run` is the noun for the command, such as "mirror".
+pub(super) fn format_report(report: &Report, run: &str) -> String {
     let counts = &report.counts;
     let [copied, updated, deleted] = match report.dry_run {
         true => ["to copy", "to update", "to delete"],
@@ -297,10 +330,10 @@ fn format_report(report: &Report) -> String {
         .collect();
     sections.push(match (report.complete, report.dry_run) {
         (true, true) => "This was a dry run, so nothing was changed.".to_owned(),
-        (true, false) => "The mirror is complete.".to_owned(),
-        (false, _) if report.failure_count > 0 => "The mirror is incomplete. Resolve the failures, and run it again.".to_owned(),
+        (true, false) => format!("The {run} is complete."),
+        (false, _) if report.failure_count > 0 => format!("The {run} is incomplete. Resolve the failures, and run it again."),
         (false, _) => format!(
-            "The mirror is incomplete. Resolve the losses (docs/reference/mirror.md), or accept them with --accept-loss {}",
+            "The {run} is incomplete. Resolve the losses (docs/reference/mirror.md), or accept them with --accept-loss {}",
             unaccepted.join(",")
         ),
     });

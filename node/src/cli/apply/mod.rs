@@ -13,6 +13,7 @@ mod keys;
 mod literals;
 mod plan;
 mod policies;
+pub(super) mod restore;
 #[cfg(test)]
 mod tests;
 mod versioning;

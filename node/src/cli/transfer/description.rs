@@ -126,6 +126,12 @@ impl Description {
         lines.join("\n") + "\n"
     }
 
+    /// The path and the content of each secret's file.
+    pub(super) fn secret_files(&self, directory: &str) -> impl Iterator<Item = (String, String)> {
+        let secrets = self.tables.iter().flat_map(|table| &table.secrets);
+        secrets.map(move |secret| (format!("{directory}/{}", secret.file_name), secret.value.clone()))
+    }
+
     /// Writes the secrets and then the file. Only their owner can read them.
     pub(super) fn write(&self, file: &Path) -> Result<Summary, String> {
         let directory = file.with_extension("secrets");

@@ -13,6 +13,8 @@ mod principals;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use trellis_admin::{Client, ClientError};
+use trellis_mirror::backup::Configuration;
 
 use super::CliResult;
 use super::terminal::admin::AdminArgs;
@@ -21,6 +23,8 @@ use description::Description;
 
 /// The exit code of an import that omitted something, as for a loss in `trellis mirror`.
 const INCOMPLETE: u8 = 3;
+/// The name of the export in a snapshot.
+pub(super) const EXPORT_FILE: &str = "cluster.toml";
 
 /// Write the keys, buckets, permissions, policies and roles of the cluster as a file for `trellis apply`.
 ///
@@ -130,6 +134,16 @@ impl Import {
             } => finish_import(&garage::describe(&url, &token_file, ca_file.as_deref(), &owner)?, &file),
         }
     }
+}
+
+/// The files that `trellis export cluster.toml --secrets` would write, and their omissions apart from S3 settings.
+pub(super) async fn export_files(node: &mut Client) -> Result<(Configuration, Vec<String>), ClientError> {
+    let description = cluster::describe(node, true, false).await?;
+    let mut files: Configuration = description.secret_files("cluster.secrets").collect();
+    files.insert(EXPORT_FILE.to_owned(), description.render("cluster.secrets"));
+    let mut omissions = description.omissions().to_vec();
+    omissions.retain(|omission| !omission.contains("`trellis mirror` copies"));
+    Ok((files, omissions))
 }
 
 fn finish_import(description: &Description, file: &Path) -> CliResult {

@@ -1,76 +1,25 @@
-//! `trellis backup`, and the options with which `trellis mirror` records its runs in the source cluster.
+//! The options with which `trellis backup create` and `trellis mirror` record their runs in the source cluster.
 
-use std::error::Error;
-
-use clap::{Args, Subcommand};
+use clap::Args;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use trellis_admin::{Backup as Record, BucketSummary, Client, CompleteRun, check_backup_name};
 use trellis_env::Env;
 use trellis_mirror::{Location, Profile, Report, send_signed};
 
-use super::CliResult;
-use super::terminal::admin::AdminArgs;
-use super::terminal::output::{note, table, utc_time};
+use crate::cli::CliResult;
+use crate::cli::mirror::Failure;
+use crate::cli::terminal::admin::AdminArgs;
+use crate::cli::terminal::output::note;
 
-type Failure = Box<dyn Error + Send + Sync>;
-
-/// Show the backups that `trellis mirror --record` has recorded.
-#[derive(Debug, Subcommand)]
-pub(super) enum Backup {
-    /// List the backups, with the start of their last run and of their last complete run.
-    #[command(after_help = "Example:\n  trellis backup list")]
-    List {
-        #[command(flatten)]
-        admin: AdminArgs,
-    },
-    /// Remove the record of a backup that no longer runs, which ends its alerts. No data is deleted.
-    #[command(after_help = "Example:\n  trellis backup forget offsite")]
-    Forget {
-        /// The name of the backup.
-        #[arg(value_parser = check_backup_name)]
-        name: String,
-        #[command(flatten)]
-        admin: AdminArgs,
-    },
-}
-
-impl Backup {
-    pub(super) fn run(self) -> CliResult {
-        match self {
-            Backup::List { admin } => admin.with_node(async |mut node| {
-                let backups: Vec<Record> = node.get("/v1/backups").await?;
-                admin.print(&backups, |backups| format_list(backups))
-            }),
-            Backup::Forget { name, admin } => admin.with_node(async |mut node| {
-                node.delete(&format!("/v1/backups/{name}")).await?;
-                admin.print(&json!({ "name": name }), |_| {
-                    format!("Removed the record of the backup {name}.")
-                })
-            }),
-        }
-    }
-}
-
-fn format_list(backups: &[Record]) -> String {
-    if backups.is_empty() {
-        return "No backup is recorded. See docs/operate/backup.md to set one up.".to_owned();
-    }
-    let row = |backup: &Record| {
-        let complete = backup.complete_as_of_ms.map_or_else(|| "never".to_owned(), utc_time);
-        [backup.name.clone(), utc_time(backup.last_started_ms), complete]
-    };
-    table(["NAME", "LAST RUN", "LAST COMPLETE RUN"], backups.iter().map(row))
-}
-
-/// The options of `trellis mirror` that record its runs.
+/// The options that record a run.
 #[derive(Debug, Args)]
-pub(super) struct RecordArgs {
+pub(in crate::cli) struct RecordArgs {
     /// Record the run under this name in the source cluster, which then reports the age of the last complete run.
     ///
     /// The command uses the node on this machine, as `trellis status` does without options. A copy of all buckets does not count as
     /// complete if the source's key cannot see one of them.
-    #[arg(long, value_name = "NAME", value_parser = check_backup_name, conflicts_with = "dry_run")]
+    #[arg(long, value_name = "NAME", value_parser = check_backup_name)]
     record: Option<String>,
     /// Record the run through this admin port instead. The source's key must be an operator.
     #[arg(long, value_name = "URL", requires = "record")]
@@ -79,7 +28,7 @@ pub(super) struct RecordArgs {
 
 impl RecordArgs {
     /// Runs `copy`, and records its start and its success. The copy runs even if it cannot be recorded.
-    pub(super) fn run(&self, source: &Location, copy: impl FnOnce() -> Result<Report, Failure>) -> CliResult {
+    pub(in crate::cli) fn run(&self, source: &Location, copy: impl FnOnce() -> Result<Report, Failure>) -> CliResult {
         let Some(name) = &self.record else {
             return copy().map(drop);
         };

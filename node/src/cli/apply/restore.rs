@@ -1,0 +1,59 @@
+//! Applies the configuration in a snapshot, for `trellis backup restore --settings`.
+
+use std::path::Path;
+
+use trellis_admin::Client;
+
+use super::file::DeclaredState;
+use super::inputs::Inputs;
+use super::plan::plan;
+use super::{Executor, read_current_state, read_file};
+use crate::cli::CliResult;
+use crate::cli::terminal::output::note;
+
+/// The file for the new secrets of keys that were exported without one.
+const SECRETS_FILE: &str = "restored.credentials";
+
+/// An export with the secrets that it refers to.
+pub(in crate::cli) struct Declaration {
+    declared: DeclaredState,
+    inputs: Inputs,
+}
+
+impl Declaration {
+    /// Reads an export. Unless `with_rules`, this omits the settings that would expire, lock or reject restored objects.
+    pub(in crate::cli) fn read(file: &Path, with_rules: bool) -> Result<Declaration, String> {
+        let mut declared = read_file(file)?;
+        if !with_rules {
+            declared.postpone_rules();
+        }
+        let inputs = Inputs::read(&declared, file.parent().unwrap_or(Path::new("")))?;
+        Ok(Declaration { declared, inputs })
+    }
+
+    /// Prints the changes on standard error and, unless this is a dry run, makes them.
+    pub(in crate::cli) async fn apply(&self, node: &mut Client, is_dry_run: bool) -> CliResult {
+        let current = read_current_state(node, &self.declared, &self.inputs).await?;
+        let mut executor = Executor {
+            node,
+            secrets: Path::new(SECRETS_FILE),
+            new_keys: Vec::new(),
+        };
+        for step in plan(&self.declared, &self.inputs, &current)? {
+            if !is_dry_run {
+                executor
+                    .execute(&step)
+                    .await
+                    .map_err(|error| format!("{step}: {error}"))?;
+            }
+            note(step);
+        }
+        if !executor.new_keys.is_empty() {
+            note(format!(
+                "warning: the snapshot has no secret for {}; the new secrets are in {SECRETS_FILE}",
+                executor.new_keys.join(", ")
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,89 @@
+//! `trellis backup`.
+
+mod configuration;
+mod create;
+mod record;
+mod repository;
+mod restore;
+
+use clap::Subcommand;
+use serde::Serialize;
+use serde_json::json;
+use trellis_admin::{Backup as Record, check_backup_name};
+use trellis_mirror::Report;
+use trellis_mirror::backup::Summary;
+
+use super::CliResult;
+use super::terminal::admin::AdminArgs;
+use super::terminal::output::{table, utc_time};
+pub(super) use record::RecordArgs;
+
+/// Create, restore and manage encrypted snapshots.
+#[derive(Debug, Subcommand)]
+pub(super) enum Backup {
+    Init(repository::Init),
+    Create(create::Create),
+    Snapshots(repository::Snapshots),
+    Restore(restore::Restore),
+    Check(repository::Check),
+    Prune(repository::Prune),
+    /// List the backups that --record has recorded, with the start of their last run and of their last complete run.
+    #[command(after_help = "Example:\n  trellis backup list")]
+    List {
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Remove the record of a backup that no longer runs, which ends its alerts. No data is deleted.
+    #[command(after_help = "Example:\n  trellis backup forget offsite")]
+    Forget {
+        /// The name of the backup.
+        #[arg(value_parser = check_backup_name)]
+        name: String,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+}
+
+impl Backup {
+    pub(super) fn run(self) -> CliResult {
+        match self {
+            Backup::Init(init) => init.run(),
+            Backup::Create(create) => create.run(),
+            Backup::Snapshots(snapshots) => snapshots.run(),
+            Backup::Restore(restore) => restore.run(),
+            Backup::Check(check) => check.run(),
+            Backup::Prune(prune) => prune.run(),
+
+            Backup::List { admin } => admin.with_node(async |mut node| {
+                let backups: Vec<Record> = node.get("/v1/backups").await?;
+                admin.print(&backups, |backups| format_list(backups))
+            }),
+            Backup::Forget { name, admin } => admin.with_node(async |mut node| {
+                node.delete(&format!("/v1/backups/{name}")).await?;
+                admin.print(&json!({ "name": name }), |_| {
+                    format!("Removed the record of the backup {name}.")
+                })
+            }),
+        }
+    }
+}
+
+fn format_list(backups: &[Record]) -> String {
+    if backups.is_empty() {
+        return "No backup is recorded. See docs/operate/backup.md to set one up.".to_owned();
+    }
+    let row = |backup: &Record| {
+        let complete = backup.complete_as_of_ms.map_or_else(|| "never".to_owned(), utc_time);
+        [backup.name.clone(), utc_time(backup.last_started_ms), complete]
+    };
+    table(["NAME", "LAST RUN", "LAST COMPLETE RUN"], backups.iter().map(row))
+}
+
+/// The JSON output of `create` and `restore`.
+#[derive(Serialize)]
+struct Outcome {
+    /// `None` if the run stopped before it had written its snapshot.
+    snapshot: Option<Summary>,
+    #[serde(flatten)]
+    report: Report,
+}
