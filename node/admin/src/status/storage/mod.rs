@@ -13,6 +13,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use trellis_cluster::inventory::reclaimable::WaitReason;
 use trellis_storage::{BlockDirectoryInfo, FolderState, Inodes, Rows, WriteAdmission};
 
 use super::context::NodeComponents;
@@ -126,7 +127,8 @@ impl StorageMonitor {
             WriteAdmission::Everything => Some(0),
         };
         let now_us = components.env.clock.wall_us();
-        let mut by_time = components.coordinator.replica.repairs().reclaimable.by_time();
+        let garbage = &components.coordinator.replica.repairs().reclaimable;
+        let mut by_time = garbage.by_time();
         if admission != WriteAdmission::Everything {
             for (delay, bytes) in components.rows.reclaimable() {
                 *by_time.entry(now_us + delay.as_secs() * 1_000_000).or_default() += bytes;
@@ -145,7 +147,12 @@ impl StorageMonitor {
             free_bytes,
             min_free_bytes,
             taking: admission,
-            returning: reclaimable_space(&by_time, now_us, needed_bytes),
+            returning: reclaimable_space(&by_time, now_us, needed_bytes).map(|space| ReclaimableSpace {
+                upload_timeout_bytes: garbage.waiting_for(WaitReason::UploadTimeout),
+                grace_bytes: garbage.waiting_for(WaitReason::Grace),
+                quorum_bytes: garbage.waiting_for(WaitReason::Quorum),
+                ..space
+            }),
         }
     }
 }
@@ -166,6 +173,7 @@ fn reclaimable_space(by_time: &BTreeMap<u64, u64>, now_us: u64, needed_bytes: Op
         bytes,
         all_in_s: seconds_to(*last_us),
         writes_in_s,
+        ..ReclaimableSpace::default()
     })
 }
 
@@ -228,6 +236,7 @@ mod tests {
             bytes: 30,
             all_in_s: 0,
             writes_in_s: Some(0),
+            ..ReclaimableSpace::default()
         };
         assert_eq!(late, Some(immediate));
         assert_eq!(reclaimable_space(&BTreeMap::new(), 0, Some(1)), None);
