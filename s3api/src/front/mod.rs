@@ -38,7 +38,7 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use hyper::body::Incoming;
-use hyper::header::{CONNECTION, HOST, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONNECTION, HOST, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response};
 
@@ -55,6 +55,7 @@ use crate::http::response::{ResponseBody, ResponseContext, S3Response, respond};
 use crate::http::uri::{self, Query, Target};
 use crate::reads::offline::{self, Offline};
 use crate::routing::minio;
+use crate::s3::caching;
 use crate::s3::changes;
 use crate::s3::consistency;
 use crate::s3::context::RequestContext;
@@ -125,6 +126,7 @@ impl ServerState {
             details: raw_body.details.clone(),
         };
         let version = parts.version;
+        let is_signed_read = parts.method.is_safe() && parts.headers.contains_key(AUTHORIZATION);
         let started = now();
         let probe = self.probe(&parts).await;
         let is_health_check = probe.is_some();
@@ -159,6 +161,9 @@ impl ServerState {
             cors::vary_by_origin(response.headers_mut());
         }
         response.headers_mut().extend(cors_headers.into_iter().flatten());
+        if is_signed_read {
+            caching::vary_by_authorization(response.headers_mut());
+        }
         if !is_health_check {
             (self.config.served)(RequestMetrics::new(&raw_body, &response, started));
         }

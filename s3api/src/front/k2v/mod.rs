@@ -46,6 +46,7 @@ use crate::http::raw_body::{KeepAlive, RawBody};
 use crate::http::request_log::LogEntry;
 use crate::http::response::{ResponseBody, ResponseContext, S3Response, respond_with};
 use crate::http::uri::{Query, Target};
+use crate::s3::caching;
 use crate::s3::config::{RequestMetrics, S3ServerConfig};
 use crate::s3::context::RequestContext;
 use crate::s3::request::S3Request;
@@ -331,6 +332,7 @@ impl Exchange {
         }
         response.headers_mut().extend(self.cors_headers.into_iter().flatten());
         if !self.is_health_check {
+            caching::vary_by_authorization(response.headers_mut());
             (config.served)(RequestMetrics::new(&self.raw_body, &response, self.started));
         }
         match self.log_entry {

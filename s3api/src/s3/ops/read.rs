@@ -111,7 +111,7 @@ pub(crate) async fn head(server: &ServerState, request: &S3Request) -> Result<S3
     finish(result.await, request, &authorizer, read_with_mode.as_ref())
 }
 
-/// Adds the headers that report the [read mode](crate::reads), and the caching headers of a content-addressed bucket.
+/// Adds the headers that report the [read mode](crate::reads), and the default `Cache-Control`.
 fn finish(
     result: Result<S3Response, S3Error>,
     request: &S3Request,
@@ -122,11 +122,14 @@ fn finish(
         Some(read_with_mode) => read_with_mode.report(result),
         None => result,
     };
+    let is_immutable = authorizer.settings.content_addressing().is_some();
     match result {
-        _ if authorizer.settings.content_addressing().is_none() => result,
-        Ok(response) if response.headers.contains_key(CACHE_CONTROL) => Ok(response),
-        Ok(response) => Ok(response.header(CACHE_CONTROL, caching::cache_control(request, authorizer.rules()))),
-        Err(error) => Err(error.header("cache-control", "no-store")),
+        Ok(response) if !response.headers.contains_key(CACHE_CONTROL) => {
+            let value = caching::cache_control(request, authorizer.rules(), is_immutable);
+            Ok(response.opt_header(CACHE_CONTROL, value))
+        }
+        Err(error) if is_immutable => Err(error.header("cache-control", "no-store")),
+        Ok(_) | Err(_) => result,
     }
 }
 

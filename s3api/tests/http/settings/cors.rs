@@ -145,11 +145,16 @@ async fn responses_have_the_cors_headers_of_the_matching_rule() {
         origin("HEAD", "/bucket/key", "https://a"),
         Request::new("GET", "/bucket/key"),
     ] {
+        let vary = if request.method == "PUT" {
+            "Origin"
+        } else {
+            "Origin, Authorization"
+        };
         let response = request.send(&server).await;
         assert_eq!(response.status, 200);
         assert_eq!(
             (response.header("access-control-allow-origin"), response.header("vary")),
-            (None, Some("Origin"))
+            (None, Some(vary))
         );
     }
     for (request, status) in [
@@ -162,10 +167,15 @@ async fn responses_have_the_cors_headers_of_the_matching_rule() {
         (Request::new("OPTIONS", "/bucket/key").anonymous(), 400),
     ] {
         let response = request.send(&server).await;
-        assert_eq!((response.status, response.header("vary")), (status, Some("Origin")));
+        let vary = if status == 400 {
+            "Origin"
+        } else {
+            "Origin, Authorization"
+        };
+        assert_eq!((response.status, response.header("vary")), (status, Some(vary)));
     }
     server.put("/plain", "").await.expect(200, "");
-    assert_eq!(server.get("/plain").await.header("vary"), None);
+    assert_eq!(server.get("/plain").await.header("vary"), Some("Authorization"));
     // A change of the rules applies immediately.
     set_rules(&server, &[rule("https://b", &["PUT"], "")]).await;
     let written = origin("PUT", "/bucket/key", "https://b").send(&server).await;
