@@ -13,8 +13,7 @@ pub(crate) enum ResourceKind {
 /// The action of ListBuckets, which only identity policies can allow or deny.
 pub(crate) const LIST_BUCKETS: &str = "ListAllMyBuckets";
 
-/// A caller that knows an upload's ID is assumed to have initiated it, so permission to write the object also allows
-/// these actions.
+/// The actions that the initiator of an upload may perform with only the permission to write the object.
 pub(crate) const UPLOAD_ACTIONS: [&str; 2] = ["AbortMultipartUpload", "ListMultipartUploadParts"];
 
 /// Actions on objects. AWS has a few more, for features that do not exist here.

@@ -70,6 +70,15 @@ impl S3Request {
         Ok(Origin { caller, invocation })
     }
 
+    /// The caller as the initiator of a multipart upload. The users of a role are separate initiators.
+    pub(crate) fn initiator(&self) -> Result<Origin, S3Error> {
+        let mut origin = self.origin()?;
+        if let Some(user) = self.identity.as_deref().and_then(Identity::user_id) {
+            origin.caller = user;
+        }
+        Ok(origin)
+    }
+
     /// Moves the body out, so that it can be consumed while the rest of the request is borrowed.
     pub(crate) fn take_body(&mut self) -> UnreadBody {
         let placeholder = UnreadBody {

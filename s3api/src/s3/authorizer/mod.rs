@@ -265,10 +265,11 @@ impl<'c> Authorizer<'c> {
         let mut verdict = self
             .resolve_verdict(server, self.permission(action, grant, key))
             .await?;
-        if matches!(&verdict, Verdict::Denied(reason) if !reason.is_explicit()) && UPLOAD_ACTIONS.contains(&action) {
-            verdict = self
-                .resolve_verdict(server, self.permission("PutObject", Action::Write, key))
-                .await?;
+        if matches!(&verdict, Verdict::Denied(reason) if !reason.is_explicit())
+            && UPLOAD_ACTIONS.contains(&action)
+            && Box::pin(self.is_writing_initiator(server)).await?
+        {
+            verdict = Verdict::Allowed;
         }
         // A caller that may write an object through the bucket's ACL may also set the ACL of that new object.
         let is_for_new_object = action == "PutObjectAcl" && self.request.context.operation.name != action;
@@ -282,6 +283,17 @@ impl<'c> Authorizer<'c> {
             Verdict::Allowed => Ok(()),
             Verdict::Denied(_) | Verdict::NeedsObject => Err(self.deny(action, key, &verdict)),
         }
+    }
+
+    /// Whether the caller may write the object, and has initiated the upload that the request addresses.
+    async fn is_writing_initiator(&self, server: &ServerState) -> Result<bool, S3Error> {
+        let key = self.request.object_key()?;
+        if !self.allows(server, "PutObject", Action::Write, Some(&key)).await? {
+            return Ok(false);
+        }
+        let id = UploadId(self.request.query.get("uploadId").unwrap_or_default().to_owned());
+        let page = server.store.list_parts(&self.bucket, &key, &id, 0, 0).await?;
+        Ok(page.upload.initiator == Some(self.request.initiator()?.caller))
     }
 
     /// Whether the caller may also perform `action`. A denial is not logged.

@@ -217,6 +217,12 @@ async fn each_object_of_a_batch_or_copy_is_authorised_separately() {
     let path = format!("/bucket/in/d?uploadId={upload}");
     guest(&server, "GET", &path).await.expect(200, "");
     guest(&server, "DELETE", &path).await.expect(204, "");
+    guest(&server, "DELETE", &path).await.expect(404, "NoSuchUpload");
+    let foreign = server.post("/bucket/in/d?uploads", "").await;
+    let path = format!("/bucket/in/d?uploadId={}", foreign.element("UploadId").unwrap());
+    for method in ["GET", "DELETE"] {
+        guest(&server, method, &path).await.expect(403, "AccessDenied");
+    }
     guest(&server, "GET", "/bucket?uploads")
         .await
         .expect(403, "AccessDenied");
@@ -431,4 +437,25 @@ async fn policy_can_deny_a_form_by_its_signature_version() {
     deny("AWS4-HMAC-SHA256").await;
     version_2().send(&server).await.expect(204, "");
     version_4().send(&server).await.expect(403, "AccessDenied");
+}
+
+#[tokio::test]
+async fn shared_caches_can_reuse_only_public_responses() {
+    let server = Server::start().await;
+    server.put("/bucket/a", "hello").await.expect(200, "");
+    let get = || Request::new("GET", "/bucket/a");
+    let by_address = r#""IpAddress": {"aws:SourceIp": "127.0.0.0/8"}"#;
+    for (condition, request, expected) in [
+        ("", get().anonymous(), [None, None]),
+        ("", get(), [Some("Authorization"), None]),
+        ("", Request::new("GET", "/bucket"), [Some("Authorization"), None]),
+        ("", get().presigned(&server, 60), [None, Some("private")]),
+        (by_address, get().anonymous(), [None, Some("private")]),
+    ] {
+        let policy = policy("Allow", "\"s3:GetObject\"", condition);
+        server.put("/bucket?policy", policy).await.expect(204, "");
+        let response = request.send(&server).await;
+        response.expect(200, "");
+        assert_eq!(["vary", "cache-control"].map(|name| response.header(name)), expected);
+    }
 }

@@ -31,7 +31,7 @@ const COMPLETION_BYTES_PER_PART: usize = 1 << 10;
 
 pub(crate) async fn create(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Write).await?;
-    let (key, origin) = (request.object_key()?, request.origin()?);
+    let (key, origin) = (request.object_key()?, request.initiator()?);
     content_addressing::check_multipart(&request.context.settings())?;
     let checksum = requested_checksum(&request)?;
     let mut new_upload = NewUpload {
