@@ -7,6 +7,7 @@ use super::versioning::Versioning;
 use super::{Setting, Settings};
 use crate::access::acl::{Acl, Grantee};
 use crate::access::policy::Policy;
+use crate::access::policy::denials::Directory;
 use crate::access::{Ownership, PolicyRule, PublicAccessBlock, Rules};
 use crate::bucket::{AccessKey, BucketInfo};
 use crate::tags::Tags;
@@ -53,6 +54,12 @@ pub fn policy_warnings(bucket: &BucketInfo, settings: &Settings) -> Vec<String> 
         warnings.extend(policy.denials_without_versions());
     }
     warnings
+}
+
+/// Describes each `Deny` in a bucket's policy that cannot match.
+pub fn unmatchable_denials(bucket: &BucketInfo, settings: &Settings, directory: &Directory) -> Vec<String> {
+    let policy = settings.rules(bucket).parsed_policy();
+    policy.map(|policy| directory.review(policy)).unwrap_or_default()
 }
 
 impl Rules {

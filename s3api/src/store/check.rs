@@ -3,7 +3,7 @@
 use super::ObjectStore;
 use crate::access::acl::ACL;
 use crate::access::actions::{self, LIST_BUCKETS, ResourceKind, UPLOAD_ACTIONS};
-use crate::access::identity::{Context, ContextFacts, Identity};
+use crate::access::identity::{Context, ContextFacts, Identity, Session};
 use crate::access::policy::PolicyQuery;
 use crate::access::policy::identity::Query;
 use crate::access::{AccessRequest, Decision, Request, Subject, decide};
@@ -45,11 +45,24 @@ pub async fn explain(
     resource: &str,
     context: &Context,
 ) -> Result<Explanation, StoreError> {
+    explain_in_session(store, caller, None, action, resource, context).await
+}
+
+/// Like [`explain`], optionally for a session of the key or role.
+pub async fn explain_in_session(
+    store: &impl ObjectStore,
+    caller: &AccessKey,
+    session: Option<Session>,
+    action: &str,
+    resource: &str,
+    context: &Context,
+) -> Result<Explanation, StoreError> {
     let Some(signer) = store.session_parent(caller).await? else {
         return Ok(denial("the access key is disabled, suspended or expired"));
     };
     let mut identity = signer.identity.as_deref().cloned().unwrap_or_default();
     caller.as_str().clone_into(&mut identity.id);
+    identity.session = session.or(identity.session);
     let delegation = store.delegation(caller).await?;
     let global = |query, is_granted| {
         let request = Request::Global { query, is_granted };
@@ -128,7 +141,11 @@ impl BucketCheck<'_> {
         });
         match decide(Some(&self.identity), &request, &facts) {
             Decision::Denied(reason) if !reason.is_explicit() && UPLOAD_ACTIONS.contains(&action) => {
-                self.explain("PutObject", kind)
+                let mut explanation = self.explain("PutObject", kind);
+                if explanation.is_allowed {
+                    explanation.reason += ", but only for the caller's own uploads";
+                }
+                explanation
             }
             decision @ (Decision::Allowed(_) | Decision::Denied(_) | Decision::NeedsObject) => decision.into(),
         }

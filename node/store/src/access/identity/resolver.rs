@@ -16,6 +16,7 @@ use trellis_s3api::error::StoreError;
 use trellis_spec::row::Blob;
 
 use super::{GROUPS, Group, POLICIES};
+use crate::ClusterStore;
 use crate::access::keys::row::KeyRow;
 use crate::api::entries;
 use crate::common::cache::{Cache, Lookup};
@@ -23,6 +24,36 @@ use crate::common::support::CoordinatorExt;
 
 /// The number of entries that are read at a time.
 const CONCURRENT_READS: usize = 32;
+
+/// All policies and groups, by kind and name.
+type Catalogue = BTreeMap<&'static str, BTreeMap<String, Blob>>;
+
+impl ClusterStore {
+    /// The identity of every key and role by its ID, including those that cannot sign requests at present.
+    #[boxed]
+    pub async fn all_identities(&self) -> Result<BTreeMap<String, Identity>, StoreError> {
+        let (rows, policies, groups) = tokio::try_join!(
+            self.access_keys.key_rows(),
+            entries::list(&self.coordinator, POLICIES),
+            entries::list(&self.coordinator, GROUPS)
+        )?;
+        let catalogue = Catalogue::from([
+            (POLICIES, BTreeMap::from_iter(policies)),
+            (GROUPS, BTreeMap::from_iter(groups)),
+        ]);
+        let by_id: BTreeMap<&String, &KeyRow> = rows.iter().map(|row| (&row.key.id, row)).collect();
+        let (resolver, mut identities) = (&self.access_keys.resolver, BTreeMap::new());
+        for row in &rows {
+            let parent = row.provenance.parent.as_ref().and_then(|id| by_id.get(id).copied());
+            let source = parent.unwrap_or(row).attachments.inherits_from.as_ref();
+            let source = source.and_then(|id| by_id.get(id).copied());
+            let ancestors: Vec<KeyRow> = parent.into_iter().chain(source).cloned().collect();
+            let identity = resolver.identity_from(row, &ancestors, Some(&catalogue)).await?;
+            identities.insert(row.key.id.clone(), identity);
+        }
+        Ok(identities)
+    }
+}
 
 /// Turns the names of policies and groups into parsed policies.
 pub(crate) struct Resolver {
@@ -47,19 +78,37 @@ impl Resolver {
 
     /// The identity of a key. `ancestors` are its parent, and then the parent of that key.
     pub(crate) async fn identity(&self, row: &KeyRow, ancestors: &[KeyRow]) -> Result<Identity, StoreError> {
-        let mut parent = None;
-        for ancestor in ancestors.iter().rev() {
-            parent = Some(Arc::new(self.identity_below(ancestor, parent).await?));
-        }
-        self.identity_below(row, parent).await
+        self.identity_from(row, ancestors, None).await
     }
 
-    async fn identity_below(&self, row: &KeyRow, parent: Option<Arc<Identity>>) -> Result<Identity, StoreError> {
+    /// Without a `catalogue`, each policy and group is read from a quorum.
+    async fn identity_from(
+        &self,
+        row: &KeyRow,
+        ancestors: &[KeyRow],
+        catalogue: Option<&Catalogue>,
+    ) -> Result<Identity, StoreError> {
+        let mut parent = None;
+        for ancestor in ancestors.iter().rev() {
+            parent = Some(Arc::new(self.identity_below(ancestor, parent, catalogue).await?));
+        }
+        self.identity_below(row, parent, catalogue).await
+    }
+
+    async fn identity_below(
+        &self,
+        row: &KeyRow,
+        parent: Option<Arc<Identity>>,
+        catalogue: Option<&Catalogue>,
+    ) -> Result<Identity, StoreError> {
         let attachments = &row.attachments;
         let mut groups: Vec<String> = attachments.groups.iter().cloned().collect();
         let mut policies = match attachments.is_empty() {
             true => Vec::new(),
-            false => self.read_policies(attachments.policies.clone(), &groups).await?,
+            false => {
+                self.read_policies(attachments.policies.clone(), &groups, catalogue)
+                    .await?
+            }
         };
         for (name, text) in &attachments.inline {
             policies.push(self.attached(format!("the inline policy \"{name}\""), Some(text.as_bytes())));
@@ -126,31 +175,51 @@ impl Resolver {
     #[boxed]
     async fn look_up_group(&self, name: &str) -> Result<Arc<[Attached]>, StoreError> {
         let (since, groups) = (self.groups.now(), [name.to_owned()]);
-        let policies: Arc<[Attached]> = self.read_policies(BTreeSet::new(), &groups).await?.into();
+        let policies: Arc<[Attached]> = self.read_policies(BTreeSet::new(), &groups, None).await?.into();
         self.groups.insert(name.to_owned(), Arc::clone(&policies), since);
         Ok(policies)
     }
 
     /// Reads the policies with these names, and those of these groups.
     #[boxed]
-    async fn read_policies(&self, names: BTreeSet<String>, groups: &[String]) -> Result<Vec<Attached>, StoreError> {
-        let (mut names, mut policies) = (names, Vec::new());
-        let texts = self.read_entries(GROUPS, groups).await?;
+    async fn read_policies(
+        &self,
+        names: BTreeSet<String>,
+        groups: &[String],
+        catalogue: Option<&Catalogue>,
+    ) -> Result<Vec<Attached>, StoreError> {
+        let (mut names, mut policies, mut origins) = (names, Vec::new(), BTreeMap::new());
+        let texts = self.read_entries(GROUPS, groups, catalogue).await?;
         for (name, text) in groups.iter().zip(texts) {
             match text.and_then(|text| serde_json::from_slice::<Group>(&text).ok()) {
-                Some(group) => names.extend(group.policies),
+                Some(group) => {
+                    for policy in group.policies {
+                        if names.insert(policy.clone()) {
+                            origins.insert(policy, format!(" of the group \"{name}\""));
+                        }
+                    }
+                }
                 None => policies.push(self.attached(format!("the group \"{name}\""), None)),
             }
         }
         let names = Vec::from_iter(names);
-        let texts = self.read_entries(POLICIES, &names).await?;
+        let texts = self.read_entries(POLICIES, &names, catalogue).await?;
         for (name, text) in names.iter().zip(texts) {
-            policies.push(self.attached(format!("the policy \"{name}\""), text.as_ref().map(|text| &text[..])));
+            let source = format!("the policy \"{name}\"{}", origins.remove(name).unwrap_or_default());
+            policies.push(self.attached(source, text.as_ref().map(|text| &text[..])));
         }
         Ok(policies)
     }
 
-    async fn read_entries(&self, kind: &str, names: &[String]) -> Result<Vec<Option<Blob>>, StoreError> {
+    async fn read_entries(
+        &self,
+        kind: &str,
+        names: &[String],
+        catalogue: Option<&Catalogue>,
+    ) -> Result<Vec<Option<Blob>>, StoreError> {
+        if let Some(entries) = catalogue.and_then(|catalogue| catalogue.get(kind)) {
+            return Ok(names.iter().map(|name| entries.get(name).cloned()).collect());
+        }
         let mut texts = Vec::with_capacity(names.len());
         for chunk in names.chunks(CONCURRENT_READS) {
             let reads: Vec<_> = chunk

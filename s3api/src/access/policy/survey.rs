@@ -1,0 +1,130 @@
+//! Matches a statement against the set of requests of a [survey](crate::access::survey).
+
+use super::{Effect, Policy, Principal, Selection, Statement};
+use crate::access::budget::{Bound, Meter, Survey};
+use crate::access::condition::Condition;
+use crate::access::facts::{Facts, Key, Source};
+use crate::access::pattern::Pattern;
+use crate::bucket::Caller;
+
+/// How many requests of a set something matches. `Maybe` is also the result if that is unknown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Match {
+    Never,
+    Maybe,
+    Always,
+}
+
+impl Match {
+    fn new(is_possible: bool, is_certain: bool) -> Match {
+        match (is_possible, is_certain) {
+            (false, _) => Match::Never,
+            (true, false) => Match::Maybe,
+            (true, true) => Match::Always,
+        }
+    }
+}
+
+impl Policy {
+    /// The texts with which the resources start, in the statements that can concern the caller of a survey.
+    pub(in crate::access) fn resource_prefixes(&self, caller: &Caller, facts: &dyn Facts) -> Vec<String> {
+        let meter = Meter::new(facts);
+        let Some(survey) = meter.survey() else {
+            return Vec::new();
+        };
+        (self.statements.iter())
+            .filter(|statement| statement.match_caller(caller) != Match::Never)
+            .flat_map(|statement| &statement.resources.items)
+            .flat_map(|pattern| survey.substitute(pattern, &meter))
+            .map(|pattern| pattern.fixed_prefix())
+            .collect()
+    }
+}
+
+impl Statement {
+    /// Whether the statement applies in a survey. `BUCKET/PREFIX` stands for all objects under that prefix, and the
+    /// empty resource for all buckets.
+    pub(super) fn applies_in(&self, survey: &Survey, caller: &Caller, resource: &str, meter: &Meter<'_>) -> bool {
+        let required = match (survey.bound, self.effect) {
+            (Bound::Upper, Effect::Allow) | (Bound::Lower, Effect::Deny) => Match::Maybe,
+            (Bound::Upper, Effect::Deny) | (Bound::Lower, Effect::Allow) => Match::Always,
+        };
+        let match_resource = |pattern: &Pattern| {
+            let patterns = survey.substitute(pattern, meter).into_iter();
+            let matches = patterns.map(|pattern| survey.match_resource(&pattern, resource, meter));
+            matches.max().unwrap_or(Match::Never)
+        };
+        self.match_caller(caller) >= required
+            && self.resources.best_match(match_resource) >= required
+            && (self.conditions.iter()).all(|condition| survey.match_condition(condition, meter) >= required)
+    }
+
+    fn match_caller(&self, caller: &Caller) -> Match {
+        self.principals.best_match(|principal| {
+            Match::new(
+                principal.matches(caller),
+                !matches!(principal, Principal::Session { .. }),
+            )
+        })
+    }
+}
+
+impl<T> Selection<T> {
+    fn best_match(&self, match_item: impl Fn(&T) -> Match) -> Match {
+        let best = self.items.iter().map(match_item).max().unwrap_or(Match::Never);
+        match self.negated {
+            true => Match::new(best != Match::Always, best == Match::Never),
+            false => best,
+        }
+    }
+}
+
+impl Survey {
+    /// Whether a key has the same values in all requests of the set.
+    fn is_constant(&self, key: &Key) -> bool {
+        matches!(key.source(), Some(Source::CallerKind | Source::CallerArn)) || (key.is_identity() && !self.is_role)
+    }
+
+    fn substitute(&self, pattern: &Pattern, facts: &dyn Facts) -> Vec<Pattern> {
+        match pattern.keys().all(|key| self.is_constant(key)) {
+            true => pattern.substitutions(facts),
+            false => vec![pattern.clone()],
+        }
+    }
+
+    fn match_resource(&self, pattern: &Pattern, resource: &str, facts: &dyn Facts) -> Match {
+        let start = pattern.fixed_prefix();
+        if resource.is_empty() {
+            let is_excluded = start.contains('/') || (pattern.is_fixed() && self.excluded.contains(&start));
+            return Match::new(!is_excluded, pattern.is_uniform_from(""));
+        }
+        let is_below = start.starts_with(resource) && !self.excluded.contains(&start);
+        let overlaps = is_below || resource.starts_with(&start);
+        if !overlaps || !facts.spend(pattern.steps_for(resource)) {
+            return Match::Never;
+        }
+        let may_match = pattern.may_match(resource);
+        if resource.starts_with("arn:") || !resource.contains('/') {
+            return Match::new(may_match, pattern.keys().next().is_none());
+        }
+        let is_possible = may_match || pattern.may_match_longer(resource);
+        Match::new(is_possible, may_match && pattern.is_uniform_from(resource))
+    }
+
+    fn match_condition(&self, condition: &Condition, facts: &dyn Facts) -> Match {
+        // The ID of a session starts with the ID of its key or role.
+        if condition.key().source() == Some(Source::Caller)
+            && let (Some(patterns), Some(id)) = (condition.patterns(), facts.values(condition.key()).first())
+        {
+            let names_session = patterns
+                .iter()
+                .any(|pattern| pattern.may_match_longer(&format!("{id}:")));
+            let (holds, has_variables) = (condition.holds(facts), condition.keys().count() > 1);
+            return Match::new(holds || names_session || has_variables, holds && !has_variables);
+        }
+        match condition.keys().all(|key| self.is_constant(key)) {
+            true => Match::new(condition.holds(facts), true),
+            false => Match::Maybe,
+        }
+    }
+}
