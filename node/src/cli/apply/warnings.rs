@@ -10,10 +10,24 @@ use trellis_store::KeyReport;
 use super::documents::bucket_with;
 use super::file::{DeclaredKey, DeclaredState};
 use super::inputs::Inputs;
-use super::plan::CurrentState;
+use super::plan::{CurrentState, Edit};
 use crate::cli::CliResult;
-use crate::cli::bucket::warn_about_policy;
+use crate::cli::bucket::{access, warn_about_policy};
+use crate::cli::credentials::policy::warn_about_denials;
 use crate::cli::terminal::output::note;
+
+/// Prints the warnings that depend on the result of all steps.
+pub(super) async fn print_after(node: &mut Client, steps: &[Edit]) -> CliResult {
+    warn_about_denials(node).await;
+    for step in steps {
+        if let Edit::SetQuota(bucket, quota) = step
+            && quota.bytes.or(quota.objects).is_some()
+        {
+            access::warn_about_quota(node, bucket).await?;
+        }
+    }
+    Ok(())
+}
 
 /// Prints a warning for each declared key that is disabled. Applying a file never enables a key, because a scheduled run
 /// would undo the response to an incident.

@@ -48,7 +48,7 @@ pub(super) fn sections(configuration: &BucketConfiguration) -> String {
 }
 
 /// Escapes the control characters that could make a terminal hide a part of a document. The bucket's owner chooses the text.
-fn escape_controls(text: &str) -> String {
+pub(super) fn escape_controls(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.replace("\r\n", "\n").chars() {
         match character.is_control() && !matches!(character, '\n' | '\t') {

@@ -1,5 +1,6 @@
 //! `trellis bucket`.
 
+pub(super) mod access;
 mod configuration;
 pub(super) mod consistency;
 pub(super) mod create;
@@ -16,8 +17,8 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
 use trellis_admin::{
-    BucketConfiguration, BucketDetails, BucketReport, BucketSummary, ClientError, ListedBucket, NewAlias, NewRight,
-    NodeStatus, RightSummary,
+    BucketAccess, BucketConfiguration, BucketDetails, BucketReport, BucketSummary, ClientError, ListedBucket, NewAlias,
+    NewRight, NodeStatus, RightSummary,
 };
 use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::exposure::{PublicThrough, WebsiteScope};
@@ -59,7 +60,7 @@ pub(super) struct List {
     admin: AdminArgs,
 }
 
-/// Show the permissions, usage and all settings of a bucket, and its shards if it has been split.
+/// Show who can use a bucket and why, its usage, all its settings, and its shards if it has been split.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  trellis bucket show photos")]
 pub(super) struct Show {
@@ -94,6 +95,7 @@ pub(super) struct Allow {
 
 /// Revoke access to a bucket from an access key, or from everyone.
 ///
+/// With `--key`, the command removes the grant, and warns about access that remains, such as through a policy or a role.
 /// With `--everyone`, the command fails if a policy, an ACL or a website keeps the bucket public, and names the cause. Other
 /// nodes apply the change within `limits.metadata_cache_ttl_ms` (2 seconds by default).
 #[derive(Debug, Args)]
@@ -251,12 +253,14 @@ impl Show {
             };
             let output = ShowOutput {
                 bucket,
+                access: access::read(&mut node, &name).await?,
                 configuration,
                 shards: sharding.map(|sharding| ShardOutput { sharding }),
             };
             admin.print(&output, |output| {
                 let mut text = details(&output.bucket);
                 text.extend(output.configuration.as_ref().map(configuration::sections));
+                text.extend(output.access.as_ref().map(access::section));
                 if let Some(ShardOutput { sharding }) = &output.shards {
                     text += &format!("\n\n{}", shards::report(sharding, &Names::of(&nodes)));
                 }
@@ -271,6 +275,7 @@ impl Show {
 struct ShowOutput {
     #[serde(flatten)]
     bucket: BucketReport,
+    access: Option<BucketAccess>,
     configuration: Option<BucketConfiguration>,
     #[serde(flatten)]
     shards: Option<ShardOutput>,
@@ -404,8 +409,17 @@ fn change_permission(
             None => None,
         };
         let path = format!("/v1/buckets/{}/rights", path_segment(name)?);
-        let bucket: BucketSummary = node.post(&path, &NewRight { key, change }).await?;
-        admin.print(&bucket, |bucket| match other_permissions(bucket) {
+        let request = NewRight { key, change };
+        let bucket: BucketSummary = node.post(&path, &request).await?;
+        let mut others = vec![other_permissions(&bucket)];
+        if let Some(report) = access::read(&mut node, name).await? {
+            others.extend(access::without_grant(&report));
+            if matches!(change, RightChange::DenyWrite | RightChange::DenyAll) {
+                access::warn_about_remaining(&report, &request.key, change == RightChange::DenyWrite);
+            }
+        }
+        others.retain(|text| !text.is_empty());
+        admin.print(&bucket, |bucket| match others.join(", ") {
             others if others.is_empty() => format!(
                 "{} belongs to {}; no other key has a permission",
                 bucket.name,

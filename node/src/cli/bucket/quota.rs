@@ -5,7 +5,7 @@ use trellis_admin::BucketSummary;
 use trellis_env::size::{format_bytes, parse_bytes};
 use trellis_s3api::settings::quota::Quota as Limits;
 
-use super::path_segment;
+use super::{access, path_segment};
 use crate::cli::CliResult;
 use crate::cli::terminal::admin::AdminArgs;
 
@@ -84,6 +84,9 @@ impl Quota {
             }
             if none.is_some() || bytes.is_some() || objects.is_some() {
                 bucket = node.post(&format!("{path}/quota"), &quota).await?;
+            }
+            if bucket.quota != Limits::default() {
+                access::warn_about_quota(&mut node, &name).await?;
             }
             admin.print(&bucket, |bucket| {
                 format!("quota of {}: {}", bucket.name, format_quota(&bucket.quota))

@@ -27,6 +27,7 @@ Examples:
   trellis key check anna s3:GetObject home/anna/notes.txt
   trellis key check anna s3:ListBucket home --context s3:prefix=anna/
   trellis key check anna s3:PutObject arn:aws:s3:::photos/a.jpg --context aws:SourceIp=192.0.2.7
+  trellis key check people s3:GetObject docs/a --context jwt:sub=anna --context jwt:groups=staff
   trellis key check anna 'admin:*'                   operator access to the admin API")]
 pub(crate) struct Check {
     /// The ID or name of the key, as shown by `trellis key list`.
@@ -36,7 +37,7 @@ pub(crate) struct Check {
     /// `BUCKET`, `BUCKET/KEY` or an ARN.
     #[arg(default_value = "*")]
     resource: String,
-    /// The value of a condition key. Can be repeated. By default, the request arrives now, over TLS.
+    /// The value of a condition key, or a claim of a role's user. Can be repeated. By default, the request arrives now, over TLS.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_fact)]
     context: Vec<(String, String)>,
     #[command(flatten)]
@@ -97,10 +98,17 @@ fn parse_fact(text: &str) -> Result<(String, String), String> {
 impl Check {
     pub(super) fn run(self) -> CliResult {
         let (id, admin) = (self.id, self.admin);
+        let mut context: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (key, value) in self.context {
+            context.entry(key).or_default().push(value);
+        }
         let request = AccessCheck {
             action: self.action,
             resource: self.resource,
-            context: self.context.into_iter().collect(),
+            context: context
+                .into_iter()
+                .map(|(key, values)| (key, values.join("\n")))
+                .collect(),
         };
         admin.with_node(async |mut node| {
             let decision: AccessDecision = node.post(&check_path(&id), &request).await?;
@@ -163,8 +171,9 @@ pub(super) async fn change_attachments(
     change: &AttachmentChange,
 ) -> Result<Attachments, ClientError> {
     let path = format!("/v1/keys/{}", url_encode(key));
-    let KeyDetails { report, .. } = node.get(&path).await?;
     let attachments = node.post(&format!("{path}/policies"), change).await?;
+    let KeyDetails { report, warnings, .. } = node.get(&path).await?;
+    print_warnings(&warnings);
     if report.key.operator && !report.disabled {
         let request = AccessCheck {
             action: ADMIN_ACTION.to_owned(),

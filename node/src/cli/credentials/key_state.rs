@@ -5,11 +5,13 @@ use trellis_admin::{KeyDetails, KeyPermission};
 use trellis_store::{KeyReport, KeySummary};
 
 use super::key::{format_limits, url_encode};
+use super::policy::print_warnings;
 use crate::cli::CliResult;
+use crate::cli::bucket::access;
 use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::output::{fields, note, utc_time};
 
-/// Show the state of an access key, the buckets that it can use, and the keys that it created.
+/// Show the state of an access key, the buckets and roles that it can use and why, and the keys that it created.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  trellis key show backups")]
 pub(crate) struct Show {
@@ -50,6 +52,7 @@ impl Show {
         let Show { id, admin } = self;
         admin.with_node(async |mut node| {
             let key: KeyDetails = node.get(&format!("/v1/keys/{}", url_encode(&id))).await?;
+            print_warnings(&key.warnings);
             admin.print(&key, details)
         })
     }
@@ -149,6 +152,8 @@ fn details(details: &KeyDetails) -> String {
     let created_keys: Vec<String> = details.created_keys.iter().map(describe_created).collect();
     let inline = details.inline_policies.iter().map(|name| format!("{name} (inline)"));
     let policies: Vec<String> = details.report.policies.iter().cloned().chain(inline).collect();
+    let describe_role = |role: &KeyReport| label(&role.key) + if role.key.operator { ", operator" } else { "" };
+    let assumable: Vec<String> = details.assumable_roles.iter().map(describe_role).collect();
     fields([
         ("key", key.id.clone()),
         ("name", key.qualified_name.as_ref().unwrap_or(&key.name).clone()),
@@ -165,6 +170,7 @@ fn details(details: &KeyDetails) -> String {
             "policy limit",
             details.limit.as_deref().unwrap_or_default().trim().to_owned(),
         ),
+        ("assumes", assumable.join("\n")),
         ("buckets", buckets.join("\n")),
         ("keys", created_keys.join("\n")),
     ])
@@ -182,5 +188,12 @@ fn describe_permission(permission: &KeyPermission) -> String {
         .filter(|(applies, _)| *applies)
         .map(|(_, part)| *part)
         .collect();
-    format!("{}: {}", permission.bucket, parts.join(", "))
+    let grant = if parts.is_empty() {
+        "no grant".to_owned()
+    } else {
+        parts.join(", ")
+    };
+    let mut lines = vec![format!("{}: {grant}", permission.bucket)];
+    lines.extend(permission.access.iter().map(access::describe));
+    lines.join("\n  can ")
 }

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use trellis_admin::{AttachmentChange, GroupChange, GroupReport, NewPolicy, PolicyReport};
+use trellis_admin::{AttachmentChange, Client, GroupChange, GroupReport, NewPolicy, PolicyReport};
 use trellis_s3api::access::identity::{IdentityPolicy, decode_text, from_minio};
+use trellis_s3api::access::survey::UNMATCHABLE;
 use trellis_store::access::identity::{Attachments, check_name};
 
 use super::key::url_encode;
@@ -241,6 +242,16 @@ fn unwrap_export(text: String) -> String {
     match document.filter(|document| document.is_object() && json.get("Statement").is_none()) {
         Some(document) => document.to_string(),
         None => text,
+    }
+}
+
+/// Warns about each `Deny` in the stored policies that cannot match. The preceding change stands if this fails.
+pub(crate) async fn warn_about_denials(node: &mut Client) {
+    let policies: Vec<PolicyReport> = node.get("/v1/policies").await.unwrap_or_default();
+    for PolicyReport { name, warnings, .. } in policies {
+        for warning in warnings.iter().filter(|warning| warning.contains(UNMATCHABLE)) {
+            note(format!("warning: policy {name}: {warning}"));
+        }
     }
 }
 

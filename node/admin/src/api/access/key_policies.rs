@@ -7,10 +7,10 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_identity::IdentityError;
-use trellis_s3api::access::identity::{AdminAccess, Context, authorize_admin};
+use trellis_s3api::access::identity::{AdminAccess, Context, Session, authorize_admin};
 use trellis_s3api::bucket::AccessKey;
 use trellis_s3api::store::ObjectStore;
-use trellis_s3api::store::check::explain;
+use trellis_s3api::store::check::explain_in_session;
 use trellis_store::access::identity::Attachments;
 
 use super::key_names;
@@ -23,6 +23,14 @@ use crate::status::context::AdminContext;
 pub const ADMIN_ACTION: &str = "admin:*";
 /// The action whose decision also depends on the trust policy of a role.
 const ASSUME_ROLE_ACTION: &str = "sts:AssumeRole";
+/// The condition keys whose values follow from the caller, so that a check cannot set them.
+const CALLER_KEYS: [&str; 5] = [
+    "aws:groups",
+    "aws:principalarn",
+    "aws:principaltype",
+    "aws:userid",
+    "aws:username",
+];
 
 /// An atomic change to the policies of an access key or role. Anything that it omits stays unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +67,8 @@ pub struct AccessCheck {
     /// `BUCKET`, `BUCKET/KEY` or an ARN. `s3:ListAllMyBuckets` and `admin:*` need none.
     #[serde(default)]
     pub resource: String,
-    /// The values of condition keys, such as `aws:SourceIp`. By default, the request arrives now, over TLS.
+    /// The values of condition keys, such as `aws:SourceIp`, or the claims of a role's user, such as `jwt:sub`. A list has
+    /// one value per line. By default, the request arrives now, over TLS.
     #[serde(default)]
     pub context: BTreeMap<String, String>,
 }
@@ -117,12 +126,24 @@ pub(crate) async fn change(context: &AdminContext, id: &str, request: Attachment
 #[boxed]
 pub(crate) async fn check(context: &AdminContext, id: &str, request: AccessCheck) -> Result<Bytes, AdminError> {
     let key = AccessKey(id.to_owned());
-    if request.action.eq_ignore_ascii_case(ADMIN_ACTION) {
-        return Ok(to_json(&check_admin(context, &key).await?));
+    let is_derived = |name: &&String| CALLER_KEYS.contains(&name.to_ascii_lowercase().as_str());
+    if let Some(name) = request.context.keys().find(is_derived) {
+        let message = format!(
+            "{name} follows from the caller and cannot be set; to check a signed-in user, name the role and set the \
+             user's claims, such as jwt:sub and jwt:groups"
+        );
+        return Err(admin_error(StatusCode::BAD_REQUEST, message));
     }
-    let values = request.context.into_iter().collect();
+    let mut values = Vec::new();
+    for (name, lines) in &request.context {
+        values.extend(lines.split('\n').map(|value| (name.clone(), value.to_owned())));
+    }
     let facts = Context::of_request(None, true, context.now_ms()).overridden(Context { values });
     let facts = facts.map_err(|problem| admin_error(StatusCode::BAD_REQUEST, problem))?;
+    let session = context.identity().session_for_claims(id, &facts).await?;
+    if request.action.eq_ignore_ascii_case(ADMIN_ACTION) {
+        return Ok(to_json(&check_admin(context, &key, session).await?));
+    }
     if request.action.eq_ignore_ascii_case(ASSUME_ROLE_ACTION) {
         let decision = |allowed, reason| to_json(&AccessDecision { allowed, reason });
         match context
@@ -136,19 +157,35 @@ pub(crate) async fn check(context: &AdminContext, id: &str, request: AccessCheck
             Err(error) => return Err(error.into()),
         }
     }
-    let explanation = explain(context.store(), &key, &request.action, &request.resource, &facts).await?;
+    let explanation = explain_in_session(
+        context.store(),
+        &key,
+        session,
+        &request.action,
+        &request.resource,
+        &facts,
+    )
+    .await?;
     Ok(to_json(&AccessDecision {
         allowed: explanation.is_allowed,
         reason: explanation.reason,
     }))
 }
 
-async fn check_admin(context: &AdminContext, key: &AccessKey) -> Result<AccessDecision, AdminError> {
+async fn check_admin(
+    context: &AdminContext,
+    key: &AccessKey,
+    session: Option<Session>,
+) -> Result<AccessDecision, AdminError> {
     let (summary, signer) = tokio::try_join!(context.store().key_uncached(key), context.store().session_parent(key))?;
     let result = match summary.zip(signer) {
         None => Err("the access key is disabled, suspended or expired".to_owned()),
         Some((summary, _)) if !summary.operator => Err("the access key is not an operator".to_owned()),
-        Some((_, signer)) => authorize_admin(signer.identity.as_deref(), AdminAccess::Change, true),
+        Some((_, signer)) => {
+            let mut identity = signer.identity.as_deref().cloned().unwrap_or_default();
+            identity.session = session;
+            authorize_admin(Some(&identity), AdminAccess::Change, true)
+        }
     };
     Ok(AccessDecision {
         allowed: result.is_ok(),

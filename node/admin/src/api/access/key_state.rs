@@ -7,6 +7,7 @@ use trellis_env::boxed;
 use trellis_store::access::identity::Attachments;
 use trellis_store::{Authority, KeyError, KeyReport};
 
+use super::callers;
 use super::permissions::{self, KeyPermission};
 use crate::api::actor::Actor;
 use crate::api::to_json;
@@ -29,6 +30,12 @@ pub struct KeyDetails {
     /// The document of the policy that must also allow each request of the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<String>,
+    /// The roles that the key can assume.
+    #[serde(default)]
+    pub assumable_roles: Vec<KeyReport>,
+    /// Describes each `Deny` in the key's policies that cannot match.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// The state to which a request changes an access key.
@@ -40,15 +47,20 @@ pub(crate) enum KeyState {
 
 #[boxed]
 pub(crate) async fn show(context: &AdminContext, id: &str) -> Result<Bytes, AdminError> {
-    let (mut keys, mut permissions) =
-        tokio::try_join!(context.store().list_effective_key_reports(), permissions::list(context))?;
+    let (mut principals, directory) = tokio::try_join!(callers::principals(context), callers::directory(context))?;
+    let mut keys: Vec<KeyReport> = principals.iter().map(|principal| principal.report.clone()).collect();
     let report = find(&keys, id)?;
+    principals.retain(|principal| principal.id() == id || principal.assumed_by.iter().any(|key| key == id));
+    let mut permissions = permissions::in_all_buckets(context, &principals).await?;
     permissions.retain(|permission| permission.key == id);
     keys.retain(|other| other.key.created_by.as_deref() == Some(id));
     let attachments = context.store().all_attachments().await?;
     let attachments = attachments.into_iter().find(|(other, _)| other == id);
     let Attachments { inline, limit, .. } = attachments.unwrap_or_default().1;
+    let (own, roles): (Vec<_>, Vec<_>) = principals.into_iter().partition(|principal| principal.id() == id);
     Ok(to_json(&KeyDetails {
+        assumable_roles: roles.into_iter().map(|role| role.report).collect(),
+        warnings: own.first().map(|own| own.warnings(directory)).unwrap_or_default(),
         inline_policies: inline.into_keys().collect(),
         limit,
         report,

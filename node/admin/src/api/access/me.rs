@@ -1,11 +1,15 @@
 //! The `/v1/me` route: the identity and permissions of the caller.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
+use trellis_cluster::Usage;
 use trellis_s3api::access::identity::{Context, Identity};
 use trellis_s3api::bucket::{Access, AccessKey, BucketInfo, Caller, access};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
 use trellis_s3api::session::Session;
+use trellis_s3api::settings::quota::Quota;
 use trellis_store::KeySummary;
 
 use super::tokens::{Scope, TokenSummary};
@@ -67,6 +71,23 @@ pub struct Profile {
     /// The session, if the caller uses temporary credentials. `id` and `name` are then those of its key or role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<MySession>,
+    /// The usage and the quota of the buckets that are shared with the caller. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub storage: Vec<MyStorage>,
+}
+
+/// The usage and the quota of a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct MyStorage {
+    /// The name of the bucket.
+    pub bucket: String,
+    /// The usage of the whole bucket. Null if no replica can report it.
+    #[cfg_attr(test, schemars(with = "Option<crate::schemas::Usage>"))]
+    pub usage: Option<Usage>,
+    /// The quota of the bucket.
+    #[cfg_attr(test, schemars(with = "crate::schemas::Quota"))]
+    pub quota: Quota,
 }
 
 /// The caller's session.
@@ -109,7 +130,7 @@ impl Profile {
             let (buckets, caller) = (context.store().buckets_of(&id).await?, Caller::Key(id));
             profile.me = Me::of_key(context, key);
             profile.me.buckets = buckets.iter().map(|bucket| permissions_in(&caller, bucket)).collect();
-            return Ok(profile);
+            return profile.with_storage(context).await;
         };
         let mut buckets = context.store().all_buckets().await?;
         let is_reachable = |bucket: &BucketInfo| key.parent.is_none() || key.is_for_bucket(&hex(&bucket.id.0));
@@ -120,7 +141,27 @@ impl Profile {
         for bucket in &buckets {
             profile.add_bucket(bucket, identity, facts);
         }
-        Ok(profile)
+        profile.with_storage(context).await
+    }
+
+    /// Adds the usage of the buckets that the caller can use as a whole, but that `GET /v1/buckets` does not show to it.
+    async fn with_storage(mut self, context: &AdminContext) -> Result<Profile, StoreError> {
+        let shared: BTreeSet<String> = (self.me.buckets.iter())
+            .filter(|bucket| (bucket.reads || bucket.writes) && (self.restricted || !bucket.owns))
+            .map(|bucket| bucket.name.clone())
+            .collect();
+        if self.me.operator || shared.is_empty() {
+            return Ok(self);
+        }
+        let is_shared = |bucket: &BucketInfo| shared.contains(bucket.name.as_str());
+        let buckets = context.store().buckets_with_settings(is_shared).await?;
+        let usage = context.store().usage_with_counts(&buckets).await;
+        self.storage.extend(buckets.iter().map(|(bucket, settings)| MyStorage {
+            bucket: bucket.name.to_string(),
+            usage: usage.get(&bucket.id).map(|(usage, _)| *usage),
+            quota: Quota::from_settings(settings),
+        }));
+        Ok(self)
     }
 
     /// Adds the caller's session, if it has one.

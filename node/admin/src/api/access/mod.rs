@@ -1,6 +1,7 @@
 //! The routes for access keys, policies, roles and tokens.
 
 pub(crate) mod bucket_keys;
+pub(crate) mod callers;
 pub(crate) mod export;
 pub(crate) mod federation;
 pub(crate) mod import;

@@ -6,8 +6,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_s3api::access::identity::IdentityPolicy;
+use trellis_s3api::access::survey::Directory;
 use trellis_store::access::identity::{Attachments, Group, IdentityError};
 
+use super::callers;
 use crate::api::{percent_decode, to_json};
 use crate::error::AdminError;
 use crate::status::context::AdminContext;
@@ -70,6 +72,7 @@ struct Surroundings {
     groups: Vec<(String, Group)>,
     /// Each alias of a bucket, with the bucket's own name.
     aliases: Vec<(String, String)>,
+    directory: Directory,
 }
 
 impl Surroundings {
@@ -84,12 +87,18 @@ impl Surroundings {
             let others = others.filter(|name| name != bucket.name.as_str());
             aliases.extend(others.map(|alias| (alias, bucket.name.to_string())));
         }
-        Ok(Surroundings { keys, groups, aliases })
+        let directory = callers::directory(context).await?;
+        Ok(Surroundings {
+            keys,
+            groups,
+            aliases,
+            directory,
+        })
     }
 
     fn report(&self, name: String, document: String) -> PolicyReport {
         let mut warnings = match IdentityPolicy::parse(&document) {
-            Ok(policy) => policy.warnings().to_vec(),
+            Ok(policy) => [policy.warnings().to_vec(), self.directory.review_policy(&policy)].concat(),
             Err(error) => vec![format!(
                 "this version cannot read the policy, so it denies every request: {error}"
             )],

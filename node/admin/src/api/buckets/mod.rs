@@ -21,7 +21,7 @@ use trellis_cluster::ObjectCounts;
 use trellis_s3api::bucket::{Access, AccessKey, BucketInfo, BucketName, EVERYONE, Grant};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
-use trellis_s3api::settings::access::{keys_in_policy, policy_warnings};
+use trellis_s3api::settings::access::{keys_in_policy, policy_warnings, unmatchable_denials};
 use trellis_s3api::settings::consistency::ContentAddressing;
 use trellis_s3api::settings::exposure::{WebsiteScope, blocks_public_access, public_through, website_scope};
 use trellis_s3api::settings::quota::Quota;
@@ -29,7 +29,7 @@ use trellis_s3api::settings::{Setting, Settings};
 use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_store::{KeyReport, KeySummary, RightsError};
 
-use super::access::key_names;
+use super::access::{callers, key_names};
 use super::buckets::versioning::BucketVersioning;
 use super::to_json;
 use crate::error::{AdminError, admin_error};
@@ -161,6 +161,11 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<
 
 async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketReport, AdminError> {
     let settings = context.store().settings_uncached(bucket).await?;
+    let mut policy_warnings = policy_warnings(bucket, &settings);
+    if settings.get(Setting::Policy).is_some() {
+        let directory = callers::directory(context).await?;
+        policy_warnings.extend(unmatchable_denials(bucket, &settings, &directory));
+    }
     let (mut listed, keys) = describe_all(context, vec![(bucket.clone(), settings.clone())]).await?;
     let ListedBucket { summary, counts } = listed.pop().ok_or(StoreError::NoSuchBucket)?;
     let key_ids = |is_match: &dyn Fn(&KeyReport) -> bool| -> Vec<String> {
@@ -190,7 +195,7 @@ async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketRe
         versioning,
         is_sharded,
         website_url: context.website_url(bucket.name.as_str()),
-        policy_warnings: policy_warnings(bucket, &settings),
+        policy_warnings,
         counts,
         bucket_keys,
         disabled_keys,

@@ -15,6 +15,7 @@ import { LockWarning } from "./versioning.js";
  * @typedef {import("../main.js").PageProps} PageProps
  * @typedef {{ hasVersioning: boolean, hasLock: boolean, addressing: "true" | "allow-delete" | null }} Options
  * @typedef {{ objects: number, bytes: number }} Usage
+ * @typedef {{ bucket: string, usage: Usage | null, quota: Record<keyof Usage, number | null> }} Storage
  * @typedef {"permission" | "policy" | "acl" | "website"} Exposure
  * @typedef {{ key: string, name: string, writes: boolean }} Right
  * @typedef {{ name: string, owner: string, owner_name: string, created_ms: number, is_public: boolean, aliases: string[], rights: Right[],
@@ -68,7 +69,7 @@ export function AllBuckets({ me, refreshMe }) {
     </header>
     <${Problem} error=${error} />
     ${value?.length > 0 && html`<${Buckets} buckets=${value} me=${me} />`}
-    ${shared.length > 0 && html`<${Shared} buckets=${shared} />`}
+    ${shared.length > 0 && html`<${Shared} buckets=${shared} me=${me} />`}
     ${value?.length === 0 && !shared.length && html`<p class="empty">${me.operator || me.creates_buckets ? "There are no buckets yet." : "You have no access to any bucket. Ask an operator for permissions."}</p>`}
     ${isMaking && html`<${NewBucket} make=${made} onClose=${() => setMaking(false)} />`}
   `;
@@ -150,15 +151,22 @@ function ObjectCount({ bucket: { usage, counts } }) {
   return html`${count(counts?.current_objects ?? usage.objects)}${others && html`<div class="hint">${counts && "and "}${others}</div>`}`;
 }
 
-/** Buckets of others. @param {{ buckets: import("../main.js").MyBucket[] }} props */
-function Shared({ buckets }) {
+/** Buckets of others. @param {{ buckets: import("../main.js").MyBucket[], me: { storage?: Storage[] } }} props */
+function Shared({ buckets, me }) {
+  const used = (/** @type {string} */ name, /** @type {keyof Usage} */ field) => {
+    const { usage, quota } = me.storage?.find(({ bucket }) => bucket === name) ?? {};
+    const [format, limit] = [field === "bytes" ? bytes : count, quota?.[field] ?? null];
+    return `${usage ? format(usage[field]) : "–"}${limit === null ? "" : ` of ${format(limit)}`}`;
+  };
   return html`<div class="scroll"><table>
-    <thead><tr><th>Name</th><th>Permissions</th><th>Created</th></tr></thead>
+    <thead><tr><th>Name</th><th>Permissions</th><th class="number">Objects</th><th class="number">Size</th><th>Created</th></tr></thead>
     <tbody>
       ${buckets.map(
         (bucket) => html`<tr key=${bucket.name}>
           <th scope="row"><a href="#/buckets/${bucket.name}">${bucket.name}</a></th>
           <td data-label="Permissions">${accessOf(bucket) || (!bucket.folders.length && "–")}<${FolderLinks} bucket=${bucket.name} folders=${bucket.folders} /></td>
+          <td class="number" data-label="Objects">${used(bucket.name, "objects")}</td>
+          <td class="number" data-label="Size">${used(bucket.name, "bytes")}</td>
           <td data-label="Created">${date(bucket.created_ms)}</td>
         </tr>`,
       )}

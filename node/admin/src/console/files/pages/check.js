@@ -22,7 +22,11 @@ function parseContext(text) {
     if (!key) throw new Error(`The line “${line}” must have the form KEY=VALUE, such as aws:SourceIp=192.0.2.1.`);
     return [key.trim(), value?.trim()];
   };
-  return Object.fromEntries((text.match(/\S[^\r\n]*/g) ?? []).map(pair));
+  const values = new Map();
+  for (const [key, value] of (text.match(/\S[^\r\n]*/g) ?? []).map(pair)) {
+    values.set(key, values.has(key) ? `${values.get(key)}\n${value}` : value);
+  }
+  return Object.fromEntries(values);
 }
 
 /** @param {import("./identity.js").TabProps} props */

@@ -5,13 +5,13 @@ import { bytes, count, date, parseBytes } from "../text.js";
 import { FormDialog, html, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
 import { NameList } from "./entities.js";
 import { AttachDialog } from "./groups.js";
-import { DisableDialog, SecretDialog, Who } from "./sharing.js";
+import { DisableDialog, describeAccess, SecretDialog, Who } from "./sharing.js";
 
 /** @typedef {{ id: string, name: string, created_ms: number, creates_buckets: boolean, operator?: boolean, ends_ms?: number,
  *   qualified_name?: string, parent?: string, suspended?: boolean, disabled?: boolean, role?: boolean, policies?: string[], groups?: string[],
  *   rate?: { requests?: number, bytes?: number } }} Key */
 
-/** @typedef {{ key: string, bucket: string, owns: boolean, reads: boolean, writes: boolean, in_policy: boolean }} Permission */
+/** @typedef {import("./sharing.js").Permission} Permission */
 
 /** A key with more buckets shows them on request. */
 const BUCKETS_SHOWN = 5;
@@ -41,10 +41,11 @@ function limit(text) {
 
 /** The buckets that one key can use. @param {{ id: string, all: Permission[] }} props */
 function KeyBuckets({ id, all }) {
-  const line = (/** @type {Permission} */ { bucket, owns, reads, writes, in_policy: isInPolicy }) => {
+  const line = (/** @type {Permission} */ { bucket, owns, reads, writes, in_policy: isInPolicy, access }) => {
     const granted = owns ? ["owner"] : [reads && "read", writes && "write"];
     const summary = [...granted, isInPolicy && "named in policy"].filter(Boolean).join(", ");
-    return html`<li key=${bucket}><a href="#/buckets/${bucket}/sharing">${bucket}</a> <span class="hint">${summary}</span></li>`;
+    const rules = access.map((rule) => html`<div class="hint">can <${Name} text=${describeAccess(rule)} /></div>`);
+    return html`<li key=${bucket}><a href="#/buckets/${bucket}/sharing">${bucket}</a> <span class="hint">${summary}</span>${rules}</li>`;
   };
   const own = all.filter(({ key }) => key === id);
   if (!own.length) return html`<span class="hint">none</span>`;
@@ -139,7 +140,7 @@ export function Keys({ me }) {
         <label><input type="checkbox" name="operator" /> Operator: can manage the cluster, all access keys and all buckets</label>
       <//>`
     }
-    ${dialog.attach && html`<${AttachDialog} accessKey=${dialog.attach} keys=${keys} onSaved=${reload} onClose=${close} />`}
+    ${dialog.attach && html`<${AttachDialog} accessKey=${dialog.attach} keys=${keys} onSaved=${() => reload().then(permissions.reload)} onClose=${close} />`}
     ${dialog.made && html`<${SecretDialog} me=${me} made=${dialog.made} onClose=${close} />`}
     ${
       dialog.disable &&

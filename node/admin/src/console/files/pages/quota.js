@@ -3,13 +3,17 @@
 import { describeContent } from "../counts.js";
 import { admin } from "../session.js";
 import { bytes, parseBytes } from "../text.js";
-import { html, Meter, Problem, SaveButton, useAction } from "../ui.js";
+import { html, Meter, Name, Problem, SaveButton, useAction, useLoad } from "../ui.js";
+import { loadAccess } from "./sharing.js";
 
 /** @param {{ bucket: import("./buckets.js").BucketDetails, canEdit: boolean, reload: () => Promise<void> }} props */
 export function Quota({ bucket, canEdit, reload }) {
   const { isBusy, isDone, error, act } = useAction();
   const { name, usage, quota } = bucket;
   const limit = quota.bytes ? bytes(quota.bytes) : "";
+  const isLimited = (quota.bytes ?? quota.objects ?? null) !== null;
+  const access = useLoad(async () => (canEdit && isLimited ? loadAccess(name) : null), [name, isLimited]);
+  const creators = access.value?.bucket_creators.join(", ");
   const save = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
@@ -33,7 +37,8 @@ export function Quota({ bucket, canEdit, reload }) {
         <input name="objects" type="number" min="0" placeholder="no limit" disabled=${!canEdit} defaultValue=${quota.objects ?? ""} />
       </label>
       <p class="hint">Versions, delete markers and K2V items count toward the quota. ${!canEdit && "Only an operator can change it."}</p>
-      <${Problem} error=${error} />
+      ${creators && html`<p class="notice warning"><${Name} text=${creators} /> can create other buckets, which this quota does not limit.</p>`}
+      <${Problem} error=${error ?? access.error} />
       ${canEdit && html`<${SaveButton} isBusy=${isBusy} isDone=${isDone} />`}
     </form>
   </section>`;

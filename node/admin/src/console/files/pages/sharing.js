@@ -8,6 +8,10 @@ import { exposures, loadBucket } from "./buckets.js";
 /**
  * @typedef {import("./buckets.js").BucketSummary} BucketSummary
  * @typedef {{ id: string, name: string, secret: string }} KeySecret
+ * @typedef {{ operations: string[], prefix: string, partial: boolean, source: string, through_role: string | null }} Access
+ * @typedef {{ key: string, name: string, bucket: string, owns: boolean, reads: boolean, writes: boolean, in_policy: boolean,
+ *   role: boolean, inactive: boolean, access: Access[] }} Permission
+ * @typedef {{ permissions: Permission[], public: Access[], public_acls: boolean, operators: string[], bucket_creators: string[] }} BucketAccess
  */
 
 /** @param {import("./bucket.js").BucketProps} props */
@@ -77,6 +81,7 @@ export function Sharing({ me, bucket }) {
       </tbody>
     </table></div>
 
+    ${me.operator ? html`<${EffectiveAccess} bucket=${value} />` : html`<p class="hint">Policies and roles can give further access, which operators can see.</p>`}
     <${PublicAccess} bucket=${value} change=${change} reload=${reload} />
 
     ${dialog.friend && html`<${FriendDialog} invite=${invite} onClose=${close} />`}
@@ -84,6 +89,36 @@ export function Sharing({ me, bucket }) {
     ${dialog.key && html`<${KeyDialog} bucket=${value} allow=${change} onClose=${close} />`}
     ${dialog.made && html`<${SecretDialog} me=${me} made=${dialog.made} bucket=${bucket} onClose=${close} />`}
   `;
+}
+
+/** @param {string} bucket @returns {Promise<BucketAccess>} */
+export const loadAccess = (bucket) => admin("GET", `/v1/buckets/${bucket}/access`);
+
+/** @param {Access} access */
+export function describeAccess({ operations, prefix, partial, source, through_role: role }) {
+  const limits = [prefix && ` under ${prefix}`, partial && " (some requests)", role && ` as the role ${role}`];
+  return `${operations.join(", ")}${limits.filter(Boolean).join("")}: ${source}`;
+}
+
+/** @param {{ bucket: BucketSummary }} props */
+function EffectiveAccess({ bucket }) {
+  const { value, error } = useLoad(() => loadAccess(bucket.name), [bucket]);
+  if (!value) return html`<${Problem} error=${error} />`;
+  const lines = (/** @type {string} */ caller, /** @type {string} */ verb, /** @type {Access[]} */ all) =>
+    all.map(
+      (access) =>
+        html`<li><strong><${Name} text=${caller} /></strong> ${verb} <${Name} text=${describeAccess(access)} /></li>`,
+    );
+  return html`<section class="card public">
+    <h2>Effective access</h2>
+    <${Problem} error=${error} />
+    <ul>
+      ${value.permissions.map(({ name, role, inactive, access }) => lines(role ? `The role ${name}` : name, inactive ? "(inactive) could" : "can", access))}
+      ${lines("Everyone", "can", value.public)}
+    </ul>
+    <p>Operators can grant any access: <${Name} text=${value.operators.join(", ")} />.</p>
+    <p>Objects ${value.public_acls ? "can" : "cannot"} be public through their own ACLs.</p>
+  </section>`;
 }
 
 /** @type {Record<import("./buckets.js").Exposure, string>} */
