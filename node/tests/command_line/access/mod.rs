@@ -14,6 +14,8 @@ mod memory;
 mod mirror;
 mod policies;
 mod private_buckets;
+mod recipes;
+mod report;
 mod roles;
 mod sessions;
 mod sign_in;

@@ -65,7 +65,7 @@ fn group_gives_each_key_its_folder_and_a_dependent_key_no_more() {
     assert_eq!(node.s3_status(&anna, "PUT /photos/ben/a"), 403);
     assert_eq!(
         node.explain("anna s3:GetObject photos/anna/a"),
-        r#"allowed: Statement 1 ("Home") of the policy "home" allows the request"#
+        r#"allowed: Statement 1 ("Home") of the policy "home" of the group "staff" allows the request"#
     );
     assert!(
         node.explain("anna s3:GetObject arn:aws:s3:::photos/ben/a")
