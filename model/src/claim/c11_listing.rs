@@ -25,7 +25,7 @@ pub(super) fn claim() -> Claim {
             Size::small("W;W@1|LIST", "strict, one row a page", 20_800, paged).took(0),
             Size::small("W|W@1|LIST", "strict, one row a page", 73_636, paged).took(2),
             Size::small("W;DEL|LIST", "strict, skipping", 18_690, skipping).took(1),
-            Size::small("W;DEL|LIST", "strict, abridged pages", 18_690, abridging).took(1),
+            Size::small("W;DEL|LIST", "strict, abridged pages", 25_701, abridging).took(1),
             Size::walk(
                 "W;DEL|W@1|LIST;LIST",
                 "strict, skipping, ABC, then BCD",
