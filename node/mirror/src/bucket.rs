@@ -37,6 +37,8 @@ pub(crate) struct Bucket {
     pub(crate) owner: Option<String>,
     /// Whether the store implements ListObjectVersions.
     pub(crate) lists_versions: bool,
+    /// Whether listings request [change tokens](Entry::token).
+    pub(crate) lists_tokens: bool,
     /// The `Server` header.
     server: String,
     /// The subresources that the store does not implement.
@@ -121,6 +123,7 @@ impl Bucket {
             has_items: None,
             owner: None,
             lists_versions: true,
+            lists_tokens: false,
             server: String::new(),
             unsupported: Mutex::default(),
         };
@@ -214,6 +217,11 @@ impl Bucket {
         self.server == "AmazonS3"
     }
 
+    /// Whether the store is known to send `x-amz-tagging-count` with both GET and HEAD.
+    pub(crate) fn counts_tags(&self) -> bool {
+        self.is_trellis() || self.is_minio() || self.is_amazon()
+    }
+
     /// A request to the bucket.
     pub(crate) fn call(&self, operation: &'static str, method: Method) -> Call {
         Call::new(operation, method, &self.name)
@@ -240,6 +248,12 @@ impl Bucket {
         let call = self.get(subresource, version);
         call.with_method(subresource.operations[1], Method::PUT)
             .document(document)
+    }
+
+    /// The request that removes a subresource of the bucket.
+    pub(crate) fn remove(&self, subresource: Subresource) -> Call {
+        self.get(subresource, None)
+            .with_method("the removal of a setting", Method::DELETE)
     }
 
     /// Reads a subresource of a version, or else of the bucket.
@@ -272,14 +286,14 @@ impl Bucket {
                 }
             }
             Some(Err(error)) if error.has_code(&["NoSuchKey", "NoSuchVersion"]) => return Err(Error::Changed),
-            Some(Err(error)) if error.has_code(&["NoSuchBucket"]) => return Err(error),
+            Some(Err(error)) if error.has_code(&["NoSuchBucket"]) || error.is_unauthenticated() => return Err(error),
             Some(Err(error)) if error.has_status(&[404]) || error.has_code(&["NoSuchObjectLockConfiguration"]) => {
                 return Ok(Reading::Absent);
             }
             Some(Err(error)) if error.has_status(&[403]) => return Ok(Reading::Denied(error.to_string())),
+            Some(Err(error)) if !error.is_unsupported() => return Err(error),
             // These errors can depend on the object.
-            Some(Err(error)) if error.has_status(&[400, 405]) => return Ok(Reading::Unsupported),
-            Some(Err(error)) if !error.has_status(&[501]) => return Err(error),
+            Some(Err(error)) if !error.has_status(&[501]) => return Ok(Reading::Unsupported),
             Some(Err(_)) | None => {}
         }
         if version.is_some() {

@@ -83,7 +83,36 @@ impl Error {
 
     /// Whether a store has definitely rejected the request.
     pub(crate) fn is_final_rejection(&self) -> bool {
-        self.rejection().is_some() && !self.is_temporary()
+        self.rejection().is_some() && !self.is_temporary() && !self.is_unauthenticated()
+    }
+
+    /// Whether a store has rejected the credentials, and so has not evaluated the request.
+    pub(crate) fn is_unauthenticated(&self) -> bool {
+        self.has_code(&[
+            "ExpiredToken",
+            "InvalidToken",
+            "InvalidTokenId",
+            "TokenRefreshRequired",
+            "InvalidAccessKeyId",
+            "RequestTimeTooSkewed",
+        ])
+    }
+
+    /// Whether a store lacks the requested feature, at least for this bucket or object.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        self.has_status(&[405, 501])
+            || self.has_code(&[
+                "NotImplemented",
+                "XNotImplemented",
+                "NotSupported",
+                "UnsupportedOperation",
+                "UnsupportedArgument",
+                "MethodNotAllowed",
+                "AccessControlListNotSupported",
+                "InvalidRequest",
+                "InvalidArgument",
+                "BadRequest",
+            ])
     }
 
     /// Whether a store cannot hold an object with this key.
@@ -128,6 +157,8 @@ impl fmt::Display for Rejection {
             }
             ("InvalidAccessKeyId" | "SignatureDoesNotMatch", _) => write!(f, "; check the credentials of the profile"),
             ("RequestTimeTooSkewed", _) => write!(f, "; check the clocks of this machine and of the store"),
+            ("ExpiredToken", _) => write!(f, "; renew the credentials of the profile, and run the command again"),
+            ("InvalidObjectState", _) => write!(f, "; retrieve it with `aws s3api restore-object` first"),
             _ => Ok(()),
         }
     }

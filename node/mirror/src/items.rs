@@ -36,27 +36,27 @@ pub(crate) type ItemClients = [Option<Client>; 2];
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Page {
+pub(crate) struct Page {
     #[serde(alias = "partitionKeys")]
-    items: VecDeque<Item>,
-    more: bool,
-    next_start: Option<String>,
+    pub(crate) items: VecDeque<Item>,
+    pub(crate) more: bool,
+    pub(crate) next_start: Option<String>,
 }
 
 /// An item, or a partition key in the index.
 #[derive(Deserialize)]
-struct Item {
+pub(crate) struct Item {
     #[serde(alias = "pk")]
-    sk: String,
+    pub(crate) sk: String,
     #[serde(default)]
-    ct: Option<String>,
+    pub(crate) ct: Option<String>,
     /// The concurrent values in Base64; `None` is a tombstone.
     #[serde(default)]
-    v: BTreeSet<Option<String>>,
+    pub(crate) v: BTreeSet<Option<String>>,
 }
 
 impl Item {
-    fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         self.v.iter().any(Option::is_some)
     }
 
@@ -68,31 +68,31 @@ impl Item {
 
 /// An entry of InsertBatch.
 #[derive(Serialize)]
-struct Write {
-    pk: String,
-    sk: String,
-    ct: Option<String>,
-    v: Option<String>,
+pub(crate) struct Write {
+    pub(crate) pk: String,
+    pub(crate) sk: String,
+    pub(crate) ct: Option<String>,
+    pub(crate) v: Option<String>,
 }
 
 /// Reads the items of a partition key, or else the index, in ascending order.
-struct Cursor<'a> {
-    client: &'a Client,
-    bucket: &'a str,
-    partition: Option<&'a str>,
-    items: VecDeque<Item>,
-    start: Option<String>,
-    has_more: bool,
-    limit: usize,
+pub(crate) struct Cursor<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) bucket: &'a str,
+    pub(crate) partition: Option<&'a str>,
+    pub(crate) items: VecDeque<Item>,
+    pub(crate) start: Option<String>,
+    pub(crate) has_more: bool,
+    pub(crate) limit: usize,
 }
 
-async fn fetch<T: DeserializeOwned>(client: &Client, call: Call) -> Result<T> {
+pub(crate) async fn fetch<T: DeserializeOwned>(client: &Client, call: Call) -> Result<T> {
     let reply = client.send(call).await?;
     serde_json::from_slice(&reply.body).map_err(|_| reply.malformed())
 }
 
 impl<'a> Cursor<'a> {
-    fn new(client: &'a Client, bucket: &'a str, partition: Option<&'a str>, exists: bool) -> Cursor<'a> {
+    pub(crate) fn new(client: &'a Client, bucket: &'a str, partition: Option<&'a str>, exists: bool) -> Cursor<'a> {
         Cursor {
             client,
             bucket,
@@ -105,7 +105,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads pages until there is an item or the range ends.
-    async fn fill(&mut self) -> Result<()> {
+    pub(crate) async fn fill(&mut self) -> Result<()> {
         while self.items.is_empty() && self.has_more {
             match self.page().await {
                 Err(Error::TooLarge(_)) if self.limit > 1 => self.limit = self.limit.div_ceil(8),
@@ -273,7 +273,7 @@ impl Job {
         self.may_replace(subject, Some(&(&item.v, &item.ct))) || self.may_replace(subject, Some(&item.v))
     }
 
-    async fn write_items(&self, client: &Client, batch: &[Vec<Write>]) -> Result<()> {
+    pub(crate) async fn write_items(&self, client: &Client, batch: &[Vec<Write>]) -> Result<()> {
         if batch.is_empty() || self.insert(client, batch).await?.is_none() {
             return Ok(());
         }
@@ -297,6 +297,7 @@ impl Job {
             let writes: Vec<&Write> = batch.iter().flatten().collect();
             let call = Call::new("InsertBatch", Method::POST, &self.destination.name).body(json!(writes).to_string());
             match client.send(call).await {
+                Err(error) if error.is_unauthenticated() => return Err(error),
                 Err(error) if error.has_status(&[400, 413]) || error.is_invalid_key() => return Ok(Some(error)),
                 result => drop(result?),
             }

@@ -16,6 +16,7 @@ use crate::loss::Loss;
 use crate::options::Options;
 use crate::plan::Policy;
 use crate::session::Session;
+use crate::settings::{Marks, is_record_key};
 use crate::transfer::Upload;
 
 /// The number of versions, on both sides together, that the keys in progress may have. It limits their memory.
@@ -36,6 +37,14 @@ pub(crate) struct Job {
     pub(crate) can_encrypt: bool,
     /// Set once the destination has rejected a conditional write as not implemented.
     pub(crate) rejects_conditions: AtomicBool,
+    /// Set once a write has succeeded only without checksums in trailers.
+    pub(crate) rejects_trailers: AtomicBool,
+    /// Whether the destination's default encryption gives every copy another ETag.
+    pub(crate) changes_etags: bool,
+    pub(crate) source_marks: Marks,
+    pub(crate) destination_marks: Marks,
+    /// The digests of the [excused](Job::excuse) keys.
+    pub(crate) excused_keys: Mutex<BTreeSet<u64>>,
     pub(crate) ledger: Option<Ledger>,
     /// Whether the destination had no versioning before this run.
     pub(crate) has_enabled_versioning: bool,
@@ -66,6 +75,11 @@ impl Job {
             keeps_times,
             can_encrypt: true,
             rejects_conditions: AtomicBool::new(false),
+            rejects_trailers: AtomicBool::new(false),
+            changes_etags: false,
+            source_marks: Marks::default(),
+            destination_marks: Marks::default(),
+            excused_keys: Mutex::default(),
             ledger: None,
             has_enabled_versioning: false,
             keeps_suspension: false,
@@ -100,6 +114,9 @@ impl Job {
 
     pub(crate) fn fail(&self, key: Option<&str>, detail: String) {
         self.gaps.fetch_add(1, Ordering::Relaxed);
+        if let Some(key) = key {
+            self.excuse(key);
+        }
         self.session.fail(&self.source.name, key, detail);
     }
 
@@ -144,6 +161,10 @@ impl Job {
         let (mut started, mut result) = (0, Ok(()));
         while !self.session.stop.is_cancelled() {
             let versions = match keys.next_key() {
+                Ok(Some(versions)) if is_record_key(&versions.key) => {
+                    self.skip_record(&versions);
+                    continue;
+                }
                 Ok(Some(versions)) => versions,
                 end => {
                     result = end.map(drop);

@@ -165,6 +165,9 @@ impl Job {
     pub(crate) fn conflict(&self, key: Option<&str>, subject: &str) {
         let detail = format!("{subject}: the destination has another value, which is not known to be an earlier copy");
         self.lose(Loss::Conflicts, key, detail);
+        if self.source.client.snapshot.is_some() {
+            return;
+        }
         let place = self.options().ledger_directory.as_ref();
         let place = place
             .map(|directory| format!(" in {}", directory.display()))

@@ -78,7 +78,7 @@ impl Loss {
             Loss::Keys => ("keys", "The destination rejects, changes or does not list these keys."),
             Loss::UnlistedKeys => (
                 "unlisted-keys",
-                "MinIO does not list a key such as a/b/c if a/b is also a key, so such objects may be missing.",
+                "A listing omits keys, which may be missing. MinIO omits a/b/c if a/b is also a key.",
             ),
             Loss::Headers => ("headers", "Headers such as Content-Type differ."),
             Loss::Metadata => ("metadata", "User metadata differs."),

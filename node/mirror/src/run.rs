@@ -20,6 +20,7 @@ use crate::options::Options;
 use crate::profile::Profile;
 use crate::report::{Phase, Progress, Report};
 use crate::session::Session;
+use crate::settings::{Marks, Stores};
 
 /// The retries of the first request to a store, whose failure is more likely a wrong endpoint than an outage.
 const FIRST_RETRIES: u32 = 2;
@@ -36,10 +37,18 @@ pub struct Mirror {
 
 /// The result of ListBuckets.
 #[derive(Default)]
-struct Store {
+pub(crate) struct Store {
     /// The creation times by the names of the buckets.
-    buckets: BTreeMap<String, String>,
-    keeps_times: bool,
+    pub(crate) buckets: BTreeMap<String, String>,
+    pub(crate) keeps_times: bool,
+}
+
+/// A bucket that is ready to be copied.
+struct Work {
+    job: Job,
+    keys: Merge,
+    /// The source's current objects, if the run verifies.
+    visible: Option<Sorter>,
 }
 
 impl Mirror {
@@ -125,12 +134,13 @@ impl Mirror {
                     .lose(Loss::UnlistedKeys, bucket, Some(key.as_str()), detail.to_owned());
             }
         }
+        let stores = Stores {
+            source: &source.buckets,
+            destination: &destination.buckets,
+            is_single_bucket: self.buckets.is_some(),
+        };
         for (from, to) in pairs {
-            let times = source.buckets.get(&from).zip(destination.buckets.get(&to));
-            let may_be_same = times.is_none_or(|(source, destination)| source == destination);
-            let result = self
-                .mirror_bucket(&from, &to, destination.keeps_times, may_be_same)
-                .await;
+            let result = self.mirror_bucket(&from, &to, destination.keeps_times, stores).await;
             match result {
                 _ if self.session.stop.is_cancelled() => break,
                 Ok(()) => self.session.count(|counts| counts.buckets += 1),
@@ -140,13 +150,17 @@ impl Mirror {
         Ok(())
     }
 
-    async fn mirror_bucket(&self, from: &str, to: &str, keeps_times: bool, may_be_same: bool) -> Result<()> {
-        let (job, keys) = self
-            .unless_stopped(self.prepare(from, to, keeps_times, may_be_same))
-            .await?;
+    async fn mirror_bucket(&self, from: &str, to: &str, keeps_times: bool, stores: Stores<'_>) -> Result<()> {
+        let work = Box::pin(self.prepare(from, to, keeps_times, stores));
+        let Some(Work { job, keys, visible }) = self.unless_stopped(work).await? else {
+            return Ok(());
+        };
         let job = Arc::new(job);
         job.mirror_keys(keys).await?;
         let rest = async {
+            if let Some(visible) = visible {
+                Box::pin(job.compare_visible(visible)).await?;
+            }
             if job.gaps.load(Ordering::Relaxed) == 0 {
                 job.abort_labelled_uploads().await?;
             }
@@ -154,13 +168,13 @@ impl Mirror {
             if let Err(error) = job.mirror_items(&self.items).await {
                 job.fail(None, error.to_string());
             }
-            job.mirror_settings().await
+            Box::pin(job.mirror_settings()).await
         };
         self.unless_stopped(rest).await
     }
 
-    /// Lists both buckets and checks them, and only then changes the destination.
-    async fn prepare(&self, from: &str, to: &str, keeps_times: bool, may_be_same: bool) -> Result<(Job, Merge)> {
+    /// Lists both buckets and checks them, and only then changes the destination. Returns `None` to skip the bucket.
+    async fn prepare(&self, from: &str, to: &str, keeps_times: bool, stores: Stores<'_>) -> Result<Option<Work>> {
         let (session, options) = (&self.session, &self.session.options);
         session.start_phase(from, Phase::Listing, 0);
         let buckets = try_join(Bucket::open(&self.source, from), Bucket::open(&self.destination, to));
@@ -168,11 +182,18 @@ impl Mirror {
         if !source.exists {
             return Err(Error::Other(format!("{} has no such bucket", self.source.profile.name)));
         }
+        let visible = match options.verify {
+            true => Some(source.list_current().await?),
+            false => None,
+        };
         let (originals, copies) = try_join(source.list(), destination.list()).await?;
-        if originals.count == 0 && copies.count > 0 && !options.allow_empty_source {
+        let [versions, copied] = [&originals, &copies].map(|listing| listing.count - listing.record_count);
+        if versions == 0 && copied > 0 && options.delete && !options.allow_empty_source {
             return Err(empty_source("bucket is empty"));
         }
         let mut job = Job::new(source, destination, keeps_times);
+        let times = stores.source.get(from).zip(stores.destination.get(to));
+        let may_be_same = times.is_none_or(|(source, destination)| source == destination);
         let looks_same = may_be_same && originals.first.is_some() && originals.first == copies.first;
         if looks_same && !options.dry_run && job.is_same_bucket().await? {
             return Err(same_bucket());
@@ -185,18 +206,27 @@ impl Mirror {
             Versioning::Off
         };
         job.destination.versioning = infer(job.destination.versioning, &copies, assumption);
+        job.source_marks = Marks::read(&job.source, &originals).await?;
+        job.destination_marks = Marks::read(&job.destination, &copies).await?;
+        if options.backup && !job.may_back_up(stores).await? {
+            return Ok(None);
+        }
         job.open_ledger();
-        job.prepare_destination().await?;
+        Box::pin(job.prepare_destination()).await?;
+        match options.backup {
+            true => Box::pin(job.store_settings(stores)).await?,
+            false => job.remove_marks().await?,
+        }
 
-        add_notes(&job, originals.count);
-        if job.source.is_minio() && originals.count > 0 && options.extra_keys.is_none() {
+        add_notes(&job, versions);
+        if job.source.is_minio() && versions > 0 && options.extra_keys.is_none() {
             let detail = "find them as docs/deploy/migrate.md describes, and pass the result with --extra-keys";
             job.lose(Loss::UnlistedKeys, None, detail.to_owned());
         }
-        session.start_phase(from, Phase::Objects, originals.count);
+        session.start_phase(from, Phase::Objects, versions);
         let extra_keys = options.extra_keys.iter().flatten().filter(|(bucket, _)| bucket == from);
         let keys = Merge::new(originals, copies, extra_keys.map(|(_, key)| key.clone()).collect())?;
-        Ok((job, keys))
+        Ok(Some(Work { job, keys, visible }))
     }
 }
 
@@ -221,7 +251,7 @@ fn add_notes(job: &Job, versions: u64) {
 }
 
 /// Lists the buckets of a store. Unless that `is_required`, a key without the permission sees none.
-async fn list_buckets(client: &Client, is_required: bool) -> Result<Store> {
+pub(crate) async fn list_buckets(client: &Client, is_required: bool) -> Result<Store> {
     let (mut store, mut token) = (Store::default(), None::<String>);
     loop {
         let call = Call::new("ListBuckets", Method::GET, "").header(INSPECT, "true");

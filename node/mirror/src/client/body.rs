@@ -10,7 +10,8 @@ use hyper::body::{Body, Frame, Incoming};
 use hyper::header::HeaderMap;
 use tokio::sync::mpsc;
 
-use super::STALL_TIMEOUT;
+use super::{STALL_TIMEOUT, header};
+use crate::backup::StoredBody;
 use crate::error::{Error, Result};
 use crate::session::Session;
 
@@ -43,6 +44,12 @@ impl Body for Payload {
     }
 }
 
+/// The source of a response's body.
+pub(super) enum Content {
+    Network(Incoming),
+    Snapshot(Option<Box<StoredBody>>),
+}
+
 /// A response whose body has not been read. Reading it counts towards the rate limit.
 pub(crate) struct Download {
     pub(crate) headers: HeaderMap,
@@ -50,16 +57,54 @@ pub(crate) struct Download {
     pub(super) session: Arc<Session>,
     /// The profile of the store.
     pub(super) profile: Arc<str>,
-    pub(super) body: Incoming,
+    pub(super) body: Content,
     /// The rest of the last chunk.
     pub(super) pending: Bytes,
 }
 
 impl Download {
+    /// A response from a snapshot, with either a document or the content of an object.
+    pub(crate) fn stored(
+        session: &Arc<Session>,
+        headers: HeaderMap,
+        document: Bytes,
+        body: Option<Box<StoredBody>>,
+    ) -> Download {
+        Download {
+            headers,
+            status: 200,
+            session: Arc::clone(session),
+            profile: "the snapshot".into(),
+            body: Content::Snapshot(body),
+            pending: document,
+        }
+    }
+
+    pub(super) fn is_gzip(&self) -> bool {
+        header(&self.headers, "content-encoding") == Some("gzip")
+    }
+
+    /// Whether the response has the signs of a body that was compressed or decompressed in transit.
+    pub(super) fn may_be_transcoded(&self) -> bool {
+        !self.headers.contains_key("content-length")
+            || header(&self.headers, "etag").is_some_and(|etag| etag.starts_with("W/"))
+    }
+
     /// The next bytes, of which there are at most `limit`; `None` at the end.
     pub(crate) async fn chunk(&mut self, limit: usize) -> Result<Option<Bytes>> {
         while self.pending.is_empty() {
-            let frame = self.session.env.timeout(STALL_TIMEOUT, self.body.frame()).await;
+            let body = match &mut self.body {
+                Content::Network(body) => body,
+                Content::Snapshot(None) => return Ok(None),
+                Content::Snapshot(Some(body)) => {
+                    let Some(bytes) = body.chunk().await? else {
+                        return Ok(None);
+                    };
+                    self.pending = bytes;
+                    continue;
+                }
+            };
+            let frame = self.session.env.timeout(STALL_TIMEOUT, body.frame()).await;
             let error = |cause: String| Error::Network(format!("a response from {} {cause}", self.profile));
             let Some(frame) = frame.map_err(|_| error("stalled".to_owned()))? else {
                 return Ok(None);
@@ -72,7 +117,10 @@ impl Download {
             None => limit,
         };
         let chunk = self.pending.split_to(limit.min(self.pending.len()));
-        self.session.throttle(chunk.len()).await;
+        // A repository counts its own reads.
+        if matches!(self.body, Content::Network(_)) {
+            self.session.throttle(chunk.len()).await;
+        }
         Ok(Some(chunk))
     }
 

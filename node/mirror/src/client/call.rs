@@ -15,14 +15,14 @@ pub(crate) const DOCUMENT_MAX_BYTES: usize = 16 << 20;
 /// A request.
 #[derive(Clone)]
 pub(crate) struct Call {
-    pub(super) operation: &'static str,
-    pub(super) method: Method,
+    pub(crate) operation: &'static str,
+    pub(crate) method: Method,
     /// Empty for a request to the service.
     pub(super) bucket: String,
     /// Empty for a request to the bucket.
-    pub(super) key: String,
+    pub(crate) key: String,
     /// The encoded parameters.
-    parameters: Vec<(&'static str, String)>,
+    pub(crate) parameters: Vec<(&'static str, String)>,
     pub(crate) headers: HeaderMap,
     pub(super) body: Bytes,
     pub(super) response_max_bytes: usize,
@@ -126,7 +126,7 @@ impl Call {
 
 /// A complete response.
 pub(crate) struct Reply {
-    pub(super) operation: &'static str,
+    pub(crate) operation: &'static str,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
 }

@@ -13,11 +13,13 @@ use hyper::{Method, Request, Response};
 use trellis_env::http::{Authorities, HttpClient, HttpError};
 use trellis_env::{Boxed, Env};
 
+use crate::backup::View;
 use crate::error::{Error, Rejection, Result};
 use crate::options::Options;
 use crate::profile::{Endpoint, Profile};
 use crate::session::Session;
 use crate::xml::Element;
+use body::Content;
 pub(crate) use body::{Download, Payload};
 pub(crate) use call::{Call, DOCUMENT_MAX_BYTES, Reply, bare_etag, header};
 pub(crate) use sign::encode;
@@ -39,6 +41,8 @@ pub(crate) struct Client {
     pub(crate) session: Arc<Session>,
     pub(crate) profile: Profile,
     pub(crate) endpoint: Endpoint,
+    /// The snapshot that responds instead of a store, during a restore.
+    pub(crate) snapshot: Option<Arc<View>>,
     name: Arc<str>,
     service: &'static str,
     http: Arc<HttpClient<Payload>>,
@@ -69,6 +73,7 @@ impl Client {
             session: Arc::clone(session),
             profile: profile.clone(),
             endpoint,
+            snapshot: None,
             name: profile.name.as_str().into(),
             service,
             http: Arc::new(http),
@@ -109,8 +114,22 @@ impl Client {
 
     /// Sends a request once, and returns its response without reading the body.
     pub(crate) async fn open(&self, call: &Call) -> Result<Download> {
+        if let Some(view) = &self.snapshot {
+            return view.respond(call);
+        }
         let response = self.start_complete(call)?;
-        self.receive(call, response).await
+        let download = self.receive(call, response).await?;
+        // Google Cloud Storage and Cloudflare R2 decompress a stored gzip body unless the client accepts gzip. Accepting
+        // it in every request would make proxies compress other objects.
+        let is_content = matches!(call.operation, "GetObject" | "HeadObject");
+        if is_content && download.may_be_transcoded() && !download.is_gzip() {
+            let call = call.clone().header("accept-encoding", "gzip");
+            let stored = self.receive(&call, self.start_complete(&call)?).await?;
+            if stored.is_gzip() && !stored.may_be_transcoded() {
+                return Ok(stored);
+            }
+        }
+        Ok(download)
     }
 
     fn start_complete(&self, call: &Call) -> Result<Pending> {
@@ -138,7 +157,9 @@ impl Client {
         headers.insert(sign::PAYLOAD_HASH, sign::header_value(hash)?);
         let user_agent = concat!("trellis-mirror/", env!("CARGO_PKG_VERSION"));
         headers.insert("user-agent", sign::header_value(user_agent)?);
-        headers.insert("accept-encoding", sign::header_value("identity")?);
+        headers
+            .entry("accept-encoding")
+            .or_insert(sign::header_value("identity")?);
         if call.method == Method::PUT || call.method == Method::POST {
             headers.insert("content-length", length.into());
         }
@@ -194,7 +215,7 @@ impl Client {
             status: head.status.as_u16(),
             session: Arc::clone(&self.session),
             profile: Arc::clone(&self.name),
-            body,
+            body: Content::Network(body),
             pending: Bytes::new(),
         })
     }

@@ -18,6 +18,7 @@ impl KeyJob<'_> {
             etag: None,
             size: 0,
             modified_ms: 0,
+            token: None,
         };
         if self.job.options().dry_run {
             return Ok(Outcome::Copied(marker));
@@ -56,6 +57,7 @@ impl KeyJob<'_> {
             };
             match result {
                 Ok(()) => job.session.count(|counts| counts.deleted += 1),
+                Err(error) if error.is_unauthenticated() => return Err(error),
                 Err(error) if error.has_status(&[400, 403]) && destination.has_lock != Some(false) => {
                     locked.push(index)
                 }

@@ -1,6 +1,7 @@
 //! The mirror of one key: executes its plan, and plans again after any error that a retry may resolve.
 
 mod delete;
+mod visible;
 
 use std::collections::HashSet;
 use std::sync::OnceLock;
@@ -85,6 +86,7 @@ impl Job {
         }
         if is_nested && finished > 0 && self.destination.is_minio() {
             let detail = "MinIO stores this key but does not list it, because a prefix of it is also a key";
+            self.excuse(&key);
             self.lose(Loss::Keys, Some(&key), detail.to_owned());
         }
         result
@@ -205,6 +207,9 @@ impl KeyJob<'_> {
 
         let needs_rewrite = self.compare_pairs(&plan, source, destination).await?;
         let is_complete = self.copy_versions(&plan, needs_rewrite, source, destination).await?;
+        if !is_complete || plan.has_conflict {
+            job.excuse(self.key);
+        }
         self.report_missing(&plan, source).await?;
         if source.len() < lists.source.len() {
             let count = lists.source.len() - source.len();
@@ -248,7 +253,7 @@ impl KeyJob<'_> {
             if self.is_finished(&source[from]) {
                 return Ok(false);
             }
-            if !source[from].is_marker() && !self.job.options().quick {
+            if !source[from].is_marker() && !self.job.is_quick() {
                 match self.compare(&source[from], &destination[copy], is_current).await? {
                     Verdict::Copy => {}
                     Verdict::Rewrite => return Ok(true),

@@ -21,7 +21,7 @@ impl Bucket {
     }
 
     /// The current version of a hidden key, unless that is a delete marker.
-    pub(super) async fn hidden_version(&self, key: &str) -> Result<Option<Entry>> {
+    pub(crate) async fn hidden_version(&self, key: &str) -> Result<Option<Entry>> {
         // MinIO answers a request for one entry by reading the object that the prefix names.
         let call = self.call("ListObjectsV2", Method::GET).query("list-type", "2");
         let call = call.query("encoding-type", "url").query("max-keys", "1");

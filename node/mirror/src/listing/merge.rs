@@ -69,6 +69,7 @@ mod tests {
                     etag: None,
                     size: 0,
                     modified_ms: 0,
+                    token: None,
                 };
                 sorter.push(key.to_owned(), entry).unwrap();
             }

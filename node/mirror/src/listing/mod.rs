@@ -2,11 +2,13 @@
 
 mod hidden;
 mod merge;
+mod omitted;
 mod sorter;
 
 use hyper::Method;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
+use trellis_s3api::object::import::{CHANGE_TOKEN, INSPECT};
 
 use crate::bucket::Bucket;
 use crate::client::{Call, Reply, bare_etag};
@@ -31,6 +33,8 @@ pub(crate) struct Entry {
     pub(crate) etag: Option<Box<str>>,
     pub(crate) size: u64,
     pub(crate) modified_ms: u64,
+    /// An opaque value that changes with the content or any attribute; `None` if it is unknown or was not requested.
+    pub(crate) token: Option<Box<str>>,
 }
 
 impl Entry {
@@ -56,9 +60,23 @@ struct Page {
 impl Bucket {
     /// Lists all versions.
     pub(crate) async fn list(&self) -> Result<Sorter> {
+        if self.is_trellis() || self.is_amazon() || !self.lists_versions {
+            return self.list_all(self.lists_versions).await;
+        }
+        // In this order, an object that is written in between does not look omitted.
+        let current = self.list_current().await?;
+        Box::pin(self.add_omitted(self.list_all(true).await?, current)).await
+    }
+
+    /// Lists the objects that ListObjectsV2 shows.
+    pub(crate) async fn list_current(&self) -> Result<Sorter> {
+        self.list_all(false).await
+    }
+
+    async fn list_all(&self, with_versions: bool) -> Result<Sorter> {
         let (mut sorter, mut position) = (Sorter::default(), self.exists.then(Position::new));
         while let Some(current) = position {
-            let page = self.page("", &current, PAGE_ENTRIES).await?;
+            let page = self.page_of(with_versions, "", &current, PAGE_ENTRIES).await?;
             self.client.session.progress().done += page.entries.len() as u64;
             for (key, entry) in page.entries {
                 sorter.push(key, entry)?;
@@ -113,16 +131,21 @@ impl Bucket {
     }
 
     async fn page(&self, prefix: &str, position: &Position, limit: usize) -> Result<Page> {
-        let call = match self.lists_versions {
+        self.page_of(self.lists_versions, prefix, position, limit).await
+    }
+
+    async fn page_of(&self, with_versions: bool, prefix: &str, position: &Position, limit: usize) -> Result<Page> {
+        let call = match with_versions {
             true => self.call("ListObjectVersions", Method::GET).query("versions", ""),
             false => self.call("ListObjectsV2", Method::GET).query("list-type", "2"),
         };
         let call = call.query("encoding-type", "url").query("max-keys", &limit.to_string());
+        let call = call.headers(self.lists_tokens.then_some((INSPECT, "true")));
         let call: Call = call.optional("prefix", Some(prefix).filter(|prefix| !prefix.is_empty()));
         let call = position
             .iter()
             .fold(call, |call, (name, value)| call.query(name, value));
-        let page = read_page(&self.client.send(call).await?, self.lists_versions)?;
+        let page = read_page(&self.client.send(call).await?, with_versions)?;
         if page
             .next
             .as_ref()
@@ -180,6 +203,7 @@ fn parse_page(root: &Element) -> Option<Page> {
                 element.get("Size")?.parse().ok()?
             },
             modified_ms: parse_time(element.get("LastModified")?)?,
+            token: element.get(CHANGE_TOKEN).map(Box::from),
         };
         entries.push((
             decode(element.get("Key")?)?,

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use super::{Entry, NULL_VERSION, oldest_first};
 use crate::error::{Error, Result};
+use crate::settings::is_record_key;
 
 /// The memory for entries that have not been written to the file.
 const RUN_BYTES: usize = 16 << 20;
@@ -30,6 +31,8 @@ pub(crate) struct Sorter {
     runs: Vec<Range<u64>>,
     /// The number of entries.
     pub(crate) count: u64,
+    /// The number of entries that are records of a backup's settings.
+    pub(crate) record_count: u64,
     /// Whether an entry has a version ID other than `null`.
     pub(crate) has_version_ids: bool,
     /// The first entry that arrived.
@@ -40,6 +43,7 @@ impl Sorter {
     pub(super) fn push(&mut self, key: String, entry: Entry) -> Result<()> {
         self.first.get_or_insert_with(|| (key.clone(), entry.clone()));
         self.count += 1;
+        self.record_count += u64::from(is_record_key(&key));
         self.has_version_ids |= &*entry.version != NULL_VERSION;
         self.record_bytes += ENTRY_BYTES + key.len();
         self.records.push((key, entry));
@@ -182,6 +186,7 @@ mod tests {
                 etag: random.bool().then(|| "etag".into()),
                 size: number,
                 modified_ms: random.u64(..),
+                token: None,
             };
             expected.entry(key.clone()).or_default().insert(0, entry.clone());
             sorter.push(key, entry).unwrap();

@@ -15,7 +15,7 @@ use crate::ledger::Subject;
 use crate::loss::Loss;
 use crate::xml::Element;
 
-const OBJECT_ACL: Subresource = Subresource {
+pub(crate) const OBJECT_ACL: Subresource = Subresource {
     operations: ["GetObjectAcl", "PutObjectAcl"],
     ..BUCKET_ACL
 };
@@ -40,11 +40,32 @@ pub(crate) struct Grant {
     permission: String,
 }
 
-fn owner(reading: &Reading) -> Option<&str> {
+impl Grant {
+    pub(crate) fn is_group(&self) -> bool {
+        self.kind == GRANTEE_KINDS[0]
+    }
+
+    /// The grant as a word in the value of a tag.
+    pub(super) fn to_word(&self) -> String {
+        format!("{}:{}={}", self.permission, self.kind.0, self.grantee)
+    }
+
+    pub(super) fn from_word(word: &str) -> Option<Grant> {
+        let (permission, rest) = word.split_once(':')?;
+        let (element, grantee) = rest.split_once('=')?;
+        Some(Grant {
+            kind: GRANTEE_KINDS.into_iter().find(|kind| kind.0 == element)?,
+            grantee: grantee.to_owned(),
+            permission: permission.to_owned(),
+        })
+    }
+}
+
+pub(crate) fn owner(reading: &Reading) -> Option<&str> {
     reading.document()?.child("Owner")?.get("ID")
 }
 
-fn parse(reading: &Reading) -> Grants {
+pub(crate) fn parse(reading: &Reading) -> Grants {
     let Reading::Present(reply, document) = reading else {
         return Grants::new();
     };
@@ -71,7 +92,7 @@ fn parse(reading: &Reading) -> Grants {
         .collect()
 }
 
-fn to_document(owner: &str, grants: &Grants) -> Vec<u8> {
+pub(crate) fn to_document(owner: &str, grants: &Grants) -> Vec<u8> {
     let full_control = Grant {
         kind: GRANTEE_KINDS[1],
         grantee: owner.to_owned(),
@@ -144,7 +165,7 @@ impl Job {
 
     /// Copies the ACL of the bucket.
     pub(crate) async fn mirror_bucket_acl(&self) -> Result<()> {
-        let update = match self.source.read(BUCKET_ACL, None).await? {
+        let update = match self.source_setting(BUCKET_ACL).await? {
             Reading::Denied(error) => Update::Impossible(error),
             reading @ Reading::Present(..) => self.write_grants(BUCKET_ACL, None, &parse(&reading)).await?,
             Reading::Absent | Reading::Unsupported => Update::Unneeded,

@@ -14,7 +14,7 @@ use crate::job::Job;
 use crate::loss::Loss;
 
 /// One page lists all 1,000 annotations that an object can have.
-const ANNOTATIONS: Subresource = Subresource {
+pub(crate) const ANNOTATIONS: Subresource = Subresource {
     query: "annotation",
     operations: ["ListObjectAnnotations", "PutObjectAnnotation"],
     roots: &["ListObjectAnnotationsResult", "ListObjectAnnotationsOutput"],
@@ -30,7 +30,7 @@ fn attribute_name(name: &str) -> String {
 
 impl Bucket {
     /// Completes a listing of annotations whose first page has been read.
-    async fn annotations(&self, version: Version<'_>, first_page: &Reading) -> Result<Annotations> {
+    pub(crate) async fn annotations(&self, version: Version<'_>, first_page: &Reading) -> Result<Annotations> {
         let (mut annotations, mut page) = (Annotations::new(), first_page.document().cloned());
         while let Some(document) = page.take() {
             for entry in document.list("Annotations", "AnnotationEntry") {
@@ -50,7 +50,7 @@ impl Bucket {
         call.query("annotation", "").query("annotationName", name)
     }
 
-    async fn annotation(&self, version: Version<'_>, name: &str) -> Result<Bytes> {
+    pub(crate) async fn annotation(&self, version: Version<'_>, name: &str) -> Result<Bytes> {
         let call = self.call_annotation("GetObjectAnnotation", Method::GET, version, name);
         Ok(self.client.send(call).await.map_err(Error::or_changed)?.body)
     }

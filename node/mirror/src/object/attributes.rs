@@ -45,6 +45,7 @@ pub(crate) struct Attributes {
     pub(crate) md5: Option<[u8; 16]>,
     pub(crate) retention: Option<Retention>,
     pub(crate) has_legal_hold: bool,
+    /// Also true if the store may not report tags in a header.
     pub(crate) has_tags: bool,
     pub(crate) may_have_acl: bool,
     pub(crate) may_have_annotations: bool,

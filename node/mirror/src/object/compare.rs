@@ -1,6 +1,7 @@
 //! Compares a version with its copy, and updates the attributes that can change.
 
 use super::attributes::Headers;
+use super::inert::SOURCE_ETAG;
 use super::{Attributes, Description};
 use crate::bucket::Version;
 use crate::error::Result;
@@ -40,7 +41,8 @@ pub(crate) fn fixed_differences(comparison: Comparison<'_>) -> Vec<(Loss, String
     if !headers.is_empty() {
         differences.push((Loss::Headers, headers.join(", ")));
     }
-    let metadata = differing_names(&original.metadata, &copy.metadata);
+    let mut metadata = differing_names(&original.metadata, &copy.metadata);
+    metadata.retain(|name| *name != SOURCE_ETAG);
     if !metadata.is_empty() {
         differences.push((Loss::Metadata, metadata.join(", ")));
     } else if original.has_hidden_metadata {

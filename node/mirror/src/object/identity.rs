@@ -2,13 +2,15 @@
 //!
 //! Equal sizes and ETags prove that, which is the usual case and needs no request. Different ETags prove nothing if an
 //! object is encrypted or has parts, because stores compute those differently. Such versions are compared by their
-//! checksums, else by their kept modification times, and else by reading both.
+//! checksums, else by their kept modification times, else by the ETag that a backup has stored with the copy, and else by
+//! reading both.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use trellis_s3api::checksum::{Algorithm, ChecksumKind};
 
 use super::StoredChecksum;
+use super::inert::SOURCE_ETAG;
 use crate::bucket::Version;
 use crate::error::Result;
 use crate::job::Job;
@@ -29,6 +31,8 @@ pub(crate) struct Identities {
 struct Candidate {
     index: usize,
     class: u32,
+    /// The ETag in the response to HEAD.
+    etag: String,
     /// The MD5 of its content, if its ETag is that.
     md5: Option<[u8; 16]>,
     checksum: Option<StoredChecksum>,
@@ -158,18 +162,56 @@ impl Job {
                     candidates[side].push(Candidate {
                         index,
                         class: slots[side][index].content,
+                        etag: attributes.etag,
                         md5: attributes.md5,
                         checksum: attributes.checksum,
                     });
                 }
             }
             join_by_checksum_and_time(&mut classes, &mut candidates, entries, policy);
+            if self.options().backup && !candidates[0].is_empty() {
+                self.join_by_source_etag(&mut classes, &mut candidates, key, entries[1])
+                    .await?;
+            }
             self.join_by_content(&mut classes, candidates, key, entries).await?;
         }
         for slot in slots.iter_mut().flatten() {
             slot.content = classes.root(slot.content);
         }
         Ok(Identities { slots, is_incomplete })
+    }
+
+    /// Joins copies with the originals that their metadata names. Both are removed only if every copy names one, because
+    /// another copy may have the same content.
+    async fn join_by_source_etag(
+        &self,
+        classes: &mut Classes,
+        [originals, copies]: &mut Sides<Vec<Candidate>>,
+        key: &str,
+        entries: &[Entry],
+    ) -> Result<()> {
+        let (mut named, mut unmatched) = (BTreeSet::new(), BTreeSet::new());
+        for copy in copies.iter() {
+            // Copies with equal ETags can have different originals.
+            for entry in entries {
+                if entry.etag != entries[copy.index].etag {
+                    continue;
+                }
+                let attributes = self.destination.head(Version { key, entry }).await?;
+                let Some(etag) = attributes.and_then(|mut attributes| attributes.metadata.remove(SOURCE_ETAG)) else {
+                    return Ok(());
+                };
+                if let Some(original) = originals.iter().find(|original| original.etag.as_bytes() == etag) {
+                    classes.join(original.class, copy.class);
+                    named.insert(original.index);
+                } else {
+                    unmatched.insert(copy.index);
+                }
+            }
+        }
+        originals.retain(|original| !named.contains(&original.index));
+        copies.retain(|copy| unmatched.contains(&copy.index));
+        Ok(())
     }
 
     async fn join_by_content(

@@ -8,12 +8,12 @@ use crate::error::Result;
 use crate::job::Job;
 use crate::xml::{Element, format_time};
 
-pub(super) const RETENTION: Subresource = Subresource {
+pub(crate) const RETENTION: Subresource = Subresource {
     query: "retention",
     operations: ["GetObjectRetention", "PutObjectRetention"],
     roots: &["Retention"],
 };
-pub(super) const LEGAL_HOLD: Subresource = Subresource {
+pub(crate) const LEGAL_HOLD: Subresource = Subresource {
     query: "legal-hold",
     operations: ["GetObjectLegalHold", "PutObjectLegalHold"],
     roots: &["LegalHold"],

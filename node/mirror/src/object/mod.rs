@@ -1,13 +1,14 @@
 //! The attributes of a version: reading them, comparing them with those of its copy, and updating the copy.
 
 pub(crate) mod acl;
-mod annotations;
+pub(crate) mod annotations;
 mod attributes;
 mod compare;
 mod copies;
 pub(crate) mod identity;
-mod locks;
-mod tags;
+mod inert;
+pub(crate) mod locks;
+pub(crate) mod tags;
 
 use hyper::Method;
 use ring::digest;
@@ -85,7 +86,8 @@ impl Bucket {
             match self.client.open(&call).await {
                 Ok(download) => {
                     let (entry, size) = (version.entry, header(&download.headers, "content-length"));
-                    let attributes = Attributes::parse(&download.headers, entry, customer_key);
+                    let mut attributes = Attributes::parse(&download.headers, entry, customer_key);
+                    attributes.has_tags |= !self.counts_tags();
                     // SeaweedFS lists some objects with another ETag than the one that it returns here.
                     let is_listed = Some(attributes.etag.as_str()) == entry.etag.as_deref()
                         || attributes.modified_s == Some(entry.modified_ms / 1000);
@@ -148,12 +150,17 @@ impl Job {
     /// Reads the attributes of a source version that its headers do not contain.
     pub(crate) async fn describe(&self, version: Version<'_>, attributes: Attributes) -> Result<Description> {
         self.check_permissions(version).await?;
-        Ok(Description {
+        let mut description = Description {
             tags: self.source_tags(version, &attributes).await?,
             acl: self.source_grants(version, &attributes).await?,
             annotations: self.source_annotations(version, &attributes).await?,
             attributes,
-        })
+        };
+        self.reactivate(&mut description);
+        if self.options().backup {
+            self.deactivate(version.key, &mut description);
+        }
+        Ok(description)
     }
 
     /// Records the attributes that a copy has when it is written, and that replace those of an earlier copy.

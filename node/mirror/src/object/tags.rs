@@ -27,7 +27,18 @@ pub(crate) fn encode_tags(tags: &Tags) -> String {
     pairs.collect::<Vec<_>>().join("&")
 }
 
-fn parse(reading: &Reading) -> Tags {
+pub(crate) fn to_document(tags: &Tags) -> Vec<u8> {
+    let tag = |(key, value): (&String, &String)| {
+        Element::group("Tag", vec![Element::value("Key", key), Element::value("Value", value)])
+    };
+    let document = Element::group(
+        "Tagging",
+        vec![Element::group("TagSet", tags.iter().map(tag).collect())],
+    );
+    document.to_document().into_bytes()
+}
+
+pub(crate) fn parse(reading: &Reading) -> Tags {
     let text = |tag: &Element, name: &str| tag.get(name).unwrap_or_default().to_owned();
     let tags = reading
         .document()
@@ -49,7 +60,8 @@ impl Job {
             return Ok(true);
         }
         let reading = self.destination.read(TAGGING, Some(existing)).await?;
-        Ok(reading.obstacle().is_none() && self.may_replace(subject, present(&parse(&reading))))
+        Ok((reading.obstacle().is_none() || !self.destination.counts_tags())
+            && self.may_replace(subject, present(&parse(&reading))))
     }
 
     pub(super) async fn source_tags(&self, version: Version<'_>, attributes: &Attributes) -> Result<Option<Tags>> {
@@ -75,7 +87,10 @@ impl Job {
         }
         let version = Some(comparison.destination);
         let reading = self.destination.read(TAGGING, version).await?;
-        if let Some(obstacle) = reading.obstacle() {
+        if let Some(obstacle) = reading
+            .obstacle()
+            .filter(|_| !tags.is_empty() || self.destination.counts_tags())
+        {
             return Ok(Update::Impossible(obstacle));
         }
         let existing = parse(&reading);
@@ -91,16 +106,7 @@ impl Job {
         if self.options().dry_run {
             return Ok(Update::Done);
         }
-        let tag = |(key, value): (&String, &String)| {
-            Element::group("Tag", vec![Element::value("Key", key), Element::value("Value", value)])
-        };
-        let document = Element::group(
-            "Tagging",
-            vec![Element::group("TagSet", tags.iter().map(tag).collect())],
-        );
-        let call = self
-            .destination
-            .put(TAGGING, version, document.to_document().into_bytes());
+        let call = self.destination.put(TAGGING, version, to_document(tags));
         self.record_attempt(subject, present(tags));
         if let Some(error) = self.destination.try_write(call).await? {
             return Ok(Update::Impossible(error));

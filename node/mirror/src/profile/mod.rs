@@ -38,6 +38,17 @@ const UNSUPPORTED: [&str; 6] = [
     "sso_start_url",
     "web_identity_token_file",
 ];
+/// Parts of the names of valid settings that contain `endpoint`, but are not the URL of S3.
+const OTHER_ENDPOINT_SETTINGS: [&str; 8] = [
+    "k2v",
+    "sts.",
+    "use_",
+    "regional_endpoint",
+    "endpoint_discovery",
+    "endpoint_mode",
+    "ec2_metadata",
+    "ignore_configured",
+];
 
 /// A store, and the credentials for it.
 #[derive(Clone)]
@@ -52,7 +63,8 @@ pub struct Profile {
     /// Whether the bucket is part of the host name instead of the path.
     pub(crate) is_virtual_hosted: bool,
     pub(crate) ca_bundle: Option<PathBuf>,
-    pub(crate) access_key: String,
+    /// The ID of the access key.
+    pub access_key: String,
     pub(crate) secret: String,
     pub(crate) session_token: Option<String>,
 }
@@ -186,8 +198,8 @@ impl Profile {
             session_token: settings.get("aws_session_token").cloned(),
         };
         // A misspelt endpoint would send the requests to Amazon.
-        let is_misspelt =
-            |setting: &&String| setting.contains("endpoint") && !setting.contains("k2v") && !setting.contains("use_");
+        let is_unrelated = |setting: &str| OTHER_ENDPOINT_SETTINGS.iter().any(|part| setting.contains(part));
+        let is_misspelt = |setting: &&String| setting.contains("endpoint") && !is_unrelated(setting);
         if let Some(setting) = settings.keys().find(is_misspelt).filter(|_| profile.endpoint.is_none()) {
             return Err(error(format!(
                 "has {setting}, but no endpoint for S3; set endpoint_url"

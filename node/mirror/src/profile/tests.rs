@@ -37,6 +37,18 @@ fn error(config: &str) -> String {
 }
 
 #[test]
+fn settings_for_other_endpoints_are_not_taken_for_misspellings() {
+    for setting in [
+        "sts_regional_endpoints",
+        "endpoint_discovery_enabled",
+        "account_id_endpoint_mode",
+    ] {
+        let config = format!("[profile home]\naws_access_key_id = a\naws_secret_access_key = b\n{setting} = x\n");
+        assert!(load("home", config.as_bytes(), "", &[]).is_ok(), "{setting}");
+    }
+}
+
+#[test]
 fn files_are_read_as_editors_and_people_write_them() {
     let utf16 = format!("\u{feff}{CONFIG}")
         .encode_utf16()

@@ -17,6 +17,10 @@ fn is_from_source(rule: &Element) -> bool {
     id(rule).starts_with(PAUSED) || id(rule).starts_with(DISABLED)
 }
 
+pub(super) fn is_backup(rules: &Element) -> bool {
+    rules.all("Rule").any(is_from_source)
+}
+
 /// The rules of a backup: its own, and those of the source in a disabled form.
 pub(super) fn for_backup(source: Option<&Element>, backup: Option<&Element>) -> Element {
     let originals: Vec<&Element> = source.into_iter().flat_map(|root| root.all("Rule")).collect();
@@ -54,7 +58,7 @@ pub(super) fn for_backup(source: Option<&Element>, backup: Option<&Element>) -> 
 
 /// The rules for any other destination. If the source is a backup, these are the rules of its own source.
 pub(super) fn for_mirror(source: &Element) -> Element {
-    let is_backup = source.all("Rule").any(is_from_source);
+    let is_backup = is_backup(source);
     let restore = |rule: &Element| {
         let mut restored = rule.clone();
         if let Some(name) = id(rule).strip_prefix(PAUSED) {

@@ -1,19 +1,22 @@
 //! The settings of a bucket. Most are applied after its objects, so that they cannot expire or lock a partial copy.
 
+mod backup;
 mod lifecycle;
+mod origin;
 mod prepare;
+mod record;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use hyper::Method;
-
-use crate::bucket::{OBJECT_LOCK, Reading, Subresource, VERSIONING, Versioning};
+use crate::bucket::{BUCKET_ACL, OBJECT_LOCK, Reading, Subresource, VERSIONING, Versioning};
 use crate::error::Result;
 use crate::job::Job;
 use crate::ledger::Subject;
 use crate::loss::Loss;
 use crate::xml::Element;
+pub(crate) use origin::Stores;
+pub(crate) use record::{Marks, is_record_key};
 
 /// Defines a setting by its query parameter, the name of its operations, and the roots of its document.
 macro_rules! setting {
@@ -27,7 +30,7 @@ macro_rules! setting {
 }
 
 const ENCRYPTION: Subresource = setting!("encryption", "BucketEncryption", "ServerSideEncryptionConfiguration");
-const PUBLIC_ACCESS_BLOCK: Subresource = setting!(
+pub(crate) const PUBLIC_ACCESS_BLOCK: Subresource = setting!(
     "publicAccessBlock",
     "PublicAccessBlock",
     "PublicAccessBlockConfiguration"
@@ -35,18 +38,22 @@ const PUBLIC_ACCESS_BLOCK: Subresource = setting!(
 const OWNERSHIP: Subresource = setting!("ownershipControls", "BucketOwnershipControls", "OwnershipControls");
 const LIFECYCLE: Subresource = setting!("lifecycle", "BucketLifecycleConfiguration", "LifecycleConfiguration");
 const POLICY: Subresource = setting!("policy", "BucketPolicy");
+const TAGGING: Subresource = setting!("tagging", "BucketTagging", "Tagging");
+const CORS: Subresource = setting!("cors", "BucketCors", "CORSConfiguration");
+const WEBSITE: Subresource = setting!("website", "BucketWebsite", "WebsiteConfiguration");
+const NOTIFICATION: Subresource = setting!(
+    "notification",
+    "BucketNotificationConfiguration",
+    "NotificationConfiguration"
+);
 
 /// The settings that are copied after the objects, in this order. The policy is last, because it can deny the others.
-const COPIED: [Subresource; 9] = [
-    setting!("tagging", "BucketTagging", "Tagging"),
-    setting!("cors", "BucketCors", "CORSConfiguration"),
-    setting!("website", "BucketWebsite", "WebsiteConfiguration"),
+pub(crate) const COPIED: [Subresource; 9] = [
+    TAGGING,
+    CORS,
+    WEBSITE,
     ENCRYPTION,
-    setting!(
-        "notification",
-        "BucketNotificationConfiguration",
-        "NotificationConfiguration"
-    ),
+    NOTIFICATION,
     OWNERSHIP,
     OBJECT_LOCK,
     LIFECYCLE,
@@ -171,12 +178,18 @@ impl Job {
     pub(crate) async fn mirror_settings(&self) -> Result<()> {
         for setting in NOT_COPIED {
             // A key that may not read these cannot read the other settings either, which is reported.
-            if Value::of(&self.source.read(setting, None).await?).is_some() {
+            if Value::of(&self.source_setting(setting).await?).is_some() {
                 self.lose_setting(setting, "refers to the source's provider, and is never copied");
             }
         }
-        self.mirror_bucket_acl().await?;
+        self.report_source_marks();
         self.mirror_suspension().await?;
+        if self.options().backup {
+            // The default encryption only protects the copies, and the rules are disabled.
+            self.mirror_setting(ENCRYPTION).await?;
+            return self.mirror_setting(LIFECYCLE).await;
+        }
+        self.mirror_bucket_acl().await?;
         for setting in COPIED {
             let needs_all_objects = [OBJECT_LOCK.query, LIFECYCLE.query].contains(&setting.query);
             if needs_all_objects && self.gaps.load(Ordering::Relaxed) > 0 {
@@ -193,10 +206,32 @@ impl Job {
     fn lose_setting(&self, setting: Subresource, detail: &str) {
         let loss = if setting.query == OBJECT_LOCK.query {
             Loss::Locks
+        } else if setting.query == BUCKET_ACL.query {
+            Loss::Acls
         } else {
             Loss::BucketSettings
         };
         self.lose(loss, None, format!("{}: {detail}", setting.query));
+    }
+
+    /// Reports a setting that the destination cannot apply. A backup has it in its record.
+    fn lose_unless_recorded(&self, setting: Subresource, detail: &str) {
+        if !self.options().backup {
+            self.lose_setting(setting, detail);
+        }
+    }
+
+    /// The source's versioning state or, if a backup has none, that of its origin.
+    fn wanted_versioning(&self) -> Versioning {
+        let recorded = self
+            .source_record()
+            .filter(|_| !self.source.is_versioned())
+            .map(|record| record.read(VERSIONING));
+        match recorded.as_ref().and_then(|reading| reading.document()?.get("Status")) {
+            Some("Enabled") => Versioning::Enabled,
+            Some("Suspended") => Versioning::Suspended,
+            _ => self.source.versioning,
+        }
     }
 
     /// Suspends the destination's versioning if the source's is suspended, or if only this run has enabled it.
@@ -206,13 +241,13 @@ impl Job {
         if self.keeps_suspension {
             self.conflict(None, VERSIONING.query);
             return Ok(());
-        } else if self.source.versioning == Versioning::Enabled {
+        } else if self.wanted_versioning() == Versioning::Enabled {
             self.resume_versioning().await?;
             self.record_copy(subject, Some(&"Enabled"));
             return Ok(());
         }
         let is_enabled = destination.versioning == Versioning::Enabled || self.resumption.initialized();
-        let is_wanted = self.source.versioning == Versioning::Suspended || self.resumption.initialized();
+        let is_wanted = self.wanted_versioning() == Versioning::Suspended || self.resumption.initialized();
         if is_wanted && !is_enabled {
             self.record_copy(subject, Some(&"Suspended"));
         }
@@ -236,9 +271,9 @@ impl Job {
 
     async fn mirror_setting(&self, setting: Subresource) -> Result<()> {
         let (options, destination) = (self.options(), &self.destination);
-        let original = self.source.read(setting, None).await?;
+        let original = self.source_setting(setting).await?;
         if let Reading::Denied(error) = &original {
-            self.lose_setting(setting, error);
+            self.lose_unless_recorded(setting, error);
             return Ok(());
         }
         let (value, is_lifecycle) = (Value::of(&original), setting.query == LIFECYCLE.query);
@@ -260,7 +295,7 @@ impl Job {
             Some(Value::Xml(rules)) if is_lifecycle => Some(Value::Xml(lifecycle::for_mirror(&rules))),
             Some(Value::Json(policy)) => Some(Value::Json(rename_bucket(
                 &policy,
-                &self.source.name,
+                self.source_record().map_or(&self.source.name, |record| &record.bucket),
                 &destination.name,
             ))),
             value => value,
@@ -278,13 +313,8 @@ impl Job {
             self.conflict(None, setting.query);
             return Ok(());
         }
-        if setting.query == OBJECT_LOCK.query && options.backup && existing.is_some() {
-            self.session
-                .note("A backup bucket has another default retention than its source, and keeps it.");
-            return Ok(());
-        }
         if let Some(obstacle) = reading.obstacle() {
-            self.lose_setting(setting, &obstacle);
+            self.lose_unless_recorded(setting, &obstacle);
             return Ok(());
         }
         if options.dry_run {
@@ -301,13 +331,13 @@ impl Job {
                 call.headers(reply.header(MINIMUM_SIZE).map(|value| (MINIMUM_SIZE, value)))
             }
             (Some(wanted), _) => destination.put(setting, None, wanted.to_bytes()),
-            (None, _) => destination
-                .get(setting, None)
-                .with_method("the removal of a setting", Method::DELETE),
+            (None, _) => destination.remove(setting),
         };
         self.record_attempt(subject, wanted.as_ref().map(Value::to_bytes).as_ref());
         match destination.try_write(call).await? {
-            Some(error) => self.lose_setting(setting, &error),
+            // Rules that an earlier mirror has enabled in a backup stay in effect.
+            Some(error) if is_lifecycle && existing.is_some() => self.lose_setting(setting, &error),
+            Some(error) => self.lose_unless_recorded(setting, &error),
             None => self.check_setting(setting, wanted, existing).await?,
         }
         Ok(())
@@ -329,7 +359,7 @@ impl Job {
             value.as_ref().map(Value::to_bytes).as_ref(),
         );
         if let Some(element) = missing(&stored).filter(|_| reading.obstacle().is_none()) {
-            self.lose_setting(setting, &format!("the destination did not store {element}"));
+            self.lose_unless_recorded(setting, &format!("the destination did not store {element}"));
         }
         self.session
             .count(|counts| counts.settings += u64::from(stored != previous));

@@ -13,8 +13,15 @@ use crate::xml::Element;
 
 impl Job {
     pub(crate) async fn prepare_destination(&mut self) -> Result<()> {
-        let wants_versions = self.source.is_versioned();
-        let wants_lock = self.source.has_lock == Some(true);
+        let wants_versions = matches!(self.wanted_versioning(), Versioning::Enabled | Versioning::Suspended);
+        let mut wants_lock = self.source.has_lock == Some(true);
+        if let Some(record) = self.source_record() {
+            wants_lock |= record
+                .read(OBJECT_LOCK)
+                .document()
+                .is_some_and(|root| root.get("ObjectLockEnabled").is_some());
+            self.source.content_addressing = record.content_addressing.clone();
+        }
         if !self.destination.exists {
             self.create_bucket(wants_lock).await?;
         }
@@ -29,13 +36,25 @@ impl Job {
             self.enable_lock().await?;
         }
         if self.source.content_addressing.is_some()
+            && !self.options().backup
             && self.source.content_addressing != self.destination.content_addressing
         {
             let detail = "content addressing can be set only when a Trellis bucket is created";
             self.lose(Loss::BucketSettings, None, detail.to_owned());
         }
+        let encryption = self.destination.read(ENCRYPTION, None).await?;
         // Such a store would ignore the request for encryption, and store the object as it is.
-        self.can_encrypt = !matches!(self.destination.read(ENCRYPTION, None).await?, Reading::Unsupported);
+        self.can_encrypt = !matches!(encryption, Reading::Unsupported);
+        self.changes_etags = encryption
+            .document()
+            .is_some_and(|root| root.leaves().iter().any(|leaf| leaf.text.starts_with("aws:kms")));
+        if self.options().backup {
+            return Ok(());
+        }
+        // A backup that could not apply the default encryption has unencrypted copies, which get it back in this way.
+        if self.source_record().is_some() && Value::of(&self.source.read(ENCRYPTION, None).await?).is_none() {
+            self.mirror_setting(ENCRYPTION).await?;
+        }
         // This comes first, because it can keep objects with a public ACL private.
         self.mirror_setting(PUBLIC_ACCESS_BLOCK).await
     }

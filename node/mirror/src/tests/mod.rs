@@ -1,7 +1,10 @@
 //! Complete runs between S3 servers in this process.
 
+mod backups;
 mod conflicts;
 mod faults;
+mod providers;
+mod snapshots;
 mod support;
 
 use crate::{Counts, Loss, Options, Profile};

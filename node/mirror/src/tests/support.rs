@@ -182,6 +182,11 @@ impl Store {
         String::from_utf8_lossy(&self.send("GET", key, query, &[], "").await.body).into_owned()
     }
 
+    pub(super) async fn has_setting(&self, subresource: &'static str) -> bool {
+        let call = Call::new("a test request", Method::GET, BUCKET).query(subresource, "");
+        self.s3.send(call).await.is_ok()
+    }
+
     /// Uploads parts of these sizes, each with a CRC32 if `headers` request that.
     pub(super) async fn put_parts(&self, key: &str, headers: Headers<'_>, sizes: &[usize]) {
         let created = self.send("POST", key, &[("uploads", "")], headers, "").await;
@@ -320,6 +325,14 @@ pub(super) enum Fault {
     Corrupt,
     /// Responds with a listing that has no versions.
     EmptyListing,
+    /// Responds with 400, this code and this message.
+    BadRequest(&'static str, &'static str),
+    /// Omits checksums, the number of tags and the headers of Trellis from the response.
+    Foreign,
+    /// Rejects a checksum in a trailer without naming it.
+    NoTrailers,
+    /// Returns a longer body for an object with `Content-Encoding`, unless the request accepts this coding.
+    Decompress(&'static str),
 }
 
 impl Fault {
@@ -356,12 +369,35 @@ impl Proxy {
             let listing = "<ListVersionsResult><IsTruncated>false</IsTruncated></ListVersionsResult>";
             return Ok(Response::new(Full::from(listing)));
         }
+        let fault = match fault == Fault::NoTrailers && head.headers.contains_key("x-amz-trailer") {
+            true => Fault::BadRequest("SignatureDoesNotMatch", "Invalid argument."),
+            false => fault,
+        };
+        if let Fault::BadRequest(code, message) = fault {
+            let document = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
+            return Ok(Response::builder().status(400).body(Full::from(document)).unwrap());
+        }
+        let decompresses = matches!(fault, Fault::Decompress(coding) if head.headers["accept-encoding"] != coding);
         head.uri = format!("http://{}{}", self.authority, head.uri).parse().unwrap();
         let response = self.client.send(Request::from_parts(head, Full::new(body.to_bytes())));
-        let (head, body) = response.await.unwrap().into_parts();
+        let (mut head, body) = response.await.unwrap().into_parts();
         let mut body = body.collect().await.unwrap().to_bytes().to_vec();
         if fault == Fault::Corrupt {
             body[0] ^= 1;
+        }
+        if fault == Fault::Foreign {
+            let is_omitted = |name: &str| {
+                ["checksum", "tagging-count", "trellis"]
+                    .iter()
+                    .any(|part| name.contains(part))
+            };
+            let kept = head.headers.iter().filter(|(name, _)| !is_omitted(name.as_str()));
+            head.headers = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+        }
+        if decompresses && head.headers.remove("content-encoding").is_some() {
+            head.headers.remove("content-length");
+            head.headers.insert("transfer-encoding", "chunked".parse().unwrap());
+            body = body.repeat(2);
         }
         match fault == Fault::LoseResponse {
             true => error(503),

@@ -103,6 +103,16 @@ impl Job {
         if let Some((loss, cause)) = request.avoid_known_rejections(self) {
             return Ok(self.skip(loss, key, &cause));
         }
+        if is_multipart
+            && let Some(cause) = transfer.known_rejection_of_parts().await?
+            && let Fallback::Skip(loss) = request.reduce(self, Loss::Parts)
+        {
+            return Ok(self.skip(loss, key, &cause));
+        }
+        if self.rejects_trailers.load(Ordering::Relaxed) {
+            request.allows_trailers = false;
+            request.attributes.checksum.take_if(|_| is_multipart);
+        }
         if is_dry_run {
             if modified_ms != request.modified_ms {
                 self.lose_time(key);
@@ -151,6 +161,8 @@ impl Job {
                 return Err(error);
             }
         };
+        self.rejects_trailers
+            .fetch_or(request.suspects_checksums, Ordering::Relaxed);
         if is_conditional && request.condition.is_none() {
             self.rejects_conditions.store(true, Ordering::Relaxed);
         }
@@ -248,6 +260,7 @@ impl Transfer<'_> {
             etag: Some(written.etag),
             size: self.version.entry.size,
             modified_ms: 0,
+            token: None,
         };
         if is_unusual(key) && job.destination.newest_version(key).await?.is_none() {
             return Ok(job.skip(Loss::Keys, key, "the destination stored the object under another key"));

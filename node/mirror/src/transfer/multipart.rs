@@ -15,6 +15,7 @@ use crate::bucket::{Bucket, Version};
 use crate::client::{Call, bare_etag, header};
 use crate::error::{Error, Result};
 use crate::job::Job;
+use crate::loss::Loss;
 use crate::object::{Encryption, StoredChecksum};
 use crate::xml::Element;
 
@@ -153,19 +154,30 @@ impl Job {
 }
 
 impl Transfer<'_> {
+    /// The error with which the destination has rejected parts of unequal sizes, if this version has such parts.
+    pub(super) async fn known_rejection_of_parts(&self) -> Result<Option<String>> {
+        let cause = self.job.rejections.lock().get(&(Loss::Parts, String::new())).cloned();
+        if cause.is_none() {
+            return Ok(None);
+        }
+        let (sizes, _) = self.layout(true).await?;
+        Ok(cause.filter(|_| sizes.iter().rev().skip(1).any(|size| *size != sizes[0])))
+    }
+
     /// The sizes of the parts to upload, and whether they are those of the source.
-    async fn layout(&self) -> Result<(Vec<u64>, bool)> {
+    async fn layout(&self, keeps_parts: bool) -> Result<(Vec<u64>, bool)> {
         let customer_key = self.original.attributes.encryption.customer_key();
         let is_valid = |sizes: &Vec<u64>| {
             sizes.iter().rev().skip(1).all(|size| *size >= PART_MIN_BYTES)
                 && sizes.iter().all(|size| *size <= PUT_MAX_BYTES)
         };
-        if let Some(sizes) = self
-            .job
-            .source
-            .part_sizes(self.version, customer_key)
-            .await?
-            .filter(is_valid)
+        if keeps_parts
+            && let Some(sizes) = self
+                .job
+                .source
+                .part_sizes(self.version, customer_key)
+                .await?
+                .filter(is_valid)
         {
             return Ok((sizes, true));
         }
@@ -180,7 +192,7 @@ impl Transfer<'_> {
     }
 
     pub(super) async fn put_parts(&self, request: &WriteRequest) -> Result<Written> {
-        let (job, (sizes, is_original)) = (self.job, self.layout().await?);
+        let (job, (sizes, is_original)) = (self.job, self.layout(request.keeps_parts).await?);
         let checksum = request.attributes.checksum.filter(|checksum| {
             checksum.value.algorithm().supports(checksum.kind)
                 && (is_original || checksum.kind == ChecksumKind::FullObject)
@@ -305,6 +317,14 @@ impl Transfer<'_> {
             );
             let bytes = format!("{}-{}", range.start, range.end - 1);
             let call = call.header("range", format!("bytes={bytes}"));
+            // A store that decompresses objects would ignore the range.
+            let coding = self
+                .original
+                .attributes
+                .headers
+                .get("content-encoding")
+                .filter(|coding| coding.as_slice() == b"gzip");
+            let call = call.headers(coding.map(|coding| ("accept-encoding", coding)));
             let response = source.client.open(&call).await.map_err(Error::or_changed)?;
             if header(&response.headers, "etag").map(bare_etag).unwrap_or_default() != self.original.attributes.etag {
                 return Err(Error::Changed);

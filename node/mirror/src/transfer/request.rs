@@ -10,7 +10,8 @@ use crate::loss::Loss;
 use crate::object::{Attributes, Description, Encryption, Signature, encode_tags, lock_headers};
 
 /// Words in the code or the message of an error, and the attribute that they concern. Stores share no codes for this.
-const CAUSES: [(Loss, &[&str]); 7] = [
+const CAUSES: [(Loss, &[&str]); 8] = [
+    (Loss::Parts, &["same length", "same size"]),
     (
         Loss::StorageClasses,
         &["storageclass", "storage class", "storage-class"],
@@ -44,6 +45,10 @@ pub(super) struct WriteRequest {
     pub(super) modified_ms: Option<u64>,
     /// Whether a checksum may be sent after the body.
     pub(super) allows_trailers: bool,
+    /// Whether checksums were dropped after an error that does not name them.
+    pub(super) suspects_checksums: bool,
+    /// Whether the parts may have the sizes of the source's.
+    pub(super) keeps_parts: bool,
     /// See [`Call::keeps_spaces`].
     keeps_spaces: bool,
     /// Whether the content must match the digests that the source reports.
@@ -68,6 +73,8 @@ impl WriteRequest {
             tags: original.tags.as_ref().filter(|tags| !tags.is_empty()).map(encode_tags),
             modified_ms,
             allows_trailers: true,
+            suspects_checksums: false,
+            keeps_parts: true,
             keeps_spaces: false,
             checks_source: true,
             condition: None,
@@ -115,6 +122,8 @@ impl WriteRequest {
         let attributes = &self.attributes;
         if loss == Loss::Encryption {
             (attributes.encryption != Encryption::None).then(|| attributes.encryption.describe())
+        } else if loss == Loss::Parts {
+            Some(String::new())
         } else if loss == Loss::Checksums {
             attributes.checksum.map(|checksum| format!("{:?}", checksum.method()))
         } else {
@@ -142,6 +151,7 @@ impl WriteRequest {
             Loss::Metadata => !std::mem::take(&mut attributes.metadata).is_empty(),
             Loss::Headers => !std::mem::take(&mut attributes.headers).is_empty(),
             Loss::Checksums => attributes.checksum.take().is_some() || std::mem::take(&mut self.allows_trailers),
+            Loss::Parts => std::mem::take(&mut self.keeps_parts),
             Loss::Versions
             | Loss::OlderVersions
             | Loss::ModificationTimes
@@ -149,7 +159,6 @@ impl WriteRequest {
             | Loss::UnlistedKeys
             | Loss::Acls
             | Loss::CustomerKeys
-            | Loss::Parts
             | Loss::Annotations
             | Loss::BucketSettings
             | Loss::K2v
@@ -159,7 +168,7 @@ impl WriteRequest {
     }
 
     /// Drops the attribute, unless no later run could add it to the copy and the user has not accepted that.
-    fn reduce(&mut self, job: &Job, loss: Loss) -> Fallback {
+    pub(super) fn reduce(&mut self, job: &Job, loss: Loss) -> Fallback {
         let needs_consent = !matches!(loss, Loss::Tags | Loss::Locks | Loss::Checksums);
         match self.drop_attribute(loss) {
             true if needs_consent && !job.options().accepts(loss) => Fallback::Skip(loss),
@@ -201,7 +210,7 @@ impl WriteRequest {
             return if is_first_attempt {
                 Fallback::Retry
             } else {
-                Fallback::Fail
+                self.retry_without_checksums()
             };
         }
         for (loss, words) in CAUSES {
@@ -223,7 +232,20 @@ impl WriteRequest {
                 return fallback;
             }
         }
-        Fallback::Fail
+        match error.is_unsupported() && (self.condition.is_none() || !error.has_status(&[501])) {
+            true => self.retry_without_checksums(),
+            false => Fallback::Fail,
+        }
+    }
+
+    /// Google Cloud Storage rejects checksums as a wrong signature or an invalid argument.
+    fn retry_without_checksums(&mut self) -> Fallback {
+        let may_send_checksum = self.attributes.checksum.is_some() || self.attributes.md5.is_none();
+        if !may_send_checksum || std::mem::replace(&mut self.suspects_checksums, true) {
+            return Fallback::Fail;
+        }
+        (self.attributes.checksum, self.allows_trailers, self.keeps_spaces) = (None, false, false);
+        Fallback::Retry
     }
 
     /// Identifies writes that the destination is bound to treat alike, so that only the first needs to be read back.

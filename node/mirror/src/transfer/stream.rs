@@ -138,6 +138,15 @@ async fn pump(
             hasher.update(&bytes);
         }
         offset += bytes.len() as u64;
+        // The last bytes complete the write, which must not store the start of a longer body.
+        if offset == size
+            && let Some(source) = &mut source
+            && source.chunk(1).await?.is_some()
+        {
+            return Err(Error::Other(
+                "the source sent more bytes than it listed; check whether a proxy decompresses objects".to_owned(),
+            ));
+        }
         if !send(client, &sender, bytes).await? {
             return Ok(None);
         }

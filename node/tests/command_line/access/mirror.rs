@@ -58,6 +58,50 @@ fn upload(node: &Node, path: &str, headers: &[(&str, &str)]) {
 }
 
 #[test]
+fn change_token_is_listed_on_request_and_follows_every_attribute() {
+    let node = Node::start();
+    node.as_owner("PUT /locked", &[("x-amz-bucket-object-lock-enabled", "true")], "");
+    let changes = [
+        (
+            "PUT",
+            "tagging",
+            "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>",
+        ),
+        ("PUT", "acl", ""),
+        ("PUT", "annotation&annotationName=label", "cat"),
+        ("PUT", "annotation&annotationName=label", "dog"),
+        ("DELETE", "annotation&annotationName=label", ""),
+        ("PUT", "legal-hold", "<LegalHold><Status>ON</Status></LegalHold>"),
+    ];
+    for (bucket, changes) in [("photos", &changes[..5]), ("locked", &changes[..])] {
+        let tokens = |headers: &[(&str, &str)]| -> Vec<String> {
+            let listing = node.as_owner(&format!("GET /{bucket}?prefix=token&versions"), headers, "");
+            elements(&listing, "ChangeToken")
+                .into_iter()
+                .map(str::to_owned)
+                .collect()
+        };
+        for key in ["token-a", "token-b"] {
+            node.as_owner(&format!("PUT /{bucket}/{key}"), &[], "text");
+        }
+        assert!(tokens(&[]).is_empty());
+        for (method, query, body) in changes {
+            let inspect = [("x-trellis-inspect", "true")];
+            let (before, acl) = (
+                tokens(&inspect),
+                (*query == "acl").then_some(("x-amz-acl", "public-read")),
+            );
+            node.as_owner(&format!("{method} /{bucket}/token-a?{query}"), acl.as_slice(), body);
+            let after = tokens(&inspect);
+            assert!(
+                before[0] != after[0] && before[1] == after[1],
+                "{bucket}: {method} {query}"
+            );
+        }
+    }
+}
+
+#[test]
 fn mirror_keeps_times_only_for_an_operator_and_reports_losses_in_its_exit_code() {
     let node = Node::start();
     node.run("bucket versioning photos enable");
