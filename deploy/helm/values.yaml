@@ -165,17 +165,22 @@ topologySpreadConstraints: []
 extraVolumes: []
 extraVolumeMounts: []
 
-# A CronJob that copies all buckets to another store. docs/operate/backup.md explains the setup.
+# A CronJob that backs up all buckets to another store. docs/operate/backup-schedule.md explains the setup.
 backup:
   enabled: false
   # A Secret whose key `config` defines the profiles `cluster` and `offsite`. Its keys are files in /run/trellis.
   existingSecret: ""
+  # The repository for snapshots, such as offsite/trellis-backup. The Secret's key `key` is its key file. If this is empty,
+  # the job runs `trellis mirror --backup` instead.
+  repository: ""
+  # The options of `trellis backup prune`. An empty list keeps all snapshots.
+  pruneArgs: [--keep-daily=30, --keep-monthly=12]
   schedule: "0 2 * * *"
   # Such as Europe/Zurich. The default is the time zone of the Kubernetes controller.
   timeZone: ""
   # Set this to true while you restore a backup.
   suspend: false
-  # More options of `trellis mirror`, such as [--accept-loss, modification-times].
+  # More options of `trellis backup create` or `trellis mirror`, such as [--rate-limit, 5Mbit/s].
   extraArgs: []
   # The admin port that records the runs. The default is that of any pod, without TLS.
   adminUrl: ""

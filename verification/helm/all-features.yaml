@@ -47,6 +47,7 @@ extraVolumeMounts: [{ name: scratch, mountPath: /run/scratch }]
 backup:
   enabled: true
   existingSecret: trellis-backup
+  repository: offsite/backups
   timeZone: Europe/Zurich
   suspend: true
   extraArgs: [--rate-limit, 1Gbit/s]

@@ -1,4 +1,4 @@
-"""Runs the command of the chart's CronJob, with its variables, user and volumes, in the network of a pod."""
+"""Runs the commands of the chart's CronJob, with its variables, user and volumes, in the network of a pod."""
 
 import json
 import subprocess
@@ -25,11 +25,11 @@ def run_job(api: ControlPlane, pod: Pod) -> None:
     template: Json = job["spec"]["jobTemplate"]["spec"]["template"]
     for service in api.get(f"{CORE}/services")["items"]:
         assert not selects(service["spec"]["selector"], template), "a Service selects the pods of the backup"
-    (container,), work = template["spec"]["containers"], pod.host.work
+    containers, work = template["spec"]["initContainers"] + template["spec"]["containers"], pod.host.work
     for volume in ("profiles", "scratch"):
         pod.volumes[f"backup-{volume}"] = work / volume
         (work / volume).mkdir()
-    for mount in container["volumeMounts"]:
+    for mount in (mount for container in containers for mount in container["volumeMounts"]):
         mount["name"] = f"backup-{mount['name']}"
     (work / "profiles/config").write_text(PROFILES.format(address=pod.address, offsite=OFFSITE, **pod.variables))
     pod.host.records[f"trellis-peers.{NAMESPACE}.svc.cluster.local"] = pod.address
@@ -44,17 +44,23 @@ def run_job(api: ControlPlane, pod: Pod) -> None:
         "--admin=off",
     ]
     first_key = {"TRELLIS_ACCESS_KEY_ID": "offsite", "TRELLIS_SECRET_ACCESS_KEY": "offsite-secret"}
+    first_key["TRELLIS_BUCKETS"] = "backups"
     with (
         (work / "offsite.log").open("w") as log,
         subprocess.Popen(command, env=first_key, stdout=log, stderr=log) as offsite,
     ):
         try:
             until("the destination serves", (work / "offsite/endpoints.txt").exists)
-            variables = pod.environment(container)
-            arguments = [expand(argument, variables) for argument in container["command"]]
-            subprocess.run(pod.command(container, arguments, variables), check=True)
+            init = [str(BIN / "trellis"), "backup", "init", "offsite/backups", f"--key-file={work}/profiles/key"]
+            subprocess.run(init, env={"AWS_CONFIG_FILE": f"{work}/profiles/config"}, check=True)
+            # The default mode of the files of a Secret.
+            (work / "profiles/key").chmod(0o644)
+            for container in containers:
+                variables = pod.environment(container)
+                arguments = [expand(argument, variables) for argument in container["command"]]
+                subprocess.run(pod.command(container, arguments, variables), check=True)
         finally:
             offsite.kill()
     (record,) = json.loads(pod.execute("trellis", "backup", "list", "--json"))
     assert record["complete_as_of_ms"], record
-    assert 'trellis_backup_completed{backup="offsite"} 1' in pod.http("metrics", "/metrics")[1]
+    assert 'trellis_backup_completed{backup="snapshots"} 1' in pod.http("metrics", "/metrics")[1]

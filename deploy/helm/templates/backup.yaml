@@ -1,3 +1,16 @@
+{{- define "trellis.backupContainer" -}}
+image: {{ include "trellis.image" . | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
+resources: {{- toYaml .Values.backup.resources | nindent 2 }}
+terminationMessagePolicy: FallbackToLogsOnError
+env:
+  - { name: AWS_CONFIG_FILE, value: /run/trellis/config }
+  - { name: AWS_SHARED_CREDENTIALS_FILE, value: /dev/null }
+volumeMounts:
+  - { name: profiles, mountPath: /run/trellis, readOnly: true }
+  - { name: scratch, mountPath: /tmp }
+{{- end }}
 {{- if .Values.backup.enabled }}
 {{- $name := include "trellis.fullname" . }}
 {{- if not (include "trellis.listens" (list . "TRELLIS_ADMIN_LISTEN")) }}
@@ -40,30 +53,38 @@ spec:
           {{- with .Values.tolerations }}
           tolerations: {{- toYaml . | nindent 12 }}
           {{- end }}
+          {{- $repository := .Values.backup.repository | default "" | replace "$" "$$" }}
+          {{- $prunes := and $repository .Values.backup.pruneArgs }}
+          {{- if $prunes }}
+          # Pruning starts only after a complete snapshot.
           containers:
+            - name: prune
+              {{- include "trellis.backupContainer" . | nindent 14 }}
+              command: {{ concat (list "trellis" "backup" "prune" $repository "--key-file=/run/trellis/key") .Values.backup.pruneArgs | toJson }}
+          {{- end }}
+          {{ if $prunes }}initContainers{{ else }}containers{{ end }}:
             - name: backup
-              image: {{ include "trellis.image" . | quote }}
-              imagePullPolicy: {{ .Values.image.pullPolicy }}
-              securityContext: {{- toYaml .Values.securityContext | nindent 16 }}
-              resources: {{- toYaml .Values.backup.resources | nindent 16 }}
-              terminationMessagePolicy: FallbackToLogsOnError
+              {{- include "trellis.backupContainer" . | nindent 14 }}
               command:
                 - trellis
+                {{- if $repository }}
+                - backup
+                - create
+                - cluster
+                - {{ quote $repository }}
+                - --key-file=/run/trellis/key
+                - --record=snapshots
+                {{- else }}
                 - mirror
                 - cluster
                 - offsite
                 - --backup
                 - --record=offsite
+                {{- end }}
                 - {{ .Values.backup.adminUrl | default (printf "http://%s:3904" (include "trellis.peerDomain" .)) | printf "--admin-url=%s" | quote }}
                 {{- range .Values.backup.extraArgs }}
                 - {{ replace "$" "$$" . | quote }}
                 {{- end }}
-              env:
-                - { name: AWS_CONFIG_FILE, value: /run/trellis/config }
-                - { name: AWS_SHARED_CREDENTIALS_FILE, value: /dev/null }
-              volumeMounts:
-                - { name: profiles, mountPath: /run/trellis, readOnly: true }
-                - { name: scratch, mountPath: /tmp }
           volumes:
             - name: profiles
               secret:
