@@ -45,7 +45,7 @@ pub use verdict::{deleted_with_bucket, is_dead};
 const STEP_ROWS: usize = 256;
 /// The maximum number of shared blocks whose grace period is tracked. It limits the memory to a few megabytes.
 const SHARED_BLOCKS_MAX: usize = 1 << 16;
-/// The number of concurrent inquiries, and of concurrent block deletions.
+/// The number of concurrent inquiries of a sweep, and of concurrent block deletions.
 const CONCURRENCY: usize = 16;
 
 /// The garbage that one round removed.
@@ -91,6 +91,8 @@ pub struct Collector {
     /// The duration of the last round.
     last_round_duration: Duration,
     speed: Speed,
+    /// Makes the delays of concurrent checks add up.
+    throttle_lock: tokio::sync::Mutex<()>,
 }
 
 /// The state that the concurrent checks of a round share. After a restart, its waits start over.
@@ -119,6 +121,7 @@ impl Collector {
             idle_at: None,
             last_round_duration: Duration::ZERO,
             speed: Speed::Throttled(1),
+            throttle_lock: tokio::sync::Mutex::default(),
         }
     }
 

@@ -12,12 +12,15 @@ use trellis_spec::row::{BlockName, VersionId};
 use trellis_storage::{Batch, Change, SpaceClass};
 
 use super::rate_limit::Speed;
-use super::{CONCURRENCY, Collector, STEP_ROWS, notices};
+use super::{Collector, STEP_ROWS, notices};
 use crate::blocks::block_store::BlockStoreError;
 use crate::blocks::dependents::{ALL_QUEUED, record_key, version_in};
 use crate::common::keyspace::{CellsError, end_of};
 use crate::inventory::reclaimable::WaitReason;
 use crate::wire::{decode, encode};
+
+/// The number of candidates that are checked concurrently. A check takes up to three round trips.
+const CONCURRENT_CHECKS: usize = 64;
 
 /// An entry of the queue. The default is due immediately, and also replaces a corrupt entry.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,7 +107,10 @@ impl Collector {
                 let candidate = decode(&value).unwrap_or_default();
                 updates.extend(version_in(&key).map(|version| self.update(version, candidate, are_all_due)));
             }
-            let results: Vec<_> = stream::iter(updates).buffer_unordered(CONCURRENCY).collect().await;
+            let results: Vec<_> = stream::iter(updates)
+                .buffer_unordered(CONCURRENT_CHECKS)
+                .collect()
+                .await;
             let mut batch = Batch::new();
             for result in results {
                 let (remaining, change) = result?;

@@ -54,14 +54,14 @@ impl Collector {
             clock.monotonic(),
             Duration::from_millis(self.coordinator.limits.collect_pause_ms),
         );
-        while !self.sweep.is_behind {
+        loop {
             let delay = match self.speed == Speed::Urgent || self.block_store().is_low_on_space() {
                 true if self.collected() != CollectionCounts::default() => return,
                 true => interval.min(URGENT_DELAY.max(DELAY_PER_ROUND_FACTOR * self.last_round_duration)),
                 false => interval,
             };
             let remaining = delay.saturating_sub(clock.monotonic().saturating_sub(started));
-            if remaining.is_zero() {
+            if remaining.is_zero() || self.sweep.is_behind {
                 return;
             }
             clock.sleep(remaining.min(SPACE_CHECK_INTERVAL)).await;
@@ -86,6 +86,7 @@ impl Collector {
 
     /// Throttles steps that remove garbage. The rate is higher on an idle node, and if garbage accumulates.
     pub(super) async fn throttle_removals(&self, steps: u64) {
+        let _lock = self.throttle_lock.lock().await;
         let base_delay = self.coordinator.throttle.duration_of(steps);
         let delay = match self.speed {
             Speed::Throttled(speedup) if !self.block_store().is_low_on_space() => {

@@ -145,7 +145,7 @@ fn idle_node_learns_within_one_interval_that_a_peer_serves_reads() {
 }
 
 #[test]
-fn collector_stops_checking_live_versions_until_a_row_changes_on_any_node() {
+fn collector_checks_a_live_version_once_and_again_only_after_its_deletion() {
     Simulation::run(3, |simulation| async move {
         let limits = Limits {
             collect_pause_ms: 20_000,
@@ -165,7 +165,9 @@ fn collector_stops_checking_live_versions_until_a_row_changes_on_any_node() {
             let collector = Collector::new(node.coordinator.clone());
             node.process.env().spawner.spawn("collector", Box::pin(collector.run()));
         }
-        assert!(cluster.requests_per_minute(&simulation).await > without_collector + 20);
+        let requests = cluster.requests_per_minute(&simulation).await;
+        assert!(requests > without_collector + 6, "{requests} and {without_collector}");
+        cluster.put(0, "unrelated", &Bytes::new()).await.unwrap();
         let requests = cluster.requests_per_minute(&simulation).await;
         assert!(requests <= without_collector + 10, "{requests} and {without_collector}");
 
