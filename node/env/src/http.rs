@@ -1,5 +1,7 @@
 //! The client for HTTP requests to other services.
 
+mod verifier;
+
 use std::error::Error;
 use std::iter::successors;
 use std::path::{Path, PathBuf};
@@ -18,6 +20,7 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::{Boxed, Env};
+use verifier::Verifier;
 
 /// The most headers in a response. The 2 KiB of user metadata of an S3 object can take several hundred.
 const RESPONSE_HEADERS_MAX: usize = 1024;
@@ -84,7 +87,8 @@ where
     pub fn streaming(env: &Env, authorities: Authorities<'_>) -> Result<Self, HttpError> {
         let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()?
-            .with_root_certificates(authorities.load()?)
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(authorities.load()?))
             .with_no_client_auth();
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
@@ -113,7 +117,7 @@ where
 }
 
 impl Authorities<'_> {
-    fn load(self) -> Result<RootCertStore, HttpError> {
+    fn load(self) -> Result<Verifier, HttpError> {
         let certificates = match self {
             Authorities::None => Vec::new(),
             Authorities::System => match rustls_native_certs::load_native_certs().certs {
@@ -132,11 +136,16 @@ impl Authorities<'_> {
         };
         let mut store = RootCertStore::empty();
         // Some bundles contain obsolete certificates that cannot be parsed.
-        store.add_parsable_certificates(certificates);
+        store.add_parsable_certificates(certificates.iter().cloned());
         if store.is_empty() && matches!(self, Authorities::Pem(_)) {
             return Err(HttpError::AuthoritiesText);
         }
-        Ok(store)
+        let configured = if matches!(self, Authorities::System) {
+            Vec::new()
+        } else {
+            certificates
+        };
+        Ok(Verifier::new(store, configured))
     }
 }
 
