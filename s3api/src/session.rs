@@ -34,9 +34,9 @@ pub struct Session {
     pub source: Source,
     /// The session policy, in JSON. It can only narrow the permissions of the parent.
     pub policy: Option<String>,
-    /// The claims that were kept from a web identity token.
+    /// The claims that were kept from a web identity token. Names that start with a zero byte are reserved.
     pub claims: BTreeMap<String, Vec<String>>,
-    /// The groups to which the claims were mapped.
+    /// The groups to which the claims were mapped when the session was issued.
     pub groups: Vec<String>,
     /// The temporary access key. The store sets this and the following fields.
     pub key: AccessKey,
@@ -102,6 +102,8 @@ pub enum Rejection {
     CallingKeyRevoked,
     #[error("the identity provider of the session was removed")]
     ProviderRemoved,
+    #[error("the identity provider no longer maps the user to a group or the role of the session")]
+    MappingRemoved,
 }
 
 impl Session {

@@ -5,11 +5,12 @@
 
 use std::borrow::Cow;
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_locks::{Mutex, MutexGuard};
 
 use super::facts::{Facts, Key};
+use super::identity::Identity;
 
 /// The maximum number of steps for one action on one object. An evaluation does not yield, so this bounds how long it
 /// holds a thread.
@@ -27,7 +28,36 @@ pub(super) type ConditionId = (&'static str, usize, usize);
 
 /// The state that the decisions of one request on one policy share.
 #[derive(Debug, Default)]
-pub(crate) struct Evaluation(Mutex<Progress>);
+pub(crate) struct Evaluation(Mutex<Progress>, Option<Box<Survey>>);
+
+/// Makes an evaluation decide about a [set of requests](super::survey). No real request has one.
+#[derive(Debug)]
+pub(super) struct Survey {
+    pub(super) bound: Bound,
+    /// Whether the requests come from the sessions of a role, whose names and claims differ.
+    pub(super) is_role: bool,
+    /// The longer prefixes, or the buckets, that are not part of the set.
+    pub(super) excluded: BTreeSet<String>,
+}
+
+/// What it means that a survey is allowed.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Bound {
+    /// Every request of the set is allowed.
+    Lower,
+    /// Some request of the set may be allowed.
+    Upper,
+}
+
+impl Survey {
+    pub(super) fn new(bound: Bound, is_role: bool, excluded: BTreeSet<String>) -> Survey {
+        Survey {
+            bound,
+            is_role,
+            excluded,
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 struct Progress {
@@ -47,6 +77,10 @@ pub(super) struct Meter<'f> {
 }
 
 impl Evaluation {
+    pub(super) fn of_survey(survey: Survey) -> Evaluation {
+        Evaluation(Mutex::default(), Some(Box::new(survey)))
+    }
+
     fn progress(&self) -> MutexGuard<'_, Progress> {
         self.0.lock()
     }
@@ -64,6 +98,10 @@ impl<'f> Meter<'f> {
             remaining_steps: Cell::new(Some(allowed_steps)),
             hides_existing_tags: Cell::new(false),
         }
+    }
+
+    pub(super) fn survey(&self) -> Option<&Survey> {
+        self.facts.evaluation()?.1.as_deref()
     }
 
     /// Whether a limit was exceeded. Every result since then is meaningless.
@@ -118,6 +156,10 @@ impl Facts for Meter<'_> {
             true => values,
             false => Vec::new(),
         }
+    }
+
+    fn session(&self) -> Option<&Identity> {
+        self.facts.session()
     }
 
     fn spend(&self, steps: usize) -> bool {

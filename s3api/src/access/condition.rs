@@ -1,6 +1,7 @@
 //! Policy conditions, each of which consists of an operator, a condition key and the values to compare with.
 
 use super::facts::{Anonymous, COPY_SOURCE, Facts, Key, Kind, Source};
+use super::identity::caller_values;
 use super::json::Json;
 use super::pattern::{Case, Pattern, Wildcards};
 use crate::encryption::{KEY_ID, Method};
@@ -18,7 +19,7 @@ pub(super) struct Condition {
     /// `…IfExists`: the condition holds if the key is absent from the request.
     if_exists: bool,
     /// `…Not…`: the condition holds if no value matches.
-    negated: bool,
+    pub(super) negated: bool,
     comparison: Comparison,
     /// The encryption keys or source buckets that the condition's values name without wildcards.
     names: Vec<String>,
@@ -146,6 +147,14 @@ impl Condition {
         &self.key
     }
 
+    /// The patterns of a case-sensitive comparison of text that is not negated.
+    pub(super) fn patterns(&self) -> Option<&[Pattern]> {
+        let Comparison::Text(patterns, Case::Sensitive) = &self.comparison else {
+            return None;
+        };
+        (!self.negated).then_some(patterns.as_slice())
+    }
+
     /// The buckets that the condition names as the source of a copy.
     pub(super) fn source_buckets(&self) -> impl Iterator<Item = &str> {
         let is_source = self.key.source() == Some(Source::Header(COPY_SOURCE));
@@ -175,7 +184,7 @@ impl Condition {
 
     /// Whether the request satisfies the condition.
     pub(super) fn holds(&self, facts: &dyn Facts) -> bool {
-        let values = facts.values(&self.key);
+        let values = caller_values(facts, &self.key);
         if let Comparison::Null(expected) = &self.comparison {
             return expected.contains(&values.is_empty());
         }

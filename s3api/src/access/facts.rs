@@ -5,12 +5,23 @@ use std::borrow::Cow;
 use std::fmt;
 
 use super::budget::Evaluation;
+use super::identity::Identity;
 use crate::object::lock::{LEGAL_HOLD, MODE, RETAIN_UNTIL};
 
 /// The values of the condition keys for a request.
 pub(crate) trait Facts {
     /// The values of a key; empty if the key is absent.
     fn values(&self, key: &Key) -> Vec<Cow<'_, str>>;
+
+    /// The caller, if it is a session. Its own values take precedence over [`Facts::values`].
+    fn session(&self) -> Option<&Identity> {
+        None
+    }
+
+    /// Whether the caller got its session with the token of a provider.
+    fn is_user(&self) -> bool {
+        self.session().and_then(Identity::user).is_some()
+    }
 
     /// Accounts for `steps` of work. Returns `false` if the evaluation must stop.
     fn spend(&self, _steps: usize) -> bool {
@@ -339,7 +350,18 @@ impl Key {
     /// Whether the key's values are different names for one thing, so that a comparison succeeds if it does for any of
     /// them.
     pub(super) fn has_aliases(&self) -> bool {
-        self.uses_caller_name() || self.source() == Some(Source::Header(COPY_SOURCE))
+        self.uses_caller_name() || matches!(self.source(), Some(Source::Caller | Source::Header(COPY_SOURCE)))
+    }
+
+    pub(super) fn is_claim(&self, expected: &str) -> bool {
+        matches!(self, Key::Claim(name) if name.eq_ignore_ascii_case(expected))
+    }
+
+    /// Whether the key's values can differ between two users of one role and one provider.
+    pub(super) fn is_personal(&self) -> bool {
+        let is_common = self.is_claim("jwt:iss") || self.is_claim("jwt:aud");
+        matches!(self.source(), Some(Source::Caller | Source::CallerName))
+            || (matches!(self, Key::Claim(_)) && !is_common)
     }
 
     /// Whether the key's values include the name of the access key.

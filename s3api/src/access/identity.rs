@@ -5,6 +5,8 @@
 mod facts;
 mod files;
 mod folders;
+pub(super) mod survey;
+mod user;
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,6 +17,7 @@ pub use facts::Context;
 pub(crate) use facts::{ContextFacts, principal_arn, principal_type};
 pub use files::{decode_text, from_minio};
 pub use folders::Folder;
+pub(super) use user::{SessionFacts, caller_values};
 
 use super::budget::Meter;
 use super::facts::{Anonymous, Facts};
@@ -69,7 +72,7 @@ pub struct Session {
     pub groups: Vec<Attached>,
     /// The names of those groups, which are values of `aws:groups`.
     pub group_names: Vec<String>,
-    /// The values of the condition keys `jwt:NAME`, by `NAME`.
+    /// The values of the condition keys `jwt:NAME`, by `NAME`. Names that start with a zero byte are reserved.
     pub claims: BTreeMap<String, Vec<String>>,
 }
 

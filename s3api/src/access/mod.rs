@@ -26,6 +26,7 @@ mod pattern;
 pub(crate) mod policy;
 pub mod predicate;
 pub mod rate;
+pub mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -35,7 +36,7 @@ use crate::bucket::{Access, AccessKey, Action, BucketInfo, Caller, access};
 use crate::object::Metadata;
 use acl::{ACL, Acl};
 use facts::Facts;
-use identity::{AdminAccess, Findings, Identity};
+use identity::{AdminAccess, Findings, Identity, SessionFacts};
 use policy::identity::Query;
 use policy::{Needs, Policy, PolicyDecision, PolicyQuery};
 
@@ -233,7 +234,7 @@ impl<'q> AccessRequest<'q> {
         let allowed_by = findings
             .allowed_by
             .filter(|_| denial.is_none() || !findings.is_inherited);
-        match (self.decide(allowed_by, facts), denial) {
+        match (self.decide(allowed_by, &SessionFacts::new(identity, facts)), denial) {
             (Decision::Denied(DenialReason::NoRule), Some(reason)) => Decision::denied(reason),
             (decision, _) => decision,
         }
@@ -290,10 +291,10 @@ impl<'q> AccessRequest<'q> {
         {
             return Decision::Allowed(Basis::BucketPolicy(statement));
         }
-        self.decide_by_acls()
+        self.decide_by_acls(facts.session())
     }
 
-    fn decide_by_acls(&self) -> Decision<'q> {
+    fn decide_by_acls(&self, session: Option<&Identity>) -> Decision<'q> {
         let not_allowed = || Decision::Denied(DenialReason::NoRule);
         if !self.rules.acls_enabled() {
             return not_allowed();
@@ -303,9 +304,16 @@ impl<'q> AccessRequest<'q> {
         if self.rules.acl.as_ref().is_some_and(|acl| allows(acl, false)) {
             return Decision::allowed("the ACL of the bucket allows the request");
         }
+        // A user owns only the objects that this user has written, and not those of the role.
+        let for_caller = |mut acl: Acl| {
+            if let Some(role) = session.filter(|role| role.user().is_some()) {
+                acl.owner = (acl.owner == role.user_id()).then(|| AccessKey(role.id.clone()));
+            }
+            acl
+        };
         match self.subject {
             Subject::Unknown if acl::required_permission(self.query.action, true).is_some() => Decision::NeedsObject,
-            Subject::Object(Some(text)) if Acl::parse(text).is_some_and(|acl| allows(&acl, true)) => {
+            Subject::Object(Some(text)) if Acl::parse(text).is_some_and(|acl| allows(&for_caller(acl), true)) => {
                 Decision::allowed("the ACL of the object allows the request")
             }
             Subject::Unknown | Subject::None | Subject::Object(_) => not_allowed(),

@@ -1,9 +1,12 @@
 //! Policy strings with wildcards and variables, such as `home/${aws:username}/*`.
 
+mod survey;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::facts::{Facts, Key, Source};
+use super::identity::caller_values;
 
 const WORD_BITS: usize = u64::BITS as usize;
 /// The fixed cost of an allocation or a search, in *steps*. A step is the unit in which the CPU time of a policy
@@ -226,7 +229,7 @@ impl Pattern {
 impl Variable {
     /// The text that replaces the variable. If the key has several names for one thing, `alias` selects one.
     fn value<'v>(&'v self, alias: usize, facts: &'v dyn Facts) -> Option<Cow<'v, str>> {
-        let mut values = facts.values(&self.key);
+        let mut values = caller_values(facts, &self.key);
         // A slash would let a caller reach into the prefix of another one, and so would an empty or ambiguous claim.
         if matches!(self.key, Key::Claim(_)) {
             if values.len() > 1 || values.iter().any(|value| value.is_empty() || value.contains('/')) {
@@ -234,6 +237,9 @@ impl Variable {
             }
         } else if self.key.source() == Some(Source::CallerName) {
             values.retain(|value| !value.contains('/'));
+        } else if self.key.source() == Some(Source::Caller) && facts.is_user() {
+            // Users share the ID of their role, and can choose the name of their session.
+            values.truncate(1);
         }
         let value = values.into_iter().take(alias + 1).next_back();
         value.or(self.default.as_deref().map(Cow::Borrowed))

@@ -3,9 +3,12 @@
 //! Anything unsupported is rejected, with its location and the reason. Otherwise an ignored condition could open a
 //! bucket, and a misspelt `Deny` would deny nothing.
 
+pub(crate) mod denials;
 pub(crate) mod identity;
 mod parse;
 mod review;
+mod sessions;
+mod survey;
 
 use std::collections::BTreeSet;
 
@@ -62,6 +65,8 @@ pub(crate) struct Needs {
     pub(crate) caller_name: bool,
     /// The headers and tags of the multipart upload that a part belongs to.
     pub(crate) upload: bool,
+    /// A value that can differ between the sessions of one role.
+    pub(crate) session: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -286,6 +291,9 @@ impl Statement {
     }
 
     fn applies(&self, index: usize, caller: &Caller, action: &'static str, resource: &str, meter: &Meter<'_>) -> bool {
+        if let Some(survey) = meter.survey() {
+            return self.covers(action) && self.applies_in(survey, caller, resource, meter);
+        }
         let is_caller = |principal: &Principal| principal.matches(caller) && principal.matches_session(meter);
         if !self.covers(action) || !self.principals.selects(is_caller) {
             return false;
@@ -298,9 +306,16 @@ impl Statement {
             true => condition.holds(meter),
             false => meter.cached((action, index, position), || condition.holds(meter)),
         };
+        let is_match = self.selects_resource(resource, meter) && self.conditions.iter().enumerate().all(holds);
+        match self.needs.session && meter.session().is_some() {
+            true => self.applies_to_session(is_match, action, resource, meter),
+            false => is_match,
+        }
+    }
+
+    fn selects_resource(&self, resource: &str, facts: &dyn Facts) -> bool {
         self.resources
-            .selects(|pattern| pattern.matches(resource, Case::Sensitive, meter))
-            && self.conditions.iter().enumerate().all(holds)
+            .selects(|pattern| pattern.matches(resource, Case::Sensitive, facts))
     }
 }
 
@@ -312,6 +327,7 @@ impl Needs {
             request_lock: needs.request_lock || key.is_request_lock(),
             caller_name: needs.caller_name || key.uses_caller_name(),
             upload: needs.upload || key.is_inherited_by_parts(),
+            session: needs.session || key.is_personal(),
         })
     }
 }

@@ -112,6 +112,10 @@ impl Facts for IdentityFacts<'_> {
         identity_values(self.identity, key).unwrap_or_else(|| self.request.values(key))
     }
 
+    fn session(&self) -> Option<&Identity> {
+        self.identity.session.as_ref().map(|_| self.identity)
+    }
+
     fn evaluation(&self) -> Option<&Evaluation> {
         self.request.evaluation()
     }

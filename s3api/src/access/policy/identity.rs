@@ -12,6 +12,7 @@ use crate::access::actions::{self, LIST_BUCKETS, ResourceKind};
 use crate::access::budget::Meter;
 use crate::access::condition::Condition;
 use crate::access::facts::{Anonymous, Facts, Key};
+use crate::access::identity::SessionFacts;
 use crate::access::json::Json;
 use crate::access::pattern::{Case, Pattern, Wildcards};
 use crate::bucket::Caller;
@@ -119,11 +120,17 @@ impl IdentityPolicy {
 
     /// The first `Deny` that can apply to some request of the caller whom `facts` describe.
     pub(in crate::access) fn possible_denial(&self, facts: &dyn Facts) -> Option<&str> {
-        let excludes_caller = |condition: &Condition| condition.keys().all(Key::is_identity) && !condition.holds(facts);
+        let may_apply = |statement: &Statement, facts: &dyn Facts| {
+            let mut conditions = statement.conditions.iter();
+            conditions.all(|condition| !condition.keys().all(Key::is_identity) || condition.holds(facts))
+        };
+        let parent = SessionFacts::without(facts);
         let services = self.services.iter().map(|service| &service.statement);
         let mut statements = self.s3.statements.iter().chain(services);
         statements
-            .find(|statement| statement.effect == Effect::Deny && !statement.conditions.iter().any(excludes_caller))
+            .find(|statement| {
+                statement.effect == Effect::Deny && (may_apply(statement, facts) || may_apply(statement, &parent))
+            })
             .map(|statement| statement.label.as_str())
     }
 

@@ -100,7 +100,8 @@ pub(super) fn record_owner(request: &S3Request, bucket: &BucketInfo, metadata: &
     };
     match &request.caller {
         Caller::Key(writer) if *writer != bucket.owner && !belongs_to_bucket_owner => {
-            acl.owner = Some(writer.clone());
+            let user = request.identity.as_ref().and_then(|identity| identity.user_id());
+            acl.owner = Some(user.unwrap_or_else(|| writer.clone()));
             metadata.beside.insert(ACL.to_owned(), acl.to_text());
         }
         Caller::Key(_) | Caller::Anonymous => {}

@@ -11,6 +11,7 @@ use trellis_identity::{
 use trellis_s3api::access::identity::Context;
 use trellis_s3api::bucket::AccessKey;
 use trellis_s3api::front::query_protocol::{QueryHandler, QueryRequest, QueryService};
+use trellis_s3api::session::{Session, Source};
 use trellis_s3api::store::ObjectStore;
 use trellis_store::ClusterStore;
 use trellis_store::common::support::CoordinatorExt;
@@ -323,5 +324,29 @@ fn missing_quorum_is_an_outage_and_not_an_invalid_token() {
         simulation.sleep(MINUTE).await;
         let results = join_all((0..5).map(|_| assume(&fixture.nodes[0], &token))).await;
         assert_eq!(results, [Err("ServiceUnavailable"); 5]);
+    });
+}
+
+#[test]
+fn session_of_an_older_node_gets_its_user_and_ends_if_its_group_is_unmapped() {
+    Simulation::run(9, |simulation| async move {
+        let fixture = Fixture::start(&simulation, 1).await;
+        let (node, store) = (&fixture.nodes[0], fixture.nodes[0].store());
+        let source = Source::Provider {
+            name: "sso".to_owned(),
+            id: node.provider("sso").await.unwrap().id.clone(),
+            subject: "anna".to_owned(),
+        };
+        let mut session = Session::new(
+            AccessKey(node.role("staff").await.unwrap().id),
+            "job".to_owned(),
+            source,
+        );
+        let issued = store.issue_session(session.clone(), 900).await.unwrap();
+        let verified = store.session_signer(&issued.key, &issued.token.0).await.unwrap();
+        assert_eq!(verified.signer.identity.unwrap().user(), Some("sso:anna"));
+        session.groups.push("unmapped".to_owned());
+        let issued = store.issue_session(session, 900).await.unwrap();
+        assert!(!is_valid(store, &[issued.key.0, issued.token.0]).await);
     });
 }

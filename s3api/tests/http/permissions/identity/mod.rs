@@ -2,6 +2,7 @@
 
 mod grammar;
 mod properties;
+mod users;
 
 use std::sync::Arc;
 

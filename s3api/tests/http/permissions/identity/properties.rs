@@ -58,7 +58,7 @@ impl World {
     }
 
     /// A world in which the guest has this grant, and the bucket's policy has these statements for everyone.
-    fn with_rules(grant: Access, mut statements: Vec<Value>) -> World {
+    pub(super) fn with_rules(grant: Access, mut statements: Vec<Value>) -> World {
         let world = World::new();
         let (store, bucket) = (&world.store, &world.bucket);
         store.grant(&bucket.name, &AccessKey(GUEST.to_owned()), grant).unwrap();

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::access::identity::{self, Attached, Identity, IdentityPolicy};
 use trellis_s3api::bucket::{AccessKey, Secret};
-use trellis_s3api::session::{Fingerprint, Rejection, Session};
+use trellis_s3api::session::{Fingerprint, Rejection, Session, Source};
 
 use super::token::fingerprint;
 
@@ -78,23 +78,33 @@ impl OpenedToken {
         is_match
     }
 
-    /// The identity of the session, given the present identity of its parent and the present policies of its groups.
-    pub(super) fn identity(&self, parent: Arc<Identity>, groups: Vec<Attached>) -> Arc<Identity> {
+    /// The identity of the session, given the present identity of its parent and its present groups with their policies.
+    pub(super) fn identity(
+        &self,
+        parent: Arc<Identity>,
+        group_names: Vec<String>,
+        groups: Vec<Attached>,
+    ) -> Arc<Identity> {
         let mut identities = self.identities.lock();
         if let Some((last_parent, identity)) = &*identities
             && Arc::ptr_eq(last_parent, &parent)
             && let Some(session) = &identity.session
+            && session.group_names == group_names
             && are_same_policies(&session.groups, &groups)
         {
             return Arc::clone(identity);
         }
-        let identity = Arc::new(parent.with_session(identity::Session {
+        let mut session = identity::Session {
             name: self.session.name.clone(),
             policy: self.policy.clone(),
             groups,
             claims: self.session.claims.clone(),
-            group_names: self.session.groups.clone(),
-        }));
+            group_names,
+        };
+        if let Source::Provider { name, subject, .. } = &self.session.source {
+            session = session.with_user(name, subject);
+        }
+        let identity = Arc::new(parent.with_session(session));
         *identities = Some((parent, Arc::clone(&identity)));
         identity
     }

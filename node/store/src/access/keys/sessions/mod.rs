@@ -2,6 +2,7 @@
 //! that its client sends, and `verify` checks it against the present state of its parent and its source.
 
 mod cache;
+pub mod mapping;
 mod packing;
 pub mod token;
 mod verify;
@@ -55,8 +56,8 @@ pub enum IssueError {
 /// The caches with which a node verifies sessions.
 pub(crate) struct SessionCaches {
     tokens: TokenCache,
-    /// The IDs of identity providers, by name.
-    providers: Cache<String, Arc<str>>,
+    /// The identity providers, by name.
+    providers: Cache<String, Arc<verify::ProviderEntry>>,
 }
 
 impl SessionCaches {

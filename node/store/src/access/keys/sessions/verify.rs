@@ -11,6 +11,7 @@ use trellis_s3api::session::{Rejection, Session, Source};
 use trellis_s3api::store::{ObjectStore, SessionError, SessionSigner};
 
 use super::cache::OpenedToken;
+use super::mapping::Mappings;
 use super::token::{SessionKeys, Token};
 use crate::ClusterStore;
 use crate::api::entries;
@@ -24,8 +25,10 @@ const ISSUE_SKEW_MAX_MS: u64 = 15 * 60 * 1000;
 
 /// The part of a provider's entry that sessions depend on.
 #[derive(Deserialize)]
-struct ProviderEntry {
+pub(super) struct ProviderEntry {
     id: String,
+    #[serde(default)]
+    settings: Mappings,
 }
 
 /// Whether a session has only the attributes that its kind of parent can have. Otherwise, an access key and a former
@@ -63,17 +66,17 @@ impl ClusterStore {
         if !fits_parent(session, &identity) {
             return Err(Rejection::NotARole.into());
         }
-        self.check_source(&token).await?;
-        let groups = match session.groups.is_empty() {
+        let group_names = self.check_source(&token).await?;
+        let groups = match group_names.is_empty() {
             true => Vec::new(),
-            false => self.group_policies(&session.groups).await?,
+            false => self.group_policies(&group_names).await?,
         };
         // This check is last, because a node that has missed a revocation learns of it during the lookups.
         if token.generation < self.keychain().state().history().last_revocation() {
             return Err(Rejection::NodeRevoked.into());
         }
         credential.secret.0.clone_from(&token.secret.0);
-        let identity = Some(token.identity(identity, groups));
+        let identity = Some(token.identity(identity, group_names, groups));
         Ok(SessionSigner {
             signer: Signer { credential, identity },
             session: Arc::clone(session),
@@ -133,49 +136,59 @@ impl ClusterStore {
         }
     }
 
-    /// Checks that the credential which was exchanged for the session is still valid.
-    async fn check_source(&self, token: &OpenedToken) -> Result<(), SessionError> {
-        let (is_valid, rejection) = match &token.session.source {
-            Source::Parent => return Ok(()),
+    /// Checks that the credential which was exchanged for the session is still valid, and returns the session's groups.
+    async fn check_source(&self, token: &OpenedToken) -> Result<Vec<String>, SessionError> {
+        match &token.session.source {
+            Source::Parent => Ok(Vec::new()),
             Source::CallingKey { key, fingerprint } => {
                 let credential = self.credential(key).await?;
                 let is_valid = credential.is_some_and(|found| token.is_calling_secret(found.secret, fingerprint));
-                (is_valid, Rejection::CallingKeyRevoked)
+                is_valid.then(Vec::new).ok_or(Rejection::CallingKeyRevoked.into())
             }
             Source::Provider { name, id, .. } => {
-                let is_valid = self.has_provider(name, id).await?;
-                (is_valid, Rejection::ProviderRemoved)
+                let groups = |provider: Option<Arc<ProviderEntry>>| {
+                    let provider = provider
+                        .filter(|provider| provider.id == *id)
+                        .ok_or(Rejection::ProviderRemoved)?;
+                    provider
+                        .settings
+                        .resolve(&token.session)
+                        .ok_or(Rejection::MappingRemoved)
+                };
+                match groups(self.cached_provider(name)) {
+                    Ok(groups) => Ok(groups),
+                    // The session may have been issued just after the provider was changed through another node.
+                    Err(_) => Ok(groups(self.look_up_provider(name).await?)?),
+                }
             }
-        };
-        is_valid.then_some(()).ok_or(rejection.into())
+        }
     }
 
-    async fn has_provider(&self, name: &String, id: &str) -> Result<bool, StoreError> {
-        let cached_id = match self.sessions.providers.get(name) {
-            Lookup::Fresh(cached_id) => Some(cached_id),
-            Lookup::NeedsRefresh(cached_id) => {
+    fn cached_provider(&self, name: &String) -> Option<Arc<ProviderEntry>> {
+        match self.sessions.providers.get(name) {
+            Lookup::Fresh(provider) => Some(provider),
+            Lookup::NeedsRefresh(provider) => {
                 let (this, name) = (self.clone(), name.clone());
                 let refresh = async move { this.look_up_provider(&name).await.map(drop) };
                 self.coordinator.spawn_refresh("provider-renewal", refresh);
-                Some(cached_id)
+                Some(provider)
             }
             Lookup::Miss => None,
-        };
-        // A cached ID that differs may be that of a provider which was just replaced.
-        Ok(cached_id.as_deref() == Some(id) || self.look_up_provider(name).await?.as_deref() == Some(id))
+        }
     }
 
     #[boxed]
-    async fn look_up_provider<'a>(&'a self, name: &'a str) -> Result<Option<Arc<str>>, StoreError> {
+    async fn look_up_provider<'a>(&'a self, name: &'a str) -> Result<Option<Arc<ProviderEntry>>, StoreError> {
         let (providers, name) = (&self.sessions.providers, name.to_owned());
         let since = providers.now();
         let entry = entries::get(&self.coordinator, PROVIDERS, &name).await?;
-        let provider = entry.and_then(|entry| serde_json::from_slice::<ProviderEntry>(&entry.text).ok());
-        let id: Option<Arc<str>> = provider.map(|provider| provider.id.into());
-        match &id {
-            Some(id) => providers.insert(name, Arc::clone(id), since),
+        let provider = entry
+            .and_then(|entry| serde_json::from_slice::<ProviderEntry>(&entry.text).ok())
+            .map(Arc::new);
+        match &provider {
+            Some(provider) => providers.insert(name, Arc::clone(provider), since),
             None => providers.remove(&name),
         }
-        Ok(id)
+        Ok(provider)
     }
 }
