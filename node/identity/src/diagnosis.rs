@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use trellis_s3api::access::identity::{Context, Session};
+use trellis_s3api::store::ObjectStore;
 
 use crate::jwt::{self, Claims, Token};
-use crate::{Identity, IdentityError, Provider};
+use crate::web_identity::new_session;
+use crate::{Identity, IdentityError, Provider, Role};
 
 /// A request to test a provider.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,7 +17,7 @@ use crate::{Identity, IdentityError, Provider};
 pub struct TokenTest {
     /// A token of the provider. Without one, only the keys are fetched.
     pub token: Option<String>,
-    /// The name or the ARN of the role to test. The default is the provider's default role, if it has one.
+    /// The name or the ARN of the role to test. The default is the provider's mapped or default role, if it has one.
     pub role: Option<String>,
 }
 
@@ -85,6 +88,52 @@ impl Identity {
         Ok(report)
     }
 
+    /// The session that a user would have in a role, if the token had the `jwt:` values of `context`; `None` if there are
+    /// no such values. The trust policy is not evaluated, and an email address is verified by default.
+    pub async fn session_for_claims(&self, role_id: &str, context: &Context) -> Result<Option<Session>, IdentityError> {
+        let mut claims = claims_in(context);
+        if claims.is_empty() {
+            return Ok(None);
+        }
+        let invalid = |message: &str| IdentityError::Invalid(message.to_owned());
+        let role = self.store().role_with_id(role_id).await?.map(Role::from);
+        let role =
+            role.ok_or_else(|| invalid("only the sessions of a role have claims; name a role, or omit the jwt: keys"))?;
+        let subject = jwt::subject(&claims)
+            .map_err(|_| invalid("specify the user with one value of jwt:sub"))?
+            .to_owned();
+        let mut providers = self.providers().await?;
+        providers.retain(|provider| {
+            role.trusts(provider)
+                && claims
+                    .get("iss")
+                    .is_none_or(|issuer| *issuer == provider.settings.issuer)
+        });
+        let provider = match providers.as_slice() {
+            [provider] => provider,
+            [] => {
+                return Err(invalid(
+                    "the role trusts no such provider; `trellis role show` prints its trust policy",
+                ));
+            }
+            _ => return Err(invalid("the role trusts several providers; select one with jwt:iss")),
+        };
+        let settings = &provider.settings;
+        let audience = settings.client_id.as_ref().or(settings.audiences.first());
+        claims.entry("iss").or_insert(settings.issuer.as_str().into());
+        claims.entry("aud").or_insert(audience.cloned().into());
+        claims.entry(jwt::EMAIL_VERIFIED).or_insert(true.into());
+        let issued = new_session(provider, &role, &claims, None)?;
+        let session = Session {
+            groups: self.store().group_policies(&issued.groups).await?,
+            name: issued.name,
+            policy: None,
+            group_names: issued.groups,
+            claims: issued.claims,
+        };
+        Ok(Some(session.with_user(&provider.name, &subject)))
+    }
+
     async fn test_token(
         &self,
         provider: &Arc<Provider>,
@@ -110,7 +159,7 @@ impl Identity {
         let can_evaluate_trust = audiences.is_ok() && subject.is_ok();
         report.record("audience", audiences.map(|audiences| audiences.join(", ")))?;
         report.record("subject", subject.map(str::to_owned))?;
-        if can_evaluate_trust && (role.is_some() || settings.default_role.is_some()) {
+        if can_evaluate_trust && (role.is_some() || settings.role_for(claims).is_some()) {
             report.record("trust", self.test_trust(provider, claims, role).await)?;
         }
         Ok(())
@@ -134,4 +183,25 @@ impl Identity {
             ))),
         }
     }
+}
+
+/// The values of the keys `jwt:NAME`. A repeated key becomes a list.
+fn claims_in(context: &Context) -> Claims {
+    let mut claims = Claims::new();
+    for (key, value) in &context.values {
+        if let Some((_, name)) = key
+            .split_once(':')
+            .filter(|(prefix, _)| prefix.eq_ignore_ascii_case("jwt"))
+        {
+            let mut values = jwt::claim_values(&claims, name);
+            values.push(value.clone());
+            let claim = if values.len() == 1 {
+                value.as_str().into()
+            } else {
+                values.into()
+            };
+            claims.insert(name.to_owned(), claim);
+        }
+    }
+    claims
 }

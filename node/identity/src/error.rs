@@ -31,7 +31,7 @@ pub enum IdentityError {
     /// The role does not exist, or does not trust the caller. Only operators may see the reason.
     #[error("{0}")]
     Denied(String),
-    /// A provider is unreachable, or its response is invalid. Only operators may see the reason.
+    /// A provider is unreachable, or its response is invalid. STS does not reveal the reason.
     #[error("{0}")]
     Provider(String),
     /// The session policy, the claims and the groups do not fit into a session token.

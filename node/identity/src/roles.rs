@@ -17,7 +17,7 @@ use trellis_store::{KeyRights, KeySummary};
 use crate::jwt::quoted;
 use crate::sts::OWN_KEY_ROLE;
 use crate::trust::{self, Applicant, TrustPolicy};
-use crate::{Identity, IdentityError, arn};
+use crate::{Identity, IdentityError, Provider, arn};
 
 /// As on AWS.
 const NAME_MAX_BYTES: usize = 64;
@@ -48,6 +48,9 @@ pub struct Role {
     pub policies: BTreeSet<String>,
     /// The groups that the role is a member of.
     pub groups: BTreeSet<String>,
+    /// Warnings that all users of a provider are operators, or that the public can assume the role. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A request to create a role.
@@ -134,7 +137,9 @@ impl From<StoredRole> for Role {
     fn from(stored: StoredRole) -> Role {
         let StoredRole { key, attachments, data } = stored;
         let data: RoleData = serde_json::from_value(data).unwrap_or_default();
+        let warnings = TrustPolicy::parse(&data.trust_policy).map(|policy| policy.warnings(&key.name, key.operator));
         Role {
+            warnings: warnings.unwrap_or_default(),
             arn: arn::of_role(&key.name),
             name: key.name,
             id: key.id,
@@ -151,19 +156,48 @@ impl From<StoredRole> for Role {
 }
 
 impl Role {
+    /// Whether the trust policy allows some tokens of this provider.
+    pub fn trusts(&self, provider: &Provider) -> bool {
+        self.trusts_issuer(&provider.settings.issuer)
+    }
+
+    /// Like [`Role::trusts`], for the URL of an issuer.
+    pub fn trusts_issuer(&self, issuer: &str) -> bool {
+        self.policy()
+            .is_ok_and(|policy| policy.issuers().contains(arn::issuer_name(issuer)))
+    }
+
     /// Evaluates the trust policy, and returns the statement that allows the request.
     pub(crate) fn check_trust(
         &self,
         applicant: Applicant<'_>,
         request: &[(String, String)],
     ) -> Result<String, IdentityError> {
-        let denied = |reason: String| IdentityError::Denied(format!("role {}: {reason}", self.name));
-        let policy = TrustPolicy::parse(&self.trust_policy).map_err(|problem| {
-            denied(format!(
+        self.policy()?
+            .evaluate(applicant, request)
+            .map(str::to_owned)
+            .map_err(|reason| self.denial(&reason))
+    }
+
+    pub(crate) fn policy(&self) -> Result<TrustPolicy, IdentityError> {
+        TrustPolicy::parse(&self.trust_policy).map_err(|problem| {
+            self.denial(&format!(
                 "this version of Trellis cannot read the trust policy: {problem}"
             ))
-        })?;
-        policy.evaluate(applicant, request).map(str::to_owned).map_err(denied)
+        })
+    }
+
+    fn denial(&self, reason: &str) -> IdentityError {
+        IdentityError::Denied(format!("role {}: {reason}", self.name))
+    }
+
+    /// Converts a role that was just changed. Its warnings are logged, because a response of the IAM API has none.
+    fn changed(stored: StoredRole) -> Role {
+        let role = Role::from(stored);
+        for warning in &role.warnings {
+            tracing::warn!(role = role.name, warning, "role admits all users of a provider");
+        }
+        role
     }
 }
 
@@ -217,7 +251,7 @@ impl Identity {
             .create_role_with(&request.name, rights, attachments, data.to_json())
             .await;
         self.0.roles.invalidate();
-        Ok(result?.into())
+        Ok(Role::changed(result?))
     }
 
     /// Changes a role in one atomic step. Its sessions stay valid.
@@ -246,7 +280,7 @@ impl Identity {
                 attachments.groups.clone_from(groups);
             }
         };
-        Ok(self.store().change_role(&role.id, &apply).await?.into())
+        Ok(Role::changed(self.store().change_role(&role.id, &apply).await?))
     }
 
     /// Ends all sessions of a role. Callers that the role trusts can start new ones.
@@ -318,6 +352,13 @@ impl Identity {
             trusted_keys: &role.trusted_keys,
         };
         let statement = role.check_trust(applicant, values)?;
+        if let Some(parent) = identity.and_then(|identity| identity.parent.as_deref()) {
+            let (id, trusted_keys) = (parent.id.as_str(), &role.trusted_keys);
+            let result = role
+                .policy()?
+                .check_denials(Applicant::Key { id, trusted_keys }, values);
+            result.map_err(|reason| role.denial(&format!("{reason} to {id}, on which the access key depends")))?;
+        }
         authorize_service(identity, "sts:AssumeRole", &role.arn, true, context).map_err(IdentityError::Denied)?;
         let key = self.store().key_uncached(key).await?;
         if key.is_none_or(|key| key.parent.is_some()) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_locks::Mutex;
-use trellis_s3api::access::identity::Context;
+use trellis_s3api::access::identity::{self, Context};
 use trellis_s3api::bucket::AccessKey;
 use trellis_s3api::front::query_protocol::{QueryError, QueryRequest, Xml, iso_time};
 use trellis_s3api::session::{DURATION_DEFAULT_S, Session, Source};
@@ -26,7 +26,7 @@ const REJECTION_WINDOW: Duration = Duration::from_secs(60);
 /// The options of a console sign-in.
 #[derive(Debug, Clone, Default)]
 pub struct SessionOptions {
-    /// The name or the ARN of the role. The default is the provider's default role.
+    /// The name or the ARN of the role. The default is the provider's mapped or default role.
     pub role: Option<String>,
     /// The name of the session. The default is the subject. Characters that a name cannot have are replaced.
     pub name: Option<String>,
@@ -83,9 +83,9 @@ struct Window {
 }
 
 impl Identity {
-    /// Verifies a token of this provider, and returns its claims.
+    /// Verifies a token that the node has fetched from this provider, and returns its claims.
     pub async fn verify(&self, provider: &Arc<Provider>, token: &str) -> Result<Claims, IdentityError> {
-        let verify = async { self.verify_parsed(provider, Token::parse(token)?).await };
+        let verify = async { self.verify_parsed(provider, Token::parse_fetched(token.trim())?).await };
         (verify.await).inspect_err(|error| self.log_rejection("sign-in", &provider.name, None, error))
     }
 
@@ -182,22 +182,17 @@ impl Identity {
         let mut claims = claims.clone();
         claims.insert("aud".to_owned(), audiences.clone().into());
         let no_role = || IdentityError::Invalid("the provider has no default role, so RoleArn is required".to_owned());
-        let role = role.or(settings.default_role.as_deref()).ok_or_else(no_role)?;
-        let role = self.requested_role(role).await?;
+        let role = role
+            .map(str::to_owned)
+            .or_else(|| settings.role_for(&claims))
+            .ok_or_else(no_role)?;
+        let role = self.requested_role(&role).await?;
         let applicant = Applicant::WebIdentity {
             issuer: arn::issuer_name(&settings.issuer),
             claims: &claims,
         };
         let statement = role.check_trust(applicant, &self.with_time(request))?;
-        let source = Source::Provider {
-            name: provider.name.clone(),
-            id: provider.id.clone(),
-            subject: subject.clone(),
-        };
-        let name = valid_session_name(session_name.unwrap_or(&subject));
-        let mut session = Session::new(AccessKey(role.id.clone()), name, source);
-        session.claims = kept_claims(&claims, &settings.claims);
-        session.groups = settings.mapped_groups(&claims);
+        let session = new_session(provider, &role, &claims, session_name)?;
         Ok(Admission {
             role,
             statement,
@@ -238,6 +233,41 @@ impl Identity {
         let address = address.map(tracing::field::display);
         tracing::warn!(action, caller, address, %reason, omitted_lines, "request for a session rejected");
     }
+}
+
+/// The session of a role for the holder of these claims. Its default name is the subject.
+pub(crate) fn new_session(
+    provider: &Provider,
+    role: &Role,
+    claims: &Claims,
+    name: Option<&str>,
+) -> Result<Session, IdentityError> {
+    let (settings, subject) = (&provider.settings, jwt::subject(claims)?);
+    let source = Source::Provider {
+        name: provider.name.clone(),
+        id: provider.id.clone(),
+        subject: subject.to_owned(),
+    };
+    let mut session = Session::new(
+        AccessKey(role.id.clone()),
+        valid_session_name(name.unwrap_or(subject)),
+        source,
+    );
+    // An unverified address is kept, because a `Deny` applies to it.
+    session.claims = kept_claims(claims, &settings.claims);
+    if session.claims.contains_key(jwt::EMAIL) && !jwt::is_unverified(claims, jwt::EMAIL) {
+        session
+            .claims
+            .insert(identity::Session::EMAIL_VERIFIED.to_owned(), Vec::new());
+    }
+    let (mappings, values) = (settings.mappings(), settings.group_values(claims));
+    if !jwt::is_unverified(claims, settings.groups_claim()) {
+        mappings.record(&mut session, &role.name, values);
+    } else if values.iter().any(|value| mappings.contains(value)) {
+        // A session without the mapped groups would escape their denials.
+        return Err(IdentityError::Denied(jwt::UNVERIFIED_EMAIL.to_owned()));
+    }
+    Ok(session)
 }
 
 fn kept_claims(claims: &Claims, names: &[String]) -> BTreeMap<String, Vec<String>> {

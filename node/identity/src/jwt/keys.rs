@@ -51,7 +51,10 @@ impl KeySet {
         }
         let keys: Vec<PublicKey> = members.iter().filter_map(PublicKey::parse).collect();
         match keys.len() {
-            0 => Err("it has no signing key for RS256 or PS256 (2,048 bits or more), ES256, ES384 or EdDSA".to_owned()),
+            0 => Err(format!(
+                "it has no signing key for one of {:?}; RSA keys need 2,048 bits or more",
+                super::ALGORITHMS
+            )),
             1..=KEYS_MAX => Ok(KeySet { keys }),
             count => Err(format!("it has {count} signing keys, but the limit is {KEYS_MAX}")),
         }
@@ -94,7 +97,7 @@ impl PublicKey {
             Some(DecodingKey::from_ec_der(&point))
         };
         match (algorithm, &self.material) {
-            (Algorithm::RS256 | Algorithm::PS256, Material::Rsa { n, e }) => {
+            (Algorithm::RS256 | Algorithm::RS384 | Algorithm::RS512 | Algorithm::PS256, Material::Rsa { n, e }) => {
                 let (modulus, exponent) = (integer(n, RSA_MODULUS_BYTES)?, integer(e, RSA_EXPONENT_BYTES)?);
                 Some(DecodingKey::from_rsa_raw_components(&modulus, &exponent))
             }

@@ -18,6 +18,11 @@ pub(crate) use keys::KeySet;
 /// The claims of a token, by name.
 pub type Claims = Map<String, Value>;
 
+pub(crate) const EMAIL: &str = "email";
+pub(crate) const EMAIL_VERIFIED: &str = "email_verified";
+/// The reason why a claim `email` is ignored.
+pub(crate) const UNVERIFIED_EMAIL: &str = "the provider has not verified the email address (\"email_verified\")";
+
 /// As on AWS.
 const TOKEN_MAX_BYTES: usize = 20_000;
 /// As in OpenID Connect.
@@ -26,12 +31,14 @@ const SUBJECT_MAX_BYTES: usize = 255;
 const CLOCK_SKEW_S: f64 = 60.0;
 /// The limit for a value of a token in a message.
 const QUOTED_MAX_CHARS: usize = 200;
-const ALGORITHMS: [Algorithm; 5] = [
+const ALGORITHMS: [Algorithm; 7] = [
     Algorithm::RS256,
     Algorithm::PS256,
     Algorithm::ES256,
     Algorithm::ES384,
     Algorithm::EdDSA,
+    Algorithm::RS384,
+    Algorithm::RS512,
 ];
 
 /// A well-formed token. Anyone may have written its claims until [`Token::check_signature`] has succeeded.
@@ -49,17 +56,34 @@ impl<'t> Token<'t> {
         if text.len() > TOKEN_MAX_BYTES {
             return Err(invalid(format!("the token is longer than {TOKEN_MAX_BYTES} bytes")));
         }
+        Token::parse_fetched(text)
+    }
+
+    /// Parses a token that the node has fetched from a provider. It can contain an avatar, so only the size of the
+    /// response is limited.
+    pub(crate) fn parse_fetched(text: &'t str) -> Result<Token<'t>, IdentityError> {
+        let unsupported = |cause: &str| {
+            invalid(format!(
+                "the token is not a JWT that is signed with one of {ALGORITHMS:?}: {cause}"
+            ))
+        };
         // The errors of the library can quote the token.
-        let decoded = insecure_decode::<Claims>(text).ok();
-        let decoded = decoded.filter(|decoded| ALGORITHMS.contains(&decoded.header.alg));
-        let decoded = decoded
-            .ok_or_else(|| invalid("the token is not a JWT that is signed with RS256, PS256, ES256, ES384 or EdDSA"))?;
+        let decoded = insecure_decode::<Claims>(text).map_err(|_| match text.split('.').count() {
+            5 => unsupported("it is encrypted; turn off the encryption of tokens at the provider"),
+            _ => unsupported("it is malformed, or its algorithm is unknown"),
+        })?;
+        let algorithm = decoded.header.alg;
+        if !ALGORITHMS.contains(&algorithm) {
+            return Err(unsupported(&format!(
+                "it uses {algorithm:?}; select another signing key at the provider"
+            )));
+        }
         if decoded.header.crit.is_some() {
             return Err(invalid("the token has the header \"crit\", which is not supported"));
         }
         Ok(Token {
             text,
-            algorithm: decoded.header.alg,
+            algorithm,
             key_id: decoded.header.kid,
             claims: decoded.claims,
         })
@@ -139,12 +163,41 @@ pub(crate) fn subject(claims: &Claims) -> Result<&str, IdentityError> {
 
 /// The values of a claim as text. A list has one for each item, and objects have none.
 pub(crate) fn claim_values(claims: &Claims, name: &str) -> Vec<String> {
+    texts(claims.get(name))
+}
+
+/// The claim with this name, or else the nested one at a path such as `realm_access.roles`. Names can contain dots.
+pub(crate) fn find_claim<'c>(claims: &'c Claims, path: &str) -> Option<&'c Value> {
+    let below = |(dot, _): (usize, &str)| find_claim(claims.get(&path[..dot])?.as_object()?, &path[dot + 1..]);
+    claims.get(path).or_else(|| path.match_indices('.').find_map(below))
+}
+
+/// Like [`claim_values`], for a claim that can be nested. The values of an object are the names of its members, other
+/// than those that are `false` or `null`.
+pub(crate) fn nested_values(claims: &Claims, path: &str) -> Vec<String> {
+    match find_claim(claims, path) {
+        Some(Value::Object(members)) => {
+            let present = members
+                .iter()
+                .filter(|(_, value)| !matches!(value, Value::Null | Value::Bool(false)));
+            present.map(|(name, _)| name.clone()).collect()
+        }
+        claim => texts(claim),
+    }
+}
+
+/// Whether `name` is the claim `email`, and the user may have entered the address of someone else.
+pub(crate) fn is_unverified(claims: &Claims, name: &str) -> bool {
+    name == EMAIL && claims.contains_key(EMAIL) && claim_values(claims, EMAIL_VERIFIED) != ["true"]
+}
+
+fn texts(claim: Option<&Value>) -> Vec<String> {
     let text = |value: &Value| match value {
         Value::String(text) => Some(text.clone()),
         Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
         Value::Null | Value::Array(_) | Value::Object(_) => None,
     };
-    match claims.get(name) {
+    match claim {
         Some(Value::Array(items)) => items.iter().filter_map(text).collect(),
         value => value.and_then(text).into_iter().collect(),
     }

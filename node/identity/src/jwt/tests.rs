@@ -1,4 +1,5 @@
-//! Tests of the verification of tokens. `vectors.json` was generated with the npm package `jose`.
+//! Tests of the verification of tokens. `vectors.json` was generated with the npm package `jose`, and for RS384
+//! and RS512 with OpenSSL.
 
 use base64_simd::URL_SAFE_NO_PAD;
 use serde_json::json;
@@ -50,7 +51,7 @@ fn unsigned_symmetric_and_critical_tokens_are_rejected() {
     let issuer = Issuer::new(ISSUER);
     for (header, reason) in [
         (json!({ "alg": "none" }), "not a JWT that is signed"),
-        (json!({ "alg": "HS256", "kid": "key-1" }), "not a JWT that is signed"),
+        (json!({ "alg": "HS256", "kid": "key-1" }), "it uses HS256"),
         (json!({ "kid": "key-1" }), "not a JWT that is signed"),
         (json!({ "alg": "RS256", "kid": "key-1" }), "has no RS256 key"),
         (json!({ "alg": "ES384", "kid": "key-1" }), "has no ES384 key"),
@@ -121,4 +122,22 @@ fn key_set_keeps_only_usable_signing_keys() {
             .unwrap_err()
             .contains("limit")
     );
+}
+
+#[test]
+fn nested_claims_and_member_names_are_values() {
+    let claims = json!({ "a.b": "flat", "a": { "b": "nested", "c.d": { "e": ["x"] } }, "roles": { "staff": {}, "admin": false } });
+    for (path, expected) in [
+        ("a.b", "flat"),
+        ("a.c.d.e", "x"),
+        ("roles", "staff"),
+        ("a.b.c", ""),
+        ("a.", ""),
+    ] {
+        assert_eq!(
+            nested_values(claims.as_object().unwrap(), path).join(","),
+            expected,
+            "{path}"
+        );
+    }
 }

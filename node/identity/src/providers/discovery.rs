@@ -109,7 +109,7 @@ impl Discovery<'_> {
         let request = request
             .body(Full::default())
             .map_err(|error| format!("{url}: {error}"))?;
-        let response = transport::send(self.env, self.transport, request).await;
+        let response = transport::send(self.env, self.transport, request, transport::FETCH_TIMEOUT).await;
         let response = response.map_err(|problem| format!("{url}: {problem}"))?;
         let advice = match response.status {
             StatusCode::OK => {

@@ -160,7 +160,7 @@ impl Identity {
         self.save_provider(provider, request, None).await
     }
 
-    /// Replaces the settings of a provider, and fetches its keys. Its sessions stay valid.
+    /// Replaces the settings of a provider, and fetches its keys. Sessions that lose a mapping become invalid.
     pub async fn change_provider(&self, name: &str, change: ProviderChange) -> Result<ProviderReport, IdentityError> {
         let (provider, entry) = self.stored_provider(name).await?;
         if change.settings.issuer != provider.settings.issuer {
@@ -222,7 +222,7 @@ impl Identity {
     /// limited, but the number of requests is not.
     pub async fn send(&self, provider: &Provider, request: Request<Full<Bytes>>) -> Result<Fetched, IdentityError> {
         let state = self.state_of(provider);
-        let response = transport::send(self.env(), &*state.transport, request).await;
+        let response = transport::send(self.env(), &*state.transport, request, transport::SIGN_IN_TIMEOUT).await;
         response.map_err(IdentityError::Provider)
     }
 
@@ -286,6 +286,7 @@ impl Identity {
             .change_entry(ENTRY_KIND, &provider.name, expected, text)
             .await;
         self.0.providers.invalidate();
+        self.store().evict_provider(&provider.name);
         if !result? {
             return Err(concurrent_change(&provider.name));
         }

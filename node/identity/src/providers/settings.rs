@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use hyper::Uri;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use trellis_store::access::keys::sessions::mapping::Mappings;
 
 use crate::IdentityError;
 use crate::jwt::{self, Claims, KeySet};
@@ -15,7 +16,6 @@ const TEXT_MAX_BYTES: usize = 1024;
 const ISSUER_MAX_BYTES: usize = 255;
 /// The limit for all settings as JSON. Every node reads them once in each cache period while sessions are in use.
 const SETTINGS_MAX_BYTES: usize = 32 << 10;
-const DEFAULT_GROUPS_CLAIM: &str = "groups";
 
 /// The settings of an OpenID Connect provider, without its secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,12 +39,16 @@ pub struct ProviderSettings {
     /// The claims that policies can use as `jwt:CLAIM`, in addition to `iss`, `sub` and `aud`.
     #[serde(default)]
     pub claims: Vec<String>,
-    /// The claim whose values are mapped to groups. The default is `groups`.
+    /// The claim whose values are mapped to groups and roles, or the path of a nested one. The default is `groups`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub groups_claim: Option<String>,
     /// The groups that a session gets for each value of the groups claim.
     #[serde(default)]
     pub groups: BTreeMap<String, Vec<String>>,
+    /// Pairs of a value of the groups claim and a role. The first pair that matches replaces the default role.
+    // Older nodes accept no tokens of a provider that has this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub roles: Vec<(String, String)>,
     /// The role for console sign-in, and for requests that name no role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_role: Option<String>,
@@ -62,7 +66,7 @@ pub struct ProviderSettings {
 impl ProviderSettings {
     /// The name of the claim whose values are mapped to groups.
     pub fn groups_claim(&self) -> &str {
-        self.groups_claim.as_deref().unwrap_or(DEFAULT_GROUPS_CLAIM)
+        self.groups_claim.as_deref().unwrap_or(Mappings::DEFAULT_CLAIM)
     }
 
     /// Checks everything that does not depend on the cluster or on the provider.
@@ -82,6 +86,7 @@ impl ProviderSettings {
         let mut texts = (optional.into_iter().flatten())
             .chain(lists.into_iter().flatten())
             .chain(self.groups.keys())
+            .chain(self.roles.iter().map(|(value, _)| value))
             .chain(self.groups.values().flatten());
         let is_invalid =
             |text: &&String| text.is_empty() || text.len() > TEXT_MAX_BYTES || text.contains(char::is_control);
@@ -92,7 +97,7 @@ impl ProviderSettings {
             ));
         }
         self.validate_keys()?;
-        if let Some(role) = &self.default_role {
+        for role in self.roles.iter().map(|(_, role)| role).chain(&self.default_role) {
             crate::check_role_name(role)?;
         }
         self.validate_sign_in()
@@ -168,18 +173,46 @@ impl ProviderSettings {
                 jwt::quoted(&claimed.join(", "))
             )));
         }
+        // Some providers list all clients of a project in the audience of each ID token.
+        if !accepted.iter().any(|audience| self.audiences.contains(audience))
+            && let Some(party) = claims
+                .get("azp")
+                .filter(|party| party.as_str() != self.client_id.as_deref())
+        {
+            return Err(jwt::invalid(format!(
+                "the token was issued to another client (\"azp\" is {}); request one for the client ID or an audience of \
+                 the provider",
+                jwt::quoted(party.as_str().unwrap_or_default())
+            )));
+        }
         Ok(accepted)
+    }
+
+    pub(crate) fn mappings(&self) -> Mappings {
+        Mappings {
+            groups_claim: self.groups_claim().to_owned(),
+            groups: self.groups.clone(),
+            roles: self.roles.clone(),
+        }
+    }
+
+    /// The values of the groups claim.
+    pub(crate) fn group_values(&self, claims: &Claims) -> Vec<String> {
+        jwt::nested_values(claims, self.groups_claim())
     }
 
     /// The groups that the claims map to.
     pub(crate) fn mapped_groups(&self, claims: &Claims) -> Vec<String> {
-        let values = jwt::claim_values(claims, self.groups_claim());
-        let groups: BTreeSet<&String> = values
-            .iter()
-            .filter_map(|value| self.groups.get(value))
-            .flatten()
-            .collect();
-        groups.into_iter().cloned().collect()
+        self.mappings().groups_for(&self.group_values(claims))
+    }
+
+    /// The role for a request that names none.
+    pub(crate) fn role_for(&self, claims: &Claims) -> Option<String> {
+        let mappings = self.mappings();
+        mappings
+            .role_for(&self.group_values(claims))
+            .or(self.default_role.as_deref())
+            .map(str::to_owned)
     }
 }
 

@@ -13,8 +13,10 @@ use trellis_locks::Mutex;
 
 use super::ProviderSettings;
 
-/// The limit for a request, from connecting to the end of the response.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The limit for fetching a published document, from connecting to the end of the response.
+pub(super) const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The limit for each request of a sign-in. On slow hardware, a provider takes seconds to hash the client secret.
+pub(super) const SIGN_IN_TIMEOUT: Duration = Duration::from_secs(20);
 const RESPONSE_MAX_BYTES: usize = 256 << 10;
 
 /// The response of a provider.
@@ -58,9 +60,10 @@ pub(super) async fn send(
     env: &Env,
     transport: &dyn Transport,
     request: Request<Full<Bytes>>,
+    timeout: Duration,
 ) -> Result<Fetched, String> {
-    let response = env.timeout(REQUEST_TIMEOUT, transport.send(request)).await;
-    response.unwrap_or_else(|_| Err(format!("no complete response within {} s", REQUEST_TIMEOUT.as_secs())))
+    let response = env.timeout(timeout, transport.send(request)).await;
+    response.unwrap_or_else(|_| Err(format!("no complete response within {} s", timeout.as_secs())))
 }
 
 struct HttpTransport {

@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{SignInRequest, no_endpoint, unreachable};
+use super::{SignInRequest, no_endpoint, request_failed};
 use crate::{Claims, Endpoints, Fetched, Identity, IdentityError, Provider};
 
 /// Everything but the unreserved characters of RFC 3986.
@@ -94,11 +94,10 @@ impl Exchange<'_> {
         let request = request.header(ACCEPT, "application/json");
         let request = request.body(Full::new(Bytes::from(body)));
         let request = request.map_err(|_| self.fault("returned a token that is not valid in an HTTP header"))?;
-        self.identity.send(self.provider, request).await.map_err(|error| {
-            let (provider, reason) = (&self.provider.name, error.to_string());
-            tracing::warn!(provider, reason, "request to an identity provider failed");
-            unreachable(self.provider)
-        })
+        self.identity
+            .send(self.provider, request)
+            .await
+            .map_err(|error| request_failed(self.provider, &error.to_string()))
     }
 
     /// Only the error code is used, because the description can quote the request.
@@ -116,11 +115,10 @@ impl Exchange<'_> {
                 self.fault(&format!("rejected the client ID or the client secret ({code})"))
             }
             Some(code) => self.fault(&format!("rejected the token request ({code})")),
-            None if response.status.is_server_error() => {
-                let (provider, status) = (&self.provider.name, response.status.as_u16());
-                tracing::warn!(provider, status, "request to an identity provider failed");
-                unreachable(self.provider)
-            }
+            None if response.status.is_server_error() => request_failed(
+                self.provider,
+                &format!("its token endpoint responded with the status {}", response.status),
+            ),
             None => self.fault(&format!(
                 "responded to the token request with the status {}",
                 response.status

@@ -12,7 +12,7 @@ use serde_json::Value;
 use trellis_s3api::access::identity::Context;
 use trellis_s3api::session::DURATION_MAX_S;
 
-use crate::{Claims, Identity, IdentityError, Provider, SessionOptions};
+use crate::{Claims, Identity, IdentityError, Provider, SessionOptions, arn, jwt};
 use exchange::Exchange;
 
 const DEFAULT_SCOPES: [&str; 2] = ["profile", "email"];
@@ -145,7 +145,7 @@ impl Identity {
         })
     }
 
-    /// Redeems an authorization code for a session of the provider's default role. Each call contacts the provider, so
+    /// Redeems an authorization code for a session of the mapped or default role. Each call contacts the provider, so
     /// the caller must limit their rate. `context` is for the conditions of the trust policy.
     pub async fn sign_in(&self, request: &SignInRequest, context: Context) -> Result<SignInSession, IdentityError> {
         request.validate().map_err(IdentityError::Invalid)?;
@@ -180,11 +180,13 @@ impl Identity {
         let tokens = exchange.tokens(request).await?;
         let mut claims = self.verify(provider, &tokens.id_token).await.map_err(conceal)?;
         check_binding(&claims, client_id, &request.nonce)?;
-        let lacks_kept_claim = settings.claims.iter().any(|name| !claims.contains_key(name));
-        if lacks_kept_claim || !claims.contains_key(settings.groups_claim()) {
-            // A failure ends the sign-in, because a group that is left out could have had a `Deny`.
-            for (name, value) in exchange.user_info(&tokens, &claims).await? {
-                claims.entry(name).or_insert(value);
+        let is_incomplete = self.lacks_claims(provider, &claims).await.map_err(conceal)?;
+        if is_incomplete || !claims.contains_key(settings.groups_claim()) {
+            match exchange.user_info(&tokens, &claims).await {
+                Ok(user_info) => add_user_info(&mut claims, user_info),
+                // A claim that is left out could have matched a `Deny`.
+                Err(error) if is_incomplete => return Err(error),
+                Err(error) => tracing::debug!(provider = provider.name, %error, "optional userinfo request failed"),
             }
         }
         let options = SessionOptions {
@@ -209,6 +211,27 @@ impl Identity {
         })
     }
 
+    /// Whether an ID token lacks a claim that is kept, mapped, or tested by the trust policy of the user's role.
+    async fn lacks_claims(&self, provider: &Provider, claims: &Claims) -> Result<bool, IdentityError> {
+        let settings = &provider.settings;
+        let lacks = |name: &str| {
+            jwt::find_claim(claims, name).is_none() || (name == jwt::EMAIL && !claims.contains_key(jwt::EMAIL_VERIFIED))
+        };
+        let has_mappings = !settings.groups.is_empty() || !settings.roles.is_empty();
+        if (has_mappings && lacks(settings.groups_claim())) || settings.claims.iter().any(|name| lacks(name)) {
+            return Ok(true);
+        }
+        let role = self
+            .requested_role(&settings.role_for(claims).unwrap_or_default())
+            .await;
+        let policy = role.and_then(|role| role.policy());
+        let policy = policy.inspect_err(|error| self.log_rejection("sign-in", &provider.name, None, error))?;
+        Ok(policy
+            .claims_of(arn::issuer_name(&settings.issuer))
+            .iter()
+            .any(|name| lacks(name)))
+    }
+
     /// A provider that offers sign-in, and its client ID. The error does not reveal the providers for workloads.
     async fn sign_in_provider(&self, name: &str) -> Result<(Arc<Provider>, String), IdentityError> {
         let provider = self
@@ -222,6 +245,21 @@ impl Identity {
                 "no provider with this name offers sign-in; reload the page to see the current ones".to_owned(),
             )
         })
+    }
+}
+
+/// Adds the claims that the ID token lacks. `email_verified` counts only for the address that it came with.
+fn add_user_info(claims: &mut Claims, mut user_info: Claims) {
+    let is_kept = |name: &String, value: &mut Value| {
+        name != jwt::EMAIL_VERIFIED || value.as_bool() == Some(false) || *value == "false"
+    };
+    if !claims.contains_key(jwt::EMAIL) && user_info.contains_key(jwt::EMAIL) {
+        claims.retain(is_kept);
+    } else if claims.get(jwt::EMAIL) != user_info.get(jwt::EMAIL) {
+        user_info.retain(is_kept);
+    }
+    for (name, value) in user_info {
+        claims.entry(name).or_insert(value);
     }
 }
 
@@ -251,20 +289,39 @@ fn no_endpoint(provider: &Provider, kind: &str) -> IdentityError {
 /// Replaces the reasons that only operators may see.
 fn public(provider: &Provider, error: IdentityError) -> IdentityError {
     let name = &provider.name;
-    if let IdentityError::Denied(_) = error {
+    if let IdentityError::Denied(reason) = &error {
+        let cause = match (reason.contains(jwt::UNVERIFIED_EMAIL), reason.contains("trust policy")) {
+            (true, _) => jwt::UNVERIFIED_EMAIL,
+            (false, true) => "the trust policy of its role does not admit it",
+            (false, false) => "its role does not exist, is disabled or has expired",
+        };
         return IdentityError::Denied(format!(
-            "your account at {name} may not use this cluster; ask an operator, who finds the reason in the node's log"
+            "your account at {name} may not use this cluster, because {cause}; an operator finds the details in the \
+             node's log"
         ));
     }
-    if let IdentityError::Provider(_) = error {
-        return unreachable(provider);
+    if let IdentityError::Provider(reason) = &error {
+        // The other URLs are public.
+        let is_private = provider
+            .settings
+            .keys_url
+            .as_ref()
+            .is_some_and(|url| reason.contains(url.as_str()));
+        return request_failed(
+            provider,
+            if is_private {
+                "its signing keys could not be fetched"
+            } else {
+                reason
+            },
+        );
     }
     error
 }
 
-fn unreachable(provider: &Provider) -> IdentityError {
+fn request_failed(provider: &Provider, cause: &str) -> IdentityError {
     IdentityError::Provider(format!(
-        "the node cannot reach the provider {0}; retry later, or sign in with an access key. An operator can run \
+        "a request to the provider {0} failed ({cause}); retry later, or sign in with an access key. An operator can run \
          `trellis provider test {0}`",
         provider.name
     ))

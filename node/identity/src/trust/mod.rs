@@ -4,6 +4,8 @@
 
 mod parse;
 mod public_issuers;
+mod review;
+mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -98,14 +100,17 @@ impl TrustPolicy {
     /// Returns the statement that allows the applicant to assume the role, or the reason why none does. `request` has
     /// the values of the condition keys other than claims.
     pub(crate) fn evaluate(&self, applicant: Applicant<'_>, request: &[(String, String)]) -> Result<&str, String> {
+        self.check_denials(applicant, request)?;
         let (mut allowing, mut failures) = (None, Vec::new());
-        for statement in self.statements.iter().filter(|statement| statement.names(applicant)) {
+        for statement in self
+            .statements
+            .iter()
+            .filter(|statement| statement.allows && statement.names(applicant))
+        {
             let label = statement.label.as_str();
-            match (statement.failed_condition(applicant, request)?, statement.allows) {
-                (None, false) => return Err(format!("{label} of the trust policy denies the request")),
-                (None, true) => allowing = allowing.or(Some(label)),
-                (Some(failure), true) => failures.push(format!("{label}: {failure}")),
-                (Some(_), false) => {}
+            match statement.failed_condition(applicant, request, verified_values)? {
+                None => allowing = allowing.or(Some(label)),
+                Some(failure) => failures.push(format!("{label}: {failure}")),
             }
         }
         allowing.ok_or_else(|| match (failures.is_empty(), applicant) {
@@ -121,6 +126,43 @@ impl TrustPolicy {
                 crate::arn::of_provider(issuer)
             ),
         })
+    }
+
+    /// Fails if a `Deny` applies to the applicant, by its verified claims or by the plain claims of its token.
+    pub(crate) fn check_denials(&self, applicant: Applicant<'_>, request: &[(String, String)]) -> Result<(), String> {
+        for statement in self
+            .statements
+            .iter()
+            .filter(|statement| !statement.allows && statement.names(applicant))
+        {
+            let readers: [ClaimReader; 3] = [verified_values, jwt::nested_values, jwt::claim_values];
+            for reader in readers {
+                if statement.failed_condition(applicant, request, reader)?.is_none() {
+                    return Err(format!("{} of the trust policy denies the request", statement.label));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The claims of an issuer that the conditions test.
+    pub(crate) fn claims_of(&self, expected: &str) -> Vec<String> {
+        let conditions = self.statements.iter().flat_map(|statement| &statement.conditions);
+        let names = conditions.filter_map(|condition| match &condition.subject {
+            Subject::Claim { issuer, name } if issuer == expected => Some(name.clone()),
+            Subject::Claim { .. } | Subject::Request => None,
+        });
+        names.collect()
+    }
+}
+
+/// Returns the values of the claim with a name.
+type ClaimReader = fn(&Claims, &str) -> Vec<String>;
+
+fn verified_values(claims: &Claims, name: &str) -> Vec<String> {
+    match jwt::is_unverified(claims, name) {
+        true => Vec::new(),
+        false => jwt::nested_values(claims, name),
     }
 }
 
@@ -146,9 +188,17 @@ impl Statement {
         &self,
         applicant: Applicant<'_>,
         request: &[(String, String)],
+        reader: ClaimReader,
     ) -> Result<Option<String>, String> {
         for condition in &self.conditions {
-            let values = condition.actual_values(applicant, request);
+            if let (Subject::Claim { name, .. }, Applicant::WebIdentity { claims, .. }) =
+                (&condition.subject, applicant)
+                && self.allows
+                && jwt::is_unverified(claims, name)
+            {
+                return Ok(Some(jwt::UNVERIFIED_EMAIL.to_owned()));
+            }
+            let values = condition.actual_values(applicant, request, reader);
             let holds = condition.predicate.holds(&values);
             if !holds.ok_or("the request exceeds the limits of policy evaluation")? {
                 let actual = match values.is_empty() {
@@ -168,12 +218,17 @@ impl Statement {
 }
 
 impl Condition {
-    fn actual_values(&self, applicant: Applicant<'_>, request: &[(String, String)]) -> Vec<String> {
+    fn actual_values(
+        &self,
+        applicant: Applicant<'_>,
+        request: &[(String, String)],
+        reader: ClaimReader,
+    ) -> Vec<String> {
         match (&self.subject, applicant) {
             (Subject::Claim { issuer: expected, name }, Applicant::WebIdentity { issuer, claims })
                 if expected == issuer =>
             {
-                jwt::claim_values(claims, name)
+                reader(claims, name)
             }
             (Subject::Claim { .. }, _) => Vec::new(),
             (Subject::Request, _) => {

@@ -196,3 +196,53 @@ fn unsupported_and_misspelt_elements_are_rejected() {
         "StringEquals": {"sts:ExternalId": "a"}, "StringEquals": {"sts:RoleSessionName": "b"}}}}"#;
     assert!(TrustPolicy::parse(repeated).unwrap_err().contains("occurs twice"));
 }
+
+#[test]
+fn unverified_email_address_allows_nothing_and_escapes_no_denial() {
+    let on_email =
+        |effect, operator, pattern: &str| federated(effect, ISSUER, on_claim(operator, "email", json!(pattern)));
+    let everyone = federated("Allow", ISSUER, json!({}));
+    for (statements, if_verified) in [
+        (json!([on_email("Allow", "StringLike", "*@example.org")]), true),
+        (json!([on_email("Allow", "StringNotLike", "anna@*")]), false),
+        (json!([everyone, on_email("Deny", "StringLike", "anna@*")]), false),
+        (
+            json!([everyone, on_email("Deny", "StringNotLike", "*@example.org")]),
+            true,
+        ),
+    ] {
+        let policy = parse(statements.clone()).unwrap();
+        let results = [json!(true), json!("true"), json!(false), json!(null)].map(|verified| {
+            evaluate_token(
+                &policy,
+                ISSUER,
+                json!({ "email": "anna@example.org", "email_verified": verified }),
+            )
+            .is_ok()
+        });
+        assert_eq!(results, [if_verified, if_verified, false, false], "{statements}");
+    }
+}
+
+#[test]
+fn operator_role_gets_a_warning_unless_a_condition_selects_users() {
+    for (effect, operator, claim, value, expected) in [
+        ("Allow", "StringLike", "groups", "admins", 0),
+        ("Allow", "StringLike", "email", "*@example.org", 0),
+        ("Allow", "StringLike", "email", "*@*", 1),
+        ("Allow", "StringLike", "sub", "*", 1),
+        ("Allow", "StringEquals", "aud", "trellis", 1),
+        ("Allow", "StringNotEquals", "sub", "ben", 1),
+        ("Allow", "ForAllValues:StringEquals", "groups", "admins", 1),
+        ("Deny", "StringEquals", "sub", "ben", 1),
+        ("Deny", "StringNotEquals", "sub", "anna", 0),
+    ] {
+        let mut statements = vec![federated(effect, ISSUER, on_claim(operator, claim, json!(value)))];
+        statements.extend((effect == "Deny").then(|| federated("Allow", ISSUER, json!({}))));
+        let policy = parse(json!(statements)).unwrap();
+        assert_eq!(policy.warnings("admins", true).len(), expected, "{statements:?}");
+        assert!(policy.warnings("people", false).is_empty());
+    }
+    let public = parse(federated("Allow", "accounts.google.com", json!({}))).unwrap();
+    assert!(public.warnings("people", false)[0].contains("anyone can create an account"));
+}

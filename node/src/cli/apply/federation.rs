@@ -7,7 +7,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use serde_json::Value;
 use trellis_admin::{Client, ClientError};
 use trellis_identity::{
     NewProvider, NewRole, ProviderChange, ProviderReport, ProviderSecret, Role, RoleChange, arn, trusted_keys,
@@ -19,7 +18,7 @@ use super::inputs::json_object;
 use super::key_state::{DeclaredExpiry, DeclaredRate};
 use super::plan::{CurrentState, PlanError, check_unique, rejected};
 use super::policies::{check_groups, is_same_json};
-use crate::cli::credentials::provider::{self, Overlay, print_warning, read_secret, read_text};
+use crate::cli::credentials::provider::{self, Overlay, print_warnings, read_secret, read_text};
 use crate::cli::credentials::role;
 
 /// An OpenID Connect provider. An empty string or list removes a setting.
@@ -38,6 +37,7 @@ pub(super) struct DeclaredProvider {
     claims: Option<Vec<String>>,
     groups_claim: Option<String>,
     groups: Option<BTreeMap<String, Vec<String>>>,
+    roles: Option<Vec<(String, String)>>,
     default_role: Option<String>,
     client_id: Option<String>,
     client_secret_file: Option<PathBuf>,
@@ -135,6 +135,7 @@ impl DeclaredProvider {
             claims: self.claims.clone(),
             groups_claim: self.groups_claim.clone(),
             groups: self.groups.clone(),
+            roles: self.roles.clone(),
             default_role: self.default_role.clone(),
             client_id: self.client_id.clone(),
             redirect_uris: self.redirect_uris.clone(),
@@ -337,12 +338,16 @@ fn selected<const N: usize>(items: [(bool, &'static str); N]) -> Vec<&'static st
 impl FederationEdit {
     pub(super) async fn execute(&self, node: &mut Client) -> Result<(), ClientError> {
         match self {
-            FederationEdit::AddProvider(request) => print_warning(&node.post("/v1/providers", request).await?),
-            FederationEdit::ChangeProvider(name, change, _) => {
-                print_warning(&node.post(&provider::path(name), change).await?)
+            FederationEdit::AddProvider(request) => {
+                let added = node.post("/v1/providers", request).await?;
+                print_warnings(node, &added).await;
             }
-            FederationEdit::CreateRole(request) => drop(node.post::<Value>("/v1/roles", request).await?),
-            FederationEdit::ChangeRole(name, change, _) => drop(node.post::<Value>(&role::path(name), change).await?),
+            FederationEdit::ChangeProvider(name, change, _) => {
+                let changed = node.post(&provider::path(name), change).await?;
+                print_warnings(node, &changed).await;
+            }
+            FederationEdit::CreateRole(request) => role::warn(&node.post("/v1/roles", request).await?),
+            FederationEdit::ChangeRole(name, change, _) => role::warn(&node.post(&role::path(name), change).await?),
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
+use trellis_admin::Client;
 use trellis_env::{secret_file, text};
 use trellis_identity::{
     NewProvider, ProviderChange, ProviderReport, ProviderSecret, ProviderSettings, TokenCheck, TokenTest,
@@ -50,7 +51,7 @@ pub(crate) struct Add {
     admin: AdminArgs,
 }
 
-/// Change a provider, and make all nodes reload its signing keys. Its sessions stay valid.
+/// Change a provider, and make all nodes reload its signing keys. Sessions that lose a mapping end.
 ///
 /// Options that are not given stay unchanged. An option that can be repeated replaces the complete list. An empty value
 /// removes a setting.
@@ -89,12 +90,15 @@ struct ProviderOptions {
     /// A claim that policies can use as `jwt:CLAIM`, in addition to `iss`, `sub` and `aud`. Can be repeated.
     #[arg(long, value_name = "CLAIM")]
     keep_claim: Vec<String>,
-    /// The claim whose values --map-group maps. The default is `groups`.
+    /// The claim whose values --map-group and --map-role map, or a path such as `realm_access.roles`. The default is `groups`.
     #[arg(long, value_name = "CLAIM")]
     groups_claim: Option<String>,
     /// Give sessions a group if the groups claim has a value. Can be repeated.
     #[arg(long, value_name = "VALUE=GROUP")]
     map_group: Vec<String>,
+    /// Use a role instead of the default role if the groups claim has a value. Can be repeated; the first match applies.
+    #[arg(long, value_name = "VALUE=ROLE")]
+    map_role: Vec<String>,
     /// The role for console sign-in, and for requests that name no role.
     #[arg(long, value_name = "ROLE")]
     default_role: Option<String>,
@@ -144,7 +148,7 @@ pub(crate) struct Test {
     /// A file with a token of the provider. Use `-` for standard input.
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Also evaluate the trust policy of this role. The default is the provider's default role.
+    /// Also evaluate the trust policy of this role. The default is the provider's mapped or default role.
     #[arg(long, value_name = "ROLE", requires = "token_file")]
     role: Option<String>,
     #[command(flatten)]
@@ -171,6 +175,7 @@ pub(crate) struct Overlay {
     pub(crate) claims: Option<Vec<String>>,
     pub(crate) groups_claim: Option<String>,
     pub(crate) groups: Option<BTreeMap<String, Vec<String>>>,
+    pub(crate) roles: Option<Vec<(String, String)>>,
     pub(crate) default_role: Option<String>,
     pub(crate) client_id: Option<String>,
     pub(crate) redirect_uris: Option<Vec<String>>,
@@ -187,10 +192,10 @@ impl Provider {
                 let overlay = options.read()?;
                 admin.with_node(async |mut node| {
                     let current: ProviderReport = node.get(&path(&name)).await?;
-                    print_changed(
-                        &admin,
-                        &node.post(&path(&name), &overlay.change(current.settings)?).await?,
-                    )
+                    let changed = node.post(&path(&name), &overlay.change(current.settings)?).await?;
+                    print_warnings(&mut node, &changed).await;
+                    super::policy::warn_about_denials(&mut node).await;
+                    admin.print(&changed, describe)
                 })
             }
             Provider::List(List { admin }) => admin.with_node(async |mut node| {
@@ -213,7 +218,11 @@ impl Add {
     fn run(self) -> CliResult {
         let request = self.options.read()?.new_provider(self.name, self.issuer)?;
         let admin = self.admin;
-        admin.with_node(async |mut node| print_changed(&admin, &node.post("/v1/providers", &request).await?))
+        admin.with_node(async |mut node| {
+            let added = node.post("/v1/providers", &request).await?;
+            print_warnings(&mut node, &added).await;
+            admin.print(&added, describe)
+        })
     }
 }
 
@@ -248,12 +257,12 @@ impl ProviderOptions {
             content.transpose()
         };
         let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for mapping in self.map_group.iter().filter(|mapping| !mapping.is_empty()) {
-            // The value can be an LDAP name, such as `cn=staff,dc=example`.
-            let (value, group) =
-                (mapping.rsplit_once('=')).ok_or("--map-group expects VALUE=GROUP, such as family=photos")?;
-            groups.entry(value.to_owned()).or_default().push(group.to_owned());
+        for (value, group) in
+            mappings(&self.map_group).ok_or("--map-group expects VALUE=GROUP, such as family=photos")?
+        {
+            groups.entry(value).or_default().push(group);
         }
+        let roles = mappings(&self.map_role).ok_or("--map-role expects VALUE=ROLE, such as it=admins")?;
         Ok(Overlay {
             audiences: list(self.audience),
             ca: file(self.ca_file, read_text)?,
@@ -262,6 +271,7 @@ impl ProviderOptions {
             claims: list(self.keep_claim),
             groups_claim: self.groups_claim,
             groups: (!self.map_group.is_empty()).then_some(groups),
+            roles: (!self.map_role.is_empty()).then_some(roles),
             default_role: self.default_role,
             client_id: self.client_id,
             redirect_uris: list(self.redirect_uri),
@@ -290,6 +300,7 @@ impl Overlay {
             claims: self.claims.unwrap_or(current.claims),
             groups_claim: text(self.groups_claim, current.groups_claim),
             groups: self.groups.unwrap_or(current.groups),
+            roles: self.roles.unwrap_or(current.roles),
             default_role: text(self.default_role, current.default_role),
             client_id: text(self.client_id, current.client_id),
             redirect_uris: self.redirect_uris.unwrap_or(current.redirect_uris),
@@ -315,6 +326,15 @@ impl Overlay {
 /// The path of a provider in the admin API.
 pub(crate) fn path(name: &str) -> String {
     format!("/v1/providers/{}", utf8_percent_encode(name, NON_ALPHANUMERIC))
+}
+
+/// Parses options of the form `VALUE=NAME`. A value can be an LDAP name, such as `cn=staff,dc=example`.
+fn mappings(options: &[String]) -> Option<Vec<(String, String)>> {
+    let parse = |text: &String| {
+        text.rsplit_once('=')
+            .map(|(value, name)| (value.to_owned(), name.to_owned()))
+    };
+    options.iter().filter(|text| !text.is_empty()).map(parse).collect()
 }
 
 /// Parses `NAME=VALUE`.
@@ -351,8 +371,9 @@ pub(crate) fn read_secret(file: &Path) -> Result<String, String> {
     }
 }
 
-/// Prints why the keys of a provider could not be fetched after a change.
-pub(crate) fn print_warning(provider: &ProviderReport) {
+/// Prints why the keys of a provider could not be fetched after a change, and the warnings of the roles that trust it.
+pub(crate) async fn print_warnings(node: &mut Client, provider: &ProviderReport) {
+    super::role::print_warnings(node, |role| role.trusts_issuer(&provider.settings.issuer)).await;
     if let Some(warning) = &provider.warning {
         note(format!(
             "warning: cannot fetch from the provider {0}: {warning}; nodes retry when they receive a token, and `trellis \
@@ -360,12 +381,6 @@ pub(crate) fn print_warning(provider: &ProviderReport) {
             provider.name
         ));
     }
-}
-
-fn print_changed(admin: &AdminArgs, provider: &ProviderReport) -> CliResult {
-    admin.print(provider, describe)?;
-    print_warning(provider);
-    Ok(())
 }
 
 fn list(providers: &[ProviderReport]) -> String {
@@ -398,6 +413,11 @@ fn describe(provider: &ProviderReport) -> String {
     let settings = &provider.settings;
     let mappings = (settings.groups.iter())
         .map(|(value, groups)| format!("{}={value}: {}", settings.groups_claim(), groups.join(", ")));
+    let roles = settings
+        .roles
+        .iter()
+        .map(|(value, role)| format!("{}={value}: {role}", settings.groups_claim()));
+    let roles: Vec<String> = roles.chain(settings.default_role.clone()).collect();
     let present = |items: &[(bool, &str)]| {
         let names = items
             .iter()
@@ -427,7 +447,7 @@ fn describe(provider: &ProviderReport) -> String {
         ("stored", present(&stored)),
         ("claims", settings.claims.join(", ")),
         ("groups", mappings.collect::<Vec<_>>().join("\n")),
-        ("role", settings.default_role.clone().unwrap_or_default()),
+        ("role", roles.join("\n")),
         ("client ID", settings.client_id.clone().unwrap_or_default()),
         ("redirects", settings.redirect_uris.join("\n")),
         ("scopes", settings.scopes.join(" ")),

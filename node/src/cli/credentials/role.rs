@@ -141,21 +141,22 @@ impl Role {
             Role::Create(Create { name, options, admin }) => admin.with_node(async |mut node| {
                 let change = options.into_change(&mut node).await?;
                 let role = node.post("/v1/roles", &new_role(name, change)).await?;
-                admin.print(&role, describe)
+                print(&admin, &role)
             }),
             Role::Set(Set { name, options, admin }) => admin.with_node(async |mut node| {
                 let change = options.into_change(&mut node).await?;
                 if change == RoleChange::default() {
                     return Err("specify what to change; `trellis role set --help` lists the options".into());
                 }
-                admin.print(&node.post(&path(&name), &change).await?, describe)
+                print(&admin, &node.post(&path(&name), &change).await?)
             }),
             Role::List(List { admin }) => admin.with_node(async |mut node| {
                 let roles: Vec<identity::Role> = node.get("/v1/roles").await?;
+                roles.iter().for_each(warn);
                 admin.print(&roles, |roles| list(roles))
             }),
             Role::Show(Show { name, admin }) => {
-                admin.with_node(async |mut node| admin.print(&node.get(&path(&name)).await?, describe))
+                admin.with_node(async |mut node| print(&admin, &node.get(&path(&name)).await?))
             }
             Role::Revoke(Revoke { name, admin }) => admin.with_node(async |mut node| {
                 let role: identity::Role = node.post(&format!("{}/revoke", path(&name)), &()).await?;
@@ -216,8 +217,8 @@ impl RoleOptions {
             });
             if !patterns.is_empty() {
                 statement["Condition"] = json!({ "StringLike": patterns });
-            } else if provider.settings.client_id.is_none() || self.operator == Some(true) {
-                // Only for single sign-on is it usual to admit everyone.
+            } else if provider.settings.client_id.is_none() && self.operator != Some(true) {
+                // Only for single sign-on is it usual to admit everyone. The node reports an open operator role.
                 note(format!(
                     "warning: this trust policy admits every user and workload that can get a token from {name}; to \
                      select some, add --subject or --claim"
@@ -264,6 +265,26 @@ pub(crate) fn new_role(name: String, properties: RoleChange) -> NewRole {
         policies: properties.policies.unwrap_or_default(),
         groups: properties.groups.unwrap_or_default(),
     }
+}
+
+/// Prints the warnings of the roles that a change has affected. The change was made, so a failure is only reported.
+pub(crate) async fn print_warnings(node: &mut Client, is_affected: impl Fn(&identity::Role) -> bool) {
+    match node.get::<Vec<identity::Role>>("/v1/roles").await {
+        Ok(roles) => roles.iter().filter(|role| is_affected(role)).for_each(warn),
+        Err(error) => note(format!("warning: cannot check the trust policies of roles: {error}")),
+    }
+}
+
+pub(crate) fn warn(role: &identity::Role) {
+    for warning in &role.warnings {
+        note(format!("warning: {warning}"));
+    }
+}
+
+fn print(admin: &AdminArgs, role: &identity::Role) -> CliResult {
+    admin.print(role, describe)?;
+    warn(role);
+    Ok(())
 }
 
 fn list(roles: &[identity::Role]) -> String {

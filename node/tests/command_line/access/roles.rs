@@ -21,7 +21,7 @@ fn token(issuer: &Issuer, subject: &str, groups: &[&str]) -> String {
     issuer.sign(&json!({ "sub": subject, "aud": "trellis", "exp": u32::MAX, "groups": groups, "team": "blue" }))
 }
 
-fn session_of(response: &Response) -> Caller {
+pub(super) fn session_of(response: &Response) -> Caller {
     assert_eq!(response.status, 200, "{}", response.body);
     let [id, secret, token] =
         ["AccessKeyId", "SecretAccessKey", "SessionToken"].map(|name| element(response, name).to_owned());
@@ -30,13 +30,13 @@ fn session_of(response: &Response) -> Caller {
 
 impl Node {
     /// Writes a file, and returns its path.
-    fn input_file(&self, name: &str, content: &str) -> String {
+    pub(super) fn input_file(&self, name: &str, content: &str) -> String {
         let path = self.home.path().join(name);
         std::fs::write(&path, content).unwrap();
         text(&path).to_owned()
     }
 
-    fn assume_with_token(&self, role: &str, token: &str) -> Response {
+    pub(super) fn assume_with_token(&self, role: &str, token: &str) -> Response {
         let arn = format!("arn:aws:iam::123456789012:role/{role}");
         let parameters = [
             ("RoleArn", arn.as_str()),
@@ -418,4 +418,29 @@ fn apply_creates_and_changes_roles_and_providers_once() {
     assert_eq!(changes("ben", 900), json!([]));
     node.run("key delete app");
     assert_eq!(changes("ben", 900), json!(["+ key app", "~ role ci: trust policy"]));
+}
+
+#[test]
+fn service_account_cannot_assume_a_role_that_denies_its_parent() {
+    let node = Node::start();
+    let accounts = ["anna", "ben"].map(|name| {
+        node.key(name);
+        let account = node.key(&format!("{name}-laptop"));
+        node.run(&format!("key inherit {name}-laptop --from {name}"));
+        account
+    });
+    let statement =
+        |effect: &str, key: &str| json!({ "Effect": effect, "Principal": { "AWS": key }, "Action": "sts:AssumeRole" });
+    let trust = json!({ "Statement": [statement("Allow", "*"), statement("Deny", "ben")] });
+    node.run(&format!(
+        "role create job --trust-policy {}",
+        node.input_file("trust.json", &trust.to_string())
+    ));
+    let role = [("RoleArn", "arn:aws:iam:::role/job")];
+    assert_eq!(
+        accounts.map(|account| node.call("sts", &account, "AssumeRole", &role).status),
+        [200, 403]
+    );
+    let (code, decision) = node.outcome("key check ben-laptop sts:AssumeRole job");
+    assert!(code == Some(3) && decision.contains("Statement 2"), "{decision}");
 }

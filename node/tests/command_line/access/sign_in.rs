@@ -1,16 +1,13 @@
 //! The routes of single sign-on, with a provider on the loopback interface whose responses the test chooses.
 
-use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::sync::Arc;
+mod provider;
+mod users;
 
 use serde_json::{Value, json};
-use trellis_identity::testing::Issuer;
-use trellis_locks::Mutex;
 
 use super::Node;
 use super::client::{Caller, Response, base64};
+pub(super) use provider::MockProvider;
 
 const CLIENT_SECRET: &str = "s3cret+/&word";
 const CODE: &str = "one-time/code";
@@ -18,37 +15,11 @@ const ACCESS_TOKEN: &str = "opaque-access-token";
 const VERIFIER: &str = "0123456789-0123456789-0123456789-0123456789";
 const REDIRECT_URI: &str = "https://trellis.test/console/";
 
-/// The responses of the provider and the last request, by path. A path without a response closes the connection.
-#[derive(Default)]
-struct Script {
-    responses: BTreeMap<String, (u16, String)>,
-    requests: BTreeMap<String, String>,
-}
-
 /// A node with the provider `sso`. Each user has a folder in `photos`, and the group `staff` may read `photos/shared/`.
 struct Fixture {
     node: Node,
     operator: Caller,
-    url: String,
-    issuer: Issuer,
-    script: Arc<Mutex<Script>>,
-}
-
-fn serve(stream: &TcpStream, script: &Mutex<Script>) {
-    let (mut reader, mut request) = (BufReader::new(stream), String::new());
-    while reader.read_line(&mut request).unwrap() > "\r\n".len() {}
-    let length = request.lines().find_map(|line| line.strip_prefix("content-length: "));
-    let mut body = reader.take(length.map_or(0, |length| length.parse().unwrap()));
-    body.read_to_string(&mut request).unwrap();
-    let path = request.split(' ').nth(1).unwrap_or_default().to_owned();
-    let mut script = script.lock();
-    script.requests.insert(path.clone(), request);
-    if let Some((status, body)) = script.responses.get(&path) {
-        let (mut stream, length) = (stream, body.len());
-        let response = format!("HTTP/1.1 {status} -\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}");
-        // The node disconnects from a response that is too large.
-        let _ = stream.write_all(response.as_bytes());
-    }
+    provider: MockProvider,
 }
 
 fn merged(mut base: Value, changes: &Value) -> Value {
@@ -69,39 +40,32 @@ fn assert_fails(response: &Response, status: u16, reason: &str) {
     assert!(is_expected, "{reason}: {} {}", response.status, response.body);
 }
 
+/// Does what the console does when the provider has redirected back.
+pub(super) fn redeem(node: &Node, changes: &Value) -> Response {
+    let request = json!({
+        "provider": "sso", "code": CODE, "verifier": VERIFIER, "nonce": "expected", "redirect_uri": REDIRECT_URI,
+    });
+    let body = merged(request, changes).to_string();
+    node.admin.send(&Caller::Anonymous, "POST /v1/sign-in", &body)
+}
+
+pub(super) fn caller_of(response: &Response) -> Caller {
+    let session = parse(response);
+    let [id, secret, token] =
+        ["access_key_id", "secret_access_key", "session_token"].map(|name| session[name].as_str().unwrap().to_owned());
+    Caller::Session { id, secret, token }
+}
+
 impl Fixture {
     fn start() -> Fixture {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        let script = Arc::<Mutex<Script>>::default();
-        let server_script = script.clone();
-        std::thread::spawn(move || {
-            for stream in listener.incoming() {
-                serve(&stream.unwrap(), &server_script);
-            }
-        });
         let node = Node::start();
         let fixture = Fixture {
             operator: node.key("operator --operator"),
-            issuer: Issuer::new(&url),
             node,
-            url,
-            script,
+            provider: MockProvider::start(),
         };
-        fixture.publish(&["client_secret_post", "client_secret_basic"]);
         fixture.configure();
         fixture
-    }
-
-    fn publish(&self, auth_methods: &[&str]) {
-        let url = &self.url;
-        let document = json!({
-            "issuer": url, "jwks_uri": format!("{url}/keys"), "authorization_endpoint": format!("{url}/authorize"),
-            "token_endpoint": format!("{url}/token"), "userinfo_endpoint": format!("{url}/userinfo"),
-            "token_endpoint_auth_methods_supported": auth_methods, "authorization_response_iss_parameter_supported": true,
-        });
-        self.respond("/.well-known/openid-configuration", 200, &document);
-        self.respond("/keys", 200, &self.issuer.key_set());
     }
 
     fn configure(&self) {
@@ -114,7 +78,7 @@ impl Fixture {
         self.change("/v1/policies/home", &allow("s3:*", "${jwt:sub}/*"));
         self.change("/v1/policies/shared", &allow("s3:GetObject", "shared/*"));
         self.change("/v1/groups/readers", &json!({ "policies": ["shared"] }));
-        let name = self.url.strip_prefix("http://").unwrap();
+        let name = self.provider.url.strip_prefix("http://").unwrap();
         let trust_policy = policy(json!({
             "Effect": "Allow", "Action": "sts:AssumeRoleWithWebIdentity",
             "Principal": { "Federated": format!("arn:aws:iam:::oidc-provider/{name}") },
@@ -129,7 +93,7 @@ impl Fixture {
 
     fn settings(&self) -> Value {
         json!({
-            "issuer": self.url, "audiences": ["workloads"], "client_id": "console", "redirect_uris": [REDIRECT_URI],
+            "issuer": self.provider.url, "audiences": ["workloads"], "client_id": "console", "redirect_uris": [REDIRECT_URI],
             "default_role": "people", "groups": { "staff": ["readers"] },
         })
     }
@@ -138,42 +102,12 @@ impl Fixture {
         parse(&(self.node.admin).send(&self.operator, &format!("POST {path}"), &body.to_string()));
     }
 
-    fn respond(&self, path: &str, status: u16, body: &Value) {
-        let mut script = self.script.lock();
-        script.responses.insert(path.to_owned(), (status, body.to_string()));
-    }
-
-    /// The request for this path that the provider has received since the last call, if any.
-    fn take_request(&self, path: &str) -> Option<String> {
-        self.script.lock().requests.remove(path)
-    }
-
-    fn id_token(&self, changes: &Value) -> String {
-        let claims = json!({
-            "iss": self.url, "sub": "anna", "aud": "console", "exp": 4_000_000_000_u64, "nonce": "expected", "groups": [],
-        });
-        self.issuer.sign(&merged(claims, changes))
-    }
-
-    /// Has the provider respond with this ID token.
-    fn offer(&self, id_token: &str) {
-        self.respond(
-            "/token",
-            200,
-            &json!({ "id_token": id_token, "access_token": ACCESS_TOKEN }),
-        );
-    }
-
     fn post(&self, changes: &Value) -> Response {
-        let request = json!({
-            "provider": "sso", "code": CODE, "verifier": VERIFIER, "nonce": "expected", "redirect_uri": REDIRECT_URI,
-        });
-        let body = merged(request, changes).to_string();
-        self.node.admin.send(&Caller::Anonymous, "POST /v1/sign-in", &body)
+        redeem(&self.node, changes)
     }
 
     fn sign_in(&self, claims: &Value) -> Response {
-        self.offer(&self.id_token(claims));
+        self.provider.offer(&self.provider.id_token(claims));
         self.post(&json!({}))
     }
 
@@ -192,19 +126,22 @@ impl Fixture {
 fn code_is_redeemed_for_a_session_with_the_folders_and_groups_of_its_user() {
     let fixture = Fixture::start();
     fixture.node.as_owner("PUT /photos/shared/plan", &[], "content");
-    let workloads = json!({ "issuer": "https://ci.test", "audiences": ["ci"], "keys": fixture.issuer.key_set() });
+    let workloads =
+        json!({ "issuer": "https://ci.test", "audiences": ["ci"], "keys": fixture.provider.issuer.key_set() });
     fixture.change("/v1/providers", &json!({ "name": "ci", "settings": workloads }));
     let choices = json!([{ "name": "sso", "redirect_uris": [REDIRECT_URI] }]);
     assert_eq!(parse(&fixture.get("/v1/sign-in")), choices);
     assert_fails(&fixture.get("/v1/sign-in/ci"), 404, "no provider with this name");
     let parameters = json!({
-        "name": "sso", "issuer": fixture.url, "sends_issuer": true, "client_id": "console",
-        "authorization_endpoint": format!("{}/authorize", fixture.url), "scopes": ["openid", "profile", "email"],
+        "name": "sso", "issuer": fixture.provider.url, "sends_issuer": true, "client_id": "console",
+        "authorization_endpoint": format!("{}/authorize", fixture.provider.url), "scopes": ["openid", "profile", "email"],
     });
     assert_eq!(parse(&fixture.get("/v1/sign-in/sso")), parameters);
 
-    let id_token = fixture.id_token(&json!({ "groups": ["staff"], "preferred_username": "Anna" }));
-    fixture.offer(&id_token);
+    let id_token = fixture
+        .provider
+        .id_token(&json!({ "groups": ["staff"], "preferred_username": "Anna" }));
+    fixture.provider.offer(&id_token);
     let response = fixture.post(&json!({}));
     assert_eq!(response.header("cache-control"), Some("no-store"));
     let anna = parse(&response);
@@ -212,14 +149,14 @@ fn code_is_redeemed_for_a_session_with_the_folders_and_groups_of_its_user() {
         [&anna["subject"], &anna["name"], &anna["role"]],
         ["anna", "Anna", "people"]
     );
-    let request = fixture.take_request("/token").unwrap();
+    let request = fixture.provider.take_request("/token").unwrap();
     let credentials = base64(b"console:s3cret%2B%2F%26word");
     let form = format!(
         "grant_type=authorization_code&code=one-time%2Fcode&redirect_uri=https%3A%2F%2Ftrellis.test%2Fconsole%2F\
          &code_verifier={VERIFIER}"
     );
     assert!(request.contains(&credentials) && request.ends_with(&form), "{request}");
-    assert_eq!(fixture.take_request("/userinfo"), None);
+    assert_eq!(fixture.provider.take_request("/userinfo"), None);
     for (request, status) in [
         ("PUT /s3/photos/anna/file", 200),
         ("PUT /s3/photos/otto/file", 403),
@@ -236,13 +173,19 @@ fn code_is_redeemed_for_a_session_with_the_folders_and_groups_of_its_user() {
     assert_eq!(me["folders"], folders, "{me}");
 
     // The userinfo supplies missing claims, and never replaces those of the ID token.
-    fixture.respond(
+    fixture.provider.respond(
         "/userinfo",
         200,
         &json!({ "sub": "otto", "groups": ["staff"], "name": "Other" }),
     );
     let otto = parse(&fixture.sign_in(&json!({ "sub": "otto", "groups": null, "name": "Otto" })));
-    assert!(fixture.take_request("/userinfo").unwrap().contains(ACCESS_TOKEN));
+    assert!(
+        fixture
+            .provider
+            .take_request("/userinfo")
+            .unwrap()
+            .contains(ACCESS_TOKEN)
+    );
     assert_eq!(otto["name"], "Otto");
     assert_eq!(fixture.send_as(&otto, "GET /s3/photos/shared/plan").status, 200);
     let without_groups = parse(&fixture.sign_in(&json!({ "sub": "otto" })));
@@ -251,10 +194,10 @@ fn code_is_redeemed_for_a_session_with_the_folders_and_groups_of_its_user() {
         403
     );
 
-    fixture.publish(&["client_secret_post"]);
+    fixture.provider.publish(&["client_secret_post"]);
     fixture.change("/v1/providers/sso", &json!({ "settings": fixture.settings() }));
     parse(&fixture.sign_in(&json!({})));
-    let request = fixture.take_request("/token").unwrap();
+    let request = fixture.provider.take_request("/token").unwrap();
     assert!(
         request.ends_with("&client_id=console&client_secret=s3cret%2B%2F%26word"),
         "{request}"
@@ -264,7 +207,7 @@ fn code_is_redeemed_for_a_session_with_the_folders_and_groups_of_its_user() {
         &json!({ "settings": fixture.settings(), "client_secret": "" }),
     );
     parse(&fixture.sign_in(&json!({})));
-    let request = fixture.take_request("/token").unwrap();
+    let request = fixture.provider.take_request("/token").unwrap();
     assert!(
         request.ends_with("&client_id=console") && !request.contains("Basic"),
         "{request}"
@@ -303,7 +246,7 @@ fn invalid_sign_ins_fail_with_their_reason_until_they_are_throttled() {
     ] {
         assert_fails(&fixture.post(&changes), status, reason);
     }
-    assert_eq!(fixture.take_request("/token"), None);
+    assert_eq!(fixture.provider.take_request("/token"), None);
 
     for (claims, status, reason) in [
         (json!({ "nonce": "replayed" }), 400, "nonce"),
@@ -321,7 +264,9 @@ fn invalid_sign_ins_fail_with_their_reason_until_they_are_throttled() {
         assert_fails(&fixture.sign_in(&claims), status, reason);
     }
     for (status, reason) in [(200, "another subject"), (500, "userinfo request")] {
-        fixture.respond("/userinfo", status, &json!({ "sub": "otto", "groups": ["staff"] }));
+        fixture
+            .provider
+            .respond("/userinfo", status, &json!({ "sub": "otto", "groups": ["staff"] }));
         assert_fails(&fixture.sign_in(&json!({ "groups": null })), 502, reason);
     }
     for (status, body, expected_status, reason) in [
@@ -339,11 +284,11 @@ fn invalid_sign_ins_fail_with_their_reason_until_they_are_throttled() {
             "did not return an ID token",
         ),
     ] {
-        fixture.respond("/token", status, &body);
+        fixture.provider.respond("/token", status, &body);
         assert_fails(&fixture.post(&json!({})), expected_status, reason);
     }
 
-    fixture.script.lock().responses.clear();
+    fixture.provider.stop();
     assert_fails(&fixture.post(&json!({})), 502, "sign in with an access key");
     // The bound allows for a window that ends during the loop.
     assert!((0..50).any(|_| fixture.post(&json!({})).status == 429));
