@@ -66,7 +66,7 @@ export function identityChecks(browser, page, address, run) {
       await go("/identity");
       await button("New policy").click();
       await field("Name").fill(POLICY);
-      await dialog.getByLabel("Start from an example").selectOption("A folder for each user of a provider");
+      await dialog.getByLabel("Start from an example").selectOption("A folder for each key or user");
       const editor = dialog.locator("textarea");
       const home = (await editor.inputValue()).replaceAll(":::home", `:::${BUCKET}`);
       await editor.fill(home.replace("StringLike", "String<b>Like"));
@@ -87,7 +87,7 @@ export function identityChecks(browser, page, address, run) {
 
       await button("New policy").click();
       await field("Name").fill(POLICY);
-      await editor.fill(home.replaceAll(`\${jwt:sub}`, "shared"));
+      await editor.fill(home.replaceAll(`\${aws:username}`, "shared"));
       await button("Save", dialog).click();
       await dialog.getByText("This name is already in use.").waitFor();
       await field("Name").fill("shared");
@@ -108,6 +108,10 @@ export function identityChecks(browser, page, address, run) {
       await field("editors").check();
       await submit();
       await row(key.id).getByText("Groups: editors").waitFor();
+      const rule = /write.* under shared\/: .* of the group "editors"/;
+      await row(key.id).getByText(rule).waitFor();
+      await go(`/buckets/${BUCKET}/sharing`);
+      await page.locator("section").filter({ hasText: "Effective access" }).getByText(rule).waitFor();
 
       await go(`/identity/check?key=${key.id}`);
       await page.getByLabel("Action").fill("s3:PutObject");
@@ -143,15 +147,20 @@ export function identityChecks(browser, page, address, run) {
       // An edit keeps the secret, which the form does not have.
       await button("Edit example").click();
       await dialog.getByLabel("Group mapping").fill("staff=editors");
+      await dialog.getByLabel("Role mapping").fill("cn=it=admins");
       await portray(page, "provider");
       await submit();
+      assert.deepEqual((await admin("GET", "/v1/providers/example")).settings.roles, [["cn=it", "admins"]]);
 
       await tab("Roles");
       await button("New role").click();
       await field("Name").fill("people");
       await dialog.getByLabel("Start from an example").selectOption("Every user of example");
       await field(POLICY).check();
+      await dialog.getByLabel("Operator:").check();
       await submit();
+      await page.getByRole("alert").getByText("become an operator").waitFor();
+      await admin("POST", "/v1/roles/people", { operator: false });
 
       await tab("Providers");
       await button("Test example").click();
@@ -217,6 +226,21 @@ export function identityChecks(browser, page, address, run) {
       await user.closed();
     },
 
+    "a user copies temporary credentials for a client": async () => {
+      await user.button("Credentials").click();
+      const { key, secret, token } = await user.page.evaluate(async () => (await import("./session.js")).who());
+      for (const [label, value] of Object.entries({
+        "Access key": key,
+        "Secret key": secret,
+        "Session token": token,
+      })) {
+        assert.equal(await user.dialog.getByLabel(label).inputValue(), value);
+      }
+      await portray(user.page, "credentials");
+      await user.button("Done", user.dialog).click();
+      await user.closed();
+    },
+
     "uploads continue after their session has expired or was revoked": async () => {
       const files = [..."abcdef"].map((name) => ({ name: `queued-${name}`, mimeType: "", buffer: Buffer.from(name) }));
       let release = await hold(/\/queued-/, 4, () => upload(files));
@@ -264,12 +288,12 @@ export function identityChecks(browser, page, address, run) {
       await user.page.getByRole("link", { name: BUCKET }).click();
       await user.page.getByRole("navigation", { name: "Folders" }).getByText("otto").waitFor();
       await user.page.getByText("This folder is empty.").waitFor();
-      await assert.rejects(user.s3("GET", BUCKET, "anna/note.txt"), /Access Denied/i);
+      await assert.rejects(user.s3("GET", BUCKET, "example:anna/note.txt"), /Access Denied/i);
     },
 
     "keys and sessions work while the provider is down, and deleting the provider ends its sessions": async () => {
       provider.stop();
-      await user.s3("PUT", BUCKET, "otto/file");
+      await user.s3("PUT", BUCKET, "example:otto/file");
       const editor = await signedIn(browser, address, { key: key.id, secret: key.secret });
       await editor.page.getByRole("link", { name: BUCKET }).click();
       await button("plan.txt", editor.page).waitFor();

@@ -43,6 +43,7 @@ const FILES: &[(&str, &[u8])] = files![
     "pages/cluster.js"
     "pages/consistency.js"
     "pages/cors.js"
+    "pages/credentials.js"
     "pages/delete.js"
     "pages/download.js"
     "pages/entities.js"

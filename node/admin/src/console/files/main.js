@@ -4,6 +4,7 @@ import { POLL_SECONDS, verdictOf } from "./health.js";
 import { Bucket } from "./pages/bucket.js";
 import { AllBuckets } from "./pages/buckets.js";
 import { Cluster } from "./pages/cluster.js";
+import { CredentialsDialog } from "./pages/credentials.js";
 import { Identity } from "./pages/identity.js";
 import { Keys } from "./pages/keys.js";
 import { Notifications } from "./pages/notifications.js";
@@ -90,6 +91,7 @@ function Health({ status }) {
 function Console() {
   const { path, query } = usePlace();
   const { me, error, reload, status } = useSession();
+  const [showsCredentials, showCredentials] = useState(false);
   const main = useRef(/** @type {HTMLElement | null} */ (null));
   const sections = me ? SECTIONS.filter(({ isFor }) => isFor(me)) : [];
   const section = sections.find(({ name }) => name === path[0]) ?? sections[0];
@@ -122,8 +124,10 @@ function Console() {
       </nav>
       ${(status.value || status.error) && me.operator && html`<${Health} status=${status} />`}
       <span class="me" title=${session ? `${session.subject} at ${session.provider.name}` : me.id}><${Name} text=${session?.name || me.name || me.id} /></span>
+      ${session && html`<button type="button" class="quiet" onClick=${() => showCredentials(true)}>Credentials</button>`}
       <${SignOut} />
     </header>
+    ${session && showsCredentials && html`<${CredentialsDialog} me=${me} onClose=${() => showCredentials(false)} />`}
     <main ref=${main} tabindex="-1" id="main">
       <${View} key=${path[1]} me=${me} path=${path} query=${query} refreshMe=${reload} status=${status} />
     </main>

@@ -1,6 +1,7 @@
 // Policies, groups, roles and identity providers, and the check of a key's access.
 
 import { admin } from "../session.js";
+import { sentence } from "../text.js";
 import { html, Problem, useLoad } from "../ui.js";
 import { AccessCheck } from "./check.js";
 import { Groups } from "./groups.js";
@@ -41,6 +42,7 @@ export function Identity({ path, query }) {
   const tab = TABS.find(({ name }) => name === path[1]) ?? TABS[0];
   /** @type {TabProps["change"]} */
   const change = (method, path, json) => admin(method, path, json).finally(reload);
+  const warnings = directory?.roles.flatMap((role) => role.warnings ?? []) ?? [];
   return html`
     <header class="page"><h1>Identity</h1></header>
     <nav class="tabs" aria-label="Identity">
@@ -50,6 +52,7 @@ export function Identity({ path, query }) {
       )}
     </nav>
     <${Problem} error=${error} />
+    ${warnings.map((text) => html`<p key=${text} class="notice warning" role="alert">${sentence(text)}</p>`)}
     ${directory && html`<${tab?.view} directory=${directory} query=${query} change=${change} />`}
   `;
 }

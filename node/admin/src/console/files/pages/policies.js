@@ -9,7 +9,7 @@ import { EntityTable, editTitle, keyNames, NameField, NameList, pathOf, RemoveDi
 
 const READ = ["s3:GetObject", "s3:GetObjectTagging"];
 const WRITE = ["s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"];
-const HOME = `\${jwt:sub}/*`;
+const HOME = `\${aws:username}/*`;
 
 /** @param {string[]} Action @param {string} resource @param {object} [Condition] */
 const allow = (Action, resource, Condition) => ({
@@ -23,7 +23,7 @@ const allow = (Action, resource, Condition) => ({
 const EXAMPLES = {
   "Read one bucket": [allow(["s3:ListBucket"], "BUCKET"), allow(READ, "BUCKET/*")],
   "Read and write one bucket": [allow(["s3:ListBucket"], "BUCKET"), allow([...READ, ...WRITE], "BUCKET/*")],
-  "A folder for each user of a provider": [
+  "A folder for each key or user": [
     allow(["s3:ListBucket"], "home", { StringLike: { "s3:prefix": HOME } }),
     allow([...READ, ...WRITE], `home/${HOME}`),
   ],

@@ -10,7 +10,7 @@ import { EntityTable, editTitle, NameField, NameList, pathOf, RemoveDialog, text
 /**
  * @typedef {{ issuer: string, audiences?: string[], ca?: string, keys?: object, keys_url?: string, claims?: string[],
  *   groups_claim?: string, groups?: Record<string, string[]>, default_role?: string, client_id?: string, redirect_uris?: string[],
- *   scopes?: string[] }} Settings
+ *   scopes?: string[], roles?: [string, string][] }} Settings
  * @typedef {{ name: string, arn: string, settings: Settings, has_client_secret: boolean, has_bearer_token: boolean,
  *   key_ids: string[], keys_fetched_ms?: number, warning?: string }} Provider
  * @typedef {{ accepted: boolean, checks: { name: string, passed: boolean, detail: string }[], claims?: object, groups: string[] }} Report
@@ -81,13 +81,21 @@ function SigningKeys({ provider: { key_ids: ids, keys_fetched_ms: fetchedMs } })
 /** An empty field keeps the stored secret, and an empty string removes it. @param {FormData} form @param {string} field */
 const secretOf = (form, field) => textOf(form, field) || (form.has(`remove_${field}`) ? "" : undefined);
 
-/** Parses lines of the form `VALUE=GROUP`. A value can contain `=`, as the names in a directory service do. @param {string[]} lines */
+/** Parses `VALUE=NAME`. A value can contain `=`, as the names in a directory service do.
+ * @param {string} line @param {string} kind @returns {[string, string]}
+ */
+function parseMapping(line, kind) {
+  const [, value, name] = /^(.*\S)\s*=\s*([^=]+)$/.exec(line) ?? [];
+  if (!value || !name) throw new Error(`The line “${line}” must have the form VALUE=${kind}, such as staff=editors.`);
+  return [value, name];
+}
+
+/** @param {string[]} lines */
 function parseGroups(lines) {
   /** @type {Map<string, string[]>} */
   const groups = new Map();
   for (const line of lines) {
-    const [, value, group] = /^(.*\S)\s*=\s*([^=]+)$/.exec(line) ?? [];
-    if (!value || !group) throw new Error(`The line “${line}” must have the form VALUE=GROUP, such as staff=editors.`);
+    const [value, group] = parseMapping(line, "GROUP");
     groups.set(value, [...(groups.get(value) ?? []), group]);
   }
   return Object.fromEntries(groups);
@@ -117,6 +125,7 @@ function settingsOf(form) {
     claims: words("claims"),
     groups_claim: optional("groups_claim"),
     groups: parseGroups(lines("groups")),
+    roles: optional("roles") ? lines("roles").map((line) => parseMapping(line, "ROLE")) : undefined,
     default_role: optional("default_role"),
     client_id: optional("client_id"),
     redirect_uris: optional("client_id") ? lines("redirect_uris") : [],
@@ -154,8 +163,9 @@ function Fields({ provider, roles }) {
     </div>
     <datalist id="roles">${roles.map(({ name }) => html`<option key=${name} value=${name} />`)}</datalist>
     <${LinesField} label="Group mapping, one VALUE=GROUP per line" name="groups" value=${mappings.join("\n")} placeholder="staff=editors" />
+    <${LinesField} label="Role mapping, one VALUE=ROLE per line" name="roles" value=${settings.roles?.map((pair) => pair.join("=")).join("\n")} placeholder="it=admins" />
     <h3 class="part">Console sign-in</h3>
-    <p class="hint">The sign-in page offers this provider if it has a client ID. Users get a session of the default role.</p>
+    <p class="hint">The sign-in page offers this provider if it has a client ID. Users get their first mapped role, or else the default role.</p>
     <div class="columns">
       <${TextField} label="Client ID" name="client_id" value=${settings.client_id} />
       <${SecretField} label="Client secret" name="client_secret" isSet=${provider?.has_client_secret} />
@@ -196,7 +206,7 @@ function TestDialog({ name, roles, onClose }) {
       <label>
         Role
         <select name="role">
-          <option value="">the default role</option>
+          <option value="">the mapped or default role</option>
           ${roles.map(({ name }) => html`<option key=${name} value=${name}>${name}</option>`)}
         </select>
       </label>

@@ -17,7 +17,7 @@ import { PolicyField } from "./policies.js";
 
 /**
  * @typedef {{ name: string, id: string, arn: string, trust_policy: string, max_duration_s: number, creates_buckets: boolean,
- *   operator: boolean, policies: string[], groups: string[] }} Role
+ *   operator: boolean, policies: string[], groups: string[], warnings?: string[] }} Role
  * @typedef {import("./identity.js").Directory} Directory
  */
 
