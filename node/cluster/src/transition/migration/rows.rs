@@ -81,6 +81,12 @@ impl Pass {
         pass
     }
 
+    /// Whether a source has replied to the current pull.
+    pub(super) fn has_page_from(&self, node: NodeId) -> bool {
+        let pages = self.pages.lock();
+        pages.iter().any(|&(source, bytes)| source == node && bytes > 0)
+    }
+
     /// Restores the rows that a source has omitted according to `body`. Returns `None` if that is malformed.
     fn complete(&self, page: &mut Pulled<RowKey, Row>, body: &[u8]) -> Option<()> {
         if body.is_empty() {

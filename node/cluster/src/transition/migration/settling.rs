@@ -150,7 +150,10 @@ impl<S: Scope> PartitionSync<'_, S> {
             self.record_copy_and_wait(amount).await;
         }
         for node in nodes {
-            coordinator.pace_background(node, bytes).await;
+            // Charging a source can take a request to it, which must not make the sync wait for a slow one.
+            if pass.has_page_from(node) {
+                coordinator.pace_background(node, bytes).await;
+            }
             coordinator.pace_background_to(node, bytes).await;
         }
     }
@@ -241,12 +244,8 @@ impl<S: Scope> PartitionSync<'_, S> {
                     }
                 }));
             } else {
-                let has_sent_page = pass
-                    .pages
-                    .lock()
-                    .iter()
-                    .any(|&(source, bytes)| source == node && bytes > 0);
-                let guard = (has_sent_page && self.coordinator.is_connected(node)).then(|| outstanding.clone());
+                let guard =
+                    (pass.has_page_from(node) && self.coordinator.is_connected(node)).then(|| outstanding.clone());
                 pass.calls.push(Box::pin(async move {
                     let _guard = guard;
                     pending_reply.await
