@@ -131,6 +131,7 @@ claim_tests! {
     cleanup,
     healing,
     lost_rows,
+    backup,
     full_replicas,
     adoption,
     elect,

@@ -824,6 +824,20 @@ flaws! {
     LossDiscardsPromise,
     /// A listing merges abridged pages only if they omit the same rows.
     OmissionsNotCompared,
+    /// The snapshot of a cancelled backup is void.
+    CancelledBackupCounts,
+    /// A backup confirms that its base still exists after it has reserved the base's files.
+    BackupBaseUnconfirmed,
+    /// A prune cancels a backup only if a later one has a snapshot.
+    NewestBackupCancelled,
+    /// The cancellation of a backup is permanent.
+    BackupCancellationDeleted,
+    /// A prune keeps the files that an unfinished backup has reserved.
+    ReusedBackupFilesPruned,
+    /// A prune keeps the files that an unfinished backup has written.
+    NewBackupFilesPruned,
+    /// A condition that fails behind a closed gate is not reported, because the bucket may have been deleted.
+    ClosedGateConditionTrusted,
 }
 
 /// Selects the guards that are removed from the protocols.

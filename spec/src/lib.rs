@@ -45,6 +45,7 @@
 //! | [`key_deletion`] | Deletion of encryption keys | `key-deletion` |
 //! | [`secret`] | Rotation of the cluster secret, and revocation of nodes | `revocation` |
 //! | [`derived`] | Replacement of corrupt rows | `derived-rows` |
+//! | [`backup`] | Pruning of a backup repository | `backup` |
 //! | [`digest`] | Anti-entropy | |
 //!
 //! # Fault model
@@ -75,6 +76,7 @@
 
 extern crate alloc;
 
+pub mod backup;
 pub mod block;
 pub mod causal;
 pub mod compatibility;

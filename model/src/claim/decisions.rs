@@ -307,6 +307,7 @@ pub(super) fn size(topic: Topic, script: &'static str, states: usize) -> Size {
         Topic::HealingGuards => "placement",
         Topic::Resumed => "a snapshot includes memory",
         Topic::LostRows => "corrupt replicas",
+        Topic::Backup => "one repository",
     };
     Size {
         particulars: WorldConfig::Decision(topic),

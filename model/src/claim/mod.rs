@@ -9,6 +9,7 @@
 //! states differs from the recorded one, because the model has then changed since it was reviewed.
 
 mod annotations;
+mod backup;
 mod c10_blocks;
 mod c11_listing;
 mod c12_deletion;
@@ -111,6 +112,7 @@ pub fn all() -> Vec<Claim> {
         decisions::cleanup(),
         decisions::healing(),
         decisions::lost_rows(),
+        backup::claim(),
         layout::full_replicas::claim(),
         layout::adoption::claim(),
         layout::elect::claim(),

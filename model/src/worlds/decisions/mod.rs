@@ -7,6 +7,7 @@
 //! A script has one letter for each actor. A prefix that ends with `:` describes the initial state. The module of each
 //! topic defines its letters, and `docs/design/decisions.md` states the claims.
 
+mod backup;
 mod completion;
 mod emptiness;
 mod grace;
@@ -156,6 +157,8 @@ topics! {
     LostRows: lost_rows::Row,
     /// The sync of a K2V value with corrupt copies.
     LostValues: lost_values::Sources,
+    /// Backups and prunes of one repository.
+    Backup: backup::Repository,
 }
 
 /// A topic, a script, and the guard that is missing, if any.

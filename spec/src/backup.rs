@@ -1,0 +1,114 @@
+//! Which files of a backup repository a prune may delete while backups run.
+//!
+//! The destination has no locks and no conditional writes, and a backup need not be allowed to delete. A *run* is one
+//! backup. It writes data files under its own ID, and *records*, which list the data files that they use.
+//!
+//! | Run | Prune |
+//! |---|---|
+//! | 1. Reads its *bases*, the records whose files it reuses. | 1. Lists the data files. |
+//! | 2. Writes a start record that lists those files. | 2. Cancels [superseded](Records::superseded) runs. |
+//! | 3. Lists the records, and [confirms](Records::confirms) its bases. | 3. Deletes old snapshots and [obsolete](Records::obsolete) records. |
+//! | 4. Writes data files and checkpoints. | 4. Lists the records, and reads all [roots](Records::roots), or stops. |
+//! | 5. Writes its snapshot. | 5. Deletes the listed files that are [garbage](Records::is_garbage). |
+//!
+//! Each side writes before it lists, so either the run finds its base deleted, or the prune finds the start record. A
+//! crashed run cannot be distinguished from a slow one, so a cancellation is permanent and voids any later snapshot of
+//! that run.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::marker::PhantomData;
+
+use crate::flaw::{Flaw, Rules, Sound};
+
+/// The kind of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Kind {
+    /// Announces a run, and reserves the files of its bases.
+    Start,
+    /// A numbered partial snapshot, from which a later run can resume.
+    Checkpoint(u32),
+    /// The result of a run.
+    Snapshot,
+    /// Voids all other records of its run. It is never deleted.
+    Cancellation,
+}
+
+/// A listing of all records, each with the ID of its run. A run's ID exceeds all IDs that the run listed at its start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Records<Id, R = Sound>(BTreeSet<(Id, Kind)>, PhantomData<R>);
+
+impl<Id: Ord, R> FromIterator<(Id, Kind)> for Records<Id, R> {
+    fn from_iter<I: IntoIterator<Item = (Id, Kind)>>(records: I) -> Self {
+        Records(records.into_iter().collect(), PhantomData)
+    }
+}
+
+impl<Id: Copy + Ord, R: Rules> Records<Id, R> {
+    /// The records that satisfy a condition, oldest first.
+    pub fn select(&self, condition: impl Fn(Id, Kind) -> bool) -> Vec<(Id, Kind)> {
+        let records = self.0.iter().copied();
+        records.filter(|&(run, kind)| condition(run, kind)).collect()
+    }
+
+    fn has(&self, run: Id, kind: Kind) -> bool {
+        self.0.contains(&(run, kind))
+    }
+
+    fn is_valid(&self, run: Id, kind: Kind) -> bool {
+        self.has(run, kind) && !self.has(run, Kind::Cancellation)
+    }
+
+    /// Whether a run may still write a valid snapshot.
+    pub fn is_unfinished(&self, run: Id) -> bool {
+        self.is_valid(run, Kind::Start) && !self.has(run, Kind::Snapshot)
+    }
+
+    /// The runs whose snapshots can be restored, oldest first.
+    pub fn snapshots(&self) -> Vec<Id> {
+        let counts = |run| self.is_valid(run, Kind::Snapshot) || R::lacks(Flaw::CancelledBackupCounts);
+        let snapshots = self.select(|run, kind| kind == Kind::Snapshot && counts(run));
+        snapshots.into_iter().map(|(run, _)| run).collect()
+    }
+
+    /// The newest checkpoint, unless a snapshot is newer.
+    pub fn checkpoint(&self) -> Option<(Id, Kind)> {
+        let newest = self
+            .select(|run, kind| kind != Kind::Start && self.is_valid(run, kind))
+            .pop();
+        newest.filter(|(_, kind)| *kind != Kind::Snapshot)
+    }
+
+    /// Whether a run may reuse the files of a base. The listing must follow the write of the run's start record.
+    pub fn confirms(&self, (run, kind): (Id, Kind)) -> bool {
+        self.is_valid(run, kind) || R::lacks(Flaw::BackupBaseUnconfirmed)
+    }
+
+    /// The unfinished runs that a prune may cancel, because a later run has a snapshot.
+    pub fn superseded(&self) -> Vec<Id> {
+        let newest = self.snapshots().pop();
+        let is_older = |run| Some(run) < newest || R::lacks(Flaw::NewestBackupCancelled);
+        let starts = self.select(|run, kind| kind == Kind::Start && self.is_unfinished(run) && is_older(run));
+        starts.into_iter().map(|(run, _)| run).collect()
+    }
+
+    /// The records that can be deleted whatever the retention is.
+    pub fn obsolete(&self) -> Vec<(Id, Kind)> {
+        self.select(|run, kind| match kind {
+            Kind::Start | Kind::Checkpoint(_) => !self.is_unfinished(run),
+            Kind::Snapshot => !self.is_valid(run, kind),
+            Kind::Cancellation => R::lacks(Flaw::BackupCancellationDeleted),
+        })
+    }
+
+    /// The records whose files must be kept.
+    pub fn roots(&self) -> Vec<(Id, Kind)> {
+        let is_ignored = |kind| kind == Kind::Start && R::lacks(Flaw::ReusedBackupFilesPruned);
+        self.select(|run, kind| self.is_valid(run, kind) && !is_ignored(kind))
+    }
+
+    /// Whether a data file of the run `writer` can be deleted. The file must have been listed before the records.
+    pub fn is_garbage(&self, writer: Id, is_used_by_root: bool) -> bool {
+        !is_used_by_root && (!self.is_unfinished(writer) || R::lacks(Flaw::NewBackupFilesPruned))
+    }
+}
