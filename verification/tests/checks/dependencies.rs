@@ -157,7 +157,7 @@ const RULES: [Rule; 22] = [
     },
     Rule {
         package: "trellis-mirror",
-        internal: &["trellis-s3api", "trellis-env"],
+        internal: &["trellis-spec", "trellis-s3api", "trellis-env"],
         test_only: &[],
         external_only: None,
         forbidden: &["stateright"],

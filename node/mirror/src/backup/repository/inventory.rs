@@ -1,0 +1,70 @@
+//! The data files that a repository has, and those that new snapshots should avoid.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::Repository;
+use super::format::Usage;
+use super::key::stored_bytes;
+use super::names::{CATALOGUE, FileId, PACKS, RETIRED, RunId, parse_temporary};
+use crate::error::Result;
+
+/// A listing of some top-level directories.
+#[derive(Default)]
+pub(super) struct Inventory {
+    /// The sizes of the files in each directory.
+    pub(super) areas: BTreeMap<&'static str, BTreeMap<FileId, u64>>,
+    /// The writers, names and sizes of temporary files.
+    pub(super) temporary: Vec<(RunId, String, u64)>,
+}
+
+impl Usage {
+    pub(super) fn area(self) -> &'static str {
+        if self.is_pack { PACKS } else { CATALOGUE }
+    }
+}
+
+impl Inventory {
+    pub(super) fn size(&self, area: &str, file: FileId) -> Option<u64> {
+        self.areas.get(area)?.get(&file).copied()
+    }
+
+    pub(super) fn is_retired(&self, file: FileId) -> bool {
+        self.size(RETIRED, file).is_some()
+    }
+
+    /// The defect of a file, if its directory was listed and shows one.
+    pub(super) fn defect(&self, file: FileId, usage: Usage) -> Option<&'static str> {
+        match self.areas.get(usage.area())?.get(&file) {
+            None => Some("missing"),
+            Some(size) => (*size < stored_bytes(usage.end as usize) as u64).then_some("truncated"),
+        }
+    }
+}
+
+impl Repository {
+    pub(super) async fn inventory(&self, areas: &[&'static str]) -> Result<Inventory> {
+        let mut inventory = Inventory::default();
+        for &area in areas {
+            let files = inventory.areas.entry(area).or_default();
+            for (name, size) in self.destination.list(area).await? {
+                files.extend(FileId::from_name(&name).map(|file| (file, size)));
+                inventory
+                    .temporary
+                    .extend(parse_temporary(&name).map(|run| (run, name, size)));
+            }
+        }
+        Ok(inventory)
+    }
+
+    /// Makes the next backup copy the contents of these files from the source again.
+    pub(super) async fn retire(&self, files: Vec<FileId>, inventory: &Inventory) -> Result<()> {
+        for file in files {
+            if !inventory.is_retired(file) {
+                self.destination.put(&file.name(RETIRED), Bytes::new()).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,190 @@
+//! The encrypted files of a backup repository. `docs/reference/backup-format.md` specifies them.
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `names`, `key`, `format` | The names, the encryption and the contents of files. |
+//! | `destination`, `directory`, `prefix` | Their storage. |
+//! | `open`, `inventory` | The creation and identification of a repository; the listing of its data files. |
+//! | `writer`, `reader` | The files of one backup run; the bodies in packs. |
+//! | `check`, `prune` | Verification and deletion. [`trellis_spec::backup`] decides what may be deleted. |
+//!
+//! [`Error::Corrupt`] means that one file is missing or damaged. After any other error, the destination is unusable.
+
+mod check;
+mod destination;
+mod directory;
+mod format;
+mod fuzzing;
+mod inventory;
+mod key;
+mod names;
+mod open;
+mod prefix;
+mod prune;
+mod reader;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use trellis_env::Env;
+use trellis_spec::backup::Kind;
+
+use crate::error::{Error, Result};
+use crate::report::Progress;
+pub use check::{CheckReport, Problem};
+pub use destination::{Address, Destination};
+pub use format::Summary;
+pub(crate) use format::{Extent, Label, Segment, Snapshot};
+pub use fuzzing::fuzz;
+pub use key::Key;
+pub use names::RunId;
+use names::{CATALOGUE, RECORDS, Record, parse_record, record_name};
+pub use open::InitReport;
+pub use prune::{PruneReport, Retention};
+pub(crate) use reader::BodyReader;
+pub(crate) use writer::{BodyWriter, Run};
+
+type Records = trellis_spec::backup::Records<RunId>;
+
+/// How often a step is attempted while other commands change the records.
+const ATTEMPTS_MAX: usize = 20;
+
+/// An open repository.
+#[derive(Clone)]
+pub struct Repository {
+    destination: Destination,
+    key: Key,
+    /// Without an intact header, the repository can only be read.
+    has_header: bool,
+    cache: Arc<reader::Cache>,
+}
+
+/// The snapshots of a repository.
+#[derive(Debug, Default, Serialize)]
+pub struct SnapshotList {
+    /// In the order of their runs.
+    pub snapshots: Vec<Summary>,
+    /// The snapshots whose files are damaged, each with the cause.
+    pub unreadable: Vec<(RunId, String)>,
+    /// The number of runs since the newest snapshot that are in progress or were interrupted.
+    pub unfinished: u64,
+}
+
+/// Separates the damage of one file, as the inner error, from a failure of the destination.
+fn split_damage<T>(result: Result<T>) -> Result<std::result::Result<T, String>> {
+    match result {
+        Err(Error::Corrupt(detail)) => Ok(Err(detail)),
+        result => result.map(Ok),
+    }
+}
+
+impl Repository {
+    /// The files that a check or a prune has processed.
+    pub fn progress(&self) -> Progress {
+        self.destination.session.progress().clone()
+    }
+
+    /// Reads the description of each snapshot.
+    pub async fn snapshots(&self) -> Result<SnapshotList> {
+        self.summaries(&self.records().await?).await
+    }
+
+    async fn summaries(&self, records: &Records) -> Result<SnapshotList> {
+        let mut list = SnapshotList::default();
+        for run in records.snapshots() {
+            match self.listed_record((run, Kind::Snapshot)).await? {
+                Some(Ok(snapshot)) => list.snapshots.push(snapshot.summary),
+                Some(Err(detail)) => list.unreadable.push((run, detail)),
+                None => {}
+            }
+        }
+        let unfinished = records.select(|run, kind| kind == Kind::Start && records.is_unfinished(run));
+        list.unfinished = (unfinished.len() - records.superseded().len()) as u64;
+        Ok(list)
+    }
+
+    pub(crate) async fn snapshot(&self, run: RunId) -> Result<Snapshot> {
+        self.record((run, Kind::Snapshot)).await
+    }
+
+    pub(crate) async fn entries<T: DeserializeOwned>(&self, segment: &Segment) -> Result<Vec<T>> {
+        self.documents(&segment.file.name(CATALOGUE)).await
+    }
+
+    fn env(&self) -> &Env {
+        &self.destination.session.env
+    }
+
+    fn busy(&self) -> Error {
+        let address = &self.destination.address;
+        Error::Other(format!(
+            "another backup or prune is changing {address}; run the command again later"
+        ))
+    }
+
+    /// Lists the records until two listings agree, because one listing is not atomic.
+    async fn records(&self) -> Result<Records> {
+        let mut previous = None;
+        for _ in 0..ATTEMPTS_MAX {
+            let files = self.destination.list(RECORDS).await?;
+            let records: Records = files.iter().filter_map(|(name, _)| parse_record(name)).collect();
+            if previous.as_ref() == Some(&records) {
+                return Ok(records);
+            }
+            previous = Some(records);
+        }
+        Err(self.busy())
+    }
+
+    async fn record(&self, record: Record) -> Result<Snapshot> {
+        let name = record_name(record);
+        self.documents(&name)
+            .await?
+            .pop()
+            .ok_or_else(|| self.destination.damage(&name, "empty"))
+    }
+
+    /// A record or its damage; `None` if another command has removed it since it was listed.
+    async fn listed_record(&self, record: Record) -> Result<Option<std::result::Result<Snapshot, String>>> {
+        let result = split_damage(self.record(record).await)?;
+        let exists = result.is_ok() || self.records().await?.confirms(record);
+        Ok(exists.then_some(result))
+    }
+
+    async fn documents<T: DeserializeOwned>(&self, name: &str) -> Result<Vec<T>> {
+        let documents = format::decode(&self.read(name).await?.concat());
+        documents.ok_or_else(|| {
+            self.destination
+                .damage(name, "not in a format that this version can read")
+        })
+    }
+
+    async fn read(&self, name: &str) -> Result<Vec<Bytes>> {
+        let stored = self.destination.get(name, None).await?;
+        let stored = stored.ok_or_else(|| self.destination.damage(name, "missing"))?;
+        self.key
+            .decrypt(name, stored)
+            .ok_or_else(|| self.destination.damage(name, "corrupt"))
+    }
+
+    async fn write(&self, name: &str, plaintext: Vec<u8>) -> Result<()> {
+        self.destination
+            .put(name, self.key.encrypt(self.env(), name, plaintext))
+            .await
+    }
+
+    async fn write_record(&self, record: Record, content: &Snapshot) -> Result<()> {
+        let plaintext = format::encode(std::slice::from_ref(content))?;
+        self.write(&record_name(record), plaintext).await
+    }
+
+    fn start_progress(&self, total: usize) {
+        let mut progress = self.destination.session.progress();
+        (progress.done, progress.total) = (0, total as u64);
+    }
+}

@@ -1,0 +1,136 @@
+//! A repository under a prefix of a bucket. It uses only PutObject, GetObject, ListObjectsV2 and DeleteObject.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use hyper::Method;
+
+use super::format::FILE_MAX_BYTES;
+use super::names::HEADER;
+use crate::client::{Call, Client, Reply};
+use crate::error::{Error, Result};
+use crate::profile::DEFAULT_REGION;
+use crate::xml::Element;
+
+pub(super) struct Prefix {
+    pub(super) client: Client,
+    pub(super) bucket: String,
+    /// Empty, or ends with a slash.
+    pub(super) prefix: String,
+}
+
+impl Prefix {
+    fn call(&self, operation: &'static str, method: Method, name: &str) -> Call {
+        Call::new(operation, method, &self.bucket).key(&format!("{}{name}", self.prefix))
+    }
+
+    async fn send(&self, call: Call) -> Result<Reply> {
+        Box::pin(self.client.send(call)).await
+    }
+
+    /// Adds the next step to an error. The result is no rejection, so callers cannot mistake it for one by the source.
+    fn explain(&self, error: Error) -> Error {
+        let region = error.rejection().and_then(|rejection| rejection.region.as_ref());
+        let advice = if error.has_status(&[507]) || error.to_string().to_lowercase().contains("quota") {
+            "; earlier snapshots are unaffected; free space with `trellis backup prune`, or raise the quota".to_owned()
+        } else if error.has_code(&["NoSuchBucket"]) {
+            "; check the name, or create the repository with `trellis backup init`".to_owned()
+        } else if error.has_code(&["InvalidObjectState"]) {
+            "; restore the repository from the provider's archive tier first".to_owned()
+        } else if let Some(region) = region.filter(|_| error.has_status(&[301, 307])) {
+            format!("; set `region = {region}` in the profile")
+        } else {
+            String::new()
+        };
+        Error::Other(format!(
+            "cannot use the repository in the bucket {}: {error}{advice}",
+            self.bucket
+        ))
+    }
+
+    /// Creates the bucket unless it exists.
+    pub(super) async fn create(&self) -> Result<()> {
+        let probe = self.send(self.call("GetObject", Method::GET, HEADER)).await;
+        match probe {
+            Err(error) if error.has_code(&["NoSuchBucket"]) => {}
+            Err(error) if !error.has_status(&[404]) => return Err(self.explain(error)),
+            Ok(_) | Err(_) => return Ok(()),
+        }
+        let mut call = Call::new("CreateBucket", Method::PUT, &self.bucket);
+        if self.client.profile.region != DEFAULT_REGION {
+            let location = Element::value("LocationConstraint", self.client.profile.region.as_str());
+            call = call.body(Element::group("CreateBucketConfiguration", vec![location]).to_document());
+        }
+        match self.send(call).await {
+            Err(error) if !error.has_code(&["BucketAlreadyOwnedByYou"]) => Err(self.explain(error)),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    pub(super) async fn put(&self, name: &str, content: Bytes) -> Result<()> {
+        // A bucket with default retention requires the MD5.
+        let call = self.call("PutObject", Method::PUT, name).document(content);
+        let result = self.send(call.header("content-type", "application/octet-stream")).await;
+        result.map(drop).map_err(|error| self.explain(error))
+    }
+
+    pub(super) async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
+        let call = self
+            .call("GetObject", Method::GET, name)
+            .response_max_bytes(FILE_MAX_BYTES);
+        let header = range
+            .clone()
+            .map(|range| ("range", format!("bytes={}-{}", range.start, range.end - 1)));
+        let error = match (self.send(call.headers(header)).await, range) {
+            // A proxy may ignore the range.
+            (Ok(reply), Some(range)) if reply.header("content-range").is_none() => {
+                let [start, end] = [range.start, range.end].map(|offset| reply.body.len().min(offset as usize));
+                return Ok(Some(Bytes::copy_from_slice(&reply.body[start..end])));
+            }
+            (Ok(reply), _) => return Ok(Some(reply.body)),
+            (Err(error), _) if error.has_status(&[416]) => return Ok(Some(Bytes::new())),
+            (Err(error), _) if error.has_status(&[404]) && !error.has_code(&["NoSuchBucket"]) => return Ok(None),
+            (Err(error), _) => error,
+        };
+        // A store that has lost the data of one file still serves the others.
+        let probe = self.call("GetObject", Method::GET, HEADER);
+        if matches!(error, Error::Unavailable(_) | Error::TooLarge(_)) && self.client.send_once(&probe).await.is_ok() {
+            return Err(Error::Corrupt(format!(
+                "{name} in the repository is unreadable: {error}"
+            )));
+        }
+        Err(self.explain(error))
+    }
+
+    pub(super) async fn list(&self, area: &str) -> Result<Vec<(String, u64)>> {
+        let call = Call::new("ListObjectsV2", Method::GET, &self.bucket).query("list-type", "2");
+        let call = call.query("prefix", &format!("{}{area}/", self.prefix));
+        let (mut files, mut token) = (Vec::new(), None::<String>);
+        loop {
+            let reply = self
+                .send(call.clone().optional("continuation-token", token.as_deref()))
+                .await;
+            let reply = reply.map_err(|error| self.explain(error))?;
+            let page = reply.xml(&["ListBucketResult"])?;
+            for object in page.all("Contents") {
+                let name = object.get("Key").and_then(|key| key.strip_prefix(&self.prefix));
+                let size = object.get("Size").and_then(|size| size.parse::<u64>().ok());
+                files.push(name.map(str::to_owned).zip(size).ok_or_else(|| reply.malformed())?);
+            }
+            if page.get("IsTruncated") != Some("true") {
+                return Ok(files);
+            }
+            let next = page
+                .get("NextContinuationToken")
+                .filter(|next| Some(*next) != token.as_deref());
+            token = Some(next.ok_or_else(|| reply.malformed())?.to_owned());
+        }
+    }
+
+    pub(super) async fn delete(&self, name: &str) -> Result<()> {
+        match self.send(self.call("DeleteObject", Method::DELETE, name)).await {
+            Err(error) if !error.has_code(&["NoSuchKey"]) => Err(self.explain(error)),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+}

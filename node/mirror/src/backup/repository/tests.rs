@@ -1,0 +1,324 @@
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+
+use tempfile::TempDir;
+
+use super::key::{CHUNK_BYTES, STORED_CHUNK_BYTES};
+use super::names::{FileId, HEADER, PACKS};
+use super::writer::PACK_MAX_BYTES;
+use super::*;
+use crate::Options;
+
+const NEWEST: Retention = Retention { daily: 1, monthly: 0 };
+
+struct Fixture(TempDir);
+
+impl Fixture {
+    async fn new() -> (Fixture, Repository) {
+        let fixture = Fixture(tempfile::tempdir().unwrap());
+        fixture.init("key").await.unwrap();
+        let repository = fixture.open().await.unwrap();
+        (fixture, repository)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join("disk").join(name)
+    }
+
+    fn pack(&self, segment: &Segment) -> PathBuf {
+        self.path(&segment.packs[0].0.name(PACKS))
+    }
+
+    fn destination(&self) -> Destination {
+        Destination::new(
+            &Env::real(),
+            &Address::Directory(self.path("")),
+            None,
+            Options::default(),
+        )
+        .unwrap()
+    }
+
+    async fn init(&self, key: &str) -> Result<InitReport> {
+        Repository::init(self.destination(), &self.0.path().join(key)).await
+    }
+
+    async fn open(&self) -> Result<Repository> {
+        Repository::open(self.destination(), Key::read(&self.0.path().join("key"))?).await
+    }
+}
+
+fn content(size: usize) -> Vec<u8> {
+    (0..251).collect::<Vec<u8>>().repeat(size / 251 + 1)[..size].to_vec()
+}
+
+/// Stores a body, and a segment whose entries are its extents.
+async fn store(run: &Run, size: usize) -> Segment {
+    let mut writer = run.body(size as u64).await;
+    writer.write(&content(size)).await.unwrap();
+    let extents = writer.finish().await.unwrap();
+    run.segment(Label::default(), &extents, &extents).await.unwrap()
+}
+
+fn snapshot(segments: &[Segment]) -> Snapshot {
+    Snapshot {
+        segments: segments.to_vec(),
+        ..Snapshot::default()
+    }
+}
+
+async fn start(repository: &Repository) -> Run {
+    repository.start().await.unwrap().0
+}
+
+async fn back_up(repository: &Repository, sizes: &[usize]) -> Vec<Segment> {
+    let (run, mut segments) = (start(repository).await, Vec::new());
+    for size in sizes {
+        segments.push(store(&run, *size).await);
+    }
+    run.finish(snapshot(&segments)).await.unwrap();
+    segments
+}
+
+async fn load(repository: &Repository, segment: &Segment, range: std::ops::Range<usize>) -> Result<Vec<u8>> {
+    let extents: Vec<Extent> = repository.entries(segment).await?;
+    let (mut reader, mut body) = (
+        repository.body(&extents, range.start as u64..range.end as u64),
+        Vec::new(),
+    );
+    while let Some(chunk) = reader.chunk().await? {
+        body.extend_from_slice(&chunk);
+    }
+    Ok(body)
+}
+
+async fn problems(repository: &Repository, percent: u8) -> Vec<Problem> {
+    repository.check(percent).await.unwrap().problems
+}
+
+fn corrupt(path: PathBuf) {
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[20] ^= 1;
+    fs::write(path, bytes).unwrap();
+}
+
+#[track_caller]
+fn assert_fails<T>(result: Result<T>, text: &str) {
+    let error = result.map(drop).unwrap_err().to_string();
+    assert!(error.contains(text), "{error}");
+}
+
+#[test]
+fn key_file_is_read_as_users_save_it() {
+    let (directory, digits) = (tempfile::tempdir().unwrap(), "ab".repeat(32));
+    let read = |bytes: &[u8]| {
+        fs::write(directory.path().join("key"), bytes).unwrap();
+        Key::read(&directory.path().join("key")).map(|key| key.0)
+    };
+    let windows = format!("\u{feff}{digits}\r\n");
+    let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(read(&utf16).unwrap(), [0xab; 32]);
+    let base64 = base64_simd::STANDARD.encode_to_string([0xab; 32]);
+    for text in [
+        windows,
+        base64,
+        format!("# USB disk\n\"{digits}\""),
+        "ABAB-abab\u{a0}\n".repeat(8),
+    ] {
+        assert_eq!(read(text.as_bytes()).unwrap(), [0xab; 32], "{text}");
+    }
+    for text in [&digits[1..], &digits[32..], "a password"] {
+        assert_fails(read(text.as_bytes()), "64 hexadecimal digits");
+    }
+}
+
+#[tokio::test]
+async fn renamed_truncated_or_reordered_file_is_rejected() {
+    let (key, plaintext) = (Key([1; 32]), content(2 * CHUNK_BYTES));
+    let stored = key.encrypt(&Env::real(), "a", plaintext.clone());
+    assert_eq!(key.decrypt("a", stored.clone()).unwrap().concat(), plaintext);
+    assert!(key.decrypt("b", stored.clone()).is_none());
+    for end in [0, 5, STORED_CHUNK_BYTES, 2 * STORED_CHUNK_BYTES, stored.len() - 1] {
+        assert!(key.decrypt("a", stored.slice(..end)).is_none());
+    }
+    let mut reordered = stored.to_vec();
+    reordered[..2 * STORED_CHUNK_BYTES].rotate_left(STORED_CHUNK_BYTES);
+    assert!(key.decrypt("a", reordered.into()).is_none());
+}
+
+#[test]
+fn retention_follows_the_order_of_runs_and_keeps_complete_snapshots() {
+    let kept = |daily, monthly, runs: &[(u64, u64)]| -> Vec<u32> {
+        let summaries = (0..).zip(runs).map(|(sequence, &(day, failures))| Summary {
+            id: RunId { sequence, nonce: 0 },
+            time_ms: day * 86_400_000,
+            failures,
+            ..Summary::default()
+        });
+        let kept = Retention { daily, monthly }.select(&summaries.collect::<Vec<_>>());
+        kept.iter().map(|run| run.sequence).collect()
+    };
+    assert_eq!(
+        kept(2, 2, &[(1, 0), (2, 0), (40, 0), (41, 0), (50, 0), (50, 0)]),
+        [1, 3, 5]
+    );
+    assert_eq!(kept(1, 0, &[(1, 0), (2, 1), (3, 1)]), [0, 2]);
+    assert_eq!(kept(0, 0, &[(9000, 0), (2, 0)]), [1]);
+}
+
+#[tokio::test]
+async fn ranges_are_read_across_chunks_and_packs() {
+    let (_fixture, repository) = Fixture::new().await;
+    let sizes = [
+        0,
+        CHUNK_BYTES,
+        1,
+        3 * CHUNK_BYTES,
+        3 << 20,
+        3 << 20,
+        PACK_MAX_BYTES + (3 << 20),
+    ];
+    for (segment, size) in back_up(&repository, &sizes).await.iter().zip(sizes) {
+        for range in [0..size, size / 3..size - size / 7] {
+            assert!(load(&repository, segment, range.clone()).await.unwrap() == content(size)[range]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn damaged_header_is_distinguished_from_a_wrong_key_and_replaced() {
+    let (fixture, repository) = Fixture::new().await;
+    back_up(&repository, &[1]).await;
+    assert_fails(fixture.init("disk/key").await, "inside");
+    assert_fails(fixture.init("other").await, "already has a repository");
+    fs::write(fixture.0.path().join("other"), "0".repeat(64)).unwrap();
+    assert_fails(fixture.init("other").await, "wrong key");
+    corrupt(fixture.path(HEADER));
+    assert_fails(fixture.init("other").await, "wrong key");
+    let repository = fixture.open().await.unwrap();
+    assert_eq!(problems(&repository, 100).await.len(), 1);
+    assert_fails(repository.start().await, "backup init");
+    assert!(!fixture.init("key").await.unwrap().created);
+    assert!(problems(&fixture.open().await.unwrap(), 100).await.is_empty());
+    fs::write(fixture.path(HEADER), r#"{"format":2}"#).unwrap();
+    assert_fails(fixture.open().await, "upgrade");
+}
+
+#[tokio::test]
+async fn corruption_affects_only_its_chunk_and_no_backup_after_a_check() {
+    let (fixture, repository) = Fixture::new().await;
+    back_up(&repository, &[1]).await;
+    let segments = back_up(&repository, &[CHUNK_BYTES, 10]).await;
+    corrupt(fixture.pack(&segments[0]));
+    assert!(matches!(
+        load(&repository, &segments[0], 0..10).await,
+        Err(Error::Corrupt(_))
+    ));
+    assert_eq!(load(&repository, &segments[1], 0..10).await.unwrap(), content(10));
+    assert!(problems(&repository, 0).await.is_empty());
+    assert!(start(&repository).await.can_reuse(&segments[0]));
+    for percent in [100, 0] {
+        assert_eq!(
+            problems(&repository, percent).await[0].snapshots,
+            BTreeSet::from([segments[0].file.run])
+        );
+    }
+    assert!(!start(&repository).await.can_reuse(&segments[0]));
+    assert!(repository.prune(NEWEST, false).await.unwrap().removed.is_empty());
+}
+
+#[tokio::test]
+async fn truncated_or_missing_pack_is_found_without_reading_it() {
+    let (fixture, repository) = Fixture::new().await;
+    let segments = back_up(&repository, &[100]).await;
+    fs::write(fixture.pack(&segments[0]), [0; 127]).unwrap();
+    assert!(!start(&repository).await.can_reuse(&segments[0]));
+    assert!(problems(&repository, 0).await[0].detail.ends_with("truncated"));
+    fs::remove_file(fixture.pack(&segments[0])).unwrap();
+    assert!(problems(&repository, 0).await[0].detail.ends_with("missing"));
+}
+
+#[tokio::test]
+async fn corrupt_snapshot_stops_a_prune_but_not_a_backup() {
+    let (fixture, repository) = Fixture::new().await;
+    let (old, new) = (back_up(&repository, &[1]).await, back_up(&repository, &[2]).await);
+    corrupt(fixture.path(&record_name((new[0].file.run, Kind::Snapshot))));
+    assert_fails(repository.prune(NEWEST, false).await, ".snapshot is corrupt");
+    assert!(start(&repository).await.can_reuse(&old[0]));
+}
+
+#[tokio::test]
+async fn unmounted_disk_is_neither_written_nor_taken_for_damage() {
+    let (fixture, repository) = Fixture::new().await;
+    let segments = back_up(&repository, &[1]).await;
+    let run = start(&repository).await;
+    fs::rename(fixture.path(""), fixture.0.path().join("unmounted")).unwrap();
+    fs::create_dir(fixture.path("")).unwrap();
+    assert_fails(run.finish(snapshot(&[store(&run, 1).await])).await, "has disappeared");
+    assert_fails(load(&repository, &segments[0], 0..1).await, "has disappeared");
+    assert_fails(fixture.open().await, "no repository");
+    assert_eq!(fs::read_dir(fixture.path("")).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn full_disk_leaves_no_snapshot_and_the_checkpoint_survives_a_prune() {
+    let (fixture, repository) = Fixture::new().await;
+    back_up(&repository, &[1]).await;
+    let run = start(&repository).await;
+    let saved = [store(&run, 2).await];
+    run.checkpoint(&snapshot(&saved)).await.unwrap();
+    let next = FileId {
+        number: 2,
+        ..saved[0].file
+    };
+    std::os::unix::fs::symlink("/dev/full", fixture.path(&next.name(PACKS)).with_extension("tmp")).unwrap();
+    assert_fails(
+        run.finish(snapshot(&[store(&run, 3).await])).await,
+        "trellis backup prune",
+    );
+    assert_eq!(repository.prune(NEWEST, false).await.unwrap().files, 0);
+    let (resumed, bases) = repository.start().await.unwrap();
+    resumed.finish(bases.checkpoint.unwrap()).await.unwrap();
+    assert_eq!(repository.prune(NEWEST, false).await.unwrap().files, 3);
+    assert_eq!(load(&repository, &saved[0], 0..2).await.unwrap(), content(2));
+}
+
+#[tokio::test]
+async fn prune_keeps_the_base_of_a_running_backup_and_cancels_a_superseded_one() {
+    let (fixture, repository) = Fixture::new().await;
+    let base = back_up(&repository, &[1]).await;
+    let runs = [
+        start(&repository).await,
+        start(&repository).await,
+        start(&repository).await,
+    ];
+    runs[1].finish(snapshot(&[])).await.unwrap();
+    assert_eq!(repository.prune(NEWEST, false).await.unwrap().removed.len(), 1);
+    assert_fails(runs[0].finish(snapshot(&base)).await, "cancelled");
+    runs[2].finish(snapshot(&base)).await.unwrap();
+    assert!(problems(&repository, 100).await.is_empty());
+
+    let [temporary, foreign] = ["tmp", "txt"].map(|extension| fixture.pack(&base[0]).with_extension(extension));
+    fs::write(&temporary, "").and(fs::write(&foreign, "")).unwrap();
+    back_up(&repository, &[]).await;
+    for dry_run in [true, false] {
+        assert_eq!(repository.prune(NEWEST, dry_run).await.unwrap().files, 3);
+    }
+    assert!(foreign.exists() && !temporary.exists());
+}
+
+#[tokio::test]
+async fn mostly_unused_pack_is_not_reused() {
+    let (_fixture, repository) = Fixture::new().await;
+    let segments = back_up(&repository, &[10, 1 << 20]).await;
+    for (count, is_reused) in [(2, true), (1, false)] {
+        start(&repository)
+            .await
+            .finish(snapshot(&segments[..count]))
+            .await
+            .unwrap();
+        repository.prune(NEWEST, false).await.unwrap();
+        assert_eq!(start(&repository).await.can_reuse(&segments[0]), is_reused);
+    }
+}
