@@ -45,6 +45,7 @@ pub use trellis_env::choices::assert_json_round_trip;
 pub use trellis_env::choices::assert_json_round_trip as is_kept_as_json;
 #[doc(hidden)]
 pub use trellis_identity::testing::fuzzing as identity;
+pub use trellis_mirror::backup::fuzz as backups;
 
 #[doc(hidden)]
 pub use self::{

@@ -39,7 +39,7 @@ const fn target(name: &'static str, feed: fn(&[u8]), samples: fn() -> Vec<Vec<u8
 /// `answers` are requests and replies between nodes, `notes` are the small files of a data directory, `documents` are
 /// XML bodies, `targets` and `heads` are the URIs and headers of HTTP requests, `orders` are requests to the admin API,
 /// and `contacts` are entries of the address book.
-pub const TARGETS: [Target; 26] = [
+pub const TARGETS: [Target; 27] = [
     target("hellos", trellis_node::testing::fuzzing::handshakes, Vec::new),
     target("frames", trellis_node::testing::fuzzing::frames, samples::frames),
     target(
@@ -78,6 +78,7 @@ pub const TARGETS: [Target; 26] = [
     target("traces", readers::traces, samples::traces),
     target("scenarios", readers::scenarios, samples::scenarios),
     target("histories", readers::histories, Vec::new),
+    target("backups", trellis_node::testing::fuzzing::backups, Vec::new),
 ];
 
 impl Target {
