@@ -26,6 +26,8 @@ const MINORITY_PROPOSAL: &str = "3>X1 3>X2 3>X2 move 4*";
 const STALLED_READER: &str = "3>X2 2>X2 2>X1";
 /// Like [`STALLED_READER`], but the PUT reaches X0, which the second layout replaces.
 const STALLED_READER_OF_X0: &str = "3>X0 2>X0 2>X1";
+/// A delete has reached only X0.
+const MINORITY_TOMBSTONE: &str = "1>X0";
 
 /// An option of a [`Setup`].
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -180,6 +182,16 @@ pub(super) fn s3() -> Claim {
             259_610,
         ),
         walks(world("W;DEL|DROP;W", Chain, [3, 1], &[Everything]), 17_824, 236_963),
+        walks(
+            world(
+                "W:DEL|DROP;INM;R;LIST",
+                Fixed,
+                [3, 0],
+                &[SourceLayout, Opening(MINORITY_TOMBSTONE)],
+            ),
+            3_486,
+            37_192,
+        ),
     ];
     sizes.extend(walked.into_iter().flatten());
     Claim {
@@ -191,6 +203,16 @@ pub(super) fn s3() -> Claim {
         mutants: vec![
             mutant(Flaw::ScanPassesShardEnd, world("W@1|LIST", UpperSplit, [1, 1], &[]), 5),
             mutant(Flaw::MovesDuringDeletion, world("W|DROP", Split, [1, 1], &[]), 16),
+            mutant(
+                Flaw::ClosedGateConditionTrusted,
+                world(
+                    "W:DEL|DROP;INM;R;LIST",
+                    Fixed,
+                    [3, 0],
+                    &[SourceLayout, Opening(MINORITY_TOMBSTONE)],
+                ),
+                446,
+            ),
         ],
     }
 }

@@ -33,11 +33,16 @@ impl<V> ConditionalOutcome<V> {
     pub fn behind_gate<R: Rules>(self, gate: Gate, is_object: bool) -> Self {
         // The attempt does not count a replica whose gate rejects its prepare, so it reports a missing quorum.
         let rejects_promises = gate == Gate::Closed || (is_object && gate.is_versioned());
+        // A condition can fail on a read, which a closed gate admits. The deletion may have counted a tombstone that
+        // only a minority holds, so a majority can still report the older object in a deleted bucket.
+        let may_be_deleted = gate.is_closed() && !R::lacks(Flaw::ClosedGateConditionTrusted);
         match self {
             ConditionalOutcome::Written(_) if is_object && gate.invalidates_unversioned_swap::<R>() => {
                 ConditionalOutcome::Unknown
             }
-            ConditionalOutcome::Refused(_) if is_object && gate.invalidates_unversioned_read::<R>() => {
+            ConditionalOutcome::Refused(_)
+                if is_object && (may_be_deleted || gate.invalidates_unversioned_read::<R>()) =>
+            {
                 ConditionalOutcome::Gated
             }
             ConditionalOutcome::Unreached if rejects_promises => ConditionalOutcome::Gated,

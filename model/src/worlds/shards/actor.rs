@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use trellis_spec::gate::Gate;
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use trellis_spec::register::{Attempt, Step};
 use trellis_spec::row::BucketId;
@@ -57,6 +58,8 @@ pub(super) struct Endpoint {
     /// The shards that the round addresses.
     pub(super) addressed: [bool; SHARDS],
     pub(super) pending: Vec<Message>,
+    /// The combined gates in the replies to an operation whose result depends on them.
+    pub(super) gate: Gate,
 }
 
 /// An input to a job.
@@ -121,6 +124,7 @@ impl Actor {
             round: 0,
             addressed: Default::default(),
             pending: Vec::new(),
+            gate: Gate::Open,
         };
         Actor {
             job: Job::Idle,

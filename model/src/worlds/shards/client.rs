@@ -5,13 +5,14 @@
 use std::sync::Arc;
 
 use trellis_spec::block::{Finding, Inquiry};
+use trellis_spec::gate::Gate;
 use trellis_spec::listing::ReplyFilter;
 use trellis_spec::local::Token;
 use trellis_spec::register::{
     Accepted, Attempt, Change, Conditional, ConditionalOutcome, Content, Decision, Fetch, OpId, Read, ReadOutcome,
     Write, WriteMode, WriteOutcome,
 };
-use trellis_spec::row::{Address, VersionId};
+use trellis_spec::row::{Address, BucketState, VersionId};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{self, Input, Step, Version};
 
@@ -203,9 +204,29 @@ impl Operation {
         Operation::Versioned(task.expect("the operation is ready"))
     }
 
+    /// Combines the gates in the replies to an operation that reads, as the node's driver does.
+    fn record_gate(&self, context: &mut StepContext<'_>, event: &Event) -> Gate {
+        if matches!(self, Operation::Swap(..) | Operation::Read(..) | Operation::List(_)) {
+            let reported = match event {
+                Event::Reply(_, Reply::Key(_, gate)) => *gate,
+                Event::Reply(_, Reply::Scanned(scanned)) => scanned.gate.gate,
+                Event::Start
+                | Event::Reply(..)
+                | Event::NewMap
+                | Event::NewView
+                | Event::Advance
+                | Event::Timeout
+                | Event::Crash => Gate::Open,
+            };
+            context.endpoint.gate = context.endpoint.gate.combined(reported);
+        }
+        context.endpoint.gate
+    }
+
     /// Handles an event, and returns whether the operation has finished.
     pub(super) fn on(&mut self, context: &mut StepContext<'_>, event: Event) -> bool {
         let mut token = None;
+        let gate = self.record_gate(context, &event);
         let outcome = match self {
             Operation::Versioned(task) => return drive_versioned(task, context, event),
             _ if matches!(event, Event::Crash) => Some(Outcome::Unknown),
@@ -216,14 +237,16 @@ impl Operation {
                 }
                 WriteOutcome::Gated | WriteOutcome::Unknown => Outcome::Unknown,
             }),
-            Operation::Swap(row, swap) => drive(swap, *row, true, context, event).map(|outcome| match outcome {
-                ConditionalOutcome::Written(written) => {
-                    token = Some((*row, Token::Ballot(written.ballot)));
-                    Outcome::Wrote
+            Operation::Swap(row, swap) => drive(swap, *row, true, context, event).map(|outcome| {
+                match outcome.behind_gate::<MutantRules>(gate, true) {
+                    ConditionalOutcome::Written(written) => {
+                        token = Some((*row, Token::Ballot(written.ballot)));
+                        Outcome::Wrote
+                    }
+                    ConditionalOutcome::Refused(found) => Outcome::Refused(writer(found.as_ref())),
+                    ConditionalOutcome::Gated | ConditionalOutcome::Unknown => Outcome::Unknown,
+                    ConditionalOutcome::Unreached => Outcome::Nothing,
                 }
-                ConditionalOutcome::Refused(found) => Outcome::Refused(writer(found.as_ref())),
-                ConditionalOutcome::Gated | ConditionalOutcome::Unknown => Outcome::Unknown,
-                ConditionalOutcome::Unreached => Outcome::Nothing,
             }),
             Operation::Read(row, read) => drive(read, *row, false, context, event).map(|outcome| match outcome {
                 ReadOutcome::Found(found) => {
@@ -238,6 +261,12 @@ impl Operation {
             }),
             Operation::List(lister) => lister.on(context, event),
             Operation::DropBucket(deleter) => deleter.on(context, event),
+        };
+        let is_gone =
+            gate.effect_on_read::<MutantRules>().checks_bucket && context.state.bucket == BucketState::Deleted;
+        let outcome = match outcome {
+            Some(Outcome::Found(_) | Outcome::Listed(_)) if is_gone => Some(Outcome::Unknown),
+            outcome => outcome,
         };
         let has_finished = outcome.is_some();
         if has_finished && outcome != Some(Outcome::Unknown) {
