@@ -8,7 +8,7 @@ use trellis_spec::backup::Kind;
 
 use super::format::Usages;
 use super::inventory::Inventory;
-use super::names::{CATALOGUE, FileId, PACKS, RETIRED};
+use super::names::{CATALOGUE, FileId, PACKS, RETIRED, record_name};
 use super::{Repository, RunId, split_damage};
 use crate::error::Result;
 
@@ -53,7 +53,10 @@ impl Repository {
         for run in self.records().await?.snapshots() {
             match self.listed_record((run, Kind::Snapshot)).await? {
                 Some(Ok(snapshot)) => snapshot.merge_usages(&mut usages),
-                Some(Err(detail)) => report.problems.push(Problem::new(detail, Some(run))),
+                Some(Err(detail)) => {
+                    let detail = format!("{detail}; replace that file from a copy, or delete it");
+                    report.problems.push(Problem::new(detail, Some(run)));
+                }
                 None => continue,
             }
             report.snapshots += 1;
@@ -63,6 +66,11 @@ impl Repository {
         }
         report.files = usages.len() as u64;
         let inventory = self.inventory(&[CATALOGUE, PACKS, RETIRED]).await?;
+        for run in inventory.lost_runs(&self.records().await?) {
+            let path = self.destination.path(&record_name((run, Kind::Snapshot)));
+            let detail = format!("{path} is missing; replace that file from a copy, or run `trellis backup create`");
+            report.problems.push(Problem::new(detail, Some(run)));
+        }
         let mut damaged = BTreeMap::new();
         usages.retain(|file, usage| {
             let Some(defect) = inventory.defect(*file, *usage) else {

@@ -1,13 +1,13 @@
 //! The data files that a repository has, and those that new snapshots should avoid.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::Repository;
 use super::format::Usage;
 use super::key::stored_bytes;
 use super::names::{CATALOGUE, FileId, PACKS, RETIRED, RunId, parse_temporary};
+use super::{Records, Repository};
 use crate::error::Result;
 
 /// A listing of some top-level directories.
@@ -28,6 +28,20 @@ impl Usage {
 impl Inventory {
     pub(super) fn size(&self, area: &str, file: FileId) -> Option<u64> {
         self.areas.get(area)?.get(&file).copied()
+    }
+
+    /// The runs that have written segments.
+    pub(super) fn runs(&self) -> BTreeSet<RunId> {
+        let files = self.areas.get(CATALOGUE).into_iter().flat_map(BTreeMap::keys);
+        files.map(|file| file.run).collect()
+    }
+
+    /// The runs after the newest snapshot that have segments but no record. No prune leaves this state, so their snapshots
+    /// were lost. The records must have been listed after the files.
+    pub(super) fn lost_runs(&self, records: &Records) -> BTreeSet<RunId> {
+        let (mut runs, newest) = (self.runs(), records.snapshots().pop());
+        runs.retain(|run| Some(*run) > newest && records.select(|other, _| other == *run).is_empty());
+        runs
     }
 
     pub(super) fn is_retired(&self, file: FileId) -> bool {

@@ -81,6 +81,10 @@ impl Repository {
             return Ok(report);
         };
         let inventory = self.inventory(&[CATALOGUE, PACKS, RETIRED, RECORDS]).await?;
+        if !inventory.lost_runs(&self.records().await?).is_empty() {
+            let message = "nothing was deleted, because the newest snapshot is missing; run `trellis backup check`";
+            return Err(Error::Other(message.to_owned()));
+        }
         let current = self.snapshot(newest).await?.usages();
         let is_damaged = self.is_damaged(&current, &inventory).await?;
         if is_damaged {

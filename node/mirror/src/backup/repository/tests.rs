@@ -249,6 +249,20 @@ async fn corrupt_snapshot_stops_a_prune_but_not_a_backup() {
 }
 
 #[tokio::test]
+async fn loss_of_the_newest_snapshots_is_reported_until_the_next_backup() {
+    let (fixture, repository) = Fixture::new().await;
+    back_up(&repository, &[1]).await;
+    for lost in [back_up(&repository, &[2]).await, back_up(&repository, &[3]).await] {
+        fs::remove_file(fixture.path(&record_name((lost[0].file.run, Kind::Snapshot)))).unwrap();
+    }
+    assert_eq!(problems(&repository, 0).await.len(), 2);
+    assert_fails(repository.prune(NEWEST, false).await, "snapshot is missing");
+    back_up(&repository, &[4]).await;
+    assert!(problems(&repository, 0).await.is_empty());
+    assert_eq!(repository.prune(NEWEST, false).await.unwrap().files, 6);
+}
+
+#[tokio::test]
 async fn unmounted_disk_is_neither_written_nor_taken_for_damage() {
     let (fixture, repository) = Fixture::new().await;
     let segments = back_up(&repository, &[1]).await;

@@ -84,7 +84,10 @@ impl Repository {
     /// Returns `None` if a base was removed meanwhile.
     async fn try_start(&self) -> Result<Option<(Run, Bases)>> {
         let records = self.records().await?;
-        let last = records.select(|_, _| true).pop().map_or(0, |(run, _)| run.sequence);
+        // The catalogue also shows the runs whose snapshots were lost.
+        let mut runs = self.inventory(&[CATALOGUE]).await?.runs();
+        runs.extend(records.select(|_, _| true).pop().map(|(run, _)| run));
+        let last = runs.last().map_or(0, |run| run.sequence);
         let id = RunId {
             sequence: last.saturating_add(1),
             nonce: self.env().random_u64() as u32,
