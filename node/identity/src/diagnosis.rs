@@ -89,7 +89,7 @@ impl Identity {
     }
 
     /// The session that a user would have in a role, if the token had the `jwt:` values of `context`; `None` if there are
-    /// no such values. The trust policy is not evaluated, and an email address is verified by default.
+    /// no such values. The trust policy is not evaluated.
     pub async fn session_for_claims(&self, role_id: &str, context: &Context) -> Result<Option<Session>, IdentityError> {
         let mut claims = claims_in(context);
         if claims.is_empty() {
@@ -122,7 +122,6 @@ impl Identity {
         let audience = settings.client_id.as_ref().or(settings.audiences.first());
         claims.entry("iss").or_insert(settings.issuer.as_str().into());
         claims.entry("aud").or_insert(audience.cloned().into());
-        claims.entry(jwt::EMAIL_VERIFIED).or_insert(true.into());
         let issued = new_session(provider, &role, &claims, None)?;
         let session = Session {
             groups: self.store().group_policies(&issued.groups).await?,

@@ -12,6 +12,7 @@ use serde_json::Value;
 use trellis_s3api::access::identity::Context;
 use trellis_s3api::session::DURATION_MAX_S;
 
+use crate::trust::Applicant;
 use crate::{Claims, Identity, IdentityError, Provider, SessionOptions, arn, jwt};
 use exchange::Exchange;
 
@@ -181,6 +182,7 @@ impl Identity {
         let mut claims = self.verify(provider, &tokens.id_token).await.map_err(conceal)?;
         check_binding(&claims, client_id, &request.nonce)?;
         let is_incomplete = self.lacks_claims(provider, &claims).await.map_err(conceal)?;
+        let token_claims = claims.clone();
         if is_incomplete || !claims.contains_key(settings.groups_claim()) {
             match exchange.user_info(&tokens, &claims).await {
                 Ok(user_info) => add_user_info(&mut claims, user_info),
@@ -189,6 +191,10 @@ impl Identity {
                 Err(error) => tracing::debug!(provider = provider.name, %error, "optional userinfo request failed"),
             }
         }
+        let role = settings.role_for(&claims).unwrap_or_default();
+        (self.check_token_denials(provider, &role, token_claims, &context).await)
+            .inspect_err(|error| self.log_rejection("sign-in", &provider.name, None, error))
+            .map_err(conceal)?;
         let options = SessionOptions {
             // The maximum of the role applies.
             duration_s: Some(DURATION_MAX_S),
@@ -209,6 +215,33 @@ impl Identity {
             role: session.role,
             subject: session.subject,
         })
+    }
+
+    /// Applies each `Deny` of the trust policy to an ID token that has the groups and all kept claims. Earlier releases
+    /// fetch no userinfo for such a token, and an upgrade must not lift a `Deny`.
+    async fn check_token_denials(
+        &self,
+        provider: &Provider,
+        role: &str,
+        mut claims: Claims,
+        context: &Context,
+    ) -> Result<(), IdentityError> {
+        let settings = &provider.settings;
+        if !claims.contains_key(settings.groups_claim())
+            || settings.claims.iter().any(|name| !claims.contains_key(name))
+        {
+            return Ok(());
+        }
+        let audiences = settings.accepted_audiences(&claims)?;
+        claims.insert("aud".to_owned(), audiences.into());
+        let policy = self.requested_role(role).await?.policy()?;
+        let applicant = Applicant::WebIdentity {
+            issuer: arn::issuer_name(&settings.issuer),
+            claims: &claims,
+        };
+        policy
+            .check_denials(applicant, &context.values)
+            .map_err(IdentityError::Denied)
     }
 
     /// Whether an ID token lacks a claim that is kept, mapped, or tested by the trust policy of the user's role.

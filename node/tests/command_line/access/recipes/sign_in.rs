@@ -93,7 +93,10 @@ fn single_sign_on() {
             ("Lock a user out", |recipe| {
                 let [members, operators] =
                     ["staff", "it"].map(|group| ["anna", "7f3a9c"].map(|name| user(recipe, name, group)));
-                recipe.save("locked.json", &recipe.block("json", 0));
+                let locked = recipe
+                    .block("json", 0)
+                    .replace("https://auth.example.org", &COMPANY.url);
+                recipe.save("locked.json", &locked);
                 recipe.run_all();
                 recipe.separates(&members[0], &members[1], "PUT /photos/a");
                 let [anna, locked] = operators.map(|user| recipe.node.admin.send(&user, "GET /v1/keys", ""));

@@ -182,3 +182,23 @@ fn each_change_that_leaves_all_users_operators_prints_a_warning() {
         );
     }
 }
+
+#[test]
+fn userinfo_lifts_a_deny_only_for_a_kept_claim() {
+    let fixture = Fixture::start();
+    let (node, provider) = (&fixture.node, &fixture.provider);
+    let arn = node.json("provider show sso")["arn"].as_str().unwrap().to_owned();
+    let team = format!("{}:team", arn.split_once('/').unwrap().1);
+    let trust = json!({ "Statement": [
+        { "Effect": "Allow", "Action": "sts:*", "Principal": { "Federated": arn } },
+        { "Effect": "Deny", "Action": "sts:*", "Principal": { "Federated": arn },
+          "Condition": { "StringNotEquals": { team: "blue" } } },
+    ] });
+    let file = node.input_file("trust.json", &trust.to_string());
+    node.run(&format!("role set people --trust-policy {file}"));
+    provider.respond("/userinfo", 200, &json!({ "sub": "anna", "team": "blue" }));
+    for (kept, expected) in [("", 403), ("team", 200)] {
+        node.run(&format!("provider set sso --keep-claim={kept}"));
+        assert_eq!(fixture.sign_in(&json!({ "groups": ["staff"] })).status, expected);
+    }
+}
