@@ -38,6 +38,11 @@ pub(super) struct Survey {
     pub(super) is_role: bool,
     /// The longer prefixes, or the buckets, that are not part of the set.
     pub(super) excluded: BTreeSet<String>,
+    /// The `Allow` statements that are left out, so that a decision names the next one. A decision borrows the label of
+    /// its statement, so the address of the label identifies it.
+    pub(super) skipped: Mutex<BTreeSet<usize>>,
+    /// The resources that differ between the users of a role, by the address of their statement's label.
+    pub(super) personal: Mutex<BTreeMap<usize, String>>,
 }
 
 /// What it means that a survey is allowed.
@@ -55,6 +60,8 @@ impl Survey {
             bound,
             is_role,
             excluded,
+            skipped: Mutex::default(),
+            personal: Mutex::default(),
         }
     }
 }
@@ -81,6 +88,10 @@ impl Evaluation {
         Evaluation(Mutex::default(), Some(Box::new(survey)))
     }
 
+    pub(super) fn survey(&self) -> Option<&Survey> {
+        self.1.as_deref()
+    }
+
     fn progress(&self) -> MutexGuard<'_, Progress> {
         self.0.lock()
     }
@@ -101,7 +112,7 @@ impl<'f> Meter<'f> {
     }
 
     pub(super) fn survey(&self) -> Option<&Survey> {
-        self.facts.evaluation()?.1.as_deref()
+        self.facts.evaluation()?.survey()
     }
 
     /// Whether a limit was exceeded. Every result since then is meaningless.

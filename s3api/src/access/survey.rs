@@ -166,18 +166,36 @@ impl Surveyor<'_> {
         first.map(describe)
     }
 
-    /// For each identity, a rule that can allow some request under the prefix.
+    /// The rules that can allow some request under the prefix. Each of them can allow different requests.
     fn partial_sources(&self, operation: &Operation, prefix: &str, upper: &Evaluation) -> Vec<String> {
         let mut sources = Vec::new();
+        let Some(survey) = upper.survey() else { return sources };
         for identity in &self.identities {
-            sources.extend(operation.actions.iter().enumerate().find_map(|(index, action)| {
-                let source = possible_source(&self.decide(*identity, operation, action, prefix, upper))?;
-                Some(if index == 0 {
-                    source
-                } else {
-                    format!("{source}, for s3:{action}")
-                })
-            }));
+            let mut named = BTreeSet::new();
+            for (index, action) in operation.actions.iter().enumerate() {
+                survey.skipped.lock().clear();
+                // Each iteration skips one more statement.
+                loop {
+                    let decision = self.decide(*identity, operation, action, prefix, upper);
+                    let Some(mut source) = possible_source(&decision) else {
+                        break;
+                    };
+                    let address = statement_address(&decision);
+                    if let Some(resources) = address.and_then(|address| survey.personal.lock().get(&address).cloned()) {
+                        source += &format!(", on {resources}");
+                    }
+                    if named.insert(source.clone()) {
+                        sources.push(if index == 0 {
+                            source
+                        } else {
+                            format!("{source}, for s3:{action}")
+                        });
+                    }
+                    if !address.is_some_and(|address| survey.skipped.lock().insert(address)) {
+                        break;
+                    }
+                }
+            }
         }
         sources
     }
@@ -232,6 +250,16 @@ fn possible_source(decision: &Decision<'_>) -> Option<String> {
             Some("the policies are too large for a report".to_owned())
         }
         Decision::Denied(_) | Decision::NeedsObject => None,
+    }
+}
+
+/// Identifies the statement that allows a request, as [`Survey::skipped`] does.
+fn statement_address(decision: &Decision<'_>) -> Option<usize> {
+    match decision {
+        Decision::Allowed(Basis::Statement { statement, .. } | Basis::BucketPolicy(statement)) => {
+            Some(statement.as_ptr().addr())
+        }
+        Decision::Allowed(Basis::Rule(_)) | Decision::Denied(_) | Decision::NeedsObject => None,
     }
 }
 

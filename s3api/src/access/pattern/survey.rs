@@ -23,6 +23,20 @@ impl Pattern {
         chars.collect()
     }
 
+    /// The pattern for display, without escapes and the defaults of variables.
+    pub(in crate::access) fn describe(&self) -> String {
+        let mut text = String::new();
+        for token in &self.tokens {
+            match token {
+                Token::Char(char) => text.push(*char),
+                Token::AnyChar => text.push('?'),
+                Token::AnyText => text.push('*'),
+                Token::Variable(variable) => text += &format!("${{{}}}", variable.key),
+            }
+        }
+        text
+    }
+
     /// The keys without which the pattern matches nothing.
     pub(in crate::access) fn required_keys(&self) -> impl Iterator<Item = &Key> {
         let required = self.variables().filter(|variable| variable.default.is_none());

@@ -54,9 +54,20 @@ impl Statement {
             let matches = patterns.map(|pattern| survey.match_resource(&pattern, resource, meter));
             matches.max().unwrap_or(Match::Never)
         };
-        self.match_caller(caller) >= required
+        let address = self.label.as_ptr().addr();
+        let is_skipped = survey.skipped.lock().contains(&address);
+        let applies = !is_skipped
+            && self.match_caller(caller) >= required
             && self.resources.best_match(match_resource) >= required
-            && (self.conditions.iter()).all(|condition| survey.match_condition(condition, meter) >= required)
+            && (self.conditions.iter()).all(|condition| survey.match_condition(condition, meter) >= required);
+        let (patterns, is_personal) = (&self.resources.items, |pattern: &Pattern| {
+            pattern.keys().any(Key::is_personal)
+        });
+        if applies && survey.is_role && !self.resources.negated && patterns.iter().any(is_personal) {
+            let texts: Vec<String> = patterns.iter().map(Pattern::describe).collect();
+            survey.personal.lock().insert(address, texts.join(" and "));
+        }
+        applies
     }
 
     fn match_caller(&self, caller: &Caller) -> Match {

@@ -49,11 +49,23 @@ impl Principal {
         self.report.key.operator && (self.report.role || is_unrestricted())
     }
 
-    /// Describes each `Deny` in its policies that cannot match, or not for the users of one of its providers.
+    /// Describes each `Deny` in its policies that cannot match, or not for the users of one of its providers, and a name
+    /// that a signed-in user can have too.
     pub(super) fn warnings(&self, mut directory: Directory) -> Vec<String> {
         (directory.claims).retain(|claim| self.kept_claims.iter().all(|kept| kept.contains(claim)));
         let warnings = (self.identities.iter()).flat_map(|identity| identity.unmatchable_denials(&directory));
-        Vec::from_iter(BTreeSet::from_iter(warnings))
+        let mut warnings = BTreeSet::from_iter(warnings);
+        for name in [self.id(), &self.report.key.name] {
+            if let Some((provider, subject)) = name.split_once(':')
+                && directory.providers.contains(provider)
+            {
+                warnings.insert(format!(
+                    "the key {name} has the aws:username of the user {subject} of the provider {provider}, and shares that \
+                     user's folders; unless it belongs to that user, replace it with a key of another name"
+                ));
+            }
+        }
+        Vec::from_iter(warnings)
     }
 }
 

@@ -7,7 +7,7 @@ use trellis_identity::testing::Issuer;
 
 use super::Node;
 use super::sessions::policy;
-use crate::support::trellis;
+use crate::support::{fails, trellis};
 
 /// Nodes never contact it, because its keys are set from a file.
 const ISSUER: &str = "https://id.invalid";
@@ -138,4 +138,34 @@ fn quota_warns_about_writers_that_create_buckets_and_is_shown_to_grantees() {
         node.run("policy attach all --key friend");
         assert_eq!(warnings(&node, quota).contains("can create"), can_create, "{resource}");
     }
+}
+
+#[test]
+fn personal_folders_hide_neither_a_mapped_group_nor_a_key_with_the_name_of_a_user() {
+    let node = Node::start();
+    for (name, folder) in [("home", "${aws:username}"), ("mail", "${jwt:email}"), ("docs", "docs")] {
+        set_policy(
+            &node,
+            name,
+            &policy("Allow", "s3:GetObject", &format!("photos/{folder}/*")),
+        );
+    }
+    node.run("group create editors --policy docs");
+    add_provider(&node, "--map-group staff=editors --keep-claim email");
+    node.run("role create people --trust-provider sso --policy home --policy mail");
+    let expected = [
+        r#""home", on photos/${aws:username}/*"#,
+        r#""mail", on photos/${jwt:email}/*"#,
+        r#"read under docs/ (some requests): Statement 1 of the policy "docs" of the group "editors""#,
+    ];
+    assert_contains(&node.run("bucket show photos"), &expected);
+    node.key("sso:anna");
+    assert_contains(
+        &warnings(&node, "policy attach home --key sso:anna"),
+        &["shares that user's folders"],
+    );
+
+    let check = "key check people s3:GetObject photos/a@b/c --context jwt:sub=anna --context jwt:email=a@b";
+    fails(3, &node.arguments(check));
+    node.run(&format!("{check} --context jwt:email_verified=true"));
 }
