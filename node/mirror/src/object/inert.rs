@@ -9,7 +9,7 @@ use crate::loss::Loss;
 const ACL_TAG: &str = "trellis-mirror-acl";
 const CLASS_TAG: &str = "trellis-mirror-storage-class";
 /// The ETag of the original, by which a later run recognises a copy that has another one.
-pub(super) const SOURCE_ETAG: &str = "x-amz-meta-trellis-mirror-etag";
+pub(super) const SOURCE_ETAG: &str = "x-amz-meta-mirror-source-etag";
 /// The storage classes whose objects Amazon S3 returns only after RestoreObject.
 const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 /// The limits of S3.

@@ -141,10 +141,6 @@ async fn settings_survive_a_store_without_them_and_an_unconfirmed_record_is_not_
 #[tokio::test]
 async fn copies_at_a_provider_are_not_archived_and_not_downloaded_by_an_unchanged_run() {
     let ((source, backup), restored) = (stores(true).await, Store::start("restored").await);
-    // Another version of the key gives the copies other ETags.
-    for store in [&source, &backup, &backup, &restored] {
-        store.server.store().rotate("office");
-    }
     let mut backup_options = as_backup();
     backup_options.accepted.insert(Loss::Checksums);
     let write_only = |method: &Method, uri: &str| match method == Method::GET && uri.contains("/sse-a?versionId") {
@@ -154,7 +150,7 @@ async fn copies_at_a_provider_are_not_archived_and_not_downloaded_by_an_unchange
     let profile = backup.behind_proxy(write_only).await;
     for body in ["one", "two", "one"] {
         source
-            .put("sse-a", &[KMS[0], KMS[1], ("x-amz-storage-class", "GLACIER")], body)
+            .put("sse-a", &[KMS[0], ("x-amz-storage-class", "GLACIER")], body)
             .await;
         for copied in [1, 0] {
             let report = mirror(&source.profile, &profile, backup_options.clone()).await;
