@@ -9,9 +9,12 @@ import traceback
 from collections.abc import Callable
 from pathlib import Path
 
+import backup_format
 import drill
 import garage
+import history
 import minio
+import seaweed
 from processes import REPOSITORY, Workspace
 
 
@@ -22,6 +25,10 @@ def alerts(workspace: Workspace) -> None:
 SCENARIOS: dict[str, Callable[[Workspace], None]] = {
     "alerts": alerts,
     "drill": drill.run,
+    "format": backup_format.run,
+    "history": history.run,
+    "providers": drill.run_with_providers,
+    "seaweed": seaweed.run,
     "minio": minio.run,
     "garage": garage.run,
 }

@@ -9,7 +9,10 @@ import contents
 import permissions
 import snapshot
 from clients import Account, status_of
+from garage import Garage
+from minio import Minio
 from processes import REPOSITORY, Workspace, kill
+from seaweed import Seaweed
 from trellis import INCOMPLETE, Cluster
 
 BUCKETS = ["objects", "history", "locked", "blobs"]
@@ -33,9 +36,9 @@ bucket = [
 SECRET = "the secret of an application"
 
 
-def manual_blocks(heading: str) -> list[str]:
+def manual_blocks(heading: str, name: str = "backup") -> list[str]:
     """The shell commands in a section of the manual."""
-    page = (REPOSITORY / "docs/operate/backup.md").read_text()
+    page = (REPOSITORY / f"docs/operate/{name}.md").read_text()
     section = page.split(f"\n## {heading}\n")[1].split("\n## ")[0]
     return [textwrap.dedent(block) for block in re.findall(r"```sh\n(.*?)```", section, re.DOTALL)]
 
@@ -50,13 +53,13 @@ def created_key(cluster: Cluster, output: str) -> Account:
     return cluster.account.with_key(*credentials)
 
 
-def run_service(cluster: Cluster, options: str = "", status: int = 0) -> str:
-    """Runs the command of the systemd unit, with its variables."""
-    unit = (REPOSITORY / "deploy/trellis-backup.service").read_text().replace("/usr/local/bin/", "")
+def run_service(cluster: Cluster, name: str = "backup", overrides: str = "", status: int = 0) -> str:
+    """Runs the commands of a systemd unit, with its variables."""
+    unit = (REPOSITORY / f"deploy/trellis-{name}.service").read_text().replace("/usr/local/bin/", "")
     unit = unit.replace("/etc/trellis/trellis.toml", cluster.variables["TRELLIS_CONFIG"]).replace("/etc/trellis/", "")
     variables = " ".join(re.findall(r"^Environment=(.*)", unit, re.MULTILINE))
-    (command,) = re.findall(r"^ExecStart=(.*)", unit, re.MULTILINE)
-    return follow(cluster, f"export {variables} MIRROR_OPTIONS='{options}'\n{command} 2>&1", status)
+    commands = re.findall(r"^ExecStart(?:Post)?=(.*)", unit, re.MULTILINE)
+    return follow(cluster, "\n".join([f"export {variables} {overrides}", "exec 2>&1", *commands]), status)
 
 
 def fill(cluster: Cluster) -> Account:
@@ -90,13 +93,10 @@ def permissions_of_applications(owner: Account) -> dict[str, set[str]]:
     return {key: permissions.allowed_requests(owner, key, SECRET, "history") for key in ("reader", "child", "disabled")}
 
 
-def back_up(workspace: Workspace, cluster: Cluster, owner: Account) -> None:
+def back_up_with_mirror(workspace: Workspace, cluster: Cluster, owner: Account) -> None:
     offsite = Cluster(workspace, "offsite")
     offsite.run("encryption-key create office")
-    create_key, dry_run = manual_blocks("Create the backup key")
-    backup = created_key(cluster, follow(cluster, create_key))
-    assert status_of(lambda: backup.s3.delete_object(Bucket="objects", Key="plain")) == 403
-    backup.add_profile(workspace, "cluster")
+    (dry_run,) = manual_blocks("Run the backup", "mirror-backup")
     offsite.account.add_profile(workspace, "offsite")
     follow(cluster, dry_run)
     assert cluster.metric("trellis_backups") == 0
@@ -125,29 +125,72 @@ def back_up(workspace: Workspace, cluster: Cluster, owner: Account) -> None:
     assert cluster.metric("trellis_backups") == 0
 
 
+class Drill:
+    """A cluster that uses every feature, and the profile `cluster` with its backup key."""
+
+    def __init__(self, workspace: Workspace) -> None:
+        workspace.profiles = workspace.path / "backup.conf"
+        workspace.variables["AWS_CONFIG_FILE"] = str(workspace.profiles)
+        self.workspace, self.cluster = workspace, Cluster(workspace, "original")
+        self.owner = fill(self.cluster)
+        self.allowed = allowed = permissions_of_applications(self.owner)
+        assert allowed["disabled"] < allowed["reader"] < allowed["child"], allowed
+        (create_key,) = manual_blocks("Create the backup key")
+        backup = created_key(self.cluster, follow(self.cluster, create_key))
+        assert status_of(lambda: backup.s3.delete_object(Bucket="objects", Key="plain")) == 403
+        backup.add_profile(workspace, "cluster")
+
+    def back_up_and_destroy(self, repositories: list[str]) -> None:
+        """Takes two snapshots in each repository. Only a tag changes between them."""
+        for repository in repositories:
+            self.cluster.run(f"backup init {repository} --key-file backup.key")
+        tags = self.owner.s3.get_object_tagging(Bucket="objects", Key="plain")["TagSet"]
+        for tag_set in ([{"Key": "night", "Value": "first"}], tags):
+            self.owner.s3.put_object_tagging(Bucket="objects", Key="plain", Tagging={"TagSet": tag_set})
+            for repository in repositories:
+                run_service(self.cluster, "snapshot", f"REPOSITORY={repository}")
+        assert self.cluster.metric('trellis_backup_completed{backup="snapshots"}') == 1
+        (export,) = manual_blocks("Back up secrets and configuration")
+        follow(self.cluster, export)
+        self.original = snapshot.take(self.owner, BUCKETS)
+        self.cluster.destroy()
+
+    def restore(self, page: str, repository: str = "") -> None:
+        cluster = Cluster(self.workspace, "new")
+        for block in manual_blocks("Restore a cluster", page):
+            output = follow(cluster, block.replace("/mnt/usb/trellis", repository))
+            if "key create" in block:
+                created_key(cluster, output).add_profile(self.workspace, "new")
+
+        owner = cluster.account.with_key("owner", SECRET)
+        snapshot.assert_identical(self.original, snapshot.take(owner, BUCKETS))
+        cluster.run("apply cluster.toml --diff")
+        assert owner.s3.get_object(Bucket="www.example.org", Key="plain")["Body"].read() == b"plain"
+        assert permissions_of_applications(owner) == self.allowed
+        contents.assert_locks_are_enforced(owner.s3, "locked")
+        cluster.destroy()
+
+
 def run(workspace: Workspace) -> None:
-    workspace.profiles = workspace.path / "backup.conf"
-    workspace.variables["AWS_CONFIG_FILE"] = str(workspace.profiles)
-    cluster = Cluster(workspace, "original")
-    owner = fill(cluster)
-    allowed = permissions_of_applications(owner)
-    assert allowed["disabled"] < allowed["reader"] < allowed["child"], allowed
-    back_up(workspace, cluster, owner)
-    (export,) = manual_blocks("Back up secrets and configuration")
-    follow(cluster, export)
-    original = snapshot.take(owner, BUCKETS)
-    cluster.destroy()
+    drill = Drill(workspace)
+    back_up_with_mirror(workspace, drill.cluster, drill.owner)
+    drill.back_up_and_destroy(["./disk"])
+    drill.restore("mirror-backup")
+    drill.restore("backup", "./disk")
 
-    cluster = Cluster(workspace, "new")
-    prepare, create_key, copy, finish = manual_blocks("Restore a cluster")
-    follow(cluster, prepare)
-    created_key(cluster, follow(cluster, create_key)).add_profile(workspace, "new")
-    follow(cluster, copy)
-    follow(cluster, finish)
 
-    owner = cluster.account.with_key("owner", SECRET)
-    snapshot.assert_identical(original, snapshot.take(owner, BUCKETS))
-    cluster.run("apply cluster.toml --diff")
-    assert owner.s3.get_object(Bucket="www.example.org", Key="plain")["Body"].read() == b"plain"
-    assert permissions_of_applications(owner) == allowed
-    contents.assert_locks_are_enforced(owner.s3, "locked")
+def run_with_providers(workspace: Workspace) -> None:
+    drill = Drill(workspace)
+    accounts = {
+        "minio": Minio(workspace).account,
+        "garage": Garage(workspace).account,
+        "seaweed": Seaweed(workspace).account,
+    }
+    for name, account in accounts.items():
+        account.add_profile(workspace, name)
+        account.s3.create_bucket(Bucket="backups")
+    repositories = [f"{name}/backups/home" for name in accounts]
+    drill.back_up_and_destroy(repositories)
+    for repository in repositories:
+        workspace.run("trellis", "backup", "check", repository, "--key-file=backup.key", "--read-data=100")
+        drill.restore("backup", repository)
