@@ -1,0 +1,139 @@
+#!/usr/bin/env python3
+"""Measures the requests and the memory of `trellis backup`, and compares its speed with restic's.
+
+The requests and the memory are measured with a synthetic source, which generates its listing, and a destination that
+counts requests. The speed is measured with a real node on this machine, while restic reads the same data as files.
+"""
+
+import argparse
+import hashlib
+import http.server
+import multiprocessing
+import os
+import subprocess
+import tempfile
+import urllib.parse
+from pathlib import Path
+from typing import ClassVar
+
+from mirror import BODY, ETAG, KIB, MIB, PAGE_ENTRIES, SyntheticStore, client_variables, node, run
+
+MODIFIED = "<LastModified>2026-01-01T00:00:00.001Z</LastModified>"
+REQUESTS = multiprocessing.Value("Q", 0)
+
+
+class Source(SyntheticStore):
+    """Serves a bucket named `KEYS-N`, in which every Nth key is an object, and the others are delete markers."""
+
+    def listing(self, bucket: str, query: dict[str, str]) -> str:
+        keys, interval = map(int, bucket.split("-"))
+        start = int(query.get("version-id-marker", "-1")) + 1
+        end = min(keys, start + int(query["max-keys"]))
+        entries = []
+        for index in range(start, end):
+            kind = "DeleteMarker" if index % interval else "Version"
+            entries.append(
+                f"<{kind}><Key>photos/2026/holiday/{index:020}.jpeg</Key><VersionId>{index:032}</VersionId>{MODIFIED}"
+                f"<ETag>{ETAG}</ETag><Size>{len(BODY)}</Size><ChangeToken>{index:032}</ChangeToken></{kind}>"
+            )
+        truncation = f"<IsTruncated>true</IsTruncated><NextVersionIdMarker>{end - 1}</NextVersionIdMarker>"
+        return f"<ListVersionsResult>{truncation * (end < keys)}{''.join(entries)}</ListVersionsResult>"
+
+
+class Destination(SyntheticStore):
+    """One bucket in memory."""
+
+    files: ClassVar[dict[str, bytes]] = {}
+
+    def serve(self) -> None:
+        with REQUESTS.get_lock():
+            REQUESTS.value += 1
+        url = urllib.parse.urlsplit(self.path)
+        query, key = dict(urllib.parse.parse_qsl(url.query)), url.path[1:].partition("/")[2]
+        if self.command == "PUT":
+            self.files[key] = self.rfile.read(int(self.headers["Content-Length"]))
+            self.respond(b"", etag=hashlib.md5(self.files[key]).hexdigest())
+        elif self.command == "DELETE":
+            self.files.pop(key, None)
+            self.respond(b"")
+        elif key:
+            self.respond(self.files.get(key, b"<Error><Code>NoSuchKey</Code></Error>"), 200 if key in self.files else 404)
+        else:
+            prefix, after = query.get("prefix", ""), query.get("continuation-token", "")
+            names = [name for name in sorted(self.files) if name.startswith(prefix) and name > after][:PAGE_ENTRIES]
+            page = "".join(f"<Contents><Key>{name}</Key><Size>{len(self.files[name])}</Size></Contents>" for name in names)
+            if len(names) == PAGE_ENTRIES:
+                page += f"<IsTruncated>true</IsTruncated><NextContinuationToken>{names[-1]}</NextContinuationToken>"
+            self.respond(f"<ListBucketResult>{page}</ListBucketResult>".encode())
+
+    do_GET = do_PUT = do_DELETE = serve
+
+
+def start(handler: type[SyntheticStore]) -> str:
+    """Serves in another process, because the peak memory of a command includes that of the process which starts it."""
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
+    server.socket.listen(128)
+    multiprocessing.get_context("fork").Process(target=server.serve_forever, daemon=True).start()
+    return f"http://127.0.0.1:{server.server_port}"
+
+
+def measure_scale(arguments: argparse.Namespace, directory: Path) -> None:
+    variables = client_variables(directory, {"source": start(Source), "offsite": start(Destination)})
+    variables["TRELLIS_BACKUP_KEY_FILE"] = str(directory / "key")
+    run([arguments.binary, "backup", "init", "offsite/backup"], variables)
+    command = [arguments.binary, "backup", "create", f"source/{arguments.keys}-{arguments.interval}", "offsite/backup"]
+    print("| Keys | Run | Requests to the destination | Seconds | Peak memory, MiB |\n|---|---|---|---|---|")
+    for name in ("first", "unchanged"):
+        REQUESTS.value = 0
+        seconds, memory, _ = run(command, variables)
+        print(f"| {arguments.keys} | {name} | {REQUESTS.value} | {seconds:.1f} | {memory:.0f} |", flush=True)
+
+
+def measure_speed(arguments: argparse.Namespace, directory: Path, count: int, size: int) -> None:
+    files, ours, theirs, restored = (str(directory / name) for name in ("files", "ours", "theirs", "restored"))
+    os.mkdir(files)
+    for number in range(count):
+        with open(f"{files}/{number:08}", "wb") as file:
+            file.writelines(os.urandom(min(size, MIB)) for _ in range(max(1, size // MIB)))
+    trellis, restic = [arguments.binary, "backup"], [arguments.restic, "--no-cache", "--repo", theirs]
+    with node(arguments.binary, directory / "node", ["data"]) as url:
+        variables = client_variables(directory, {"source": url})
+        variables |= {"TRELLIS_BACKUP_KEY_FILE": str(directory / "key"), "RESTIC_PASSWORD": "benchmark"}
+        run([arguments.rclone, "copy", "--transfers", "16", files, "source:data"], variables)
+        run([*trellis, "init", ours], variables)
+        run([*restic, "init"], variables)
+        for name, command in {
+            "trellis backup create": [*trellis, "create", "source/data", ours],
+            "restic backup": [*restic, "backup", files],
+            "trellis backup restore": [*trellis, "restore", ours, restored],
+            "restic restore": [*restic, "restore", "latest", "--target", f"{restored}-restic"],
+        }.items():
+            os.sync()
+            seconds, memory, _ = run(command, variables)
+            print(f"| {count} of {size // KIB} KiB | `{name}` | {seconds:.1f} | {memory:.0f} |", flush=True)
+    subprocess.run(["diff", "--recursive", "--brief", files, f"{restored}/data"], check=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    parser.add_argument("--binary", default="target/release/trellis", help="the trellis binary")
+    parser.add_argument("--restic", default="restic", help="the restic binary")
+    parser.add_argument("--rclone", default="rclone", help="the rclone binary, which fills the node")
+    parser.add_argument("--small", type=int, default=10_000, help="the number of objects of 4 KiB")
+    parser.add_argument("--large", type=int, default=8, help="the number of objects of 64 MiB")
+    parser.add_argument("--keys", type=int, default=1_000_000, help="the number of keys in the synthetic source")
+    parser.add_argument("--interval", type=int, default=100, help="one in this many keys is not a delete marker")
+    parser.add_argument("--only", choices=["scale", "speed"], help="run one of the measurements")
+    arguments = parser.parse_args()
+    if arguments.only != "speed":
+        with tempfile.TemporaryDirectory() as directory:
+            measure_scale(arguments, Path(directory))
+    if arguments.only != "scale":
+        print("\n| Objects | Command | Seconds | Peak memory, MiB |\n|---|---|---|---|")
+        for count, size in [(arguments.small, 4 * KIB), (arguments.large, 64 * MIB)]:
+            with tempfile.TemporaryDirectory() as directory:
+                measure_speed(arguments, Path(directory), count, size)
+
+
+if __name__ == "__main__":
+    main()
