@@ -27,33 +27,33 @@ pub(super) type Headers = BTreeMap<String, String>;
 
 /// The part of a snapshot that is not in its catalogue.
 #[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct Details {
     pub(super) buckets: BTreeMap<String, StoredBucket>,
     pub(super) configuration: Configuration,
+    /// The buckets that `--exclude` omitted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) excluded: Vec<String>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct StoredBucket {
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) content_addressing: Option<String>,
-    /// The configured settings, by their query parameters.
+    /// The configured settings, by their query parameters. The document is empty if the key may not read it.
     pub(super) settings: BTreeMap<String, Document>,
     /// The losses of the run that were not accepted.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) omissions: Vec<String>,
     /// Why the bucket was not backed up. Its segments then only serve as the base of the next run.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) error: Option<String>,
 }
 
 /// A subresource of a bucket or of a version.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct Document {
     pub(super) body: String,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) headers: Headers,
 }
 
@@ -76,32 +76,31 @@ pub(super) trait Record: Clone + PartialEq + Serialize + DeserializeOwned + Send
 
 /// A version or a delete marker. Those of one key are ordered oldest first.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct StoredVersion {
     pub(super) key: String,
     pub(super) version: Box<str>,
     /// `None` for a delete marker.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) etag: Option<Box<str>>,
     pub(super) size: u64,
     pub(super) modified_ms: u64,
     /// The change token that was listed before the version was read; `None` if the next run must read it again.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) token: Option<String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) headers: Headers,
     /// The tags and the ACL, by their query parameters.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) documents: BTreeMap<String, Document>,
     /// The sizes of a multipart object's parts, if the source reports them.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) parts: Vec<u64>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) body: Vec<Extent>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) annotations: BTreeMap<String, Annotation>,
     /// Why the version could not be read.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) error: Option<String>,
 }
 

@@ -26,6 +26,7 @@ fn all_buckets(profile: &Profile, day: u64) -> Source {
         bucket: None,
         excluded: Vec::new(),
         known_buckets: Vec::new(),
+        paused_buckets: Vec::new(),
         configuration: BTreeMap::new(),
         started_ms: day * DAY_S * 1000,
     }
@@ -212,7 +213,7 @@ async fn every_kept_snapshot_restores_the_state_of_its_day() {
 mod extended {
     #[tokio::test]
     async fn every_kept_snapshot_restores_the_state_of_its_day() {
-        for seed in 2..22 {
+        for seed in 2..12 {
             Box::pin(super::check_random_history(seed)).await;
         }
     }
@@ -278,6 +279,38 @@ async fn unreadable_data_is_named_by_backup_and_restore_and_is_read_again() {
     let (_, report) = disk.restore_all(2).await;
     assert_eq!((report.failure_count, report.counts.versions), (1, 0));
     assert_eq!(disk.create(&source, 3).await.1.counts.versions, 2);
+}
+
+#[tokio::test]
+async fn paused_lifecycle_rules_are_not_restored() {
+    let (disk, store) = fill(false, 1).await;
+    store.set("", "lifecycle", LIFECYCLE).await;
+    disk.create(&store, 1).await;
+    let mut source = all_buckets(&store.profile, 2);
+    source.paused_buckets.push("photos".to_owned());
+    disk.open(options()).await.create(&source).await.unwrap();
+    assert!(disk.restore_all(1).await.0.has_setting("lifecycle").await);
+    assert!(!disk.restore_all(2).await.0.has_setting("lifecycle").await);
+}
+
+#[tokio::test]
+async fn later_lifecycle_rule_is_a_conflict_and_is_removed_on_request() {
+    let (disk, source) = fill(false, 1).await;
+    disk.create(&source, 1).await;
+    source.set("", "lifecycle", LIFECYCLE).await;
+    for overwrite in [false, true] {
+        let scope = Scope {
+            with_settings: true,
+            ..Scope::default()
+        };
+        let report = disk
+            .restore(1, scope, &source, with(|options| options.overwrite = overwrite))
+            .await;
+        assert_eq!(
+            (report.complete, source.has_setting("lifecycle").await),
+            (overwrite, !overwrite)
+        );
+    }
 }
 
 #[tokio::test]

@@ -26,9 +26,31 @@ impl Declaration {
         let mut declared = read_file(file)?;
         if !with_rules {
             declared.postpone_rules();
+            // The restore sets the block itself, before the objects and in a form that accepts their ACLs.
+            for bucket in &mut declared.bucket {
+                if bucket.block_public_access.take() == Some(true) {
+                    (bucket.public, bucket.website) = (None, None);
+                }
+            }
         }
         let inputs = Inputs::read(&declared, file.parent().unwrap_or(Path::new("")))?;
         Ok(Declaration { declared, inputs })
+    }
+
+    /// Fails if the cluster already has some of these keys or buckets, and differs from the export. A change could then
+    /// undo a later restriction.
+    pub(in crate::cli) async fn check_conflicts(&self, node: &mut Client) -> CliResult {
+        let current = read_current_state(node, &self.declared, &self.inputs).await?;
+        let is_declared = |name: &str| self.declared.bucket.iter().any(|bucket| bucket.name == name);
+        let overlaps = current.keys.iter().any(|key| self.declared.find_key(&key.id).is_some())
+            || current.buckets.iter().any(|bucket| is_declared(&bucket.name));
+        if overlaps && !plan(&self.declared, &self.inputs, &current)?.is_empty() {
+            return Err(
+                "the cluster has some of them in another state; review the changes with --dry-run, and add --overwrite"
+                    .into(),
+            );
+        }
+        Ok(())
     }
 
     /// Prints the changes on standard error and, unless this is a dry run, makes them.

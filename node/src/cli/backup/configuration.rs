@@ -4,7 +4,7 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Component, Path};
 
-use trellis_admin::{BucketSummary, Client};
+use trellis_admin::{BucketDocuments, BucketSummary, Client};
 use trellis_env::secret_file;
 use trellis_mirror::Profile;
 use trellis_mirror::backup::{Backup, Configuration, Source};
@@ -17,6 +17,14 @@ use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::transfer::{EXPORT_FILE, export_files};
 
 const DIRECTORY_MODE: u32 = 0o700;
+
+/// The point of a restore at which the configuration is applied.
+#[derive(Clone, Copy)]
+pub(super) enum Stage {
+    BeforeObjects { overwrites: bool },
+    AfterObjects,
+    DryRun,
+}
 
 /// Connects to the node on this machine, if it belongs to the cluster of the profile. Otherwise returns the reason.
 async fn connect(profile: &Profile) -> Result<Result<Client, String>, Failure> {
@@ -42,7 +50,13 @@ pub(super) async fn export(backup: &Backup, source: &mut Source) -> CliResult {
     match connect(&source.profile).await? {
         Ok(mut node) => {
             let buckets: Vec<BucketSummary> = node.get("/v1/buckets").await?;
-            source.known_buckets = buckets.into_iter().map(|bucket| bucket.name).collect();
+            for BucketSummary { name, .. } in buckets {
+                let documents: BucketDocuments = node.get(&format!("/v1/buckets/{name}/documents")).await?;
+                source
+                    .paused_buckets
+                    .extend(documents.lifecycle_paused.then(|| name.clone()));
+                source.known_buckets.push(name);
+            }
             let (files, omissions) = export_files(&mut node).await?;
             source.configuration = files;
             for omission in omissions {
@@ -57,19 +71,18 @@ pub(super) async fn export(backup: &Backup, source: &mut Source) -> CliResult {
 }
 
 /// Applies the configuration to the cluster of a profile.
-pub(super) async fn apply(
-    files: &Configuration,
-    profile: &Profile,
-    with_rules: bool,
-    is_dry_run: bool,
-) -> Result<(), String> {
+pub(super) async fn apply(files: &Configuration, profile: &Profile, stage: Stage) -> Result<(), String> {
     let steps = async {
         let mut node = connect(profile).await??;
         let directory = tempfile::tempdir()?;
         write(files, directory.path())?;
+        let with_rules = !matches!(stage, Stage::BeforeObjects { .. });
         let declaration = Declaration::read(&directory.path().join(EXPORT_FILE), with_rules)?;
         directory.close()?;
-        declaration.apply(&mut node, is_dry_run).await
+        if matches!(stage, Stage::BeforeObjects { overwrites: false }) {
+            declaration.check_conflicts(&mut node).await?;
+        }
+        declaration.apply(&mut node, matches!(stage, Stage::DryRun)).await
     };
     steps
         .await

@@ -59,6 +59,7 @@ impl Create {
             bucket: self.source.bucket.clone(),
             excluded: self.exclude.clone(),
             known_buckets: Vec::new(),
+            paused_buckets: Vec::new(),
             configuration: Configuration::new(),
             started_ms: Env::real().clock.wall_us() / 1000,
         };

@@ -10,8 +10,9 @@ use time::format_description::well_known::Rfc3339;
 use trellis_mirror::backup::{self, Address, Backup, Scope, Selector};
 use trellis_mirror::{Finding, Loss, Options, Profile};
 
+use super::Outcome;
+use super::configuration::{self, Stage};
 use super::repository::RepositoryArgs;
-use super::{Outcome, configuration};
 use crate::cli::CliResult;
 use crate::cli::mirror::{Failure, TransferArgs, block_on, format_finding, format_report, require_complete};
 use crate::cli::terminal::admin::seconds;
@@ -57,7 +58,8 @@ pub(in crate::cli) struct Restore {
     overwrite: bool,
     /// Also restore the settings of existing buckets and, without --only, the access keys, policies and permissions.
     ///
-    /// Restoring keys requires a node of the target on this machine. It brings back deleted keys and replaced secrets.
+    /// Restoring keys requires a node of the target on this machine. With --overwrite, it undoes later changes to those keys,
+    /// including their deletion. Newer keys stay.
     #[arg(long)]
     settings: bool,
     /// Report what would be restored, and change nothing.
@@ -136,17 +138,21 @@ impl Restore {
     async fn write_store(&self, backup: &Backup, restore: &backup::Restore, name: &str) -> CliResult {
         let (profile, files) = (Profile::load(name)?, restore.configuration());
         if self.includes_configuration(restore) {
-            // A dry run shows both stages at once.
-            let with_rules = self.dry_run;
-            configuration::apply(files, &profile, with_rules, self.dry_run).await?;
+            let stage = match self.dry_run {
+                true => Stage::DryRun,
+                false => Stage::BeforeObjects {
+                    overwrites: self.overwrite,
+                },
+            };
+            configuration::apply(files, &profile, stage).await?;
         }
         let has_all_objects = restore.write_store(&profile).await;
         if !self.includes_configuration(restore) || self.dry_run {
             return Ok(());
         }
-        if !has_all_objects {
-            backup.note("Quotas are applied only once all objects are restored.");
-        } else if let Err(error) = configuration::apply(files, &profile, true, false).await {
+        if !has_all_objects || backup.report().losses.iter().any(|loss| loss.name == Loss::Conflicts) {
+            backup.note("Quotas and public access are applied only once everything is restored without conflicts.");
+        } else if let Err(error) = configuration::apply(files, &profile, Stage::AfterObjects).await {
             backup.fail(error);
         }
         Ok(())

@@ -22,8 +22,8 @@ const RANGE_BYTES: usize = if cfg!(test) { 2 << 10 } else { 2 << 20 };
 const SEGMENT_BYTES: usize = 2 * RANGE_BYTES;
 /// The size of the listed records that are completed together.
 const BATCH_BYTES: usize = RANGE_BYTES / 8;
-/// The interval between checkpoints doubles from the minimum to the maximum.
-const CHECKPOINT_MIN: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 15 });
+/// The interval between checkpoints doubles from the minimum to the maximum. Tests count files, so they start late.
+const CHECKPOINT_MIN: Duration = Duration::from_secs(if cfg!(test) { 300 } else { 15 });
 const CHECKPOINT_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// The objects or the items of a bucket.

@@ -2,13 +2,28 @@
 
 use std::collections::VecDeque;
 
+use hyper::Method;
 use trellis_env::Boxed;
 
 use super::catalogue::Listing;
 use crate::backup::entry::StoredItem;
-use crate::client::Client;
-use crate::error::Result;
+use crate::client::{Call, Client};
+use crate::error::{Error, Result};
 use crate::items::{Cursor, Item};
+
+/// The retries of the first request, whose failure is more likely a wrong endpoint than an outage.
+const FIRST_RETRIES: u32 = 2;
+
+/// Fails early if nothing responds at the K2V endpoint.
+pub(super) async fn check_endpoint(client: &Client, bucket: &str) -> Result<()> {
+    let call = Call::new("ReadIndex", Method::GET, bucket).query("limit", "1");
+    match client.send_with_retries(call, FIRST_RETRIES).await {
+        Err(Error::Unavailable(cause)) => Err(Error::Other(format!(
+            "{cause}; check k2v_endpoint_url in the profile, or remove it if the cluster has no K2V port"
+        ))),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
 
 pub(super) struct Items<'a> {
     client: &'a Client,

@@ -31,6 +31,8 @@ pub struct Source {
     pub excluded: Vec<String>,
     /// The buckets that are known to exist, even if ListBuckets hides them from the profile's key.
     pub known_buckets: Vec<String>,
+    /// The buckets whose lifecycle rules are paused. Those are omitted, because a restore would resume them.
+    pub paused_buckets: Vec<String>,
     pub configuration: Configuration,
     /// The time of the snapshot, which precedes the export of the configuration.
     pub started_ms: u64,
@@ -55,6 +57,9 @@ impl Backup {
             ..Summary::default()
         };
         let names = unless_stopped(session, self.select_buckets(source, &s3)).await?;
+        if let Some((client, bucket)) = k2v.as_ref().zip(names.first()) {
+            unless_stopped(session, items::check_endpoint(client, bucket)).await?;
+        }
         let (run, bases) = unless_stopped(session, self.repository.start()).await?;
         if let Some(previous) = &bases.snapshot {
             check_source(&previous.summary, &summary.source, &names)?;
@@ -64,6 +69,7 @@ impl Backup {
         let mut details = Details {
             buckets: BTreeMap::new(),
             configuration: source.configuration.clone(),
+            excluded: source.excluded.clone(),
         };
         for name in names {
             let earlier_losses = self.unaccepted_losses();
@@ -91,6 +97,9 @@ impl Backup {
                     }
                 }
             };
+            if source.paused_buckets.contains(&name) {
+                stored.settings.remove("lifecycle");
+            }
             let losses = self
                 .unaccepted_losses()
                 .into_iter()
@@ -203,7 +212,10 @@ impl Backup {
                 Reading::Present(reply, _) => {
                     drop(stored.settings.insert(setting.query.to_owned(), Document::of(&reply)))
                 }
-                Reading::Denied(error) => self.session.lose(Loss::BucketSettings, &bucket.name, None, error),
+                Reading::Denied(error) => {
+                    self.session.lose(Loss::BucketSettings, &bucket.name, None, error);
+                    stored.settings.insert(setting.query.to_owned(), Document::default());
+                }
                 Reading::Absent | Reading::Unsupported => {}
             }
         }

@@ -76,6 +76,12 @@ impl Backup {
                 )));
             }
         }
+        if scope.bucket.is_none() && !details.excluded.is_empty() {
+            self.note(&format!(
+                "The backup excluded these buckets: {}.",
+                details.excluded.join(", ")
+            ));
+        }
         if snapshot.summary.failures > 0 {
             self.note("The snapshot is incomplete. An earlier one may have the missing data; choose it with --at.");
         }
@@ -134,7 +140,7 @@ impl Restore {
                 self.context
                     .report_missing(name, None, format!("the backup could not read this bucket: {error}"));
             } else if !bucket.omissions.is_empty() && self.scope.prefix.is_empty() {
-                self.context.report_missing(
+                self.context.session.fail(
                     name,
                     None,
                     format!("the backup had these losses: {}", bucket.omissions.join(", ")),

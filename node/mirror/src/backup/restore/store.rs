@@ -16,8 +16,14 @@ use crate::client::Client;
 use crate::error::Result;
 use crate::job::Job;
 use crate::listing::{KeyVersions, VERSION_ROOTS};
+use crate::loss::Loss;
 use crate::profile::Profile;
 use crate::run::list_buckets;
+use crate::settings::{COPIED, PUBLIC_ACCESS_BLOCK};
+use crate::xml::Element;
+
+/// The settings that can publish or expire objects, and are removed if the snapshot does not have them.
+const REMOVED_SETTINGS: [&str; 4] = ["cors", "website", "lifecycle", "policy"];
 
 /// The restore of one bucket.
 struct Target {
@@ -26,6 +32,10 @@ struct Target {
     /// Whether the scope was empty in the store, so that keys need no lookup.
     was_empty: bool,
     gets_settings: bool,
+    /// The owner of the bucket in the snapshot.
+    owner: Option<String>,
+    /// The public access block, if a [relaxed](relax_block) one applies until the end.
+    postponed_block: Option<String>,
 }
 
 impl Restore {
@@ -54,14 +64,20 @@ impl Restore {
     }
 
     async fn prepare(&self, client: &Client, name: &str, stored: &StoredBucket, keeps_times: bool) -> Result<Target> {
+        let (mut destination, mut bucket) = (Bucket::open(client, name).await?, stored.clone());
+        let gets_settings = !destination.exists || self.scope.with_settings;
+        let postponed_block = match bucket.settings.get_mut(PUBLIC_ACCESS_BLOCK.query) {
+            Some(block) if gets_settings => relax_block(&mut block.body, &destination).await?,
+            Some(_) | None => None,
+        };
         let view = Arc::new(View {
             context: self.context.clone(),
-            bucket: stored.clone(),
+            bucket,
             keys: Mutex::default(),
         });
         let mut source = client.clone();
         (source.snapshot, source.profile.name) = (Some(Arc::clone(&view)), "the snapshot".to_owned());
-        let (source, mut destination) = (Bucket::open(&source, name).await?, Bucket::open(client, name).await?);
+        let source = Bucket::open(&source, name).await?;
         if destination.versioning == Versioning::Unknown {
             destination.versioning = if source.is_versioned() {
                 Versioning::Enabled
@@ -70,9 +86,9 @@ impl Restore {
             };
         }
         let was_empty = !destination.exists || has_no_versions(&destination, &self.scope.prefix).await?;
-        let gets_settings = !destination.exists || self.scope.with_settings;
         let mut job = Job::new(source, destination, keeps_times);
         if gets_settings {
+            remove_later_settings(&job, stored).await?;
             job.prepare_destination().await?;
         } else if self.scope.prefix.is_empty() {
             job.session.note(
@@ -80,11 +96,15 @@ impl Restore {
                  restores those of the snapshot.",
             );
         }
+        // The mirror would report the objects of other owners as a loss, even those that still have their owner.
+        let owner = job.source.owner.take();
         Ok(Target {
+            owner,
             job,
             view,
             was_empty,
             gets_settings,
+            postponed_block,
         })
     }
 
@@ -101,10 +121,17 @@ impl Restore {
                 job.abort_labelled_uploads().await?;
             }
             self.write_items(job, k2v).await?;
-            match target.gets_settings {
-                true => Box::pin(job.mirror_settings()).await,
-                false => Ok(()),
+            if target.gets_settings {
+                Box::pin(job.mirror_settings()).await?;
             }
+            if let Some(block) = target.postponed_block.clone().filter(|_| !job.options().dry_run)
+                && let Some(error) = destination
+                    .try_write(destination.put(PUBLIC_ACCESS_BLOCK, None, block.into_bytes()))
+                    .await?
+            {
+                job.lose(Loss::BucketSettings, None, error);
+            }
+            Ok(())
         };
         let result = unless_stopped(&job.session, work).await;
         let uploads = std::mem::take(&mut *job.uploads.lock());
@@ -117,11 +144,33 @@ impl Restore {
 }
 
 impl Target {
+    /// Keeps the access of a key that owns a version but not its bucket. S3 cannot set the owner of a copy, and the
+    /// mirror omits the grant of whoever the ACL names as the owner.
+    fn keep_owner_grant(&self, version: &mut StoredVersion) {
+        if let Some(document) = version.documents.get_mut("acl")
+            && let Some(mut acl) = Element::parse(document.body.as_bytes())
+            && let Some(owner) = acl.children.iter_mut().find(|child| child.name == "Owner")
+            && owner
+                .get("ID")
+                .zip(self.owner.as_deref())
+                .is_some_and(|(id, bucket_owner)| id != bucket_owner)
+        {
+            owner.set("ID", "another owner");
+            document.body = acl.to_document();
+            self.job
+                .session
+                .note("Restored objects do not keep their owners, but those keep their grants.");
+        }
+    }
+
     /// Mirrors a key. If some of its content turns out to be damaged, repeats that without this content.
     async fn write_key(self: Arc<Self>, mut versions: Vec<StoredVersion>) -> Result<()> {
         let (job, context, bucket) = (&self.job, &self.view.context, &self.job.source.name);
         let (key, mut uncounted, mut is_absent) = (versions[0].key.clone(), versions.len(), self.was_empty);
         versions.retain(|version| context.check_stored(bucket, version));
+        for version in &mut versions {
+            self.keep_owner_grant(version);
+        }
         while !versions.is_empty() {
             // If both lists are empty, the mirror looks up the key, and does not count its progress.
             let source: Vec<_> = match std::mem::take(&mut is_absent) {
@@ -161,6 +210,51 @@ impl Target {
         job.session.progress().done += uncounted as u64;
         Ok(())
     }
+}
+
+/// Removes the settings that were added after the snapshot, before they can affect restored objects.
+async fn remove_later_settings(job: &Job, stored: &StoredBucket) -> Result<()> {
+    let destination = &job.destination;
+    // The policy is first, because it can deny the other requests.
+    for setting in COPIED.into_iter().rev() {
+        let (bucket, name) = (&destination.name, setting.query);
+        if !REMOVED_SETTINGS.contains(&name)
+            || stored.settings.contains_key(name)
+            || destination.read(setting, None).await?.document().is_none()
+        {
+            continue;
+        }
+        if !job.options().overwrite {
+            job.lose(
+                Loss::Conflicts,
+                None,
+                format!("{name}: the snapshot does not have this setting"),
+            );
+        } else if !job.options().dry_run
+            && let Some(error) = destination.try_write(destination.remove(setting)).await?
+        {
+            job.lose(Loss::BucketSettings, None, format!("{name}: {error}"));
+        } else {
+            job.session.note(&format!(
+                "The {name} setting of {bucket} is removed, because the snapshot has none."
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Lets a public access block accept the public ACLs and the policy that preceded it, and returns the original. The two
+/// settings that deny public access stay. Does nothing if the destination already has another block.
+async fn relax_block(document: &mut String, destination: &Bucket) -> Result<Option<String>> {
+    let mut relaxed = Element::parse(document.as_bytes()).unwrap_or_default();
+    for name in ["BlockPublicAcls", "BlockPublicPolicy"] {
+        if relaxed.get(name).is_some() {
+            relaxed.set(name, "false");
+        }
+    }
+    let reading = destination.read(PUBLIC_ACCESS_BLOCK, None).await?;
+    let is_applicable = reading.obstacle().is_none() && reading.document().is_none_or(|existing| *existing == relaxed);
+    Ok(is_applicable.then(|| std::mem::replace(document, relaxed.to_document())))
 }
 
 /// Whether a bucket is known to have no version with this prefix.
