@@ -209,7 +209,7 @@ impl Check {
         let verdict = match (report.problems.is_empty(), self.read_data) {
             (true, 100) => "No problem was found.",
             (true, _) => "No problem was found. --read-data 100 also verifies all of the objects' data.",
-            (false, _) => "The repository is damaged. Check its disk or its provider.",
+            (false, _) => "The repository is damaged. Check its disk, and follow the steps above.",
         };
         format!("{}\n{verdict}", lines.join("\n"))
     }
