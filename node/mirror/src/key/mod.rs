@@ -305,6 +305,13 @@ impl KeyJob<'_> {
             |(loss, _): &(Loss, String)| matches!(loss, Loss::Headers | Loss::Metadata) && !options.accepts(*loss);
         let may_repair =
             options.overwrites() && !job.destination.is_versioned() && differences.iter().any(is_repairable);
+        // A restore also undoes a later write of the same content with other attributes.
+        let is_restorable = |difference: &(Loss, String)| {
+            is_repairable(difference)
+                || (matches!(difference.0, Loss::Encryption | Loss::StorageClasses) && !options.accepts(difference.0))
+        };
+        let may_repair = may_repair
+            || (options.overwrite && job.source.client.snapshot.is_some() && differences.iter().any(is_restorable));
         let is_rewritten = !job.policy().is_plausible(original.modified_ms, copy.modified_ms, 0);
         let needs_rewrite = is_current && !differences.is_empty() && (is_rewritten || may_repair);
         if !job.destination.is_versioned() {
