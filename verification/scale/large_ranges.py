@@ -20,9 +20,10 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import quote
 
@@ -30,6 +31,7 @@ NODES = range(1, 4)
 # The offsets of the first node's ports from --port. Peers connect to PEER, which is a relay to RELAYED after the restart.
 S3, PEER, K2V, RELAYED = 0, 10, 20, 30
 TIMEOUT_S = 300
+COMMAND_TIMEOUT_S = 3600
 WRITERS = 16
 BATCH_ROWS = 1000
 POLLS = 9
@@ -74,34 +76,50 @@ class Client:
         return content
 
 
+@dataclass
+class Traffic:
+    """The data that the relays have forwarded."""
+
+    payload_bytes: int = 0
+    chunks: int = 0
+
+
 class Cluster:
-    def __init__(self, binary: Path, directory: Path, port: int) -> None:
+    def __init__(self, binary: Path, directory: Path, port: int, limits: str = "") -> None:
+        """Creates the nodes, unless the directory already has them."""
         self.binary, self.directory, self.port = binary, directory, port
         self.processes: list[subprocess.Popen[bytes]] = []
-        offsets = {"s3": S3, "links": PEER, "k2v": K2V}
-        listeners = [f"--{name}=127.0.0.1:{port + offset}" for name, offset in offsets.items()]
-        self.run("config", "generate", "--nodes", str(len(NODES)), "--folder", str(directory), *listeners)
+        self.configs = {node: directory / f"node-{node}.toml" for node in NODES}
+        if not self.configs[1].exists():
+            offsets = {"s3": S3, "links": PEER, "k2v": K2V}
+            listeners = [f"--{name}=127.0.0.1:{port + offset}" for name, offset in offsets.items()]
+            self.run("config", "generate", "--nodes", str(len(NODES)), "--folder", str(directory), *listeners)
+            for config in self.configs.values():
+                config.write_text(f"{config.read_text()}\n[limits]\n{limits}\n")
         self.credentials = dict(re.findall(r"(\w+)=(\S+)", (directory / "credentials.env").read_text()))
 
-    def run(self, *arguments: str) -> None:
-        subprocess.run([self.binary, *arguments], check=True, stdout=subprocess.DEVNULL, timeout=TIMEOUT_S)
+    def run(self, *arguments: str) -> bytes:
+        return subprocess.check_output([self.binary, *arguments], timeout=COMMAND_TIMEOUT_S)
 
-    def config(self, node: int) -> Path:
-        return self.directory / f"node-{node}.toml"
+    def data(self, node: int) -> Path:
+        return self.directory / f"node-{node}"
+
+    def wait_for_sync(self) -> None:
+        self.run("wait", "--data", str(self.data(1)))
 
     def client(self, service: str) -> "closing[Client]":
         return closing(Client(self.port + (S3 if service == "s3" else K2V), service, self.credentials))
 
-    def start(self) -> None:
+    def start(self, wrapper: Sequence[str] = ()) -> None:
         with (self.directory / "log").open("ab") as log:
             for node in NODES:
-                command = [str(self.binary), "server", "--config", str(self.config(node))]
+                command = [*wrapper, str(self.binary), "server", "--config", str(self.configs[node])]
                 self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
         deadline = time.monotonic() + TIMEOUT_S
         while time.monotonic() < deadline and all(process.poll() is None for process in self.processes):
             with suppress(OSError, BenchmarkError), self.client("s3") as client:
                 client.request("GET", "/")
-                return self.run("wait", "--data", str(self.directory / "node-1"))
+                return self.wait_for_sync()
             time.sleep(0.2)
         raise BenchmarkError(f"the cluster did not start:\n{(self.directory / 'log').read_text()[-2000:]}")
 
@@ -111,17 +129,21 @@ class Cluster:
         while self.processes:
             self.processes.pop().wait()
 
-    def add_delay(self, round_trip_s: float) -> None:
+    def add_delay(self, round_trip_s: float) -> Traffic:
         """Puts a relay in front of the peer port of each node. The nodes must be stopped."""
+        traffic = Traffic()
         for node in NODES:
             public, private = (self.port + offset + node - 1 for offset in (PEER, RELAYED))
             relayed = f'listen = "127.0.0.1:{private}"\nadvertise = "127.0.0.1:{public}"'
-            config = self.config(node)
-            config.write_text(config.read_text().replace(f'listen = "127.0.0.1:{public}"', relayed))
-            threading.Thread(target=asyncio.run, args=[relay(public, private, round_trip_s / 2)], daemon=True).start()
+            text = self.configs[node].read_text().replace(f'listen = "127.0.0.1:{public}"', relayed)
+            self.configs[node] = self.directory / f"node-{node}-relayed.toml"
+            self.configs[node].write_text(text)
+            relaying = relay(public, private, round_trip_s / 2, traffic)
+            threading.Thread(target=asyncio.run, args=[relaying], daemon=True).start()
+        return traffic
 
 
-async def relay(public_port: int, private_port: int, delay_s: float) -> None:
+async def relay(public_port: int, private_port: int, delay_s: float, traffic: Traffic) -> None:
     async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         def deliver(data: bytes) -> None:
             if not writer.is_closing():
@@ -129,6 +151,9 @@ async def relay(public_port: int, private_port: int, delay_s: float) -> None:
 
         with closing(writer), suppress(OSError):
             while data := await reader.read(1 << 20):
+                size = len(data)
+                traffic.payload_bytes += size
+                traffic.chunks += 1
                 asyncio.get_running_loop().call_later(delay_s, deliver, data)
             await asyncio.sleep(delay_s)
 
