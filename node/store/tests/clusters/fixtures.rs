@@ -6,11 +6,22 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::store::{ObjectReader, ObjectStore, Origin};
 use trellis_spec::layout::Member;
+use trellis_storage::{MemoryDisk, RowsConfig};
 use trellis_store::ClusterStore;
 
 /// A storage node in its own zone, whose keys are derived from `number`.
 pub(crate) fn member(number: u8) -> Member {
     Member::storage([number; 32], [number; 16], format!("zone-{number}"), 1 << 40)
+}
+
+/// A disk for thousands of rows, for which the short log segments of [`MemoryDisk::new`] are too slow.
+pub(crate) fn large_disk() -> MemoryDisk {
+    MemoryDisk::with_config(RowsConfig {
+        min_free_bytes: 1 << 20,
+        reserve_bytes: 768 << 10,
+        segment_bytes: 256 << 10,
+        ..RowsConfig::default()
+    })
 }
 
 /// The caller of all requests, without an ID that would identify retries.

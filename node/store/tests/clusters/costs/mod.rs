@@ -6,60 +6,69 @@
 mod meter;
 mod workload;
 
-use Growth::{All, Flat, Reads};
 use meter::Cost;
 use workload::{Size, measure};
 
-/// The costs that may grow with the size, at most in proportion to it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Growth {
-    Flat,
-    /// Only reads: nothing more crosses the network.
-    Reads,
-    All,
+/// The factors by which costs may grow.
+#[derive(Clone, Copy)]
+struct Growth {
+    traffic: usize,
+    reads: usize,
 }
+
+const FLAT: Growth = Growth { traffic: 1, reads: 1 };
+/// The cost has a fixed limit, which the small cluster does not reach.
+const CAPPED: Growth = Growth { traffic: 4, reads: 4 };
+const READS: Growth = Growth { reads: FACTOR, ..FLAT };
+const ALL: Growth = Growth {
+    traffic: FACTOR,
+    ..READS
+};
 
 /// The permitted growth with live data, with deleted data and with buckets. Each exception states its reason.
 const TABLE: &[(&str, [Growth; 3])] = &[
-    // The workers, during an hour with one PUT and one DELETE.
-    ("standing", [Flat; 3]),
-    ("gossip", [Flat; 3]),
-    ("bandwidth", [Flat; 3]),
-    ("movers", [Flat; 3]),
+    // The workers, during half an hour with one PUT and one DELETE.
+    ("standing", [FLAT; 3]),
+    ("gossip", [FLAT; 3]),
+    ("bandwidth", [FLAT; 3]),
+    // It visits each partition that has rows.
+    ("movers", [FLAT, FLAT, CAPPED]),
     // Only a lookup of each file detects lost blocks. The lookups are limited to a twentieth of the time.
-    ("repairer", [Reads, Flat, Flat]),
-    ("scrubber", [Flat; 3]),
-    ("collector", [Flat; 3]),
-    ("forgetter", [Flat; 3]),
-    ("webhooks", [Flat; 3]),
-    ("events", [Flat; 3]),
+    ("repairer", [READS, FLAT, FLAT]),
+    ("scrubber", [FLAT; 3]),
+    ("collector", [FLAT; 3]),
+    ("forgetter", [FLAT; 3]),
+    ("webhooks", [FLAT; 3]),
+    ("events", [FLAT; 3]),
     // Each open upload is checked for new parts, which other nodes store.
-    ("uploads", [All, Flat, Flat]),
+    ("uploads", [ALL, FLAT, FLAT]),
     // Each open upload may be due, and each bucket may have rules.
-    ("lifecycle", [Reads, Flat, All]),
-    ("sharding", [Flat; 3]),
-    ("healing", [Flat; 3]),
-    ("reconciliation", [Flat; 3]),
-    (meter::OTHER, [Flat; 3]),
+    ("lifecycle", [READS, FLAT, ALL]),
+    ("sharding", [FLAT; 3]),
+    ("healing", [FLAT; 3]),
+    ("reconciliation", [FLAT; 3]),
+    (meter::OTHER, [FLAT; 3]),
     // Rows are stored by key but compared by hash, so finding those that differ takes a local scan.
-    ("catching up", [Reads; 3]),
+    // The digests grow by a byte per row, and until all leaves of the trees are in use.
+    ("catching up", [Growth { traffic: 2, ..READS }; 3]),
     // Its purpose is to read everything.
-    ("scrub", [Reads; 3]),
+    ("scrub", [READS; 3]),
     // It finds the garbage that was never reported, so it looks up the row of every block.
-    ("sweep", [All, Reads, Flat]),
-    ("PUT", [Flat; 3]),
-    ("GET", [Flat; 3]),
-    ("DELETE", [Flat; 3]),
-    ("ListObjects", [Flat; 3]),
-    ("ListObjects, versioned", [Flat; 3]),
-    ("ListObjects, drained", [Flat; 3]),
-    ("ListObjectVersions", [Flat; 3]),
-    ("ListMultipartUploads", [Flat; 3]),
-    ("DeleteBucket", [Flat; 3]),
+    ("sweep", [ALL, READS, FLAT]),
+    ("PUT", [FLAT; 3]),
+    ("GET", [FLAT; 3]),
+    ("DELETE", [FLAT; 3]),
+    // A page has at least 128 rows. Replicas read a page of dead rows before they skip the rest, and send only a digest.
+    ("ListObjects", [CAPPED, READS, FLAT]),
+    ("ListObjects, versioned", [CAPPED, READS, FLAT]),
+    ("ListObjects, drained", [FLAT, READS, FLAT]),
+    ("ListObjectVersions", [CAPPED, CAPPED, FLAT]),
+    ("ListMultipartUploads", [CAPPED, READS, FLAT]),
+    ("DeleteBucket", [FLAT, READS, FLAT]),
     // These report on every bucket.
-    ("ListBuckets", [Flat, Flat, All]),
-    ("status", [Flat, Flat, All]),
-    ("metrics", [Flat, Flat, All]),
+    ("ListBuckets", [FLAT, FLAT, ALL]),
+    ("status", [FLAT, FLAT, ALL]),
+    ("metrics", [FLAT, FLAT, ALL]),
 ];
 
 const FACTOR: usize = 10;
@@ -70,14 +79,13 @@ const SMALL: Size = Size {
 };
 
 impl Growth {
-    /// The margins cover differences in timing and placement. They are far below one unit for each added object.
+    /// The margins cover differences in timing and placement.
     fn permits(self, small: Cost, large: Cost) -> bool {
-        let is_within = |small: usize, large: usize, may_grow: bool, margin: usize| {
-            large <= (small + small / 4 + margin) * if may_grow { FACTOR } else { 1 }
-        };
-        is_within(small.messages, large.messages, self == All, 10)
-            && is_within(small.bytes, large.bytes, self == All, 1000)
-            && is_within(small.reads, large.reads, self != Flat, 30)
+        let is_within =
+            |small: usize, large: usize, factor: usize, margin: usize| large <= (small + small / 4 + margin) * factor;
+        is_within(small.messages, large.messages, self.traffic, 10)
+            && is_within(small.bytes, large.bytes, self.traffic, 1000)
+            && is_within(small.reads, large.reads, self.reads, 30)
     }
 }
 

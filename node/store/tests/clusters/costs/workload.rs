@@ -2,9 +2,9 @@
 
 use std::ops::Bound::Unbounded;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use trellis_cluster::{Limits, ReplicaService, assess_redundancy};
 use trellis_env::simulation::{SimulatedNode, Simulation};
 use trellis_link::simulated::{Faults, SimulatedNetwork};
@@ -19,17 +19,19 @@ use trellis_s3api::store::scan::{Scan, UploadBound, UploadScan};
 use trellis_s3api::store::versions::{DeleteObject, VersionBound, VersionScan};
 use trellis_s3api::store::{NewUpload, ObjectStore, PutObject};
 use trellis_spec::layout::{Member, initial};
-use trellis_storage::{Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows};
+use trellis_storage::{Flush, MemoryBlockDisk, MemoryBlocks, MemoryRows};
 use trellis_store::assembly::{NodeBuilder, NodeParts};
 use trellis_store::{ClusterStore, SecretWrapping};
 
 use super::meter::{Cost, Costs, Meter, charged_to};
-use crate::fixtures::{get, key, member, origin};
+use crate::fixtures::{get, key, large_disk, member, origin};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 /// One node more than there are replicas, so that some coordinators have no replica.
 const NODES: u8 = 4;
+/// The interval of the workers that normally run every hour.
+const ROUND_S: u64 = 900;
 const PAGE: usize = 10;
 const RULES: &str = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>tmp/</Prefix></Filter>\
     <Expiration><Days>30</Days></Expiration></Rule></LifecycleConfiguration>";
@@ -95,7 +97,7 @@ impl Cluster {
             least: latency,
             most: latency,
         };
-        let (rows, opened) = MemoryRows::open(&MemoryDisk::new(), env.clone(), flush).unwrap();
+        let (rows, opened) = MemoryRows::open(&large_disk(), env.clone(), flush).unwrap();
         let parts = NodeParts {
             id: me.id,
             key: PeerId(me.key),
@@ -106,6 +108,7 @@ impl Cluster {
             peer_logs: Arc::default(),
             limits: Limits {
                 inline_max_bytes: 0,
+                tombstone_age_s: 16 * ROUND_S,
                 ..Limits::default()
             },
         };
@@ -116,7 +119,9 @@ impl Cluster {
             let network: Arc<dyn Network> = meter.wrap(endpoint);
             (network, ())
         };
-        let builder = NodeBuilder::open(&env, parts).unwrap();
+        let builder = NodeBuilder::open(&env, parts)
+            .unwrap()
+            .with_lifecycle_day(24 * ROUND_S * 1000);
         let (node, ()) = builder.connect(SecretWrapping::new(&[7; 32]), attach).unwrap();
         for (name, worker) in node.workers(Arc::new(|_| {})) {
             self.costs.insert(name.to_owned(), Cost::default());
@@ -140,18 +145,18 @@ impl Cluster {
             let change = SettingsChange::from([(setting, document)]);
             store.change_settings(&origin, bucket, change).await.unwrap();
         }
-        for number in 0..size.live {
+        let add_live = async |number: usize| {
             let name = format!("live/{number:04}");
             put(store, &plain, &name).await;
             put(store, &versioned, &name).await;
-            if number % 2 == 0 {
+            if number.is_multiple_of(2) {
                 store
                     .create_upload(&origin, &plain, &key(&name), NewUpload::default())
                     .await
                     .unwrap();
             }
-        }
-        for number in 0..size.deleted {
+        };
+        let add_deleted = async |number: usize| {
             let name = format!("deleted/{number:04}");
             for bucket in [&plain, &versioned, &drained] {
                 let version = put(store, bucket, &name).await;
@@ -166,7 +171,13 @@ impl Cluster {
                 .await
                 .unwrap();
             store.abort_upload(&origin, &plain, &key(&name), &upload).await.unwrap();
-        }
+        };
+        stream::iter(0..size.live)
+            .for_each_concurrent(20, |number| Box::pin(add_live(number)))
+            .await;
+        stream::iter(0..size.deleted)
+            .for_each_concurrent(20, |number| Box::pin(add_deleted(number)))
+            .await;
         for number in 0..size.buckets {
             create_bucket(store, &format!("live-{number}")).await;
             let bucket = create_bucket(store, &format!("deleted-{number}")).await;
@@ -179,13 +190,13 @@ impl Cluster {
         }
     }
 
-    /// Measures an hour with one PUT and one DELETE, after every worker has processed the initial data.
+    /// Measures half an hour with one PUT and one DELETE, after every worker has processed the initial data.
     async fn measure_workers(&mut self, bucket: &BucketInfo) {
-        self.simulation.sleep(65 * MINUTE - self.simulation.now()).await;
+        self.simulation.sleep(27 * MINUTE - self.simulation.now()).await;
         self.meter.take();
         put(&self.stores[0], bucket, "new").await;
         delete(&self.stores[0], bucket, "live/0000").await;
-        self.simulation.sleep(60 * MINUTE).await;
+        self.simulation.sleep(30 * MINUTE).await;
         self.costs.extend(self.meter.take());
     }
 
@@ -265,7 +276,7 @@ impl Cluster {
         )
         .await
         .unwrap();
-        self.record("DeleteBucket", "DeleteBucket", SECOND).await;
+        self.record("DeleteBucket", "DeleteBucket").await;
     }
 
     /// Measures a request through each node, after a first one that may fill caches.
@@ -275,7 +286,7 @@ impl Cluster {
                 charged_to(account.to_owned(), Box::pin(request(store))).await;
             }
         }
-        self.record(name, name, SECOND).await;
+        self.record(name, name).await;
     }
 
     async fn measure_repairs(&mut self, bucket: &BucketInfo) {
@@ -293,23 +304,20 @@ impl Cluster {
             self.simulation.sleep(MINUTE).await;
             assert!(assess_redundancy(&self.stores[0].coordinator).await.lacks.is_empty());
         }
-        self.record("catching up", "repairer", SECOND).await;
-        self.stores[0].coordinator.replica.repairs().scrub.notify_one();
-        self.record("scrub", "scrubber", MINUTE).await;
+        self.record("catching up", "repairer").await;
         for store in &self.stores {
-            store
-                .coordinator
-                .replica
-                .repairs()
-                .is_sweep_requested
-                .store(true, Ordering::Relaxed);
+            store.coordinator.replica.repairs().scrub_now();
         }
-        self.record("sweep", "collector", 2 * MINUTE).await;
+        self.simulation.sleep(2 * MINUTE).await;
+        let costs = self.meter.take();
+        for (name, account) in [("scrub", "scrubber"), ("sweep", "collector")] {
+            self.costs.insert(name.to_owned(), costs[account]);
+        }
     }
 
-    /// Lets background work continue for `duration`, and records the cost of an account, which must not be zero.
-    async fn record(&mut self, name: &str, account: &str, duration: Duration) {
-        self.simulation.sleep(duration).await;
+    /// Waits for the slowest replica, and records the cost of an account, which must not be zero.
+    async fn record(&mut self, name: &str, account: &str) {
+        self.simulation.sleep(SECOND).await;
         self.costs.insert(name.to_owned(), self.meter.take()[account]);
     }
 }

@@ -135,6 +135,10 @@ fn lifecycle_and_upload_expiry_are_listed_from_the_start_and_report_their_runs()
             .create_upload(&origin, &bucket, &key("a"), NewUpload::default())
             .await
             .unwrap();
+        let rule = "<Rule><Status>Enabled</Status><Filter/><Expiration><Days>1</Days></Expiration></Rule>";
+        let rules = format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>");
+        let change = SettingsChange::from([(Setting::Lifecycle, Some(rules))]);
+        store.change_settings(&origin, &bucket, change).await.unwrap();
         let spawner = &store.coordinator.env.spawner;
         spawner.spawn("lifecycle", Box::pin(store.clone().run_lifecycle_worker()));
         spawner.spawn("uploads", Box::pin(store.clone().run_upload_expiry()));

@@ -3,6 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
+use trellis_cluster::Limits;
 use trellis_env::simulation::Simulation;
 use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_s3api::body::Body;
@@ -15,8 +17,8 @@ use trellis_store::ClusterStore;
 
 use super::collection::{Cluster, block_hashes, bytes};
 use super::incomplete_uploads::default_upload_limits;
-use super::three_nodes;
-use crate::fixtures::{get, key, origin};
+use super::three_nodes_on;
+use crate::fixtures::{get, key, large_disk, origin};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -94,13 +96,16 @@ async fn expiring_bucket(store: &ClusterStore, name: &str, versioning: Versionin
 }
 
 async fn put_keys(store: &ClusterStore, bucket: &BucketInfo, names: impl IntoIterator<Item = impl ToString>) {
-    for name in names {
-        let (key, body) = (key(&name.to_string()), Body::from_bytes(vec![7]));
+    let put = async |name: String| {
+        let (key, body) = (key(&name), Body::from_bytes(vec![7]));
         store
             .put_object(&origin(), bucket, &key, PutObject::default(), body)
             .await
             .unwrap();
-    }
+    };
+    stream::iter(names)
+        .for_each_concurrent(64, |name| put(name.to_string()))
+        .await;
 }
 
 /// Starts the workers of these nodes with 30 ms between them, and returns when their first round starts.
@@ -136,7 +141,7 @@ fn backlog_expires_at_500_objects_a_second_with_one_worker_or_three() {
     for (workers, versioning) in [(1, Versioning::Unversioned), (3, Versioning::Enabled)] {
         Simulation::run(3, |simulation| async move {
             let network = SimulatedNetwork::new(&simulation, Faults::none());
-            let stores = three_nodes(&simulation, &network);
+            let stores = three_nodes_on(&simulation, &network, &Limits::default(), large_disk);
             let bucket = expiring_bucket(&stores[0], "logs", versioning, &[""]).await;
             put_keys(&stores[0], &bucket, 0..2000).await;
             start_workers(&simulation, &network, &stores[..workers], HOUR).await;
@@ -150,7 +155,7 @@ fn backlog_expires_at_500_objects_a_second_with_one_worker_or_three() {
 fn backlogs_yield_to_clients_and_to_other_buckets_and_stop_when_their_rules_are_removed() {
     Simulation::run(4, |simulation| async move {
         let network = SimulatedNetwork::new(&simulation, Faults::none());
-        let stores = three_nodes(&simulation, &network);
+        let stores = three_nodes_on(&simulation, &network, &Limits::default(), large_disk);
         let (store, mut backlogs) = (&stores[0], Vec::new());
         for number in 0..5 {
             backlogs.push(expiring_bucket(store, &format!("logs-{number}"), Versioning::Unversioned, &[""]).await);
@@ -181,7 +186,7 @@ fn rules_apply_to_each_of_several_nested_and_separate_prefixes() {
     for versioning in [Versioning::Unversioned, Versioning::Enabled] {
         Simulation::run(5, |simulation| async move {
             let network = SimulatedNetwork::new(&simulation, Faults::none());
-            let stores = three_nodes(&simulation, &network);
+            let stores = three_nodes_on(&simulation, &network, &Limits::default(), large_disk);
             let bucket = expiring_bucket(&stores[0], "logs", versioning, &["d", "b/a", "b/"]).await;
             let (due, kept) = (["b/", "b/a1", "b/z", "d", "dz"], ["a", "b", "c", "e"]);
             put_keys(&stores[0], &bucket, due.iter().chain(&kept)).await;

@@ -88,10 +88,19 @@ fn three_nodes(simulation: &Simulation, network: &SimulatedNetwork) -> Vec<Clust
 }
 
 fn three_nodes_with(simulation: &Simulation, network: &SimulatedNetwork, limits: &Limits) -> Vec<ClusterStore> {
+    three_nodes_on(simulation, network, limits, MemoryDisk::new)
+}
+
+fn three_nodes_on(
+    simulation: &Simulation,
+    network: &SimulatedNetwork,
+    limits: &Limits,
+    new_disk: fn() -> MemoryDisk,
+) -> Vec<ClusterStore> {
     let members: Vec<Member> = (1..=3).map(member).collect();
     let layout = initial(members.clone(), 3, 16).unwrap();
     let start_empty = |(name, member)| {
-        let disks = (&MemoryDisk::new(), &MemoryBlockDisk::new());
+        let disks = (&new_disk(), &MemoryBlockDisk::new());
         start(network, &simulation.node(name), limits, &layout, member, disks)
     };
     ["one", "two", "three"]
