@@ -39,7 +39,7 @@ class Repository:
         with (self.root / name).open("rb") as file:
             file.seek(index * STORED_CHUNK)
             stored = file.read(STORED_CHUNK)
-        return AESGCM(self.derive(f"file {name}")).decrypt(stored[:12], stored[12:], index.to_bytes(8, "big"))
+        return bytes(AESGCM(self.derive(f"file {name}")).decrypt(stored[:12], stored[12:], index.to_bytes(8, "big")))
 
     def documents(self, name: str) -> list[Any]:
         chunks = [self.chunk(name, 0)]
