@@ -16,7 +16,17 @@ import urllib.parse
 from pathlib import Path
 from typing import ClassVar
 
-from mirror import BODY, ETAG, KIB, MIB, PAGE_ENTRIES, SyntheticStore, client_variables, node, run
+from mirror import (
+    BODY,
+    ETAG,
+    KIB,
+    MIB,
+    PAGE_ENTRIES,
+    SyntheticStore,
+    client_variables,
+    node,
+    run,
+)
 
 MODIFIED = "<LastModified>2026-01-01T00:00:00.001Z</LastModified>"
 REQUESTS = multiprocessing.Value("Q", 0)
