@@ -209,8 +209,7 @@ class Benchmark:
 
     def expiry(self) -> None:
         put(self.cluster, self.keys("expiry"), lambda _: b"inline")
-        with self.cluster.client("s3") as client:
-            client.request("PUT", BUCKET, {"lifecycle": ""}, RULES)
+        for_each(self.cluster, [BUCKET], lambda client, path: client.request("PUT", path, {"lifecycle": ""}, RULES))
 
         def is_finished() -> bool:
             runs = [self.worker(node, "lifecycle") for node in NODES]
