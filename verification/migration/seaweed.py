@@ -25,8 +25,12 @@ class Seaweed:
         until("it serves", self.serves, workspace.start("seaweed", *command.split(), *options, variables=variables))
 
     def serves(self) -> bool:
+        """Whether a write succeeds. The S3 port responds before the volume server has joined."""
+        s3 = self.account.s3
         with contextlib.suppress(BotoCoreError, ClientError):
-            return bool(self.account.s3.list_buckets())
+            if not s3.list_buckets()["Buckets"]:
+                s3.create_bucket(Bucket="probe")
+            return bool(s3.put_object(Bucket="probe", Key="probe", Body=b"probe"))
         return False
 
 
@@ -38,5 +42,5 @@ def run(workspace: Workspace) -> None:
     keys = ["photos-2019/omitted", *(f"photos/{number:04}" for number in range(1010))]
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(lambda key: old.s3.put_object(Bucket="family", Key=key, Body=b"photo"), keys))
-    mirror(workspace, "old new --verify")
+    mirror(workspace, "old/family new --verify")
     assert [entry["Key"] for entry in snapshot.list_entries(new.s3, "family")] == keys
