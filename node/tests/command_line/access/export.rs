@@ -120,7 +120,7 @@ fn export_reproduces_a_cluster_and_changes_nothing_in_its_own() {
 
     new.run(&format!("apply {file} --for-restore"));
     let postponed = new.run(&format!("apply {file}"));
-    assert_eq!(postponed.lines().count(), 4, "{postponed}");
+    assert_eq!(postponed.lines().count(), 5, "{postponed}");
     let exported_again = fs::read_to_string(new.export(" --secrets")).unwrap();
     assert_eq!(exported_again, fs::read_to_string(&file).unwrap());
     assert!(!exported_again.contains("Warning"), "{exported_again}");
