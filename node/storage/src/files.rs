@@ -21,7 +21,7 @@ use trellis_env::ownership::{inherit_dir_owner, inherit_owner};
 
 use crate::direct::DirectWriter;
 use crate::fault::{StorageFault, sync_failed};
-use crate::residency::{MappedFile, Residency};
+use crate::residency::MappedFile;
 
 /// What a file is opened for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,10 +127,6 @@ pub(crate) trait FileHandle: Send + Sync {
     /// Fills `data` from the page cache at `offset`. Returns `false` if that might need disk I/O.
     fn read_cached(&self, _offset: u64, _data: &mut [u8]) -> bool {
         false
-    }
-    /// The underlying file, if this is a real one.
-    fn mapped(&self) -> Option<&MappedFile> {
-        None
     }
     /// Whether the file has been unlinked, or its state is unknown. This does not wait for the disk.
     fn is_removed(&self) -> bool {
@@ -328,21 +324,18 @@ impl Files for ReadOnlyFiles {
 
 pub(crate) struct RealFile {
     file: MappedFile,
-    residency: Residency,
 }
 
 impl RealFile {
     pub(crate) fn new(file: File) -> Self {
         RealFile {
             file: MappedFile::new(file),
-            residency: Residency::default(),
         }
     }
 }
 
 impl FileHandle for RealFile {
     fn read_at(&self, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
-        self.residency.prepare_load(&self.file);
         let mut data = Vec::with_capacity(bytes);
         while data.len() < bytes {
             let at = offset + data.len() as u64;
@@ -354,16 +347,11 @@ impl FileHandle for RealFile {
         }
         // The vector may have more capacity than was requested.
         data.truncate(bytes);
-        self.residency.record_use(offset, data.len());
         Ok(data)
     }
 
     fn read_cached(&self, offset: u64, data: &mut [u8]) -> bool {
-        self.residency.read(&self.file, offset, data)
-    }
-
-    fn mapped(&self) -> Option<&MappedFile> {
-        Some(&self.file)
+        self.file.read_cached(offset, data)
     }
 
     fn is_removed(&self) -> bool {
@@ -375,9 +363,7 @@ impl FileHandle for RealFile {
         (offset..)
             .step_by(WRITE_CHUNK_BYTES)
             .zip(chunks)
-            .try_for_each(|(at, chunk)| self.file.write_all_at(chunk, at))?;
-        self.residency.record_use(offset, data.len());
-        Ok(())
+            .try_for_each(|(at, chunk)| self.file.write_all_at(chunk, at))
     }
 
     fn write_uncached(&self, data: &[u8], direct: &DirectWriter) -> io::Result<()> {

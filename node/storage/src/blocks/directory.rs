@@ -68,8 +68,6 @@ pub(crate) struct BlockDir {
     writes: WriteCounter,
     usage: Mutex<Usage>,
     syncs: DirSyncs,
-    /// Whether a read that uses only the page cache has succeeded.
-    supports_cached_reads: AtomicBool,
     /// Buffers for reads from the page cache.
     buffers: Arc<Buffers>,
     checksums: ChecksumCache,
@@ -110,7 +108,6 @@ impl BlockDir {
             may_lack_dirs: AtomicBool::new(false),
             writes: WriteCounter::default(),
             syncs: DirSyncs::default(),
-            supports_cached_reads: AtomicBool::new(false),
             buffers: Arc::default(),
             checksums: ChecksumCache::default(),
             recent: RecentBlocks::default(),

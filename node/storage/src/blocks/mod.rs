@@ -214,6 +214,11 @@ pub trait Blocks: Send + Sync {
     fn read_cached(&self, _name: BlockName, _within: Range<usize>) -> Option<Bytes> {
         None
     }
+    /// Loads the inodes and checksums of blocks that are about to be read, so that a hard disk need not seek between
+    /// their data. Returns `None` if that would save nothing.
+    fn load_metadata(&self, _names: Vec<BlockName>) -> Option<Boxed<'_, ()>> {
+        None
+    }
     /// The number of disks.
     fn disk_count(&self) -> usize {
         1

@@ -177,6 +177,23 @@ impl Blocks for BlockFiles {
         self.disks.read_cached(name, &within)
     }
 
+    fn load_metadata(&self, mut names: Vec<BlockName>) -> Option<Boxed<'_, ()>> {
+        names.retain(|name| !self.disks.dirs(*name).iter().any(|dir| dir.is_recently_used(*name)));
+        if names.len() < 2 {
+            return None;
+        }
+        let loaded = self.run(&self.reads, move |disks| {
+            for dir in disks.disks.iter().filter_map(Disk::dir) {
+                // A lookup on the other disks would cost seeks, and would rarely find the block.
+                let is_preferred =
+                    |name: &BlockName| disks.dirs(*name).first().is_some_and(|first| Arc::ptr_eq(first, &dir));
+                dir.load_metadata(&names.iter().copied().filter(is_preferred).collect::<Vec<_>>());
+            }
+            Ok(())
+        });
+        Some(Box::pin(async move { drop(loaded.await) }))
+    }
+
     fn disk_count(&self) -> usize {
         self.disks.count()
     }

@@ -1,6 +1,6 @@
 //! A cache of open block files. It is cleared every second.
 //!
-//! Requests often hit the same block. Opening and mapping its file takes longer than reading and checking a chunk.
+//! Requests often hit the same block. Opening its file takes longer than reading and checking a chunk.
 //! Every read is still checked.
 
 use std::collections::BTreeMap;

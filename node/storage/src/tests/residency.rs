@@ -1,4 +1,4 @@
-//! The reads that network threads make of real files must not start disk I/O.
+//! The reads that network threads make of real files must not start disk I/O after a miss.
 //!
 //! Any read of an absent page can start it, so these tests count the thread's read system calls, as the kernel reports
 //! them. They need a file system that can evict pages, which tmpfs cannot, and therefore run with the system tests.
@@ -20,7 +20,7 @@ use crate::blocks::packing::Packing;
 use crate::cold::{self, Access, Attempts};
 use crate::disks::rooted::RootedFiles;
 use crate::files::{FileHandle, Files, OpenFor, RealFiles};
-use crate::residency::{MappedFile, may_be_fatal};
+use crate::residency::{CHECKED_READS, MappedFile, may_be_fatal};
 
 const FILE_BYTES: usize = 1 << 20;
 const CACHED_READS: &str = "the kernel and the file system of TMPDIR support cache-only reads";
@@ -45,7 +45,7 @@ fn evict(path: &Path) {
     let file = File::open(path).unwrap();
     file.sync_all().unwrap();
     fadvise(&file, 0, None, Advice::DontNeed).unwrap();
-    let pages = MappedFile::new(file).resident_pages();
+    let pages = MappedFile::new(file).resident(0..FILE_BYTES / page_size());
     assert!(
         !pages.is_empty() && !pages.contains(&true),
         "cannot evict {path:?}; set TMPDIR to a directory on a disk"
@@ -56,31 +56,34 @@ fn attempt(file: &Arc<dyn FileHandle>, offset: u64) -> Option<()> {
     Attempts::default().run(|| drop(cold::read(file, offset, 100, Access::Random)))
 }
 
-#[test]
-fn an_attempt_reads_only_pages_that_cannot_start_io() {
-    let home = tempfile::tempdir().unwrap();
-    let path = home.path().join("rows");
-    fs::write(&path, vec![7; FILE_BYTES]).unwrap();
-    let open = || RealFiles.open(&path, OpenFor::Read).unwrap();
-    attempt(&open(), 0).expect(CACHED_READS);
-    evict(&path);
-    assert_misses_without_reading(|| attempt(&open(), 0));
-
-    let other_program = File::open(&path).unwrap();
-    fadvise(&other_program, 0, None, Advice::Random).unwrap();
-    other_program.read_exact_at(&mut [0], 0).unwrap();
-    let file = open();
-    // The page is resident, but its first read could start readahead.
-    assert_misses_without_reading(|| attempt(&file, 0));
-    file.read_at(0, 1).unwrap();
-    assert_eq!(attempt(&file, 0), Some(()));
-
-    fs::read(&path).unwrap();
-    assert_eq!(attempt(&open(), 500_000), Some(()), "a resident file needs no load");
+/// Makes this thread miss, by a read beyond the end of a file.
+fn miss() {
+    assert!(!MappedFile::new(tempfile::tempfile().unwrap()).read_cached(0, &mut [0]));
 }
 
 #[test]
-fn a_download_does_not_read_an_evicted_block() {
+fn reads_are_checked_only_after_a_recent_miss() {
+    let home = tempfile::tempdir().unwrap();
+    let [warm, cold] = ["warm", "cold"].map(|name| {
+        let path = home.path().join(name);
+        fs::write(&path, vec![7; FILE_BYTES]).unwrap();
+        RealFiles.open(&path, OpenFor::Read).unwrap()
+    });
+    evict(&home.path().join("cold"));
+    let hit = |count| (0..count).for_each(|_| attempt(&warm, 0).expect(CACHED_READS));
+    miss();
+    for offset in [0, 500_000, FILE_BYTES as u64 - 100] {
+        hit(CHECKED_READS - 1);
+        assert_misses_without_reading(|| attempt(&cold, offset));
+    }
+    hit(CHECKED_READS);
+    let before = read_calls().unwrap();
+    attempt(&cold, 0);
+    assert_eq!(read_calls(), Some(before + 2), "mincore was still called");
+}
+
+#[test]
+fn a_download_does_not_read_an_evicted_block_after_a_miss() {
     let home = tempfile::tempdir().unwrap();
     let files = Arc::new(RootedFiles::open(home.path()).unwrap());
     let dir = BlockDir::open(files, home.path(), 0, Packing::Uncompressed).unwrap();
@@ -92,6 +95,7 @@ fn a_download_does_not_read_an_evicted_block() {
     let path = home.path().join(&text[..2]).join(&text[2..3]).join(&text);
     dir.read_cached(warm.name(), within.clone()).expect(CACHED_READS);
     evict(&path);
+    miss();
     assert_misses_without_reading(|| dir.cached(name, FILE_BYTES, &(0..FILE_BYTES)));
     assert_misses_without_reading(|| dir.read_cached(name, within.clone()));
 
@@ -101,41 +105,12 @@ fn a_download_does_not_read_an_evicted_block() {
 }
 
 #[test]
-fn an_eviction_is_noticed_by_the_next_read() {
-    let home = tempfile::tempdir().unwrap();
-    let path = home.path().join("rows");
-    fs::write(&path, vec![7; FILE_BYTES]).unwrap();
-    let file = RealFiles.open(&path, OpenFor::Read).unwrap();
-    file.read_at(0, FILE_BYTES).unwrap();
-    attempt(&file, 0).expect(CACHED_READS);
-    evict(&path);
-    for offset in [0, 500_000, FILE_BYTES as u64 - 100] {
-        assert_misses_without_reading(|| attempt(&file, offset));
-    }
-}
-
-#[test]
-fn an_unused_page_is_not_read_after_the_rest_of_its_file_is_evicted() {
-    let home = tempfile::tempdir().unwrap();
-    let path = home.path().join("rows");
-    fs::write(&path, vec![7; FILE_BYTES]).unwrap();
-    let file = RealFiles.open(&path, OpenFor::Read).unwrap();
-    let other_program = File::open(&path).unwrap();
-    fadvise(&other_program, 0, None, Advice::Random).unwrap();
-    other_program.sync_all().unwrap();
-    attempt(&file, 0).expect(CACHED_READS);
-    evict(&path);
-    other_program.read_exact_at(&mut [0; 100], 500_000).unwrap();
-    assert_misses_without_reading(|| attempt(&file, 500_000));
-}
-
-#[test]
 fn pages_are_found_after_a_file_outgrows_its_mapping() {
     let writer = tempfile::tempfile().unwrap();
     let file = MappedFile::new(writer.try_clone().unwrap());
     for page in [0, 5000] {
         writer.write_all_at(&[7], (page * page_size()) as u64).unwrap();
-        let resident = file.resident_pages();
+        let resident = file.resident(0..page + 1);
         assert_eq!((resident.len(), resident[page]), (page + 1, true));
     }
 }

@@ -6,24 +6,24 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use trellis_locks::{Mutex, MutexGuard};
 
-use super::checksum_cache::KnownBlock;
 use super::chunks::{CHECKSUM_BYTES, CHUNK_BYTES, checksums};
 use super::{BlockDir, BlockName, Form};
 use crate::files::FileHandle;
 
 /// The maximum number of idle buffers that are kept for reuse.
 const FREE_BUFFERS_MAX: usize = 32;
+/// A larger buffer is not kept. Only nodes of earlier releases request that much at once.
+const FREE_BUFFER_MAX_BYTES: usize = (1 << 20) + CHUNK_BYTES;
 
 /// An open block file that was recently found in the page cache.
 #[derive(Clone)]
 pub struct CachedBlock {
     file: Arc<dyn FileHandle>,
-    known: Arc<KnownBlock>,
+    checksums: Arc<[u8]>,
     length: usize,
     buffers: Arc<Buffers>,
 }
@@ -45,21 +45,16 @@ impl BlockDir {
         if within.is_empty() || within.end > length || self.unsynced().contains(&name) {
             return None;
         }
-        let known = self.checksums.get(name)?;
+        let checksums = self.checksums.get(name)?;
         let file = self.files.open_cached(&self.path(name, Form::Raw))?;
         let block = CachedBlock {
             file,
-            known,
+            checksums,
             length,
             buffers: self.buffers.clone(),
         };
         if !block.contains(within) {
             return None;
-        }
-        // Reading one byte shows whether the file system supports cache-only reads.
-        if !self.supports_cached_reads.load(Ordering::Relaxed) {
-            block.read_into(within.start, &mut [0]).then_some(())?;
-            self.supports_cached_reads.store(true, Ordering::Relaxed);
         }
         self.record_read(name);
         Some(block)
@@ -80,14 +75,10 @@ impl CachedBlock {
         self.file.is_removed()
     }
 
-    /// Whether the range `within` can now be read without disk I/O.
+    /// Whether the range `within` is probably in the page cache. Its last byte decides, because the readahead of an
+    /// earlier range can have loaded its start.
     pub(crate) fn contains(&self, within: &Range<usize>) -> bool {
-        let residency = &self.known.residency;
-        (self.file.mapped()).is_some_and(|file| residency.contains(file, within.start as u64, within.len()))
-    }
-
-    fn read_into(&self, offset: usize, data: &mut [u8]) -> bool {
-        (self.file.mapped()).is_some_and(|file| self.known.residency.read(file, offset as u64, data))
+        self.file.read_cached(within.end.saturating_sub(1) as u64, &mut [0])
     }
 
     /// Reads the range `within`. Returns `None` if it may not be in the page cache, or fails its checksum.
@@ -98,10 +89,10 @@ impl CachedBlock {
         let first_chunk = within.start / CHUNK_BYTES;
         let from = first_chunk * CHUNK_BYTES;
         let to = within.end.next_multiple_of(CHUNK_BYTES).min(self.length);
-        let stored_checksums = self.known.checksums.get(first_chunk * CHECKSUM_BYTES..)?;
+        let stored_checksums = self.checksums.get(first_chunk * CHECKSUM_BYTES..)?;
         let mut buffer = self.buffers.take(to.checked_sub(from)?);
         let data = &mut buffer.bytes[..buffer.length];
-        let is_valid = self.read_into(from, data) && stored_checksums.starts_with(&checksums(data));
+        let is_valid = self.file.read_cached(from as u64, data) && stored_checksums.starts_with(&checksums(data));
         is_valid.then(|| Bytes::from_owner(buffer).slice(within.start - from..within.end - from))
     }
 }
@@ -133,7 +124,7 @@ impl AsRef<[u8]> for Buffer {
 impl Drop for Buffer {
     fn drop(&mut self) {
         let mut free = self.pool.free();
-        if free.len() < FREE_BUFFERS_MAX {
+        if free.len() < FREE_BUFFERS_MAX && self.bytes.len() <= FREE_BUFFER_MAX_BYTES {
             free.push(std::mem::take(&mut self.bytes));
         }
     }

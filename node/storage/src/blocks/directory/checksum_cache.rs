@@ -9,19 +9,17 @@ use std::sync::Arc;
 use trellis_locks::{Mutex, MutexGuard};
 
 use super::BlockName;
-use crate::residency::Residency;
 
-/// The blocks in each of the two generations. One needs 130 to 220 bytes.
-const GENERATION_BLOCKS: usize = 16 << 10;
+/// The memory of each of the two generations.
+const GENERATION_BYTES: usize = 2 << 20;
+/// The approximate memory of an entry without its checksums.
+const ENTRY_BYTES: usize = 64;
 
-/// The checksums by the start of a block's hash. A collision only causes a failed check, and then an ordinary read.
-type Generation = BTreeMap<u64, Arc<KnownBlock>>;
-
-/// What the node keeps in memory about a block.
-pub(super) struct KnownBlock {
-    pub(super) checksums: Box<[u8]>,
-    /// The state of the block's file. It is kept here because every download opens the file again.
-    pub(super) residency: Residency,
+#[derive(Default)]
+struct Generation {
+    /// The checksums by the start of a block's hash. A collision only causes a failed check, and then an ordinary read.
+    blocks: BTreeMap<u64, Arc<[u8]>>,
+    bytes: usize,
 }
 
 /// The newer generation, and the older one.
@@ -29,34 +27,25 @@ pub(super) struct KnownBlock {
 pub(super) struct ChecksumCache(Mutex<[Generation; 2]>);
 
 impl ChecksumCache {
-    pub(super) fn get(&self, name: BlockName) -> Option<Arc<KnownBlock>> {
+    pub(super) fn get(&self, name: BlockName) -> Option<Arc<[u8]>> {
         let mut generations = self.generations();
-        if let Some(block) = generations[0].get(&key_of(name)) {
-            return Some(block.clone());
+        if let Some(checksums) = generations[0].blocks.get(&key_of(name)) {
+            return Some(checksums.clone());
         }
-        let block = generations[1].remove(&key_of(name))?;
+        let checksums = generations[1].blocks.remove(&key_of(name))?;
         drop(generations);
-        self.add(name, block.clone());
-        Some(block)
+        self.insert(name, &checksums);
+        Some(checksums)
     }
 
-    /// Adds a block unless it is known with these checksums, and returns its entry.
-    pub(super) fn insert(&self, name: BlockName, checksums: &[u8]) -> Arc<KnownBlock> {
-        let known = self.get(name).filter(|block| *block.checksums == *checksums);
-        known.unwrap_or_else(|| {
-            let (checksums, residency) = (checksums.into(), Residency::default());
-            let block = Arc::new(KnownBlock { checksums, residency });
-            self.add(name, block.clone());
-            block
-        })
-    }
-
-    fn add(&self, name: BlockName, block: Arc<KnownBlock>) {
+    pub(super) fn insert(&self, name: BlockName, checksums: &[u8]) {
         let [newer, older] = &mut *self.generations();
-        if newer.len() == GENERATION_BLOCKS {
+        if newer.bytes >= GENERATION_BYTES {
             *older = std::mem::take(newer);
         }
-        newer.insert(key_of(name), block);
+        if newer.blocks.insert(key_of(name), checksums.into()).is_none() {
+            newer.bytes += ENTRY_BYTES + checksums.len();
+        }
     }
 
     fn generations(&self) -> MutexGuard<'_, [Generation; 2]> {
@@ -78,8 +67,8 @@ mod tests {
         let (cache, name) = (ChecksumCache::default(), |number: usize| {
             BlockName::of(&number.to_le_bytes())
         });
-        for number in 0..3 * GENERATION_BLOCKS {
-            cache.insert(name(number), &[]);
+        for number in 0..3 * GENERATION_BYTES / 256 {
+            cache.insert(name(number), &[0; 256]);
             assert!(number % 1000 != 0 || cache.get(name(0)).is_some());
         }
         assert!(cache.get(name(1)).is_none());

@@ -16,7 +16,8 @@ use crate::files::OpenFor;
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 pub(super) const CHECKSUM_BYTES: usize = 4;
 
-/// The little-endian CRC-32 of each chunk. The checksums of a 1 MiB block fit into a 256-byte inode.
+/// The little-endian CRC-32 of each chunk. The checksums of a 1 MiB block fit into a 256-byte inode. Those of a
+/// larger block are elsewhere on the disk.
 pub(super) fn checksums(data: &[u8]) -> Vec<u8> {
     let chunks = data.chunks(CHUNK_BYTES);
     chunks.flat_map(|chunk| crc32fast::hash(chunk).to_le_bytes()).collect()
@@ -42,10 +43,27 @@ impl BlockDir {
         Ok(Some(data.slice(clamped(&within, data.len()))))
     }
 
+    /// Whether the block has been read or written recently.
+    pub(crate) fn is_recently_used(&self, name: BlockName) -> bool {
+        self.checksums.get(name).is_some()
+    }
+
+    /// See [`crate::Blocks::load_metadata`]. All inodes are loaded before the first attribute, because the file system
+    /// keeps each kind together. Errors are left to the reads that follow.
+    pub(crate) fn load_metadata(&self, names: &[BlockName]) {
+        let mut paths: Vec<_> = names.iter().map(|name| self.path(*name, Form::Raw)).collect();
+        paths.retain(|path| matches!(self.files.size(path), Ok(Some(_))));
+        for path in paths {
+            let _ = self.files.open(&path, OpenFor::Read).and_then(|file| file.checksums());
+        }
+    }
+
     /// Reads a range. Returns `None` unless the chunk checksums confirm it.
     fn read_verified_range(&self, name: BlockName, form: Form, within: &Range<usize>) -> io::Result<Option<Bytes>> {
         let file = self.files.open(&self.path(name, form), OpenFor::Read)?;
-        let Some(checksums) = file.checksums()? else {
+        // On a file system without attributes, only the first range of a block has to verify its hash.
+        let cached = || self.checksums.get(name).map(|checksums| checksums.to_vec());
+        let Some(checksums) = file.checksums()?.or_else(cached) else {
             return Ok(None);
         };
         let first_chunk = within.start / CHUNK_BYTES;
@@ -68,8 +86,7 @@ impl BlockDir {
         let is_valid = stored.starts_with(&computed) && (data.len() >= needed_bytes || stored.len() == computed.len());
         let within = within.start - from..within.end.saturating_sub(from);
         if is_valid {
-            let block = self.checksums.insert(name, &checksums);
-            block.residency.record_use(from as u64, data.len());
+            self.checksums.insert(name, &checksums);
         }
         Ok(is_valid.then(|| data.slice(clamped(&within, data.len()))))
     }

@@ -12,11 +12,10 @@ use super::BlockName;
 
 /// A smaller file always goes through the page cache.
 const FILE_MIN_BYTES: usize = 256 << 10;
-/// The number of unread large blocks per directory after which the cache is bypassed: 256 MiB at the default block
-/// size.
+/// The unread MiB per directory after which the cache is bypassed. Each block is rounded up to whole MiB.
 const UNREAD_MAX: usize = 256;
 
-/// The last [`UNREAD_MAX`] large blocks that were written since a recent block was read.
+/// The last large blocks that were written since a recent block was read, with one entry for each MiB.
 #[derive(Default)]
 pub(super) struct RecentBlocks(Mutex<VecDeque<BlockName>>);
 
@@ -27,8 +26,10 @@ impl RecentBlocks {
             return false;
         }
         let mut unread = self.unread();
-        unread.push_back(name);
-        unread.len() > UNREAD_MAX && unread.pop_front().is_some()
+        unread.extend(std::iter::repeat_n(name, bytes.div_ceil(1 << 20)));
+        let excess = unread.len().saturating_sub(UNREAD_MAX);
+        unread.drain(..excess);
+        excess > 0
     }
 
     /// Records that a block was read.
@@ -63,5 +64,8 @@ mod tests {
         );
         recent.record_read(name(UNREAD_MAX));
         assert!(!(1000..1000 + UNREAD_MAX).any(bypasses));
+        recent.record_read(name(1000));
+        let first_bypass = (0..UNREAD_MAX).find(|number| recent.record_write(name(*number), 4 << 20));
+        assert_eq!(first_bypass, Some(UNREAD_MAX / 4));
     }
 }
