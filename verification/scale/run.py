@@ -38,7 +38,7 @@ REQUEST_TIMEOUT_S = 60
 REQUEST_ATTEMPTS = 5
 # Nodes compare their partitions 15 s after a peer connects, which is not idle work.
 SETTLE_S = 25
-# Inline, one block, and several blocks.
+# Inline, one range of a download, and several ranges.
 OBJECT_SIZES = (1_000, 1_000, 100_000, 100_000, 2_500_000)
 OBJECTS = 60
 # The IPv4 and TCP headers of a segment, with timestamps.

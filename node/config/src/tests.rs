@@ -145,7 +145,7 @@ fn former_key_names_are_accepted_but_not_suggested() {
 fn invalid_values_are_reported_with_their_key() {
     for (from, to, expected) in [
         (
-            "block_bytes = 1_048_576",
+            "block_bytes = 4_194_304",
             "block_bytes = 5_000_000",
             "limits.block_bytes",
         ),

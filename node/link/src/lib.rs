@@ -111,6 +111,8 @@ pub const SINCE_SECRET_ROTATION: u16 = 16;
 pub const SINCE_GARBAGE_NOTICES: u16 = 18;
 /// The first link version in which replicas can omit dead or known rows from a page.
 pub const SINCE_ABRIDGED_PAGES: u16 = 18;
+/// The first link version whose nodes transfer blocks above 1 MiB within their memory limits.
+pub const SINCE_LARGE_BLOCKS: u16 = 18;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]

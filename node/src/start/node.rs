@@ -27,7 +27,7 @@ use trellis_s3api::port::Port;
 use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_spec::layout::Layout;
 use trellis_spec::quorum::NodeId;
-use trellis_storage::{BlockFiles, BlockSetup, DiskRows, DiskWatch, OpenError, RowsError};
+use trellis_storage::{BlockFiles, BlockSetup, Compression, DiskRows, DiskWatch, OpenError, RowsError};
 use trellis_store::assembly::{AssembledNode, NodeBuilder, NodeParts};
 use trellis_store::{ClusterStore, SecretEvidence, SecretWrapping};
 
@@ -86,8 +86,8 @@ pub enum StartError {
     #[error(
         "the layout lists this node's key with a different disk ID than that of its data directory ({0}), so the \
          directory does not contain the node's original data. A node that lost its data cannot resume its role. If \
-         the disk is not mounted, mount it; if the data is lost, create a new node with `trellis node init` in an \
-         empty directory. If the ID was mistyped, correct it to the one shown here"
+         the disk is not mounted, mount it; if the data is lost, create a new node with `trellis node init` in a \
+         new directory, and keep this one. If the ID was mistyped, correct it to the one shown here"
     )]
     OtherDisk(Box<NodeName>),
     /// The address of the peer listener cannot be determined.
@@ -185,6 +185,7 @@ impl Node {
         let (rows, open_report) = DiskRows::open(storage_dir, settings.rows.clone(), env.random.clone())?;
         data_dir.mark_rows_created()?;
         let rows = Arc::new(rows);
+        let compresses = settings.blocks.compression != Compression::None;
         let blocks = BlockSetup {
             node: name.disk,
             folders: settings.block_folders,
@@ -280,6 +281,7 @@ impl Node {
         let (node, mesh) = builder.connect(wrapping, attach)?;
         let (peer_trust, coordinator, store) = (node.trust.clone(), node.coordinator.clone(), node.store.clone());
         coordinator.uplink.set_deduplicates(bandwidth.deduplicate_uploads);
+        coordinator.uplink.set_compresses(compresses);
         let watch = watch_block_directories(&blocks, &coordinator)?;
         let stop = CancellationToken::new();
         if let Some(guard) = provisional.map(|provisional| provisional.guard(env, &mesh, &peer_trust)) {

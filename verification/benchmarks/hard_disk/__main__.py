@@ -49,7 +49,7 @@ TARGETS: dict[str, dict[str, float]] = {
         "start_after_kill.disk_ms": 10_000,
     },
     "wide_rows": {"list_wide.disk_ms": 200, "search_wide.disk_ms": 200, "start_wide.disk_ms": 5000},
-    "blocks": {"scrub_3mb.days_8tb": 1, "scrub_64mb.days_8tb": 1},
+    "blocks": {"get_64mb.disk_ms": 750, "scrub_3mb.days_8tb": 1, "scrub_64mb.days_8tb": 1},
     "idle": {"idle_per_day.flushes": 1500},
     "stalls": {
         f"beside_{work}_n{nodes}.{result}": limit

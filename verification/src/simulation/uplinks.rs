@@ -29,7 +29,7 @@ pub const SEEDED_TRANSFER_BUG: &str = "fixed-block-deadline";
 const UPLINKS: [u64; 6] = [250_000, 250_000, 250_000, 625_000, 2_500_000, 125_000_000];
 /// The range of the one-way delay between two nodes.
 const DELAY_MS: (u64, u64) = (2, 40);
-/// The block size and the block timeout are about a third of their defaults, which saves CPU time and keeps their
+/// The block size and the block timeout are a third of the defaults for slow links, which saves CPU time and keeps their
 /// ratio. The network would treat smaller blocks as short messages rather than as bulk transfers.
 const BLOCK_BYTES: usize = 320 << 10;
 const BLOCK_TIMEOUT_MS: u64 = 3_000;

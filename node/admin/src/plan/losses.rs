@@ -35,7 +35,7 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
 const SAMPLE_ROWS: u64 = 5_000;
 /// The number of buckets or partitions that are scanned concurrently.
 const CONCURRENT_SCANS: usize = 8;
-/// The approximate size of a block.
+/// The size of a small block. For an object with larger blocks, the estimated risk is too high rather than too low.
 const BLOCK_BYTES: u64 = 1 << 20;
 /// An object with more blocks than this is almost certainly lost if any block partition is.
 const BLOCKS_MAX: u64 = 10_000;

@@ -90,7 +90,7 @@ impl DiskQueue {
     }
 
     /// The disk time that a request for a single row or block has recently needed.
-    pub(super) fn single_load_time(&self) -> Duration {
+    pub(crate) fn single_load_time(&self) -> Duration {
         self.times.lock().mean_single_load
     }
 

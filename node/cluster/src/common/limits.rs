@@ -59,11 +59,11 @@ pub struct Limits {
     pub clock_skew_max_ms: u64,
     /// Objects up to this size are stored inline in their row.
     pub inline_max_bytes: usize,
-    /// The size of the blocks into which larger objects are split.
+    /// The maximum size of the blocks into which larger objects are split.
     pub block_bytes: usize,
-    /// The number of blocks of one upload that are sent to replicas concurrently.
+    /// The number of blocks of one upload that are sent to replicas concurrently. A block above 1 MiB counts twice.
     pub upload_window_blocks: usize,
-    /// The number of blocks that one download prefetches.
+    /// The number of blocks that one download prefetches. Each MiB of a larger block counts as one.
     pub download_window_blocks: usize,
     /// The memory for blocks in flight, shared by all uploads.
     pub blocks_in_flight_bytes: usize,
@@ -148,7 +148,7 @@ impl Default for Limits {
             scrub_bytes_per_s: 32 << 20,
             clock_skew_max_ms: 10_000,
             inline_max_bytes: 64 << 10,
-            block_bytes: 1 << 20,
+            block_bytes: BLOCK_MAX_BYTES,
             upload_window_blocks: 8,
             download_window_blocks: 6,
             blocks_in_flight_bytes: 64 << 20,
@@ -191,6 +191,13 @@ pub struct LimitError {
 }
 
 impl Limits {
+    /// The block size where large blocks would be slower or use too much memory. It is also the size of the ranges in
+    /// which a download fetches large blocks.
+    #[doc(hidden)]
+    pub fn small_block_bytes(&self) -> usize {
+        self.block_bytes.min(1 << 20)
+    }
+
     /// The periods for which data outlives its version.
     pub fn grace_periods(&self) -> GracePeriods {
         GracePeriods {
@@ -226,7 +233,7 @@ impl Limits {
         check_range(
             "blocks_in_flight_bytes",
             self.blocks_in_flight_bytes,
-            self.block_bytes,
+            self.small_block_bytes(),
             usize::MAX,
         )?;
         check_range(

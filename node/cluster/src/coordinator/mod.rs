@@ -64,6 +64,8 @@ pub struct Coordinator {
     pub key_locks: KeyLocks,
     /// Memory for the blocks of uploads, in KiB.
     pub(crate) upload_memory: Arc<Semaphore>,
+    /// The additional memory with which uploads receive large blocks, in KiB.
+    large_block_memory: Semaphore,
     /// Memory for blocks fetched ahead of readers, in KiB.
     pub download_memory: Arc<Semaphore>,
     /// Memory for messages to replicas that were not needed for the quorum, in KiB.
@@ -105,8 +107,9 @@ impl Coordinator {
         Coordinator {
             shard_maps: ShardMaps::new(recovery.clone()),
             recovery,
-            scheduler: Scheduler::new(env.clone(), limits.block_bytes),
+            scheduler: Scheduler::new(env.clone(), limits.small_block_bytes()),
             uplink: Uplink::default(),
+            large_block_memory: Semaphore::new((limits.blocks_in_flight_bytes / 2) >> 10),
             accounts: background::Accounts::default(),
             dots: Dots::default(),
             full_item_locks: Default::default(),

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_spec::block::ReferenceState;
@@ -12,6 +13,9 @@ use trellis_storage::{Block, BlocksError, Position, StorageFault};
 
 use super::fencing::{ReplicaError, RequestContext};
 use super::{Replica, ReplyWithBody};
+
+/// A hard disk takes longer than this for a seek or for 1 MiB, and an SSD does not.
+const SLOW_READ_TIME: Duration = Duration::from_millis(3);
 
 impl Replica {
     /// Stores a reference, and the block if one is given.
@@ -78,6 +82,21 @@ impl Replica {
         }
         let _slot = self.block_queue.acquire(false).await?;
         Ok(self.block_reply(partition, name, self.block_store.fetch_within(name, within).await))
+    }
+
+    /// Whether recent block reads were as slow as those of a hard disk, on which concurrent reads only add seeks.
+    pub(crate) fn has_slow_block_reads(&self) -> bool {
+        self.block_queue.single_load_time() > SLOW_READ_TIME
+    }
+
+    /// Loads the metadata of blocks that are about to be read, unless other requests are waiting for the disk.
+    pub(crate) async fn load_block_metadata(&self, names: Vec<BlockName>) {
+        if !self.block_queue.is_full()
+            && let Some(load) = self.block_store.load_metadata(names)
+            && let Ok(_slot) = self.block_queue.acquire(false).await
+        {
+            load.await;
+        }
     }
 
     /// Converts the result of reading a block to a reply, and schedules a repair if the block should have been

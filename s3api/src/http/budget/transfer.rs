@@ -25,7 +25,7 @@ use crate::http::response::ResponseBody;
 
 /// The usual size up to which a store keeps a body in its metadata, and so reads and writes it as a whole.
 const INLINE_MAX_BYTES: usize = 64 << 10;
-/// The usual size of the blocks in which a store reads and writes larger bodies.
+/// How much of a larger body a store holds at once. It reserves any more as a [buffer](super::buffers).
 const BLOCK_BYTES: usize = 1 << 20;
 /// The data that the HTTP library buffers in addition to the latest chunk.
 const LIBRARY_BYTES: usize = 64 << 10;

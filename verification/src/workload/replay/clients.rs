@@ -18,7 +18,7 @@ pub(super) const PREFIX: &str = "object-";
 /// The key of the object that is copied.
 pub(super) const SOURCE: &str = "source";
 /// The size of the first block, which the objects of a block scenario share.
-const BLOCK_BYTES: usize = 1 << 20;
+pub(super) const BLOCK_BYTES: usize = 1 << 20;
 
 /// The proposals that were reported as elected, each with its layout version and operation.
 #[derive(Clone, Debug, Default)]

@@ -110,9 +110,10 @@ fn settings(plan: &ReplayPlan) -> String {
     };
     format!(
         "[limits]\nunconditional_writes = \"{mode}\"\nrequest_deadline_ms = 60000\n\
-         patience_ms = {STRAGGLER_TIMEOUT_MS}\n\
+         patience_ms = {STRAGGLER_TIMEOUT_MS}\nblock_bytes = {}\n\
          linger_ms = 60000\ncontention_pause_max_ms = 1\ncontrol_cache_ms = 600000\n{purging}{collecting}\
-         [links.timing]\npeer_silence_ms = 600000\n"
+         [links.timing]\npeer_silence_ms = 600000\n",
+        clients::BLOCK_BYTES
     )
 }
 

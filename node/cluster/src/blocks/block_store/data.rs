@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use trellis_env::Boxed;
 use trellis_storage::{Block, BlockName, BlockNames, BlockWalk, BlocksError, CachedBlock, Urgency};
 
 use super::BlockStore;
@@ -26,6 +27,11 @@ impl BlockStore {
     /// Reads the range `within` if that needs no disk.
     pub(crate) fn read_cached(&self, name: BlockName, within: Range<usize>) -> Option<Bytes> {
         self.inner.blocks.read_cached(name, within)
+    }
+
+    /// See [`trellis_storage::Blocks::load_metadata`].
+    pub(crate) fn load_metadata(&self, names: Vec<BlockName>) -> Option<Boxed<'_, ()>> {
+        self.inner.blocks.load_metadata(names)
     }
 
     /// One step of a pass over all blocks, in the order in which they are fastest to read.

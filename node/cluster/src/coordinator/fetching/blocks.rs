@@ -10,11 +10,13 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use trellis_env::{Boxed, boxed};
 use trellis_link::Lane;
+use trellis_locks::Mutex;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{Block, Placement};
 use trellis_storage::{CachedBlock, StorageFault, Urgency};
 
+use super::read_ahead::QueuedRead;
 use super::scheduler::{Demand, Download, Scheduler};
 use super::{Fetch, SizedReply, Source};
 use crate::coordinator::Coordinator;
@@ -44,6 +46,8 @@ struct BlockRead {
     demand: Demand,
     /// Whether the response has started, so that a failure would abort it.
     is_continuation: bool,
+    /// The position among the reads of its download, which the first request to this node takes.
+    queued: Mutex<Option<QueuedRead>>,
 }
 
 impl BlockRead {
@@ -59,6 +63,7 @@ impl BlockRead {
             verifier,
             demand,
             is_continuation: position > 1,
+            queued: Mutex::default(),
         }
     }
 
@@ -109,9 +114,12 @@ impl Coordinator {
         verifier: Verifier,
     ) -> Boxed<'static, Result<Bytes, BlockFailure>> {
         self.record_client_operation();
-        let read = BlockRead::new(block, within, verifier, download, position);
+        let mut read = BlockRead::new(block, within, verifier, download.clone(), position);
         if self.scheduler.is_short(read.demand.bytes) {
             return Box::pin(async move { self.read_block(read).await });
+        }
+        if self.replica.has_slow_block_reads() && self.is_first_source(block.name) {
+            read.queued = Mutex::new(Some(download.0.disk_order.enqueue()));
         }
         let (coordinator, (mut sender, receiver)) = (self.clone(), oneshot::channel());
         let task = async move {
@@ -192,7 +200,7 @@ impl Coordinator {
     }
 
     /// The replicas of a block. One that is still syncing probably does not have it yet.
-    fn block_sources(&self, place: &Place) -> Vec<Source> {
+    pub(super) fn block_sources(&self, place: &Place) -> Vec<Source> {
         let snapshot = self.layouts().now();
         let oldest = snapshot.peer.knowledge.layout(place.view.lo);
         self.rank_sources(place.sets.members(), |node| {
@@ -201,12 +209,12 @@ impl Coordinator {
         })
     }
 
-    fn request_block(
-        &self,
-        place: &Place,
+    fn request_block<'a>(
+        &'a self,
+        place: &'a Place,
         node: NodeId,
         read: &BlockRead,
-    ) -> Boxed<'static, SizedReply<ReplyWithBody>> {
+    ) -> Boxed<'a, SizedReply<ReplyWithBody>> {
         let call = match read.verifier == Verifier::Replica && self.calls.supports_fetch_within(node) {
             true => Call::FetchWithin {
                 block: read.block.name,
@@ -215,7 +223,15 @@ impl Coordinator {
             },
             false => Call::FetchBlock(read.block.name),
         };
-        self.request_data(place, node, call)
+        let Some(mut queued) = read.queued.lock().take_if(|_| node == self.me()) else {
+            return self.request_data(place, node, call);
+        };
+        Box::pin(async move {
+            queued.wait().await;
+            let reply = self.request_data(place, node, call).await;
+            drop(queued);
+            reply
+        })
     }
 
     /// Sends a call whose reply has its data in the body, as the request of a [`Fetch`].

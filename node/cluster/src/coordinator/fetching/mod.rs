@@ -5,6 +5,7 @@
 //! fails only after `limits.block_deadline_ms` in which no source has made progress.
 
 mod blocks;
+mod read_ahead;
 mod scheduler;
 mod sources;
 
@@ -134,6 +135,15 @@ impl<'a, T> Fetch<'a, T> {
             self.charge(node, bytes).await;
         }
         Some((node, reply))
+    }
+
+    /// Raises the expected size of a background fetch that has not started, and waits until the limit allows that size.
+    pub(crate) async fn expect_at_least(&mut self, bytes: u64) {
+        let extra_bytes = bytes.saturating_sub(self.demand.bytes);
+        if let Some(node) = self.prepaid.filter(|_| extra_bytes > 0) {
+            self.coordinator.pace_background(node, extra_bytes).await;
+        }
+        self.demand.bytes += extra_bytes;
     }
 
     /// The sources that have not replied.

@@ -4,17 +4,21 @@
 //! source's send queue, so that they can still go to whichever source has capacity first. Waiting downloads are served
 //! round-robin, and all background work together counts as one download. The first block of a new download therefore
 //! does not wait for the prefetched blocks of the others.
+//!
+//! Windows and thresholds are measured in [small blocks](crate::Limits::small_block_bytes).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use trellis_env::Env;
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::quorum::NodeId;
+use trellis_storage::BLOCK_MAX_BYTES;
 
+use super::read_ahead::DiskOrder;
 use super::sources::Source;
 
 /// The smallest window, in blocks. With two, the next request has arrived before the source finishes a reply.
@@ -28,12 +32,18 @@ const MEASUREMENT_MAX_AGE: Duration = Duration::from_secs(300);
 const SAMPLE_MIN_FRACTION: u64 = 32;
 /// A request for at most this fraction of a block is short. A client's short request never waits.
 const SHORT_FRACTION: u64 = 4;
+/// The memory for the blocks that all syncs and repairs have requested and not yet stored.
+const SYNC_MEMORY_BYTES: usize = 32 << 20;
 
 /// Identifies the fetches of one download. Downloads are served round-robin, and clones count as the same download.
 #[derive(Debug, Clone, Default)]
-pub struct Download {
+pub struct Download(pub(super) Arc<DownloadState>);
+
+#[derive(Debug, Default)]
+pub(super) struct DownloadState {
+    pub(super) disk_order: DiskOrder,
     /// The scheduler's sequence number when the download first queued or was last served; 0 before that.
-    last_served: Arc<AtomicU64>,
+    last_served: AtomicU64,
 }
 
 /// What a fetch needs from the scheduler.
@@ -55,6 +65,7 @@ struct Shared {
     env: Env,
     block_bytes: u64,
     background: Download,
+    sync_memory: Semaphore,
     state: Mutex<State>,
 }
 
@@ -65,7 +76,7 @@ struct State {
     waiters: BTreeMap<u64, Waiter>,
     sequence: u64,
     /// A moving average of the size of the blocks that syncs have fetched.
-    synced_block_bytes: u64,
+    synced_block_bytes: Option<u64>,
 }
 
 /// The requests in flight to one source, and its measured rate.
@@ -111,10 +122,8 @@ impl Scheduler {
             env,
             block_bytes,
             background: Download::default(),
-            state: Mutex::new(State {
-                synced_block_bytes: block_bytes,
-                ..State::default()
-            }),
+            sync_memory: Semaphore::new(SYNC_MEMORY_BYTES),
+            state: Mutex::default(),
         }))
     }
 
@@ -148,13 +157,22 @@ impl Scheduler {
 
     /// The expected size of a block that a sync fetches. A reference does not record the size.
     pub(crate) fn expected_block_bytes(&self) -> u64 {
-        self.0.state.lock().synced_block_bytes
+        self.0.state.lock().synced_block_bytes.unwrap_or(self.0.block_bytes)
+    }
+
+    /// Waits for the memory to sync one more block. Until a block has been synced, it assumes the size `max_bytes`.
+    pub(crate) async fn reserve_sync_memory(&self, max_bytes: usize) -> SemaphorePermit<'_> {
+        let bytes = self.0.state.lock().synced_block_bytes.unwrap_or(max_bytes as u64);
+        let bytes = u32::try_from(bytes.min(BLOCK_MAX_BYTES as u64)).expect("blocks are at most a few MiB");
+        let permit = self.0.sync_memory.acquire_many(bytes).await;
+        permit.expect("the semaphore is never closed")
     }
 
     /// Records the size of a block that a sync has fetched. The estimate rises faster than it falls, because a low one
     /// lets too many requests into a window.
     pub(crate) fn record_block_bytes(&self, bytes: u64) {
-        let average = &mut self.0.state.lock().synced_block_bytes;
+        let mut state = self.0.state.lock();
+        let average = state.synced_block_bytes.get_or_insert(bytes.max(self.0.block_bytes));
         let weight = if bytes > *average { 2 } else { 8 };
         *average = (*average * (weight - 1) + bytes).div_ceil(weight);
     }
@@ -170,8 +188,8 @@ impl Scheduler {
         let (sender, grant) = oneshot::channel();
         let mut state = self.0.state.lock();
         let number = state.next_number();
-        if demand.download.last_served.load(Ordering::Relaxed) == 0 {
-            demand.download.last_served.store(number, Ordering::Relaxed);
+        if demand.download.0.last_served.load(Ordering::Relaxed) == 0 {
+            demand.download.0.last_served.store(number, Ordering::Relaxed);
         }
         let waiter = Waiter {
             demand: demand.clone(),
@@ -194,6 +212,7 @@ impl Scheduler {
             let Waiter { demand, grant, .. } = waiter;
             demand
                 .download
+                .0
                 .last_served
                 .store(state.next_number(), Ordering::Relaxed);
             let window_bytes = if self.is_exempt(&demand, &source) {
@@ -225,7 +244,7 @@ impl Scheduler {
     fn take_next(&self, state: &mut State, now: Duration) -> Option<(Waiter, Source)> {
         let ready = state.waiters.iter().filter_map(|(number, waiter)| {
             let source = self.choose(&state.loads, waiter, now)?;
-            let last_served = waiter.demand.download.last_served.load(Ordering::Relaxed);
+            let last_served = waiter.demand.download.0.last_served.load(Ordering::Relaxed);
             Some(((last_served, waiter.demand.position, *number), source))
         });
         let ((_, _, number), source) = ready.min_by_key(|(order, _)| *order)?;

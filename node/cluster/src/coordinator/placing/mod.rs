@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 use trellis_env::boxed;
 use trellis_env::seeded::{NodeFlaw, lacks};
-use trellis_link::Lane;
+use trellis_link::{Lane, SINCE_LARGE_BLOCKS};
 use trellis_spec::block::Stored;
 use trellis_spec::peer::CallReply;
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict};
@@ -50,6 +50,7 @@ pub struct Uplink {
     loads: Arc<Loads>,
     pacer: Arc<Pacer>,
     deduplicates: AtomicBool,
+    compresses: AtomicBool,
 }
 
 impl Uplink {
@@ -62,6 +63,11 @@ impl Uplink {
     /// it.
     pub fn deduplicates(&self) -> bool {
         self.deduplicates.load(Ordering::Relaxed)
+    }
+
+    /// Records whether blocks are compressed on disk.
+    pub fn set_compresses(&self, compresses: bool) {
+        self.compresses.store(compresses, Ordering::Relaxed);
     }
 
     /// Sets [`Self::deduplicates`].
@@ -95,6 +101,28 @@ impl Coordinator {
             }
             () = self.calls.stalled(self.block_timeout(), sent_bytes) => Err(BlockError::Busy),
         }
+    }
+
+    /// Permits an upload to use blocks that are `extra_bytes` larger than small ones, which saves disk time. Returns
+    /// `None` if too many uploads already do, or if small blocks are faster:
+    ///
+    /// - On a slow link, because a replica passes a block on only when it is complete.
+    /// - With deduplication, which needs the same block boundaries in every upload.
+    /// - With compression, because every range read decompresses its whole block.
+    /// - Beside a node of an earlier release, which prefetches a fixed number of whole blocks.
+    pub fn try_use_large_blocks(&self, extra_bytes: usize) -> Option<SemaphorePermit<'_>> {
+        let snapshot = self.layouts().now();
+        let needs_small_blocks = self.uplink.deduplicates()
+            || self.uplink.compresses.load(Ordering::Relaxed)
+            || snapshot.peer.knowledge.newest()?.members.iter().any(|member| {
+                !self.calls.supports(member.id, SINCE_LARGE_BLOCKS)
+                    || member.role.stores() && self.calls.slow_rate(member.id).is_some()
+            });
+        if needs_small_blocks {
+            return None;
+        }
+        let kib = u32::try_from(extra_bytes >> 10).ok()?;
+        self.large_block_memory.try_acquire_many(kib).ok()
     }
 
     /// Whether all memory for blocks is in use, or reserved for waiting uploads.

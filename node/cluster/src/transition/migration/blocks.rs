@@ -81,8 +81,8 @@ impl<S: Scope> PartitionSync<'_, S> {
     }
 
     fn concurrent_blocks(&self) -> usize {
-        let factor =
-            self.coordinator.limits.block_bytes as u64 / self.coordinator.scheduler.expected_block_bytes().max(1);
+        let factor = self.coordinator.limits.small_block_bytes() as u64
+            / self.coordinator.scheduler.expected_block_bytes().max(1);
         match S::PURPOSE {
             Purpose::Repair => CONCURRENT_BLOCKS * factor.clamp(1, SMALL_BLOCKS_FACTOR_MAX) as usize,
             Purpose::Transition => CONCURRENT_BLOCKS,
@@ -197,11 +197,19 @@ impl<S: Scope> PartitionSync<'_, S> {
         let is_likely = |node| holders.contains(&node) || !reporters.contains(&node);
         let former_owners = self.former_owners();
         let sources = coordinator.rank_sources([holders.as_slice(), &others, &former_owners].concat(), is_likely);
+        let memory = coordinator
+            .scheduler
+            .reserve_sync_memory(coordinator.limits.block_bytes)
+            .await;
         let expected_bytes = coordinator.scheduler.expected_block_bytes();
         let mut fetch = coordinator
             .fetch_in_background(sources, expected_bytes, |node| {
                 coordinator.request_data(&self.place, node, Call::FetchBlock(name))
             })
+            .await;
+        // Larger blocks may have arrived while this fetch waited for the limit.
+        fetch
+            .expect_at_least(coordinator.scheduler.expected_block_bytes())
             .await;
         while let Some((holder, (reply, data))) = fetch.next_reply().await {
             if reply != CallReply::Block {
@@ -216,7 +224,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             drop(permit);
             match result {
                 Ok(CallReply::Stored) => {
-                    drop(fetch);
+                    drop((fetch, memory));
                     coordinator.scheduler.record_block_bytes(bytes as u64);
                     self.rate_limiter
                         .record_read(coordinator, holder, ReadKind::Block)
@@ -240,7 +248,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                 .into_iter()
                 .filter(|node| !former_owners.contains(node)),
         );
-        drop(fetch);
+        drop((fetch, memory));
         // The holders may have deleted the data since they reported their references.
         if is_dead(self.coordinator, &reference).await {
             return Ok(None);

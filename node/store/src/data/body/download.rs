@@ -1,8 +1,8 @@
 //! Streams an object's body from its row, from blocks, or through the pages of a manifest.
 //!
-//! Blocks are prefetched in order. If the node's download memory is exhausted, a download fetches one block at a time,
-//! or as much of a block as the server's [memory budget](budget) allows. Blocks in this node's page cache are not read
-//! until the consumer requests them.
+//! Blocks are prefetched in order, in ranges of up to 1 MiB. If the node's download memory is exhausted, a download
+//! fetches one range at a time, or as much of it as the server's [memory budget](budget) allows. Blocks in this node's
+//! page cache are not read until the consumer requests them.
 //!
 //! The *manifest* of a large object lists its blocks or parts, and is stored in separate rows, its *pages*. In an
 //! encrypted body, the object or each of its parts is a separate cipher *stream*.
@@ -75,13 +75,11 @@ impl SegmentData {
 }
 
 impl Segment {
-    /// Splits a range of a block into ranges that fit the memory budget, unless its memory is already reserved.
-    fn split(self, is_reserved: bool) -> impl Iterator<Item = Segment> {
-        let length = usize::try_from(self.data.length()).unwrap_or(usize::MAX);
-        let max_bytes = match is_reserved || length <= budget::READ_MIN_BYTES {
-            true => u32::MAX,
-            false => u32::try_from(budget::read_size(length)).unwrap_or(u32::MAX),
-        };
+    /// Splits a range of a block into ranges of up to `range_bytes`, or less if memory is scarce and not reserved.
+    fn split(self, range_bytes: usize, is_reserved: bool) -> impl Iterator<Item = Segment> {
+        let length = range_bytes.min(usize::try_from(self.data.length()).unwrap_or(usize::MAX));
+        let fits = is_reserved || length <= budget::READ_MIN_BYTES;
+        let max_bytes = u32::try_from(if fits { length } else { budget::read_size(length) }).unwrap_or(u32::MAX);
         let mut rest = Some(self);
         std::iter::from_fn(move || {
             let mut segment = rest.take()?;
@@ -142,24 +140,31 @@ fn read_segments(
     key: Option<BodyKey>,
 ) -> ByteStream {
     let limits = &coordinator.limits;
-    let block_count = usize::try_from(length.div_ceil(limits.block_bytes as u64)).unwrap_or(usize::MAX);
-    let window = limits.download_window_blocks.min(block_count).max(1);
-    let kib = u32::try_from(window * (limits.block_bytes >> 10)).unwrap_or(u32::MAX);
-    // The permit covers the prefetched blocks for the entire download. A window of one block needs none.
+    let range_bytes = match reads {
+        // Each range would fetch the whole block.
+        PageReads::Verified => limits.block_bytes,
+        PageReads::Quorum | PageReads::Nearest => limits.small_block_bytes(),
+    };
+    let range_count = usize::try_from(length.div_ceil(range_bytes as u64)).unwrap_or(usize::MAX);
+    let window = limits.download_window_blocks.min(range_count).max(1);
+    let kib = u32::try_from(window * (range_bytes >> 10)).unwrap_or(u32::MAX);
+    // The permit covers the prefetched blocks for the entire download. A window of one range needs none.
     let permit = match window {
         1 => None,
         _ => coordinator.download_memory.clone().try_acquire_many_owned(kib).ok(),
     };
-    let permit = permit.and_then(|permit| Some((permit, budget::try_reserve_buffer(window * limits.block_bytes)?)));
+    let permit = permit.and_then(|permit| Some((permit, budget::try_reserve_buffer(window * range_bytes)?)));
     let concurrency = if permit.is_some() { window } else { 1 };
-    let chunk_bytes = if block_count > 1 {
-        LARGE_BODY_CHUNK_BYTES
-    } else {
-        CHUNK_BYTES
+    let (segments, chunk_bytes) = match range_count {
+        0 | 1 => (segments, CHUNK_BYTES),
+        _ => (
+            load_metadata_ahead(coordinator.clone(), segments),
+            LARGE_BODY_CHUNK_BYTES,
+        ),
     };
     let has_permit = permit.is_some();
     let fetches = segments
-        .map_ok(move |segment| stream::iter(segment.split(has_permit).map(Ok::<_, StoreError>)))
+        .map_ok(move |segment| stream::iter(segment.split(range_bytes, has_permit).map(Ok::<_, StoreError>)))
         .try_flatten()
         .map({
             let (coordinator, download, mut position) = (coordinator.clone(), Download::default(), 0);
@@ -177,6 +182,23 @@ fn read_segments(
         emit_chunks(coordinator.clone(), fetched, key.clone(), chunk_bytes, yields)
     });
     Box::pin(chunks.try_flatten())
+}
+
+/// Loads the metadata of the blocks in batches, each before its first segment is returned.
+fn load_metadata_ahead(coordinator: Arc<Coordinator>, segments: Segments) -> Segments {
+    const BATCH_BLOCKS: usize = 16;
+    let batches = segments.ready_chunks(BATCH_BLOCKS).then(move |batch| {
+        let names = batch.iter().flatten().filter_map(|segment| match segment.data {
+            SegmentData::BlockRange(block, _) => Some(block.name),
+            SegmentData::Inline(_) => None,
+        });
+        let (coordinator, names) = (coordinator.clone(), names.collect());
+        async move {
+            coordinator.load_block_metadata(names).await;
+            stream::iter(batch)
+        }
+    });
+    Box::pin(batches.flatten())
 }
 
 /// Makes a segment ready to be emitted. `prefetch_order` identifies the download and the segment's index in it.
@@ -207,7 +229,7 @@ async fn fetch(
 /// Copies `bytes` if they are a small part of their block. They can be a slice of the whole block's buffer, which would
 /// otherwise stay in memory.
 fn detach(bytes: Bytes, block: Block) -> Bytes {
-    match bytes.len() <= block.length as usize / 4 {
+    match bytes.len() <= block.length.min(1 << 20) as usize / 4 {
         true => Bytes::copy_from_slice(&bytes),
         false => bytes,
     }
@@ -226,7 +248,7 @@ fn fetch_from_replica(
 /// The maximum size of an emitted chunk. It is small enough to stay in the CPU cache between file and socket, and to
 /// avoid delaying other connections.
 const CHUNK_BYTES: u32 = 128 << 10;
-/// The maximum chunk size for a body of several blocks. Such a body is sent on dedicated threads, where saving system
+/// The maximum chunk size for a body of several ranges. Such a body is sent on dedicated threads, where saving system
 /// calls matters more.
 const LARGE_BODY_CHUNK_BYTES: u32 = 512 << 10;
 

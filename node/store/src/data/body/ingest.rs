@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::{Mutex, SemaphorePermit, oneshot};
 use trellis_cluster::{BlockError, BlockFailure, Coordinator, Route, Target};
 use trellis_env::boxed;
 use trellis_s3api::body::Body as Incoming;
@@ -81,9 +81,14 @@ pub(crate) async fn ingest(
     mut incoming: Incoming,
 ) -> Result<StoredBody, StoreError> {
     let limits = &coordinator.limits;
-    let mut block = incoming.block(limits.block_bytes).await?;
+    let large_blocks = reserve_large_blocks(coordinator, &incoming);
+    let (block_bytes, window) = match large_blocks {
+        Some(_) => (limits.block_bytes, limits.upload_window_blocks.div_ceil(2)),
+        None => (limits.small_block_bytes(), limits.upload_window_blocks),
+    };
+    let mut block = incoming.block(block_bytes).await?;
     let inline_max_bytes = incoming.stored_size(limits.inline_max_bytes as u64);
-    if block.len() < limits.block_bytes && block.len() as u64 <= inline_max_bytes {
+    if block.len() < block_bytes && block.len() as u64 <= inline_max_bytes {
         let digests = incoming.end().await?;
         let body = Body::Inline(Inline {
             digest: BlockName::of(&block),
@@ -92,23 +97,24 @@ pub(crate) async fn ingest(
         return Ok(StoredBody { body, digests });
     }
     // On a chained route, replicas behind slow links fetch each block from another replica. That takes an additional
-    // round trip, which only a body of several blocks makes up for.
-    let route = if incoming.is_exhausted() {
+    // round trip, which only a body above the size of a small block makes up for.
+    let route = if incoming.is_exhausted() && block.len() <= limits.small_block_bytes() {
         Route::Direct
     } else {
         Route::Chained
     };
-    let mut upload = BlockUpload::new(coordinator.clone(), owner.clone(), route);
+    let mut upload = BlockUpload::new(coordinator.clone(), owner.clone(), route, window);
     while !block.is_empty() {
-        let is_batched = limits.upload_window_blocks >= HASH_BATCH_BLOCKS && !coordinator.uplink.is_slow();
+        let is_batched = window >= HASH_BATCH_BLOCKS && !coordinator.uplink.is_slow();
         let urgency = if incoming.is_exhausted() || !is_batched {
             Urgency::Now
         } else {
             Urgency::WithOthers
         };
         upload.push(block, urgency).await?;
-        block = incoming.block(limits.block_bytes).await?;
+        block = incoming.block(block_bytes).await?;
     }
+    drop(large_blocks);
     // The digests of the body are computed concurrently.
     let blocks = upload.finish().await?;
     let digests = incoming.end().await?;
@@ -116,7 +122,27 @@ pub(crate) async fn ingest(
     Ok(StoredBody { body, digests })
 }
 
+/// The memory to receive a body in large blocks, beyond the small block that the server has charged for. Returns `None`
+/// if the upload must use small blocks.
+fn reserve_large_blocks<'a>(
+    coordinator: &'a Coordinator,
+    incoming: &Incoming,
+) -> Option<(SemaphorePermit<'a>, budget::BufferMemory)> {
+    let limits = &coordinator.limits;
+    let size = incoming
+        .declared_size()
+        .map_or(u64::MAX, |size| incoming.stored_size(size));
+    let block_bytes = usize::try_from(size).unwrap_or(usize::MAX).min(limits.block_bytes);
+    let extra_bytes = block_bytes.saturating_sub(limits.small_block_bytes());
+    if extra_bytes == 0 {
+        return None;
+    }
+    let permit = coordinator.try_use_large_blocks(extra_bytes)?;
+    Some((permit, budget::try_reserve_buffer(extra_bytes)?))
+}
+
 /// Lists the blocks in the row itself or, if there are too many, in the pages of a manifest.
+#[boxed]
 pub(super) async fn list_blocks(
     coordinator: &Coordinator,
     owner: &BlockOwner,
@@ -168,12 +194,14 @@ type PendingBlock = oneshot::Receiver<Result<Stored, BlockFailure>>;
 /// The stored and in-flight blocks of one upload.
 struct BlockUpload {
     sender: Arc<BlockSender>,
+    /// The maximum number of pending blocks.
+    window: usize,
     stored: Vec<Block>,
     pending: VecDeque<PendingBlock>,
 }
 
 impl BlockUpload {
-    fn new(coordinator: Arc<Coordinator>, owner: BlockOwner, route: Route) -> Self {
+    fn new(coordinator: Arc<Coordinator>, owner: BlockOwner, route: Route, window: usize) -> Self {
         let sender = BlockSender {
             coordinator,
             owner,
@@ -182,6 +210,7 @@ impl BlockUpload {
         };
         BlockUpload {
             sender: Arc::new(sender),
+            window,
             stored: Vec::new(),
             pending: VecDeque::new(),
         }
@@ -191,7 +220,7 @@ impl BlockUpload {
     #[boxed]
     async fn push(&mut self, data: Bytes, urgency: Urgency) -> Result<(), StoreError> {
         let coordinator = self.sender.coordinator.clone();
-        while self.pending.len() >= coordinator.limits.upload_window_blocks.max(1) {
+        while self.pending.len() >= self.window.max(1) {
             self.wait_for_oldest().await?;
         }
         let permit = coordinator

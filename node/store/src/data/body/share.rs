@@ -38,8 +38,8 @@ pub(crate) async fn ingest_or_share<'a>(
     let may_be_inline = |range: &Range<u64>| range.end - range.start <= limits.inline_max_bytes as u64;
     match source.filter(|source| !may_be_inline(&source.range)) {
         Some(source) => {
-            let digests = digest(incoming, limits.block_bytes);
-            let (body, digests) = try_join(share(coordinator, owner, source), digests).await?;
+            let digests = digest(incoming, limits.small_block_bytes());
+            let (body, digests) = Box::pin(try_join(share(coordinator, owner, source), digests)).await?;
             Ok(StoredBody { body, digests })
         }
         None => ingest(coordinator, owner, incoming).await,

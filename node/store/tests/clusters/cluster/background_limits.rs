@@ -29,7 +29,7 @@ fn default_limit(bytes_per_s: Option<u64>) -> BandwidthLimits {
 impl Cluster {
     /// Three nodes, of which only the first has a role, and stores these objects.
     async fn with_one_sender(simulation: &Simulation, objects: u8, bytes: usize) -> Self {
-        let cluster = Cluster::start(simulation, 3, 1).await;
+        let cluster = Cluster::with_mib_blocks(simulation, 3, 1).await;
         for number in 0..objects {
             let body = distinct_body(number, bytes);
             cluster.put(0, &number.to_string(), &body).await.unwrap();
@@ -110,9 +110,30 @@ fn sender_keeps_to_its_limit_and_reaches_it_when_several_nodes_fetch() {
 }
 
 #[test]
+fn sender_of_large_blocks_exceeds_its_limit_by_at_most_two_blocks() {
+    Simulation::run(7, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 2, 1).await;
+        cluster.put(0, "large", &distinct_body(1, 32 * MIB)).await.unwrap();
+        cluster.configure_limit(0);
+        cluster.elect_owners(0, &[2]).await;
+        let started = simulation.now();
+        while !cluster.has_migrated() {
+            simulation.sleep(SECOND).await;
+            let (elapsed, sent) = (simulation.now() - started, cluster.total_sent_by(0));
+            assert!(
+                elapsed < min_transfer_time(32 * MIB, 1) * 5 / 4,
+                "only {sent} were sent"
+            );
+            let allowed = elapsed.as_secs() * SLOW_BYTES_PER_S + 8 * MIB as u64;
+            assert!(sent < allowed, "{sent} in {elapsed:?}");
+        }
+    });
+}
+
+#[test]
 fn repair_under_a_limit_uses_all_senders_and_reports_its_remaining_time() {
     Simulation::run(2, |simulation| async move {
-        let mut cluster = Cluster::three_nodes(&simulation).await;
+        let mut cluster = Cluster::with_mib_blocks(&simulation, 3, 3).await;
         cluster.set_limits(0, &default_limit(Some(SLOW_BYTES_PER_S))).await;
         cluster.nodes[2].process.crash();
         cluster.put(0, "large", &distinct_body(1, 48 * MIB)).await.unwrap();
@@ -148,7 +169,7 @@ fn repair_under_a_limit_uses_all_senders_and_reports_its_remaining_time() {
 #[test]
 fn rows_are_repaired_while_blocks_wait_for_the_limit() {
     Simulation::run(6, |simulation| async move {
-        let mut cluster = Cluster::three_nodes(&simulation).await;
+        let mut cluster = Cluster::with_mib_blocks(&simulation, 3, 3).await;
         cluster.set_limits(0, &default_limit(Some(10_000))).await;
         cluster.nodes[2].process.crash();
         cluster.put(0, "large", &distinct_body(1, 32 * MIB)).await.unwrap();

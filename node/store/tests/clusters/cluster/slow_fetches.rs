@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use futures_util::{StreamExt, TryStreamExt};
-use trellis_cluster::Worker;
+use trellis_cluster::{Limits, Worker};
 use trellis_link::PeerId;
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
 use trellis_s3api::store::{ByteStream, ObjectReader, ObjectStore};
@@ -68,6 +68,15 @@ impl<'a> SentTo<'a> {
 }
 
 impl Cluster {
+    /// Like `start`, with the block size that uploads over slow links use.
+    pub(super) async fn with_mib_blocks(simulation: &Simulation, nodes: u8, owners: usize) -> Self {
+        let limits = Limits {
+            block_bytes: MIB,
+            ..Limits::default()
+        };
+        Cluster::start_with_limits(simulation, nodes, owners, limits).await
+    }
+
     /// Three replicas with one object of this size, and a fourth node without a role.
     async fn with_large_object(simulation: &Simulation, bytes: usize) -> (Self, Bytes) {
         let (cluster, body) = (Cluster::start(simulation, 4, 3).await, distinct_body(1, bytes));
@@ -368,7 +377,7 @@ fn repair_fetches_each_block_and_inline_body_once() {
             .sleep(min_transfer_time(bytes, 2) * 3 / 2 + 10 * SECOND)
             .await;
         let blocks = &cluster.nodes[2].durable.blocks;
-        assert!(body.chunks(MIB).all(|block| blocks.has(BlockName::of(block))));
+        assert!(body.chunks(4 * MIB).all(|block| blocks.has(BlockName::of(block))));
         assert!(
             sent.per_node().iter().sum::<u64>() > bytes as u64,
             "{:?}",
