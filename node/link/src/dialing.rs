@@ -6,8 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::net::TcpStream;
-
 use crate::calling::Calling;
 use crate::connection::{IDLE_INTERVAL, Receive, Side};
 use crate::frame::{Frame, Violation};
@@ -15,7 +13,7 @@ use crate::handshake::{self, Direction, HandshakeError, Session};
 use crate::mesh::Shared;
 use crate::roster::{FailureLog, Peer};
 use crate::tcp::{self, Connected};
-use crate::{Lane, reversal};
+use crate::{Lane, PeerId, reversal, tls};
 
 /// After this many consecutive failed dials, a node of a large cluster dials only when a call needs the peer, or after
 /// the idle interval.
@@ -183,22 +181,38 @@ pub(crate) async fn dial(
             return None;
         }
         if is_wrong_node && (lane, direction) == (Lane::Control, Direction::Forward) {
-            prove_cluster(shared, to).await;
+            locate_peers(shared, to).await;
         }
         tried.push(to);
     }
 }
 
-/// Proves the cluster secret to an unexpected node that responded at a peer's address. If that node has the same
-/// secret, it learns that it is using the address of a member of this cluster.
-async fn prove_cluster(shared: &Shared, address: SocketAddr) {
+/// Finds the peers that have moved, after an unexpected node responded at a peer's address.
+async fn locate_peers(shared: &Shared, address: SocketAddr) {
+    // If this node has received the address of a peer, that peer may have received the address of this node.
+    if identify(shared, &address.to_string()).await == Some(shared.me) {
+        for former in shared.roster.former_addresses() {
+            identify(shared, &former).await;
+        }
+    }
+}
+
+/// Exchanges proofs of the cluster secret with any node at an address, and returns its ID. If the node is a peer, it is
+/// dialed there from now on. Otherwise it learns that it is using the address of a member of this cluster.
+async fn identify(shared: &Shared, address: &str) -> Option<PeerId> {
     let proving = async {
-        let socket = TcpStream::connect(address).await?;
+        let socket = tcp::connect(&shared.env, address).await?;
         shared.handshaker.dial_discovery(socket).await
     };
     let limit = Duration::from_millis(shared.timing.handshake_timeout_ms);
-    // The result is ignored, because the next dial repeats the proof.
-    let _ = shared.env.timeout(limit, proving).await;
+    // A failure is ignored, because the next dial repeats the exchange.
+    let stream = shared.env.timeout(limit, proving).await.ok()?.ok()?;
+    // Unlike the key in `HandshakeError::WrongKey`, this one has signed the handshake.
+    let id = tls::peer_of(stream.get_ref().1.peer_certificates())?;
+    if let Some(peer) = shared.roster.get(id) {
+        peer.set_found(address);
+    }
+    Some(id)
 }
 
 /// The receiver of an outgoing connection.

@@ -91,7 +91,7 @@ pub(crate) struct Shared {
     pub finish: CancellationToken,
     /// Closes all connections immediately.
     pub stop: CancellationToken,
-    me: PeerId,
+    pub me: PeerId,
     /// The traffic counters of every authenticated peer that has been connected.
     meters: RwLock<BTreeMap<PeerId, Arc<Meters>>>,
     is_large_cluster: AtomicBool,
@@ -201,6 +201,12 @@ impl Mesh {
     /// This node's ID.
     pub fn me(&self) -> PeerId {
         self.shared.me
+    }
+
+    /// Sets the addresses that this node had before it started. They are tried if it now has the address of a peer.
+    #[doc(hidden)]
+    pub fn set_former_addresses(&self, addresses: Vec<String>) {
+        self.shared.roster.set_former_addresses(addresses);
     }
 
     /// Replaces the set of peers to dial. A peer's new addresses are used as soon as it is not connected.

@@ -20,6 +20,8 @@ use crate::{Lane, PeerId};
 pub(crate) struct Roster {
     peers: RwLock<BTreeMap<PeerId, Arc<Peer>>>,
     changes: watch::Sender<u64>,
+    /// The addresses that this node had before it started.
+    former_addresses: Mutex<Vec<String>>,
 }
 
 /// The maximum number of distinct dial failures that are logged as warnings between two connections of a lane.
@@ -48,6 +50,8 @@ struct Addresses {
     likeliest_first: Vec<String>,
     /// The source address of the peer's latest incoming connection. It can reach a peer whose IP address has changed.
     source: Option<IpAddr>,
+    /// The former address of another node, at which this peer has authenticated.
+    found: Option<String>,
     /// The address of the latest connection or failure. `None` if that connection was reversed.
     last: Option<String>,
 }
@@ -146,7 +150,16 @@ impl Roster {
         Self {
             peers: RwLock::new(BTreeMap::new()),
             changes: watch::Sender::new(0),
+            former_addresses: Mutex::default(),
         }
+    }
+
+    pub(crate) fn former_addresses(&self) -> Vec<String> {
+        self.former_addresses.lock().clone()
+    }
+
+    pub(crate) fn set_former_addresses(&self, addresses: Vec<String>) {
+        *self.former_addresses.lock() = addresses;
     }
 
     pub(crate) fn get(&self, id: PeerId) -> Option<Arc<Peer>> {
@@ -211,6 +224,7 @@ impl Peer {
             id,
             addresses: Mutex::new(Addresses {
                 source: None,
+                found: None,
                 last: None,
                 likeliest_first: addresses,
             }),
@@ -240,7 +254,17 @@ impl Peer {
         self.addresses.lock().source = Some(source);
     }
 
-    /// The addresses to dial: the known ones, and then the peer's source address with the port of the most likely one.
+    /// Records an address at which the peer has authenticated. Only a new address interrupts the backoff, so that the
+    /// failing dials of two peers cannot keep triggering each other.
+    pub(crate) fn set_found(&self, address: &str) {
+        if !self.candidates().iter().any(|known| known == address) {
+            self.addresses.lock().found = Some(address.to_owned());
+            self.reachability_hints.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// The addresses to dial: the known ones, the one at which the peer was found, and then its source address with the
+    /// port of the most likely one.
     pub(crate) fn candidates(&self) -> Vec<String> {
         let current = self.addresses.lock();
         let mut candidates = current.likeliest_first.clone();
@@ -248,7 +272,11 @@ impl Peer {
             .first()
             .and_then(|address| address.rsplit_once(':')?.1.parse::<u16>().ok());
         let inferred = current.source.zip(port).map(|at| SocketAddr::from(at).to_string());
-        candidates.extend(inferred.filter(|address| !current.likeliest_first.contains(address)));
+        for address in current.found.clone().into_iter().chain(inferred) {
+            if !candidates.contains(&address) {
+                candidates.push(address);
+            }
+        }
         candidates
     }
 

@@ -97,6 +97,8 @@ pub struct Membership {
     listen: SocketAddr,
     file: PathBuf,
     book: Mutex<AddressBook>,
+    /// The addresses that this node announced in its previous run.
+    former_addresses: Vec<String>,
     /// The entry of another process with this node's key, and the time at which it was last detected.
     duplicate: Mutex<Option<(Contact, Duration)>>,
     /// The address at which each peer last observed this node.
@@ -122,12 +124,19 @@ impl Membership {
             file,
         } = config;
         let addresses = own_addresses(name, listen, advertise, &configured);
-        let book = AddressBook::open(read(&file), name, addresses, host(), configured);
+        let stored = read(&file);
+        let former_addresses = stored
+            .own_contact
+            .as_ref()
+            .map(|own| own.addresses.clone())
+            .unwrap_or_default();
+        let book = AddressBook::open(stored, name, addresses, host(), configured);
         Arc::new(Membership {
             env,
             listen,
             file,
             book: Mutex::new(book),
+            former_addresses,
             duplicate: Mutex::default(),
             observations: Mutex::default(),
             connectivity: Mutex::default(),
@@ -225,6 +234,7 @@ impl Membership {
     ) {
         // This is set only once, because a process has only one mesh (set of peer connections).
         let _ = self.mesh.set(Arc::downgrade(&mesh));
+        mesh.set_former_addresses(self.former_addresses.clone());
         let (mut applied_revision, mut recipients) = (None, Recipients::default());
         let (mut rounds, mut connections) = (Rounds::default(), 0);
         loop {

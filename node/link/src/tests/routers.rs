@@ -128,3 +128,31 @@ async fn new_peer_without_an_address_is_called_through_reversed_connections() {
     })
     .await;
 }
+
+/// With two nodes, each finds only itself at the address of its peer.
+#[tokio::test]
+async fn nodes_that_received_each_others_addresses_reconnect() {
+    with_timeout(async {
+        for count in [2, 3] {
+            let (mut nodes, mut listeners) = (Vec::new(), Vec::new());
+            for _ in 0..count {
+                let (node, listener) = Node::new().await;
+                nodes.push(node);
+                listeners.push(listener);
+            }
+            listeners.rotate_left(1);
+            let mut meshes = Vec::new();
+            for (node, listener) in nodes.iter().zip(listeners) {
+                let peers = nodes.iter().filter(|peer| peer.id() != node.id());
+                meshes.push(node.start(listener, peers.map(Node::id_and_address).collect(), echo()));
+            }
+            if count == 2 {
+                meshes[0].set_former_addresses(vec![nodes[0].address.clone()]);
+            }
+            for mesh in &meshes {
+                connected(mesh).await;
+            }
+        }
+    })
+    .await;
+}
