@@ -26,8 +26,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum ClientError {
     /// No node listens on the socket.
     #[error(
-        "no node is running in {folder}; start it with `trellis server --config FILE` or `trellis dev`, \
-         or specify the data directory of a running node with --data"
+        "no node is running in {folder}; start it with `trellis server --config FILE` or `trellis dev` (a service with \
+         `sudo systemctl start trellis`), or specify the data directory of a running node with --data"
     )]
     NotRunning {
         /// The data directory.

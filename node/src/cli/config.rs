@@ -10,6 +10,7 @@ use trellis_admin::Client;
 use trellis_admin::layout::LayoutReport;
 use trellis_cluster::first_layout::FirstLayoutState;
 use trellis_cluster::folder::NodeName;
+use trellis_config::variables::DATA_DIR;
 use trellis_config::{
     ConfigFile, Generated, Generation, HostsGeneration, InitialLayout, generate_for_hosts_with, generate_with,
     parse_listen, partitions, write_cluster_secret,
@@ -18,8 +19,9 @@ use trellis_env::{Env, boxed};
 use trellis_spec::layout::assign::NODES_MAX;
 use trellis_storage::is_locked;
 
+use super::joining::service;
 use super::running::runtime;
-use super::terminal::admin::{CONFIG_VARIABLE, config_file};
+use super::terminal::admin::{CONFIG_VARIABLE, SYSTEM_CONFIG, config_file, path_variable};
 use super::terminal::output::{bytes, counted, note, print, quoted};
 use super::{CliResult, audit};
 use crate::start::preflight;
@@ -42,9 +44,10 @@ pub(super) enum Config {
 ///
 /// Run it as the user that runs the node, because root can read files that this user cannot.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  sudo -u trellis trellis config check /etc/trellis/trellis.toml")]
+#[command(after_help = "Example:\n  sudo -u trellis trellis config check")]
 pub(super) struct Check {
-    /// The configuration file. Without one, only the environment variables are checked.
+    /// The configuration file. The default is /etc/trellis/trellis.toml or, if TRELLIS_DATA_DIR is set, to check only
+    /// the environment variables.
     #[arg(env = CONFIG_VARIABLE)]
     file: Option<OsString>,
     /// Print JSON.
@@ -133,7 +136,10 @@ impl Config {
 impl Check {
     #[boxed(?Send)]
     async fn run(self) -> CliResult {
-        let (env, argument) = (Env::real(), config_file(self.file.as_deref()));
+        let system_config = Path::new(SYSTEM_CONFIG);
+        let default =
+            (system_config.exists() && path_variable(DATA_DIR).is_none()).then_some(system_config.as_os_str());
+        let (env, argument) = (Env::real(), config_file(self.file.as_deref().or(default)));
         let (ConfigFile { node: config, k2v, .. }, file) = ConfigFile::load_optional(argument)?;
         let mut report = preflight::run(env.clock.wall_us(), &config, file)?;
         let is_running = is_locked(&config.data_folder);
@@ -180,6 +186,9 @@ impl Check {
                 .unwrap_or_default();
             let file = argument.map_or_else(|| file.display().to_string(), quoted);
             let next_step = match is_running {
+                _ if argument == Some(system_config) && service::is_installed() => {
+                    "Next: load this configuration with `sudo systemctl restart trellis`".to_owned()
+                }
                 true => "Next: restart the node to load this configuration".to_owned(),
                 false => format!("Next: start the node, with `trellis server{option}` or as a service"),
             };

@@ -14,6 +14,10 @@ pub(crate) fn trellis(arguments: &[&str]) -> Command {
     for name in own_variables.chain(["RUST_LOG", "XDG_DATA_HOME"].map(str::to_owned)) {
         command.env_remove(name);
     }
+    // Without `systemctl`, these commands ignore a service that is installed on the machine that runs the tests.
+    if matches!(arguments, ["up" | "join" | "invite", ..]) {
+        command.env("PATH", "/nonexistent");
+    }
     command.args(arguments);
     command
 }

@@ -3,6 +3,7 @@
 use clap::Args;
 use trellis_admin::{InvitationResponse, NewInvitation};
 
+use super::sudo;
 use crate::cli::CliResult;
 use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::durations::{HOURS, count_or_duration};
@@ -36,7 +37,7 @@ impl Invite {
         admin.with_node(async |mut node| {
             let response: InvitationResponse = node.post("/v1/invitations", &request).await?;
             admin.print(&response, |response| {
-                format!("trellis join {} --zone ZONE", response.invitation)
+                format!("{}trellis join {} --zone ZONE", sudo(), response.invitation)
             })
         })
     }

@@ -1,12 +1,13 @@
 //! `trellis up`, `join`, `invite` and `discover`, which set up a cluster with one command per machine.
 
 mod discover;
+mod drop_in;
 mod inheritance;
 mod invite;
 mod join;
 mod listeners;
 mod proposal;
-mod service;
+pub(super) mod service;
 mod up;
 
 use std::net::{IpAddr, SocketAddr};
@@ -28,9 +29,10 @@ use super::CliResult;
 use super::running::reload::Reloads;
 use super::running::{LogOptions, Signals};
 use super::terminal::admin::{SYSTEM_CONFIG, default_data};
-use super::terminal::output::{print_error, print_line, quoted};
+use super::terminal::output::{note, print_error, print_line, quoted};
 use crate::start::{doubtful_variables, server};
 use listeners::ListenOptions;
+use service::sudo;
 
 pub(super) use discover::Discover;
 pub(super) use invite::Invite;
@@ -53,12 +55,13 @@ struct MachineOptions {
     address: Option<String>,
     #[command(flatten)]
     listen: ListenOptions,
-    /// The configuration file to write. The default is /etc/trellis/trellis.toml for root, and otherwise
-    /// trellis.toml next to the data directory.
+    /// The configuration file to write. The default is /etc/trellis/trellis.toml for root. For other users, and
+    /// with --data if the service `trellis` is not used, it is trellis.toml next to the data directory.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The data directory to create. The default is /var/lib/trellis for root, and otherwise a directory in the
-    /// user's home.
+    /// user's home. If the service `trellis` runs the node, it is given access to the directory, and waits for its disk
+    /// at boot.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Write the files without starting the node, so that a service can start it.
@@ -82,16 +85,19 @@ impl MachineOptions {
             return Err(invalid(DATA_DIR, "differs from --data; remove one of them").into());
         }
         let explicit_data_dir = option.or(variable);
-        let data_dir = match &explicit_data_dir {
+        let mut data_dir = match &explicit_data_dir {
             Some(data_dir) => data_dir.clone(),
             None if is_root => SYSTEM_DATA.into(),
             None => default_data()?.with_file_name("trellis").join("data"),
         };
+        if self.uses_service() {
+            data_dir = service::resolve(&data_dir);
+        }
         // The node reports the warnings when it starts.
         doubtful_variables::check(&variables, &data_dir)?;
         let config = match &self.config {
             Some(config) => std::path::absolute(config)?,
-            None if is_root && explicit_data_dir.is_none() => SYSTEM_CONFIG.into(),
+            None if self.uses_service() || (is_root && explicit_data_dir.is_none()) => SYSTEM_CONFIG.into(),
             None => data_dir.with_file_name("trellis.toml"),
         };
         let address = self.address.clone().or(variables.value("TRELLIS_LINKS_ADVERTISE")?);
@@ -103,7 +109,10 @@ impl MachineOptions {
             links,
             advertise: address.map(|address| with_port(&address, links.port())),
         };
-        if let Some(name) = variables.any_for_node().filter(|_| self.uses_service(&installation)) {
+        if let Some(name) = variables
+            .any_for_node()
+            .filter(|_| self.uses_service() && !self.prepare)
+        {
             let problem = "the service `trellis` does not inherit this variable; move it to /etc/default/trellis, or add \
                            --foreground";
             return Err(invalid(name, problem).into());
@@ -117,8 +126,27 @@ impl MachineOptions {
         Ok((installation, setup))
     }
 
-    fn uses_service(&self, installation: &Installation) -> bool {
-        !self.prepare && !self.foreground && service::manages(installation)
+    /// Whether the node is set up for the systemd service.
+    fn uses_service(&self) -> bool {
+        let is_system_config =
+            |file: &Path| std::path::absolute(file).is_ok_and(|file| file == Path::new(SYSTEM_CONFIG));
+        !self.foreground && self.config.as_deref().is_none_or(is_system_config) && service::is_available()
+    }
+
+    /// Warns that an installed service will not run the node, unless the options show that this is intended.
+    fn warn_about_unused_service(&self) {
+        let is_intended = self.foreground || (self.prepare && self.config.is_some());
+        if is_intended || !service::is_installed() {
+            return;
+        }
+        let remedy = match self.config {
+            Some(_) => "with sudo and without --config",
+            None => "with sudo",
+        };
+        note(format!(
+            "warning: the service `trellis` will not run this node, so the node stops with its terminal and does not \
+             start at boot. To use the service, run the command {remedy}"
+        ));
     }
 
     /// Describes this machine's node for the layout, and creates the node if it does not exist.
@@ -128,7 +156,12 @@ impl MachineOptions {
         installation: &Installation,
         zone: String,
     ) -> Result<Newcomer, Box<dyn std::error::Error + Send + Sync>> {
-        installation.check()?;
+        if self.uses_service() {
+            service::prepare(installation)?;
+        } else {
+            installation.check()?;
+            self.warn_about_unused_service();
+        }
         let node_dir = open_or_create_node(env, installation)?;
         let capacity = self
             .capacity
@@ -149,13 +182,15 @@ impl MachineOptions {
         after_start: impl FnOnce(Client) -> F,
     ) -> CliResult {
         if self.prepare {
-            print_line(format!(
-                "Wrote {0}. Start the node with: trellis server --config {0}",
-                installation.config.display()
-            ));
+            let config = quoted(&installation.config);
+            let command = match self.uses_service() {
+                true => "systemctl enable --now trellis".to_owned(),
+                false => format!("trellis server --config {config}"),
+            };
+            print_line(format!("Wrote {config}. Start the node with: {}{command}", sudo()));
             return Ok(());
         }
-        if self.uses_service(installation) {
+        if self.uses_service() {
             return runtime.block_on(async {
                 let result = after_start(service::start(installation).await?).await;
                 print_line("\nThe node runs as the service `trellis`, which also starts at boot.");
@@ -181,8 +216,9 @@ impl MachineOptions {
             match signals.run_until_signal(steps).await {
                 Some(Ok(())) => {
                     print_line(format!(
-                        "\nPress Ctrl-C to stop the node. To start it again, run: trellis server --config {}",
-                        installation.config.display()
+                        "\nPress Ctrl-C to stop the node. To start it again, run: {}trellis server --config {}",
+                        sudo(),
+                        quoted(&installation.config)
                     ));
                     signals.wait_then_stop(node.failure(), node.stop()).await?;
                 }
@@ -190,8 +226,9 @@ impl MachineOptions {
                 Some(Err(error)) => {
                     print_error(&*error);
                     print_line(format!(
-                        "The node keeps running until you press Ctrl-C. To check it, run: trellis status --data {}",
-                        installation.data.display()
+                        "The node keeps running until you press Ctrl-C. To check it, run: {}trellis status{}",
+                        sudo(),
+                        options(&installation.data)
                     ));
                     signals.wait_then_stop(node.failure(), node.stop()).await?;
                 }
@@ -203,7 +240,7 @@ impl MachineOptions {
 }
 
 /// Appends `port` to a host name or IP address that does not include one.
-fn with_port(address: &str, port: u16) -> String {
+pub(super) fn with_port(address: &str, port: u16) -> String {
     if let Ok(ip) = address.parse::<IpAddr>() {
         return SocketAddr::new(ip, port).to_string();
     }

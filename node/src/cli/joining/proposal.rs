@@ -10,7 +10,7 @@ use trellis_admin::layout::join::{JoinGoal, JoinProgress, JoinState, PendingJoin
 use trellis_admin::layout::{Change, LayoutReport, Role, StagedReport};
 use trellis_env::{Env, boxed};
 
-use super::{POLL_INTERVAL, options};
+use super::{POLL_INTERVAL, options, sudo};
 use crate::cli::CliResult;
 use crate::cli::layout::show;
 use crate::cli::terminal::confirm::confirmed;
@@ -33,7 +33,7 @@ impl Proposal<'_> {
     /// Follows the join until it has finished, is declined, or needs the operator.
     #[boxed(?Send)]
     pub(super) async fn follow(&mut self, node: &mut Client) -> CliResult {
-        let (clock, options) = (Env::real().clock, options(self.data_dir));
+        let (clock, options, sudo) = (Env::real().clock, options(self.data_dir), sudo());
         let (mut since, mut has_reported, mut shown) = (clock.monotonic(), false, None);
         let mut replaced = None;
         loop {
@@ -50,7 +50,7 @@ impl Proposal<'_> {
                     if !confirmed("Apply this layout?")? {
                         self.stage(node, &progress.changes).await?;
                         print_line(format!(
-                            "The layout was not applied. To apply it later, run: trellis layout apply{options}"
+                            "The layout was not applied. To apply it later, run: {sudo}trellis layout apply{options}"
                         ));
                         return Ok(());
                     }
@@ -102,10 +102,10 @@ impl Proposal<'_> {
             layout.tolerance.summary
         ));
         if let Some(old) = replaced.filter(|old| !has_role(old)) {
-            let (id, options) = (short_id(&old), options(self.data_dir));
+            let (id, options, sudo) = (short_id(&old), options(self.data_dir), sudo());
             print_line(format!(
-                "This node replaces node {id}. To finish:\n  1. Wait until the data has been copied: trellis wait{options}\n  \
-                 2. Stop the old node if it is still running, then run: trellis node forget {id}{options}"
+                "This node replaces node {id}. To finish:\n  1. Wait until the data has been copied: {sudo}trellis wait{options}\n  \
+                 2. Stop the old node if it is still running, then run: {sudo}trellis node forget {id}{options}"
             ));
         }
         Ok(())
@@ -120,7 +120,7 @@ impl Proposal<'_> {
 
     /// The commands that make these changes. If there are none, the commands have placeholders.
     fn commands(&self, changes: &[Change]) -> String {
-        let (id, options) = (short_id(&self.id), options(self.data_dir));
+        let (id, options, sudo) = (short_id(&self.id), options(self.data_dir), sudo());
         let command = |change: &Change| match change {
             Change::Assign {
                 node,
@@ -128,19 +128,24 @@ impl Proposal<'_> {
                 role: Some(Role::Storage { capacity_bytes }),
                 ..
             } => Some(format!(
-                "\n  trellis layout assign {} --zone {} --capacity {capacity_bytes}{options}",
+                "\n  {sudo}trellis layout assign {} --zone {} --capacity {capacity_bytes}{options}",
                 short_id(node),
                 quoted(Path::new(zone))
             )),
-            Change::Replace { old, .. } => Some(format!("\n  trellis node replace {} {id}{options}", short_id(old))),
+            Change::Replace { old, .. } => Some(format!(
+                "\n  {sudo}trellis node replace {} {id}{options}",
+                short_id(old)
+            )),
             Change::Assign { .. } | Change::Remove { .. } | Change::Config { .. } => None,
         };
         let staging: String = match (changes, &self.request.goal) {
-            ([], JoinGoal::Add(_)) => format!("\n  trellis layout assign {id} --zone ZONE --capacity SIZE{options}"),
-            ([], JoinGoal::Replace { .. }) => format!("\n  trellis node replace NODE {id}{options}"),
+            ([], JoinGoal::Add(_)) => {
+                format!("\n  {sudo}trellis layout assign {id} --zone ZONE --capacity SIZE{options}")
+            }
+            ([], JoinGoal::Replace { .. }) => format!("\n  {sudo}trellis node replace NODE {id}{options}"),
             _ => changes.iter().filter_map(command).collect(),
         };
-        format!("{staging}\n  trellis layout apply{options}")
+        format!("{staging}\n  {sudo}trellis layout apply{options}")
     }
 
     /// Explains how a blocked join continues.
@@ -149,7 +154,7 @@ impl Proposal<'_> {
         node: &mut Client,
         progress: &JoinProgress,
     ) -> Result<String, Box<dyn Error + Send + Sync>> {
-        let (options, commands) = (options(self.data_dir), self.commands(&progress.changes));
+        let (options, sudo, commands) = (options(self.data_dir), sudo(), self.commands(&progress.changes));
         if let (Some(unreachable), JoinGoal::Add(_)) = (&progress.unreachable, &self.request.goal) {
             self.request.awaited_member = Some(unreachable.clone());
             self.request.save(self.data_dir)?;
@@ -158,8 +163,8 @@ impl Proposal<'_> {
                 false => format!(" and then run:{commands}"),
             };
             return Ok(format!(
-                "To replace node {0} with this node, run:\n  trellis node replace {0} {1}{options}\n  \
-                 trellis layout apply{options}\nTo keep node {0}, start it{then}",
+                "To replace node {0} with this node, run:\n  {sudo}trellis node replace {0} {1}{options}\n  \
+                 {sudo}trellis layout apply{options}\nTo keep node {0}, start it{then}",
                 short_id(unreachable),
                 short_id(&self.id),
             ));
@@ -174,7 +179,8 @@ impl Proposal<'_> {
         }
         self.stage(node, &progress.changes).await?;
         Ok(format!(
-            "The changes are staged. Once that is resolved, run:\n  trellis layout preview{options}\n  trellis layout apply{options}"
+            "The changes are staged. Once that is resolved, run:\n  {sudo}trellis layout preview{options}\n  \
+             {sudo}trellis layout apply{options}"
         ))
     }
 }
