@@ -18,10 +18,10 @@ use trellis_spec::layout::Layout;
 use trellis_storage::{CheckCoverage, OpenError, check_block_dirs, check_data_dir_format};
 use trellis_store::NewKey;
 
-use super::doubtful_variables;
 use super::first_start::FirstStart;
 use super::secret_check::check_fingerprint;
 use super::server::ServerError;
+use super::{doubtful_variables, memory_limit};
 use crate::node::{StartError, check};
 
 #[doc(hidden)]
@@ -173,6 +173,7 @@ fn warnings(config: &Config, name: NodeName, layout_state: FirstLayoutState) -> 
         warnings.extend(total.and_then(|total| excess(subject, this_node.capacity_bytes, total)));
     }
     warnings.extend(ownership_warning(config));
+    warnings.extend(memory_limit::warning());
     warnings
 }
 

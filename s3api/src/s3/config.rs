@@ -104,7 +104,8 @@ impl Default for S3ServerConfig {
             default_encryption: None,
             customer_keys_over_http: false,
             shutdown_delay_ms: 0,
-            shutdown_grace_ms: 10_000,
+            // The service and the Compose files allow 60 s, which must also cover closing the store.
+            shutdown_grace_ms: 45_000,
             delete_parallelism: 32,
             rates: Arc::default(),
             webhooks: Vec::new(),

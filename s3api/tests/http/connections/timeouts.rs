@@ -109,3 +109,22 @@ async fn new_connections_evict_idle_ones_at_the_limit() {
     busy.write_all(b"hello").await.unwrap();
     assert_eq!(Response::read(&mut busy).await.status, 200);
 }
+
+#[tokio::test]
+async fn slow_upload_finishes_within_the_default_shutdown_grace() {
+    let server = Server::start().await;
+    let request = Request::new("PUT", "/bucket/key").body("hello").bytes("localhost");
+    let (mut client, connection) = tokio::io::duplex(1 << 16);
+    client.write_all(&request[..request.len() - 5]).await.unwrap();
+    tokio::time::pause();
+    let after = |seconds| tokio::time::sleep(Duration::from_secs(seconds));
+    let upload = async move {
+        after(40).await;
+        tokio::time::resume();
+        client.write_all(b"hello").await.unwrap();
+        let mut status = [0; 12];
+        client.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200");
+    };
+    tokio::join!(server.api.serve_connection(connection, after(1)), upload);
+}
