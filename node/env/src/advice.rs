@@ -5,11 +5,16 @@ use std::io;
 use rustix::io::Errno;
 
 /// A suffix for a message that names a path and `error`. It is empty if there is no advice.
-pub fn advice(error: &io::Error) -> &'static str {
-    match error.raw_os_error().map(Errno::from_raw_os_error) {
+pub fn advice(error: &io::Error) -> String {
+    let advice = match error.raw_os_error().map(Errno::from_raw_os_error) {
         Some(Errno::ACCESS | Errno::PERM) => {
-            "; it must be owned by the user that runs trellis: run `chown USER FILE` or, for a data directory, `chown \
-             -R USER DIR` and `chmod 700 DIR`"
+            // The ID is numeric because the host of a container does not have the user's name.
+            let user = rustix::process::geteuid().as_raw();
+            return format!(
+                "; it must be owned by the user that runs the node. This process has the user ID {user}. If that is the \
+                 node's user, run `sudo chown {user} FILE` or, for a data directory or volume, `sudo chown -R {user} \
+                 DIR` and `sudo chmod 700 DIR`; otherwise repeat the command with sudo"
+            );
         }
         Some(Errno::ROFS) => {
             "; the file system is mounted read-only, usually after a disk error, so check the kernel log first. If \
@@ -25,5 +30,17 @@ pub fn advice(error: &io::Error) -> &'static str {
         Some(Errno::NOENT) => "; check that the path is correct and that its disk is mounted",
         Some(Errno::IO) => "; the disk cannot be read or written: check the kernel log immediately",
         Some(_) | None => "",
+    };
+    advice.to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn permission_error_names_the_numeric_user_id() {
+        let command = format!("chown -R {} DIR", rustix::process::geteuid().as_raw());
+        assert!(advice(&Errno::ACCESS.into()).contains(&command));
     }
 }

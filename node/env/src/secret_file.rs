@@ -25,8 +25,9 @@ const PUBLIC_MODE: u32 = 0o644;
 pub enum SecretFileError {
     /// Users other than the owner can access the file, so the secret may be compromised.
     #[error(
-        "{path} is accessible to users other than its owner (mode {mode:03o}); if no other user has read it, run \
-         `chmod 600 {path}`, otherwise generate a new secret"
+        "{path} is accessible to users other than its owner (mode {mode:03o}). Keep the file, which may be the only \
+         copy, and run `chmod 600 {path}` or, for an entire data directory or volume, `chmod -R go= DIR`. If a secret of \
+         the cluster may have leaked, start the node and see `trellis cluster-secret rotate --help`"
     )]
     Exposed {
         /// The file.
@@ -113,7 +114,8 @@ pub fn read_provided(path: &Path) -> Result<String, String> {
     const PROVIDED_MAX_BYTES: u64 = 64 << 10;
     let (mut bytes, shown_path) = (Vec::new(), path.display());
     let read = File::open(path).and_then(|file| file.take(PROVIDED_MAX_BYTES + 1).read_to_end(&mut bytes));
-    if read.map_err(|error| format!("cannot read {shown_path}: {error}"))? as u64 > PROVIDED_MAX_BYTES {
+    let unreadable = |error: io::Error| format!("cannot read {shown_path}: {error}{}", advice(&error));
+    if read.map_err(unreadable)? as u64 > PROVIDED_MAX_BYTES {
         return Err(format!(
             "{shown_path} is larger than 64 KiB; it must contain only the value"
         ));

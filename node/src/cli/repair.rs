@@ -124,8 +124,8 @@ fn format_lost(lost: &LostObjects) -> String {
         ));
     }
     lines.push(
-        "\nRestore the objects from a backup, or delete them. For an incomplete multipart upload, upload the parts \
-         again, or abort it by its upload ID."
+        "\nFirst bring back any offline node or missing disk. Restore the objects from a backup, or delete them, only if \
+         they are still listed then. For an incomplete multipart upload, upload the parts again, or abort it by its upload ID."
             .to_owned(),
     );
     lines.join("\n")
@@ -312,7 +312,7 @@ impl ReplaceFolder {
         let id = audit::record_result(&data_dir, "repair replace-folder", details, result)?;
         self.admin.print(&id, |id| {
             format!(
-                "{} (directory {id}) was declared lost. Start the node with an empty directory at that path, or \
+                "{} (directory {id}) was declared lost. Start the node with a new directory at that path, or \
                  remove the path from the configuration; `trellis status` shows when all blocks have been copied again",
                 quoted(&self.path)
             )

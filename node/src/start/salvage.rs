@@ -53,8 +53,8 @@ pub(crate) enum Error {
     Io { path: PathBuf, source: io::Error },
     #[error(
         "this node belongs to a cluster, where a salvaged replica could undo acknowledged writes on the other nodes. Replace it \
-         instead: run `trellis invite` on a healthy node, then `trellis join LINE --replace NODE` with an empty data directory. If \
-         no other node has intact replicas of its data, add --no-intact-replica"
+         instead: run `trellis invite` on a healthy node, then `trellis join LINE --replace NODE` with a new data \
+         directory, and keep this one. If no other node has intact replicas of its data, add --no-intact-replica"
     )]
     InCluster,
 }

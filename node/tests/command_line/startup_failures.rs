@@ -127,6 +127,8 @@ fn configuration_cases() -> Vec<FailureCase> {
             |fixture| fixture.chmod("cluster.secret", 0o644),
             &[
                 "cluster.secret is accessible to users other than its owner",
+                "Keep the file",
+                "trellis cluster-secret rotate",
                 "chmod 600",
             ],
         ),

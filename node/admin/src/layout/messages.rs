@@ -112,7 +112,8 @@ pub(super) fn explain_candidate_error(candidate_error: &CandidateError, node_nam
         }
         CandidateError::Lost(node) => format!(
             "{} was declared permanently lost when a layout was forced; it can rejoin only as a new node with an \
-             empty directory (`trellis node init`). `trellis layout revert` discards the staged changes",
+             empty directory (`trellis node init`). Keep its old directories until you have verified that no data is \
+             missing. `trellis layout revert` discards the staged changes",
             node_name(*node, node_names)
         ),
         CandidateError::Epoch(epoch) => format!(

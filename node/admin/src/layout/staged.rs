@@ -76,7 +76,7 @@ pub enum StagedError {
     /// The node has the public key of a node in the layout, but a different disk ID. A node ID consists of both.
     #[error(
         "node {} has the key of node {}, which is in the layout with a different disk; create a new node with \
-         `trellis node init` in an empty directory, or remove the old node from the layout and retry",
+         `trellis node init` in a new directory, or remove the old node from the layout and retry",
         short_id(new),
         short_id(old)
     )]
@@ -102,7 +102,7 @@ pub enum StagedError {
     /// The node was declared lost, and can never have a role again.
     #[error(
         "node {} was declared lost when a layout was forced, and can never have a role again. To reuse its machine, \
-         create a new node there with `trellis node init` in an empty directory, start it, and assign the role to it",
+         create a new node there with `trellis node init` in a new directory, start it, and assign the role to it",
         short_id(.0)
     )]
     Lost(NodeName),

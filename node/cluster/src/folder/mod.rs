@@ -111,7 +111,8 @@ pub enum FolderError {
     /// The directory contains rows, but the node's key or disk ID is missing.
     #[error(
         "{0} contains the rows of a node, but {IDENTITY_FILE} or {DISK_FILE} is missing; restore these two files from \
-         a backup, and leave the other files unchanged. If there is no backup, create a new node in an empty directory"
+         a backup, and leave the other files unchanged. If there is no backup, keep this directory, and create a \
+         new node in another one"
     )]
     Incomplete(PathBuf),
     /// The node had a row store, which is now missing.
@@ -119,7 +120,8 @@ pub enum FolderError {
         "the rows of the node in {folder} are missing: {rows} contains no log segment. The node does not start, \
          because it could undo acknowledged writes. If a disk belongs there, mount it. Otherwise, in a cluster, \
          replace the node: run `trellis invite` on a healthy node, then `trellis join LINE --replace NODE` with an \
-         empty data directory. On a single node, run `trellis salvage` to see what is lost and to recover the rest"
+         empty data directory, and keep this one. On a single node, run `trellis salvage` to see what is lost and to \
+         recover the rest"
     )]
     RowsGone {
         /// The data directory.
@@ -162,7 +164,7 @@ pub enum FolderError {
     #[error(
         "{0} contains the data of a node, but its cluster secret is missing, and a new secret could not decrypt its \
          access keys and encrypted objects. Restore cluster.secret and the configuration from a backup or, for a \
-         container, mount the volume that contains them. To create a new cluster, use an empty directory. If every copy \
+         container, mount the volume that contains them. To create a new cluster, use another directory. If every copy \
          is lost, see \"Lost cluster secret\" in docs/operate/recovery.md"
     )]
     SecretMissing(PathBuf),

@@ -51,7 +51,10 @@ impl fmt::Display for Fenced {
                 ours.0
             )?,
         }
-        f.write_str(": it no longer serves requests, and can rejoin only as a new node with an empty data directory")
+        f.write_str(
+            ": it no longer serves requests, and can rejoin only as a new node with an empty data directory. \
+             Keep its old directories until you have verified that no data is missing",
+        )
     }
 }
 

@@ -171,10 +171,10 @@ impl Job {
             )
         } else if marks.supports_tags() {
             format!(
-                "if the bucket is a backup, give it the tag {BACKUP_TAG}={RECORD_KEY}; otherwise delete that object"
+                "if the bucket is a backup, give it the tag {BACKUP_TAG}={RECORD_KEY}; otherwise rename that object"
             )
         } else {
-            format!("if the bucket is a backup, pass --overwrite to apply {RECORD_KEY}; otherwise delete that object")
+            format!("if the bucket is a backup, pass --overwrite to apply {RECORD_KEY}; otherwise rename that object")
         };
         self.lose(Loss::BucketSettings, None, detail);
     }

@@ -19,7 +19,9 @@ pub(super) fn content_addressing(
     });
     let addressing = existing.map_or(declared_addressing, |existing| existing.content_addressing);
     let immutable_error = |setting: &str, value: bool| {
-        format!("`{setting}` is {value} and cannot be changed after creation; remove it, or declare a new bucket")
+        format!(
+            "`{setting}` is {value} and cannot be changed after creation; remove the setting, or declare a new bucket"
+        )
     };
     if declared.content_addressed == Some(addressing.is_none()) {
         return Err(immutable_error("content_addressed", addressing.is_some()));

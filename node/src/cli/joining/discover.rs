@@ -175,7 +175,8 @@ impl Discover {
         let secret = match (&self.cluster_secret_file, variable) {
             (Some(file), None) => ClusterSecret::load(file)?.ok_or(format!("{} does not exist", file.display())),
             (None, Some(text)) => ClusterSecret::parse(text).ok_or(format!(
-                "{SECRET_VARIABLE} must be 64 hexadecimal digits; generate them with `openssl rand -hex 32`"
+                "{SECRET_VARIABLE} must be 64 hexadecimal digits: use the secret of the cluster or, only for a new \
+                 cluster, generate one with `openssl rand -hex 32`"
             )),
             (None, None) | (Some(_), Some(_)) => Err(format!(
                 "specify the cluster secret with either --cluster-secret-file or {SECRET_VARIABLE}"

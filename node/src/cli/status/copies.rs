@@ -196,7 +196,8 @@ fn format_lost_objects(lost: &LostObjects, options: &str) -> String {
         ),
     };
     format!(
-        "\n         objects with lost blocks:{objects}\n         restore them from a backup, or delete them ({hint})"
+        "\n         objects with lost blocks:{objects}\n         if no offline node or missing disk can be brought \
+         back, restore them from a backup, or delete them ({hint})"
     )
 }
 

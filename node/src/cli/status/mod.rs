@@ -265,8 +265,8 @@ fn block_directory_line(directory: &BlockFolderStatus, status: &admin::Status) -
         }
         FolderState::Emptied(_) => "\n         no action is needed; it is back in use within a minute".to_owned(),
         FolderState::Away(_) => format!(
-            "\n         mount the disk. If it has failed, stop the node, provide an empty directory, run this \
-             command, and start the node:\
+            "\n         mount the disk. If it has failed permanently, stop the node, provide an empty directory on \
+             another disk, run this command, and start the node. Blocks without another replica are lost:\
              \n         trellis repair replace-folder {} --data {}",
             quoted(Path::new(&directory.path)),
             quoted(Path::new(data_dir))

@@ -190,7 +190,7 @@ fn check_replaceable(file: &Path) -> Result<(), String> {
     match is_generated {
         true => Ok(()),
         false => Err(format!(
-            "{} exists and is not a readable export or import; remove it, or choose another name",
+            "{} exists and is not a readable export or import; choose another name",
             quoted(file)
         )),
     }

@@ -20,7 +20,8 @@ pub enum BlockFolderError {
         "{path} should contain blocks of this node (directory {id}), but the marker {MARKER_FILE} is missing, most \
          likely because its disk is not mounted. Mount the disk and start the node again. If the disk has failed \
          permanently or was emptied, run `trellis repair replace-folder {path} --data {data}`, which declares its \
-         blocks lost so that they are copied again from the other nodes"
+         blocks lost so that they are copied again from the other nodes. Blocks without another replica are lost \
+         permanently"
     )]
     NotMounted {
         /// The directory's last known path.
@@ -35,7 +36,8 @@ pub enum BlockFolderError {
         "{path} contains blocks of this node (directory {id}), but is not in the configuration. Add a [[block_dir]] \
          for it; with capacity = \"0\" its blocks are moved to the other directories. If the disk has failed \
          permanently, run `trellis repair replace-folder {path} --data {data}`, which declares its blocks lost so \
-         that they are copied again from the other nodes"
+         that they are copied again from the other nodes. Blocks without another replica are lost \
+         permanently"
     )]
     NotConfigured {
         /// The directory's last known path.
@@ -57,7 +59,8 @@ pub enum BlockFolderError {
     /// The directory was declared lost.
     #[error(
         "{path} was declared lost by `trellis repair replace-folder`, and its blocks may have been deleted from the \
-         cluster since; to use it as a new block directory, empty it, including the marker {MARKER_FILE}"
+         cluster since. To use it as a new block directory, move its contents elsewhere, including the marker \
+         {MARKER_FILE}. Keep them until all replicas are in sync and `trellis repair lost` lists nothing"
     )]
     GivenUp {
         /// The directory.

@@ -96,7 +96,9 @@ impl NoRole {
                     .to_owned()
             }
             NoRole::Lost => {
-                "was declared lost: stop it; it can rejoin only as a new node with an empty data directory".to_owned()
+                "was declared lost: stop it, and keep its directories until you have verified that no data is missing; \
+                 it can rejoin only as a new node with an empty data directory"
+                    .to_owned()
             }
         }
     }

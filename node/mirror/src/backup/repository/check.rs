@@ -54,7 +54,9 @@ impl Repository {
             match self.listed_record((run, Kind::Snapshot)).await? {
                 Some(Ok(snapshot)) => snapshot.merge_usages(&mut usages),
                 Some(Err(detail)) => {
-                    let detail = format!("{detail}; replace that file from a copy, or delete it");
+                    let detail = format!(
+                        "{detail}; replace that file from a copy, or delete it to give up that snapshot permanently"
+                    );
                     report.problems.push(Problem::new(detail, Some(run)));
                 }
                 None => continue,

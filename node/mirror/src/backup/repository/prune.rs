@@ -61,7 +61,7 @@ impl Retention {
 fn unreadable(detail: &str) -> Error {
     Error::Other(format!(
         "cannot determine which data is in use, because {detail}; replace that file from a copy, or delete it while no \
-         backup is running"
+         backup is running. Without the file, the next prune permanently deletes the data that only its backup uses"
     ))
 }
 
