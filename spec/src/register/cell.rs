@@ -150,10 +150,7 @@ impl<V: Value> Accepted<V> {
             Content::Value(value) => Content::Value(value.head()),
             Content::Tombstone => Content::Tombstone,
         };
-        Accepted {
-            content,
-            ..self.clone()
-        }
+        Accepted { content, ..*self }
     }
 
     /// Like [`head`](Self::head), but consumes the value.

@@ -119,7 +119,7 @@ impl<V: Value, R: Rules> Read<V, R> {
     fn with_newest(&mut self, newest: Accepted<V>, after_fetch: AfterFetch) -> ReadStep<V> {
         let is_complete = newest.content.is_whole() || R::lacks(Flaw::HeadTakenForWhole);
         match after_fetch {
-            AfterFetch::Return if self.fetch == Fetch::Head => Step::Done(ReadOutcome::Found(Some(newest.head()))),
+            AfterFetch::Return if self.fetch == Fetch::Head => Step::Done(ReadOutcome::Found(Some(newest.into_head()))),
             AfterFetch::Return if is_complete => Step::Done(ReadOutcome::Found(Some(newest))),
             AfterFetch::WriteBack if is_complete => self.write_back(newest),
             AfterFetch::Return | AfterFetch::WriteBack => self.fetch_body(newest, after_fetch),

@@ -10,7 +10,7 @@ use super::store::{GateRef, Loaded, RowRef, Store, Unreadable};
 use crate::flaw::{Flaw, Rules};
 use crate::gate::Gate;
 use crate::layout::Admitted;
-use crate::peer::{StoredRow, serve_row};
+use crate::peer::{StoredRow, rejection, serve_row};
 use crate::register::corrupt::{abstains, promises_without_body, substitute};
 use crate::register::{self, Accepted, Cell, Fetch, Request};
 use crate::stamp::Stamp;
@@ -47,7 +47,18 @@ pub(super) fn serve<S: Store, R: Rules>(
         true => store.floor()?,
         false => Stamp::ZERO,
     };
-    let (stored, clock) = (StoredRow { cell, floor, gate }, store.clock());
+    let clock = store.clock();
+    // This is the result of `serve_row`, without its copy of the value.
+    if matches!(request, Request::Read(Fetch::Full))
+        && rejection::<_, R>((&cell, floor), gate.gate, clock.now_us, clock.skew_us, request).is_none()
+    {
+        let accepted = cell.accepted;
+        return Ok(Served::unchanged(Reply::Row(
+            register::Reply::Row { accepted },
+            gate.gate,
+        )));
+    }
+    let stored = StoredRow { cell, floor, gate };
     let served = serve_row::<_, R>(admitted, &stored, clock.now_us, clock.skew_us, request);
     let transaction = served.changed.map(|after| Transaction {
         changes: Changes::Row(Change {
