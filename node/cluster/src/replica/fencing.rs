@@ -62,7 +62,7 @@ impl RequestContext {
         }
     }
 
-    /// The context of a query for data that is derived from rows, such as bucket usage.
+    /// The context of a read of rows, or of data that is derived from them, such as bucket usage.
     pub(crate) fn of_reader(partition: Partition, view: View, newest: LayoutMark) -> Self {
         RequestContext {
             partition,

@@ -11,26 +11,25 @@ use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
+use trellis_s3api::budget;
 use trellis_spec::gate::Gate;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
-use trellis_spec::register::Audience;
-use trellis_spec::row::RowKey;
+use trellis_spec::register::{Audience, Reply, Request, RoundRequest};
+use trellis_spec::row::{Row, RowKey};
 use trellis_spec::shard::UnstoredVote;
 use trellis_storage::StorageFault;
 
 use super::misses::{PendingAcks, ack_of};
 use super::replies::{Rejections, ReplyTracker, RoundReply, repairs_row};
 use crate::coordinator::Coordinator;
-use crate::coordinator::routing::place::Place;
+use crate::coordinator::routing::place::{Place, Subject};
 use crate::coordinator::routing::route::is_redirection;
-use crate::replica::fencing::CORRUPT_ROW;
-use crate::wire::decode;
+use crate::replica::fencing::{CORRUPT_ROW, RequestContext};
+use crate::wire::{decode, encoded_bytes};
 
 /// The outcome of an attempt, and what the replies showed about gates and disks.
 pub struct AttemptResult<O> {
@@ -77,7 +76,8 @@ pub(in crate::coordinator) struct Quorum<'a> {
     coordinator: &'a Coordinator,
     pub place: Place,
     pub tracker: ReplyTracker,
-    calls: FuturesUnordered<Boxed<'static, RoundReply>>,
+    /// There are few calls, so polling all of them costs less than tracking which one is ready.
+    calls: Vec<Boxed<'static, RoundReply>>,
     /// The replies that [`Self::hold_replies`] has received.
     buffered_replies: Vec<RoundReply>,
     deadline: Deadline,
@@ -94,6 +94,8 @@ pub(in crate::coordinator) struct Quorum<'a> {
     is_late: bool,
     /// If set, only these full replicas are asked for their values.
     sources: Option<BTreeSet<NodeId>>,
+    /// The replica that has replied to the next round before it is sent.
+    early_replica: Option<NodeId>,
 }
 
 impl<'a> Quorum<'a> {
@@ -102,7 +104,7 @@ impl<'a> Quorum<'a> {
             coordinator,
             place,
             tracker: ReplyTracker::default(),
-            calls: FuturesUnordered::new(),
+            calls: Vec::new(),
             buffered_replies: Vec::new(),
             deadline: Deadline::Stopped,
             stragglers: None,
@@ -111,6 +113,7 @@ impl<'a> Quorum<'a> {
             is_repairing: false,
             is_late: false,
             sources: None,
+            early_replica: None,
             proposal_bytes: coordinator.limits.inline_max_bytes,
         }
     }
@@ -121,6 +124,32 @@ impl<'a> Quorum<'a> {
         self.start_deadline();
         self.has_strict_deadline = true;
         self
+    }
+
+    /// The reply of this node's replica to a round that reads a row, if it is available at once. [`Self::send`] must
+    /// follow, and then omits this node. That saves building a message and its futures for most reads of objects.
+    pub(in crate::coordinator) fn try_own_read(
+        &mut self,
+        row: Subject<'_>,
+        round: &RoundRequest<Row>,
+    ) -> Option<Reply<Row>> {
+        let (place, me) = (&self.place, self.coordinator.me());
+        let (&Request::Read(fetch), Audience::All) = (&round.request, round.audience) else {
+            return None;
+        };
+        let is_plain = place.route.is_none() && place.holder.is_none() && self.sources.is_none();
+        if !is_plain || !place.sets.iter().any(|set| set.nodes().contains(&me)) {
+            return None;
+        }
+        let context = RequestContext::of_reader(place.partition, place.view, place.newest);
+        let (reply, gate) = self
+            .coordinator
+            .replica
+            .try_read_row(context, row.key, row.gate?, fetch)?;
+        budget::record_received(|| encoded_bytes(&reply));
+        self.tracker.gate = self.tracker.gate.combined(gate);
+        self.early_replica = Some(me);
+        Some(reply)
     }
 
     /// Starts a round. `call_for` builds the call to each replica, given whether a read must return the inline body.
@@ -142,7 +171,12 @@ impl<'a> Quorum<'a> {
             nodes.retain(|node| sources.contains(node));
         }
         let counts_unstored = self.place.joint_repair.is_some();
-        for (rank, node) in nodes.into_iter().enumerate() {
+        let early_replica = self.early_replica.take();
+        for (rank, node) in nodes
+            .into_iter()
+            .enumerate()
+            .filter(|(_, node)| Some(*node) != early_replica)
+        {
             let call = call_for(node, rank < with_body);
             self.is_repairing |= repairs_row(&call);
             let pending = self.coordinator.call_member(&self.place, node, Lane::Control, call);
@@ -232,7 +266,7 @@ impl<'a> Quorum<'a> {
     /// deadline does not start.
     pub(in crate::coordinator) async fn hold_replies(&mut self) -> Event {
         poll_fn(|context| {
-            while let Poll::Ready(Some(received)) = self.calls.poll_next_unpin(context) {
+            while let Poll::Ready(received) = self.poll_calls(context) {
                 self.buffered_replies.push(received);
             }
             self.poll_stragglers(context).map(Event::Timeout)
@@ -287,6 +321,17 @@ impl<'a> Quorum<'a> {
         }
     }
 
+    fn poll_calls(&mut self, context: &mut Context<'_>) -> Poll<RoundReply> {
+        for index in 0..self.calls.len() {
+            let reply = self.calls[index].as_mut().poll(context);
+            if reply.is_ready() {
+                drop(self.calls.remove(index));
+                return reply;
+            }
+        }
+        Poll::Pending
+    }
+
     fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<Result<RoundReply, Timeout>> {
         self.start_deadline();
         if self.has_strict_deadline && self.poll_deadline(context).is_ready() {
@@ -295,7 +340,7 @@ impl<'a> Quorum<'a> {
         if let Some(received) = self.buffered_replies.pop() {
             return Poll::Ready(Ok(received));
         }
-        if let Poll::Ready(Some(received)) = self.calls.poll_next_unpin(context) {
+        if let Poll::Ready(received) = self.poll_calls(context) {
             return Poll::Ready(Ok(received));
         }
         self.poll_timers(context).map(Err)
@@ -376,6 +421,8 @@ impl<'a> Quorum<'a> {
                 pending_acks.record(received.node, ack_of(&received.reply));
             }
         };
-        coordinator.linger(self.calls, self.proposal_bytes, record);
+        if !self.calls.is_empty() {
+            coordinator.linger(self.calls.into_iter().collect(), self.proposal_bytes, record);
+        }
     }
 }

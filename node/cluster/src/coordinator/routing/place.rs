@@ -3,13 +3,14 @@
 //! A [`Placement`] determines the partition of a row or block. A [`Place`] is that partition with its replicas under
 //! one [view](trellis_spec::layout::View).
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use trellis_env::seeded::NodeRules;
-use trellis_spec::layout::{LayoutMark, Partition, View};
+use trellis_spec::layout::{Layout, LayoutMark, Partition, View};
 use trellis_spec::peer::{Call, Envelope};
 use trellis_spec::quorum::ReplicaSets;
-use trellis_spec::row::{Address, Placement, RowKey, gate_of};
+use trellis_spec::row::{Address, BucketId, Placement, RowKey, gate_of};
 use trellis_spec::shard::JointRepair;
 
 use super::route::ShardRoute;
@@ -110,7 +111,7 @@ impl Coordinator {
     pub fn partition_of(&self, placement: &Placement) -> Partition {
         let snapshot = self.layouts().now();
         let newest = snapshot.peer.knowledge.newest();
-        newest.map_or(Partition(0), |layout| placement.partition(layout))
+        newest.map_or(Partition(0), |layout| cached_partition(placement, layout))
     }
 
     /// The current place of a partition.
@@ -141,4 +142,22 @@ impl Coordinator {
         let current = self.place_of(place.partition, place.spread);
         (current.view != place.view).then_some(current)
     }
+}
+
+/// The partition of a placement. Each thread caches its last result for an index, because consecutive requests often
+/// address the same bucket, and the hash costs as much as looking up a row.
+fn cached_partition(placement: &Placement, layout: &Layout) -> Partition {
+    /// The shard and the length of the layout's table, which together determine the partition.
+    type Key = (BucketId, u16, usize);
+    thread_local! {
+        static LAST: Cell<Option<(Key, Partition)>> = const { Cell::new(None) };
+    }
+    let &Placement::Index(bucket, shard) = placement else {
+        return placement.partition(layout);
+    };
+    let key = (bucket, shard, layout.assignment.len());
+    let cached = LAST.get().filter(|(cached_key, _)| *cached_key == key);
+    let partition = cached.map_or_else(|| placement.partition(layout), |(_, partition)| partition);
+    LAST.set(Some((key, partition)));
+    partition
 }

@@ -5,6 +5,7 @@
 use std::ops::ControlFlow;
 
 use trellis_env::Boxed;
+use trellis_s3api::budget;
 use trellis_spec::hold::Escalation;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
@@ -68,6 +69,10 @@ impl Coordinator {
                         if let Some(hold) = row.hold.filter(|_| escalation.is_holding()) {
                             hold.attach(&mut quorum.place);
                         }
+                        let own_reply = match ready {
+                            None => quorum.try_own_read(row, &broadcast),
+                            Some(_) => None,
+                        };
                         let call_for = &mut |node: NodeId, needs_body: bool| {
                             let request = request_for(&broadcast.request, needs_body);
                             attempt.record_event(|run| run.record_sent(node, &request));
@@ -80,6 +85,12 @@ impl Coordinator {
                             broadcast.audience,
                             call_for,
                         );
+                        if let Some(reply) = own_reply {
+                            self.observe(&reply);
+                            step = attempt.on(Input::Reply(broadcast.round, self.me(), reply));
+                            budget::stop_if_exceeded().await;
+                            continue;
+                        }
                         None
                     }
                 }

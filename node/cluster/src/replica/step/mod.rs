@@ -10,10 +10,12 @@ pub(super) use stored::Location;
 
 use std::ops::ControlFlow;
 
+use futures_util::FutureExt;
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
+use trellis_spec::gate::Gate;
 use trellis_spec::local;
 use trellis_spec::peer::CallReply;
-use trellis_spec::register::{self, Accepted};
+use trellis_spec::register::{self, Accepted, Fetch};
 use trellis_spec::replica::{
     self, Adoption, Change, Changes, GateRef, Interruption, Operation, Reply, Request, RowRef, Transaction,
 };
@@ -64,6 +66,39 @@ impl Replica {
             Reply::Report { report, is_legacy } => CallReply::Local(local::Response::Report { report, is_legacy }),
             Reply::Entered | Reply::Copied(_) => unreachable!("no peer receives these replies"),
         })
+    }
+
+    /// Serves a read from this node's own coordinator, if that needs no waiting. Otherwise, and for every rejection, it
+    /// returns `None`, and the caller sends an ordinary request. A read changes nothing, so it can be repeated.
+    pub(crate) fn try_read_row(
+        &self,
+        context: RequestContext,
+        key: &[u8],
+        gate_key: &[u8],
+        fetch: Fetch,
+    ) -> Option<(register::Reply<Row>, Gate)> {
+        // A trace must contain each request once.
+        let is_traced = self.recorder().is_some_and(|recorder| recorder.is_traced(key));
+        if is_traced || self.held_keys.exist() || !self.may_serve_here().now_or_never()? {
+            return None;
+        }
+        let read = register::Request::Read(fetch);
+        let request = StepRequest {
+            context,
+            header: None,
+            location: Location::Row(key),
+            gate_key: Some(gate_key),
+            operation: Operation::Row(&read),
+        };
+        let Some(Ok(ControlFlow::Break(Versioned {
+            value: Reply::Row(reply @ register::Reply::Row { .. }, gate),
+            written_at,
+        }))) = cold::Attempts::default().run(|| self.transact(&request))
+        else {
+            return None;
+        };
+        self.durable(written_at).now_or_never()?.ok()?;
+        Some((reply, gate))
     }
 
     /// Runs the step until it serves or rejects the request. Its changes are then visible, but may not be durable.
