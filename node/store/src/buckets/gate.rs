@@ -55,6 +55,7 @@ impl Buckets {
 
     /// After closed gates have rejected a write, determines whether the bucket was deleted, or the deletion was undone
     /// or abandoned. If that cannot be determined, the outcome of the write is unknown, because a minority may hold it.
+    #[boxed]
     pub(crate) async fn resolve_closed_gate(&self, bucket: &BucketInfo) -> Result<BucketStatus, StoreError> {
         const CHECKS: u32 = 20;
         for _ in 0..CHECKS {
@@ -91,6 +92,7 @@ impl Buckets {
 
     /// The error for a write to a bucket that has been deleted. `stamp` is the lowest ballot that the write may have
     /// used. If a reader may have seen the write, the outcome is reported as unknown instead of as a failure.
+    #[boxed]
     pub(crate) async fn deleted_write_error(&self, bucket: &BucketInfo, target: &Target, stamp: Stamp) -> StoreError {
         match self.coordinator.may_have_been_read(target, stamp).await {
             true => StoreError::OutcomeUnknown,

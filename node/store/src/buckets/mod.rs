@@ -57,7 +57,7 @@ use versioning::VersionedBucket;
 /// The cached state of a bucket.
 #[derive(Clone)]
 pub(crate) struct CachedBucket {
-    pub info: BucketInfo,
+    pub info: Arc<BucketInfo>,
     pub settings: Arc<Settings>,
     pub versioned: Option<VersionedBucket>,
     lifecycle_confirmation: LifecycleConfirmation,
@@ -97,7 +97,9 @@ impl Buckets {
     /// Looks up a bucket by name, through the cache.
     #[boxed]
     pub(crate) async fn find_bucket(&self, name: &BucketName) -> Result<BucketInfo, StoreError> {
-        self.find_cached(name).await.map(|cached| cached.info)
+        self.find_cached(name)
+            .await
+            .map(|cached| Arc::unwrap_or_clone(cached.info))
     }
 
     /// Like [`Self::find_bucket`], but also returns the settings.
@@ -116,6 +118,7 @@ impl Buckets {
         }
     }
 
+    #[boxed]
     async fn look_up_bucket(&self, name: &BucketName) -> Result<CachedBucket, StoreError> {
         let since = self.cache.now();
         let current = self.current_bucket(name).await?;
@@ -129,6 +132,12 @@ impl Buckets {
         Ok(cached)
     }
 
+    /// Keeps the buckets that are in use cached, until the node stops.
+    pub(crate) async fn refresh_cache(&self) {
+        let look_up = |name: BucketName| async move { drop(self.look_up_bucket(&name).await) };
+        self.cache.refresh_active(look_up).await;
+    }
+
     async fn current_bucket(&self, name: &BucketName) -> Result<Option<CachedBucket>, StoreError> {
         let Some((_, id)) = self.resolve_name(name).await? else {
             return Ok(None);
@@ -137,7 +146,7 @@ impl Buckets {
         let bucket = bucket.filter(|stored| stored.row.bucket.state != BucketState::Deleted);
         let to_cached = |stored: StoredBucket| {
             Some(CachedBucket {
-                info: info(&stored.row.bucket)?,
+                info: Arc::new(info(&stored.row.bucket)?),
                 versioned: VersionedBucket::of(&stored),
                 lifecycle_confirmation: stored.row.lifecycle_confirmation(),
                 settings: stored.row.settings,
@@ -199,7 +208,7 @@ impl Buckets {
         }
         let bucket = info(&stored.row.bucket).ok_or(StoreError::SlowDown)?;
         let cached = CachedBucket {
-            info: bucket.clone(),
+            info: Arc::new(bucket.clone()),
             versioned: VersionedBucket::of(&stored),
             lifecycle_confirmation: stored.row.lifecycle_confirmation(),
             settings: stored.row.settings,

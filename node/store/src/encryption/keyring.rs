@@ -206,7 +206,7 @@ impl EncryptionKeys {
     /// Rejects an encrypted object while some node could not read it.
     pub(crate) async fn admit_encrypted(&self, metadata: &Metadata) -> Result<(), StoreError> {
         match is_encrypted(&metadata.beside) {
-            true => require_format(&self.coordinator, SINCE_ENTRIES).await,
+            true => Box::pin(require_format(&self.coordinator, SINCE_ENTRIES)).await,
             false => Ok(()),
         }
     }

@@ -107,7 +107,7 @@ impl Notifier {
             metadata: object.map(|object| ObjectMetadata::from(attributes::to_metadata(&object.headers))),
             version: version.map(client_id),
         };
-        let result = queue.record_intent(change_cause, recipients).await;
+        let result = Box::pin(queue.record_intent(change_cause, recipients)).await;
         result.map_err(|error| {
             // The row store reports every fault as a lack of space, so look up the actual cause.
             let fault = self.coordinator.replica.cells().rows.fault();

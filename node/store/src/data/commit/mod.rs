@@ -176,7 +176,9 @@ impl Committer {
                 )
                 .await
             }
-            CommitMode::Claimed { stamp, .. } => self.write_claimed(&row_write(content), stamp, first_stamp).await,
+            CommitMode::Claimed { stamp, .. } => {
+                Box::pin(self.write_claimed(&row_write(content), stamp, first_stamp)).await
+            }
             CommitMode::Replace { current, hold } => {
                 let swap_result = self
                     .swap(&row_write(content), Guard::MadeBy(current), permit.until_us, hold)
@@ -184,8 +186,7 @@ impl Committer {
                 swap_result.map_err(write_failed)
             }
             CommitMode::Version(mode) => {
-                self.write_version((bucket, key), op, (content, lock), mode, &permit)
-                    .await
+                Box::pin(self.write_version((bucket, key), op, (content, lock), mode, &permit)).await
             }
         };
         permit.finish(&decision);

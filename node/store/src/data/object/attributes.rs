@@ -92,7 +92,7 @@ pub fn put_checksum(headers: &mut Headers, checksum: Option<ObjectChecksum>) {
 
 /// The object's checksum in the headers, if any.
 pub fn checksum(headers: &Headers) -> Option<ObjectChecksum> {
-    let value = checksums(headers).into_iter().next()?;
+    let value = parse_checksums(headers).next()?;
     let kind = headers.get(CHECKSUM_TYPE).and_then(|name| ChecksumKind::parse(name));
     Some(ObjectChecksum {
         value,
@@ -102,11 +102,12 @@ pub fn checksum(headers: &Headers) -> Option<ObjectChecksum> {
 
 /// All checksums in the headers.
 pub fn checksums(headers: &Headers) -> Vec<Checksum> {
-    let text = |algorithm: &Algorithm| headers.get(algorithm.header());
-    Algorithm::ALL
-        .iter()
-        .filter_map(|algorithm| Checksum::from_base64(*algorithm, text(algorithm)?))
-        .collect()
+    parse_checksums(headers).collect()
+}
+
+fn parse_checksums(headers: &Headers) -> impl Iterator<Item = Checksum> {
+    let parse = |algorithm: Algorithm| Checksum::from_base64(algorithm, headers.get(algorithm.header())?);
+    Algorithm::ALL.into_iter().filter_map(parse)
 }
 
 /// Converts checksums to stored headers.

@@ -248,8 +248,7 @@ impl Objects {
         let owner = &destination.owner;
         let is_small = |bytes| bytes < EARLY_CHECK_MIN_BYTES;
         if !put.condition.is_none() && !body.declared_size().is_some_and(is_small) {
-            self.check_condition_early(writer.origin, bucket, key, &put.condition)
-                .await?;
+            Box::pin(self.check_condition_early(writer.origin, bucket, key, &put.condition)).await?;
         }
         self.encryption_keys.admit_encrypted(&put.metadata).await?;
         let stream = owner.version.0;
@@ -422,10 +421,9 @@ impl Objects {
         let (annotations, FoundVersion { object, version, .. }) =
             (AnnotationRows::of(object_ref, &found_version), found_version);
         let parts = parts_of(&self.coordinator, pages, &object).await?;
-        let reader = self.open_row(&object_ref.envelope_row(), object, parts, annotations);
-        let reader = reader.stored_at(|| object_ref.row(version));
-        let info = with_version(reader.info, version);
-        Ok(OpenObject { info, pages, ..reader })
+        let mut reader = self.open_row(&object_ref.envelope_row(), object, parts, annotations);
+        (reader.info, reader.pages) = (with_version(reader.info, version), pages);
+        Ok(reader.stored_at(|| object_ref.row(version)))
     }
 
     /// The metadata of a version.
@@ -479,7 +477,7 @@ pub(crate) async fn parts_of(
     };
     let numbers = (0_u32..).take(pages.page_bytes.len());
     let load = |number| load_page(coordinator, reads, Address::manifest(pages.manifest, number));
-    let pages = try_join_all(numbers.map(load)).await?;
+    let pages = Box::pin(try_join_all(numbers.map(load))).await?;
     Ok(pages.into_iter().flat_map(parts_in).collect())
 }
 
