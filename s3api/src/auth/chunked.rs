@@ -38,7 +38,14 @@ type TrailerList = Vec<(String, String)>;
 /// length is given. `Content-Encoding` is not reliable: some stores saved `aws-chunked` with their objects, and tools
 /// that copy those objects send it with unframed bodies.
 pub(super) fn is_framed(headers: &HeaderMap) -> bool {
-    let length = |name: &str| headers.get(name)?.to_str().ok()?.trim().parse::<u64>().ok();
+    let length = |name: &str| {
+        crate::http::headers::find(headers, name)?
+            .to_str()
+            .ok()?
+            .trim()
+            .parse::<u64>()
+            .ok()
+    };
     let content_length = length(CONTENT_LENGTH.as_str());
     let decoded_length = length("x-amz-decoded-content-length");
     match (content_length, decoded_length) {

@@ -68,7 +68,7 @@ pub(crate) async fn authenticate<'f, F: Future<Output = Result<Option<Verifier>,
                 if let Some(text) = scope_problem(&scope, date, super::Service::S3, region) {
                     return Err(invalid_credential(text));
                 }
-                (key, Some(scope), signature, policy)
+                (key.to_owned(), Some(scope), signature, policy)
             }
             (None, Some([key, signature, policy])) => (key.to_owned(), None, signature, policy),
             (None, None) if token.is_some() => return Err(Rejection::NotTemporaryKey.into()),

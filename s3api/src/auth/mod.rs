@@ -12,6 +12,7 @@ pub(crate) mod chunked;
 pub(crate) mod form;
 mod payload;
 mod post_policy;
+mod proxied;
 pub(crate) mod query_protocol;
 pub(crate) mod region;
 mod scheme;
@@ -28,6 +29,7 @@ use crate::access::identity::{Identity, Signer};
 use crate::bucket::{AccessKey, Caller, Credential, Secret};
 use crate::http::clock::{self, WallTime};
 use crate::http::error::{Code, S3Error};
+use crate::http::headers;
 use crate::http::uri::Query;
 use crate::routing::search;
 use crate::session::Session;
@@ -150,7 +152,7 @@ pub(super) fn fuzz_signature(parts: &Parts, query: &Query) {
 
 /// Runs the checks that do not need the secret key, and returns the session token.
 fn check_params<'r>(
-    params: &AnyAuthParams,
+    params: &AnyAuthParams<'_>,
     parts: &'r Parts,
     query: &'r Query,
     service: Service,
@@ -178,7 +180,7 @@ fn check_params<'r>(
 
 /// Verifies the signature, and determines how the body is protected.
 fn check_signature(
-    params: &AnyAuthParams,
+    params: &AnyAuthParams<'_>,
     parts: &Parts,
     query: &Query,
     path: &str,
@@ -200,13 +202,13 @@ fn check_signature(
                 .into_iter()
                 .find(|hash| *hash != UNSIGNED)
                 .unwrap_or(UNSIGNED);
-            let signer = || Some(ChunkSigner::new(key, &params.date, &params.scope, &params.signature));
+            let signer = || Some(ChunkSigner::new(key, &params.date, &params.scope, params.signature));
             Payload::read(hash, &parts.headers, signer)
         }
     }
 }
 
-fn check_scope(params: &AuthParams, service: Service, region: &str) -> Result<(), S3Error> {
+fn check_scope(params: &AuthParams<'_>, service: Service, region: &str) -> Result<(), S3Error> {
     let Some(text) = scope_problem(&params.scope, &params.date, service, region) else {
         return Ok(());
     };
@@ -220,19 +222,19 @@ fn check_scope(params: &AuthParams, service: Service, region: &str) -> Result<()
             format!("Error parsing the X-Amz-Credential parameter; {text}"),
         ),
     };
-    if region::accepts(region, &params.scope.region) {
+    if region::accepts(region, params.scope.region) {
         return Err(error);
     }
     Err(error.field("Region", region).header("x-amz-bucket-region", region))
 }
 
 /// Describes why a credential scope is invalid for this request; `None` if it is valid.
-fn scope_problem(scope: &Scope, date: &str, expected: Service, region: &str) -> Option<String> {
+fn scope_problem(scope: &Scope<'_>, date: &str, expected: Service, region: &str) -> Option<String> {
     let Scope {
         service,
         region: signed_region,
         date: day,
-    } = scope;
+    } = *scope;
     let expected = expected.name();
     if service != expected {
         Some(format!(
@@ -247,7 +249,7 @@ fn scope_problem(scope: &Scope, date: &str, expected: Service, region: &str) -> 
     }
 }
 
-fn check_time(params: &AuthParams, now: WallTime) -> Result<(), S3Error> {
+fn check_time(params: &AuthParams<'_>, now: WallTime) -> Result<(), S3Error> {
     if params.location == Location::Header {
         return scheme::check_skew(clock::parse_compact(&params.date), &params.date, now);
     }
@@ -258,10 +260,9 @@ fn check_time(params: &AuthParams, now: WallTime) -> Result<(), S3Error> {
         )
     })?;
     let age = now.seconds() - signed_at.seconds();
-    let server_time = clock::iso(now);
     match params.location {
         Location::Query { .. } if -age > MAX_SKEW_SECONDS => {
-            Err(S3Error::with(Code::AccessDenied, "Request is not valid yet").field("ServerTime", server_time))
+            Err(S3Error::with(Code::AccessDenied, "Request is not valid yet").field("ServerTime", clock::iso(now)))
         }
         // A URL must be valid for at least one second.
         Location::Query { expires_seconds } if age > expires_seconds || expires_seconds == 0 => {
@@ -271,15 +272,18 @@ fn check_time(params: &AuthParams, now: WallTime) -> Result<(), S3Error> {
                     "Expires",
                     clock::iso(WallTime::from_seconds(signed_at.seconds() + expires_seconds)),
                 )
-                .field("ServerTime", server_time))
+                .field("ServerTime", clock::iso(now)))
         }
         Location::Header | Location::Query { .. } => Ok(()),
     }
 }
 
 /// Checks that every header that can change the meaning of the request is signed.
-fn check_signed_headers(params: &AuthParams, parts: &Parts) -> Result<(), S3Error> {
-    let is_signed = |name: &str| params.signed_headers.split(';').any(|signed| signed == name);
+fn check_signed_headers(params: &AuthParams<'_>, parts: &Parts) -> Result<(), S3Error> {
+    let is_signed = |name: &str| {
+        let mut names = params.signed_headers.as_bytes().split(|byte| *byte == b';');
+        names.any(|signed| signed == name.as_bytes())
+    };
     let must_be_signed = parts
         .headers
         .keys()
@@ -299,7 +303,7 @@ fn check_signed_headers(params: &AuthParams, parts: &Parts) -> Result<(), S3Erro
 }
 
 /// The payload hashes that the signature may cover. For a presigned URL, the hash in its query comes first.
-fn payload_hashes<'r>(params: &AuthParams, parts: &'r Parts, query: &'r Query) -> Result<Vec<&'r str>, S3Error> {
+fn payload_hashes<'r>(params: &AuthParams<'_>, parts: &'r Parts, query: &'r Query) -> Result<Vec<&'r str>, S3Error> {
     let header_hash = header(parts, HASH_HEADER);
     match params.location {
         Location::Header => header_hash.map(|hash| vec![hash]).ok_or_else(|| {
@@ -315,7 +319,7 @@ fn payload_hashes<'r>(params: &AuthParams, parts: &'r Parts, query: &'r Query) -
 
 /// Returns the entry of `hashes` for which the signature is valid, and the signing key.
 fn find_signed_hash<'h>(
-    params: &AuthParams,
+    params: &AuthParams<'_>,
     parts: &Parts,
     service: Service,
     secret: &Secret,
@@ -327,24 +331,39 @@ fn find_signed_hash<'h>(
         // With dot segments removed, a presigned URL would also be valid for other items than the one it names.
         Service::K2v => signature::k2v_paths(parts.uri.path(), params.location == Location::Header),
     };
-    let mut expected = None;
-    for hash in hashes {
-        for request in signature::canonical_requests(parts, &paths, &params.signed_headers, hash) {
-            let to_sign = signature::string_to_sign(&params.date, &params.scope, &request);
-            if key.matches(to_sign.as_bytes(), &params.signature) {
-                return Ok((hash, key));
+    let verify = |parts: &Parts| -> Result<&'h str, (String, String)> {
+        let mut expected = None;
+        for &hash in hashes {
+            for request in signature::canonical_requests(parts, &paths, &params.signed_headers, hash) {
+                let to_sign = signature::string_to_sign(&params.date, &params.scope, &request);
+                if key.matches(to_sign.as_bytes(), params.signature) {
+                    return Ok(hash);
+                }
+                expected.get_or_insert((to_sign, request));
             }
-            expected.get_or_insert((to_sign, request));
         }
-    }
-    let (to_sign, request) = expected.unwrap_or_default();
-    Err(S3Error::new(Code::SignatureDoesNotMatch)
-        .field("AWSAccessKeyId", &params.access_key)
+        Err(expected.unwrap_or_default())
+    };
+    let (to_sign, request) = match verify(parts) {
+        Ok(hash) => return Ok((hash, key)),
+        Err(expected) => expected,
+    };
+    let guess = |original: &Parts| {
+        (request.len() <= proxied::REQUEST_MAX_BYTES)
+            .then(|| verify(original))?
+            .ok()
+    };
+    let error = match proxied::verify_original(parts, &params.signed_headers, guess) {
+        Ok(hash) => return Ok((hash, key)),
+        Err(error) => error,
+    };
+    Err(error
+        .field("AWSAccessKeyId", params.access_key)
         .field("StringToSign", to_sign)
-        .field("SignatureProvided", &params.signature)
+        .field("SignatureProvided", params.signature)
         .field("CanonicalRequest", request))
 }
 
 fn header<'p>(parts: &'p Parts, name: &str) -> Option<&'p str> {
-    parts.headers.get(name).and_then(|value| value.to_str().ok())
+    headers::find(&parts.headers, name)?.to_str().ok()
 }

@@ -69,7 +69,7 @@ impl Payload {
             "STREAMING-AWS4-HMAC-SHA256-PAYLOAD" => signed_chunks(signer(), Trailer::Absent),
             "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER" => signed_chunks(signer(), Trailer::Present),
             text if text.starts_with("STREAMING-AWS4-ECDSA") => Err(S3Error::not_implemented("Signature Version 4A")),
-            text => unhex(&text.to_ascii_lowercase()).map(Payload::Hash).ok_or_else(|| {
+            text => unhex(text).map(Payload::Hash).ok_or_else(|| {
                 let message = "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, STREAMING-UNSIGNED-PAYLOAD-TRAILER, \
                                STREAMING-AWS4-HMAC-SHA256-PAYLOAD, STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER, or a valid \
                                sha256 value.";

@@ -50,11 +50,11 @@ pub(crate) async fn authenticate<'r, F: Future<Output = Result<Option<Verifier>,
         Some(AnyAuthParams::Version2(_)) => return Err(scheme::unsupported()),
         Some(AnyAuthParams::Version4(params)) => params,
     };
-    check_scope(&params, service, &params.scope.region)?;
+    check_scope(&params, service, params.scope.region)?;
     check_time(&params, now)?;
-    let token = token::find(&parts.headers, query, &params.access_key)?;
+    let token = token::find(&parts.headers, query, params.access_key)?;
     check_signed_headers(&params, parts)?;
-    let key = AccessKey(params.access_key.clone());
+    let key = AccessKey(params.access_key.to_owned());
     let verifier = find_verifier(key.clone(), token).await?;
     let verifier = verifier.ok_or_else(|| unknown_key(&key))?;
     let (secret, hash) = (&verifier.signer.credential.secret, hex(&Sha256::digest(body)));

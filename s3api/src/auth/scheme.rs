@@ -2,6 +2,8 @@
 //!
 //! [`AuthParams`] is for Signature Version 4, and [`version_2::AuthParams`] for Version 2.
 
+use std::borrow::Cow;
+
 use hyper::header::AUTHORIZATION;
 use hyper::http::request::Parts;
 
@@ -9,34 +11,34 @@ use super::signature::Scope;
 use super::{MAX_SKEW_SECONDS, PRESIGNED_MAX_SECONDS, version_2};
 use crate::http::clock::{self, WallTime};
 use crate::http::error::{Code, S3Error};
-use crate::http::uri::Query;
+use crate::http::uri::{Query, lowercase};
 
 pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
 /// The unverified authentication parameters of a request, in either supported signature version.
-pub(super) enum AnyAuthParams {
+pub(super) enum AnyAuthParams<'r> {
     Version2(version_2::AuthParams),
-    Version4(AuthParams),
+    Version4(AuthParams<'r>),
 }
 
-impl AnyAuthParams {
+impl AnyAuthParams<'_> {
     pub(super) fn access_key(&self) -> &str {
         match self {
             AnyAuthParams::Version2(params) => &params.access_key,
-            AnyAuthParams::Version4(params) => &params.access_key,
+            AnyAuthParams::Version4(params) => params.access_key,
         }
     }
 }
 
 /// The unverified Signature Version 4 parameters of a request.
-pub(super) struct AuthParams {
-    pub(super) access_key: String,
-    pub(crate) scope: Scope,
+pub(super) struct AuthParams<'r> {
+    pub(super) access_key: &'r str,
+    pub(crate) scope: Scope<'r>,
     /// The signing time, as `YYYYMMDD'T'HHMMSS'Z'`.
-    pub(crate) date: String,
+    pub(crate) date: Cow<'r, str>,
     /// The names of the signed headers, in lower case and in signing order, separated by `;`.
-    pub(super) signed_headers: String,
-    pub(crate) signature: String,
+    pub(super) signed_headers: Cow<'r, str>,
+    pub(crate) signature: &'r str,
     pub(crate) location: Location,
 }
 
@@ -53,7 +55,7 @@ pub(super) enum Location {
 }
 
 /// Parses the authentication parameters; `None` if the request is anonymous.
-pub(super) fn parse(parts: &Parts, query: &Query) -> Result<Option<AnyAuthParams>, S3Error> {
+pub(super) fn parse<'r>(parts: &'r Parts, query: &'r Query) -> Result<Option<AnyAuthParams<'r>>, S3Error> {
     let header = parts.headers.get(AUTHORIZATION);
     let has_version_4 = query.has("X-Amz-Signature") || query.has("X-Amz-Algorithm") || query.has("X-Amz-Credential");
     let has_version_2 = query.has("Signature") && query.has("AWSAccessKeyId");
@@ -65,11 +67,13 @@ pub(super) fn parse(parts: &Parts, query: &Query) -> Result<Option<AnyAuthParams
         )),
         (Some(value), _) => {
             let text = value.to_str().map_err(|_| Code::AuthorizationHeaderMalformed)?;
-            match text.trim().split_once(char::is_whitespace) {
+            match text.trim_ascii().split_once([' ', '\t']) {
                 Some(("AWS", rest)) => version_2::AuthParams::from_header(rest, parts)
                     .map(AnyAuthParams::Version2)
                     .map(Some),
-                Some(_) | None => from_header(text, parts).map(AnyAuthParams::Version4).map(Some),
+                words => from_header(words.unwrap_or((text, "")), parts)
+                    .map(AnyAuthParams::Version4)
+                    .map(Some),
             }
         }
         (None, true) => from_query(query).map(AnyAuthParams::Version4).map(Some),
@@ -97,39 +101,40 @@ pub(super) fn unsupported() -> S3Error {
     S3Error::with(Code::InvalidRequest, text)
 }
 
-fn from_header(text: &str, parts: &Parts) -> Result<AuthParams, S3Error> {
-    let (algorithm, fields) = text.trim().split_once(char::is_whitespace).unwrap_or((text, ""));
+fn from_header<'r>((algorithm, fields): (&str, &'r str), parts: &'r Parts) -> Result<AuthParams<'r>, S3Error> {
     if algorithm != ALGORITHM {
         return Err(unsupported());
     }
     let malformed = |text: &'static str| S3Error::with(Code::AuthorizationHeaderMalformed, text);
-    let field = |name: &str| {
-        let mut fields = fields.split(',').filter_map(|field| field.trim().split_once('='));
-        fields
-            .find(|(field_name, _)| *field_name == name)
-            .map(|(_, value)| value)
-    };
-    let credential = field("Credential").ok_or_else(|| malformed("The authorization header has no Credential"))?;
+    let (mut credential, mut signed_headers, mut signature) = (None, None, None);
+    for field in fields.split(',').map(str::trim_ascii) {
+        credential = credential.or(field.strip_prefix("Credential="));
+        signed_headers = signed_headers.or(field.strip_prefix("SignedHeaders="));
+        signature = signature.or(field.strip_prefix("Signature="));
+    }
+    let credential = credential.ok_or_else(|| malformed("The authorization header has no Credential"))?;
     let (access_key, scope) = split_credential(credential)
         .ok_or_else(|| malformed("The authorization header is malformed; the Credential is mal-formed"))?;
-    let signed_headers =
-        field("SignedHeaders").ok_or_else(|| malformed("The authorization header has no SignedHeaders"))?;
-    let signature = field("Signature").ok_or_else(|| malformed("The authorization header has no Signature"))?;
+    let signed_headers = signed_headers.ok_or_else(|| malformed("The authorization header has no SignedHeaders"))?;
+    let signature = signature.ok_or_else(|| malformed("The authorization header has no Signature"))?;
     let date = super::header(parts, "x-amz-date").or_else(|| super::header(parts, "date"));
     let date = date.unwrap_or_default();
     // Either header may hold an HTTP date, but the string to sign uses the compact format.
-    let date = clock::http_to_compact(date).unwrap_or_else(|| date.to_owned());
+    let date = match date.ends_with('Z') {
+        true => Cow::Borrowed(date),
+        false => clock::http_to_compact(date).map_or(Cow::Borrowed(date), Cow::Owned),
+    };
     Ok(AuthParams {
         access_key,
         scope,
         date,
-        signed_headers: signed_headers.to_ascii_lowercase(),
-        signature: signature.to_owned(),
+        signed_headers: lowercase(signed_headers),
+        signature,
         location: Location::Header,
     })
 }
 
-fn from_query(query: &Query) -> Result<AuthParams, S3Error> {
+fn from_query(query: &Query) -> Result<AuthParams<'_>, S3Error> {
     let invalid = |text: &'static str| S3Error::with(Code::AuthorizationQueryParametersError, text);
     let field = |name: &str| {
         query.text(name).ok_or_else(|| {
@@ -160,9 +165,9 @@ fn from_query(query: &Query) -> Result<AuthParams, S3Error> {
     Ok(AuthParams {
         access_key,
         scope,
-        date: field("X-Amz-Date")?.to_owned(),
-        signed_headers: field("X-Amz-SignedHeaders")?.to_ascii_lowercase(),
-        signature: field("X-Amz-Signature")?.to_owned(),
+        date: field("X-Amz-Date")?.into(),
+        signed_headers: lowercase(field("X-Amz-SignedHeaders")?),
+        signature: field("X-Amz-Signature")?,
         location: Location::Query {
             expires_seconds: expires,
         },
@@ -170,15 +175,10 @@ fn from_query(query: &Query) -> Result<AuthParams, S3Error> {
 }
 
 /// Parses `KEY/DATE/REGION/SERVICE/aws4_request`. The key may itself contain slashes.
-pub(super) fn split_credential(text: &str) -> Option<(String, Scope)> {
+pub(super) fn split_credential(text: &str) -> Option<(&str, Scope<'_>)> {
     let mut fields = text.rsplitn(5, '/');
     let terminator = fields.next()?;
     let (service, region, date) = (fields.next()?, fields.next()?, fields.next()?);
-    let access_key = fields.next()?.to_owned();
-    let scope = Scope {
-        date: date.to_owned(),
-        region: region.to_owned(),
-        service: service.to_owned(),
-    };
+    let (access_key, scope) = (fields.next()?, Scope { date, region, service });
     (terminator == "aws4_request" && !access_key.is_empty()).then_some((access_key, scope))
 }

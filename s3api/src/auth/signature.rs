@@ -3,27 +3,28 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use hmac::{Hmac, KeyInit as _, Mac as _};
 use hyper::http::request::Parts;
+use memchr::{memchr, memchr2};
 use ring::digest::{SHA256, digest};
+use ring::hmac::{self, HMAC_SHA256};
 use sha2::{Digest as _, Sha256};
 
 use crate::bucket::Secret;
-use crate::http::uri::{decode_bytes, encode};
+use crate::http::uri::{decode_bytes, encode, is_unreserved};
 use crate::object::{hex, unhex};
 
 /// The credential scope: the day, region and service for which a signing key is valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Scope {
+pub(crate) struct Scope<'r> {
     /// The day, as `YYYYMMDD`.
-    pub(crate) date: String,
-    pub(crate) region: String,
-    pub(crate) service: String,
+    pub(crate) date: &'r str,
+    pub(crate) region: &'r str,
+    pub(crate) service: &'r str,
 }
 
 /// The key of one day, region and service, as a keyed HMAC. Keying costs two blocks of SHA-256, so it is done once.
 #[derive(Clone)]
-pub(crate) struct SigningKey(Arc<Hmac<Sha256>>);
+pub(crate) struct SigningKey(Arc<hmac::Key>);
 
 /// Verifies the chunks of a body. Each signature covers the previous one.
 #[derive(Clone)]
@@ -34,33 +35,36 @@ pub(in super::super) struct ChunkSigner {
     previous: String,
 }
 
-impl Scope {
+impl Scope<'_> {
     fn text(&self) -> String {
-        [&self.date, &self.region, &self.service, "aws4_request"].join("/")
+        [self.date, self.region, self.service, "aws4_request"].join("/")
     }
 }
 
 impl SigningKey {
     /// Derives the key from the secret. Each thread caches its last key, because deriving takes longer than verifying a
     /// signature.
-    pub(crate) fn derive(secret: &Secret, scope: &Scope) -> SigningKey {
+    pub(crate) fn derive(secret: &Secret, scope: &Scope<'_>) -> SigningKey {
         thread_local! {
-            static LAST: RefCell<Option<(Secret, Scope, SigningKey)>> = const { RefCell::new(None) };
+            static LAST: RefCell<Option<(Secret, [String; 3], SigningKey)>> = const { RefCell::new(None) };
         }
+        let fields = [scope.date, scope.region, scope.service];
         LAST.with_borrow_mut(|last| {
             last.take_if(|(cached_secret, cached_scope, _)| {
-                !secrets_equal(cached_secret, secret) || cached_scope != scope
+                !secrets_equal(cached_secret, secret) || *cached_scope != fields
             });
-            let (.., key) = last.get_or_insert_with(|| (secret.clone(), scope.clone(), Self::compute(secret, scope)));
+            let (.., key) =
+                last.get_or_insert_with(|| (secret.clone(), fields.map(str::to_owned), Self::compute(secret, scope)));
             key.clone()
         })
     }
 
-    fn compute(secret: &Secret, scope: &Scope) -> SigningKey {
-        let date = hmac(format!("AWS4{}", secret.0).as_bytes(), scope.date.as_bytes());
-        let region = hmac(&date, scope.region.as_bytes());
-        let service = hmac(&region, scope.service.as_bytes());
-        SigningKey(Arc::new(keyed_hmac(&hmac(&service, b"aws4_request"))))
+    fn compute(secret: &Secret, scope: &Scope<'_>) -> SigningKey {
+        let mut key = hmac::Key::new(HMAC_SHA256, format!("AWS4{}", secret.0).as_bytes());
+        for field in [scope.date, scope.region, scope.service, "aws4_request"] {
+            key = hmac::Key::new(HMAC_SHA256, hmac::sign(&key, field.as_bytes()).as_ref());
+        }
+        SigningKey(Arc::new(key))
     }
 
     /// Whether `signature` is valid for `text`. The comparison takes constant time.
@@ -68,12 +72,12 @@ impl SigningKey {
         let Some(signature) = unhex::<32>(signature) else {
             return false;
         };
-        Hmac::clone(&self.0).chain_update(text).verify_slice(&signature).is_ok()
+        hmac::verify(&self.0, text, &signature).is_ok()
     }
 }
 
 impl ChunkSigner {
-    pub(crate) fn new(key: SigningKey, date: &str, scope: &Scope, seed: &str) -> ChunkSigner {
+    pub(crate) fn new(key: SigningKey, date: &str, scope: &Scope<'_>, seed: &str) -> ChunkSigner {
         ChunkSigner {
             key,
             date: date.to_owned(),
@@ -115,7 +119,7 @@ impl ChunkSigner {
 }
 
 /// The text that a signature covers.
-pub(super) fn string_to_sign(date: &str, scope: &Scope, canonical_request: &str) -> String {
+pub(super) fn string_to_sign(date: &str, scope: &Scope<'_>, canonical_request: &str) -> String {
     // A session token can double the length of the request. On CPUs without SHA instructions, `ring` is faster.
     let hash = hex(digest(&SHA256, canonical_request.as_bytes()).as_ref());
     ["AWS4-HMAC-SHA256", date, &scope.text(), &hash].join("\n")
@@ -123,6 +127,9 @@ pub(super) fn string_to_sign(date: &str, scope: &Scope, canonical_request: &str)
 
 /// The canonical paths that an S3 client may have signed: encoded as specified, or exactly as sent.
 pub(super) fn s3_paths(raw_path: &str) -> Vec<String> {
+    if raw_path.bytes().all(|byte| byte == b'/' || is_unreserved(byte)) {
+        return vec![raw_path.to_owned()];
+    }
     let mut paths = vec![encode(&decode_bytes(raw_path), b"/")];
     if paths[0] != raw_path {
         paths.push(raw_path.to_owned());
@@ -166,7 +173,10 @@ pub(super) fn canonical_requests(parts: &Parts, paths: &[String], signed_headers
     const BLANKS: [&[char]; 2] = [&[' ', '\t'], &[' ']];
     let query = parts.uri.query().map(canonical_query).unwrap_or_default();
     // Most SDKs collapse all white space, but the SDK for Go collapses only spaces.
-    let has_tabs = parts.headers.values().any(|value| value.as_bytes().contains(&b'\t'));
+    let has_tabs = parts
+        .headers
+        .values()
+        .any(|value| memchr(b'\t', value.as_bytes()).is_some());
     let request = |path: &str, blanks: &[char]| {
         let mut text = String::with_capacity(512);
         text.extend([parts.method.as_str(), "\n", path, "\n", &query, "\n"]);
@@ -213,7 +223,7 @@ fn push_header(lines: &mut String, parts: &Parts, name: &str, blanks: &[char]) {
     for (index, value) in values.iter().enumerate() {
         lines.extend((index > 0).then_some(','));
         match value.to_str() {
-            Ok(word) if !word.contains(' ') && !word.contains('\t') => lines.push_str(word),
+            Ok(word) if memchr2(b' ', b'\t', word.as_bytes()).is_none() => lines.push_str(word),
             Ok(_) | Err(_) => {
                 let text = String::from_utf8_lossy(value.as_bytes());
                 let words: Vec<&str> = text.split(blanks).filter(|word| !word.is_empty()).collect();
@@ -229,14 +239,6 @@ fn secrets_equal(left: &Secret, right: &Secret) -> bool {
     left.0.len() == right.0.len() && pairs.fold(0, |differs, (left, right)| differs | (left ^ right)) == 0
 }
 
-fn keyed_hmac(key: &[u8]) -> Hmac<Sha256> {
-    Hmac::new_from_slice(key).expect("HMAC accepts keys of any length")
-}
-
-fn hmac(key: &[u8], text: &[u8]) -> [u8; 32] {
-    keyed_hmac(key).chain_update(text).finalize().into_bytes().into()
-}
-
 #[cfg(test)]
 mod tests {
     use hyper::Request;
@@ -245,18 +247,17 @@ mod tests {
 
     const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 
-    fn scope() -> Scope {
-        let text = str::to_owned;
+    fn scope() -> Scope<'static> {
         Scope {
-            date: text("20130524"),
-            region: text("us-east-1"),
-            service: text("s3"),
+            date: "20130524",
+            region: "us-east-1",
+            service: "s3",
         }
     }
 
     impl SigningKey {
         fn sign(&self, text: &[u8]) -> [u8; 32] {
-            Hmac::clone(&self.0).chain_update(text).finalize().into_bytes().into()
+            hmac::sign(&self.0, text).as_ref().try_into().unwrap()
         }
     }
 
@@ -327,8 +328,7 @@ mod tests {
             ("a", "20300102"),
         ] {
             let secret = Secret(secret.to_owned());
-            let [date, region, service] = [date, "here", "s3"].map(str::to_owned);
-            let scope = Scope { date, region, service };
+            let scope = Scope { date, ..scope() };
             assert_eq!(
                 SigningKey::derive(&secret, &scope).sign(b"text"),
                 SigningKey::compute(&secret, &scope).sign(b"text")

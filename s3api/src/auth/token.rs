@@ -1,6 +1,6 @@
 //! Finds the [session](crate::session) token of a request, and runs the checks that need no store.
 
-use hyper::header::HeaderMap;
+use hyper::header::{HeaderMap, HeaderName};
 
 use crate::http::uri::Query;
 use crate::session::{Rejection, TOKEN_MAX_BYTES, is_temporary_key};
@@ -14,7 +14,9 @@ pub(crate) fn find<'r>(
     query: &'r Query,
     access_key: &str,
 ) -> Result<Option<&'r str>, Rejection> {
-    let in_headers = headers.get_all(SECURITY_TOKEN).into_iter();
+    let in_headers = headers
+        .get_all(const { HeaderName::from_static(SECURITY_TOKEN) })
+        .into_iter();
     let in_query = query
         .iter()
         .filter(|(name, _)| name.eq_ignore_ascii_case(SECURITY_TOKEN));

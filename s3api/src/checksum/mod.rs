@@ -99,7 +99,8 @@ pub struct Hasher(State);
 enum State {
     Crc(Crc, crc_fast::Digest),
     Sha1(sha1::Sha1),
-    Sha256(sha2::Sha256),
+    /// On CPUs without SHA instructions, `ring` is faster than `sha2`.
+    Sha256(ring::digest::Context),
     Sha512(sha2::Sha512),
     Md5(Md5),
     Xxhash64(XxHash64),
@@ -200,7 +201,7 @@ impl Algorithm {
             Algorithm::Crc32c => Crc::Crc32c.start(),
             Algorithm::Crc64Nvme => Crc::Crc64Nvme.start(),
             Algorithm::Sha1 => State::Sha1(sha1::Sha1::new()),
-            Algorithm::Sha256 => State::Sha256(sha2::Sha256::new()),
+            Algorithm::Sha256 => State::Sha256(ring::digest::Context::new(&ring::digest::SHA256)),
             Algorithm::Sha512 => State::Sha512(sha2::Sha512::new()),
             Algorithm::Md5 => State::Md5(Md5::default()),
             Algorithm::Xxhash64 => State::Xxhash64(XxHash64::with_seed(0)),
@@ -260,7 +261,9 @@ impl Hasher {
         match self.0 {
             State::Crc(kind, digest) => kind.value(digest.finalize()),
             State::Sha1(digest) => Checksum::Sha1(digest.finalize().into()),
-            State::Sha256(digest) => Checksum::Sha256(digest.finalize().into()),
+            State::Sha256(digest) => {
+                Checksum::Sha256(digest.finish().as_ref().try_into().expect("SHA-256 has 32 bytes"))
+            }
             State::Sha512(digest) => Checksum::Sha512(digest.finalize().into()),
             State::Md5(digest) => Checksum::Md5(digest.finish()),
             State::Xxhash64(digest) => Checksum::Xxhash64(digest.finish()),

@@ -4,6 +4,7 @@
 //! operation and rejects unsupported features. A handler in `s3/ops` parses the remaining input, calls the store and
 //! builds the response. The request body is not read until the handler needs it.
 
+mod closing;
 mod cors;
 pub mod document;
 #[doc(hidden)]
@@ -14,6 +15,7 @@ mod probes;
 mod protocol;
 pub mod query_protocol;
 mod serve;
+mod unknown_domain;
 pub mod website;
 
 pub use crate::auth::region::{ANY_REGION, reported_region};
@@ -68,6 +70,7 @@ use crate::store::ObjectStore;
 use crate::store::erased::AnyStore;
 use crate::store::reservation::Reservation;
 use crate::task_context::{self, TaskContext};
+use probes::Probe;
 
 /// An S3 server for a store. Clones share all state.
 pub struct S3Server<S> {
@@ -112,9 +115,9 @@ impl<S: ObjectStore> S3Server<S> {
 }
 
 impl ServerState {
-    /// Handles one request.
+    /// Handles one request. Its future is allocated and copied for every request, so rare branches are boxed.
     async fn handle(self: &Arc<Self>, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
-        let (parts, incoming) = request.into_parts();
+        let (mut parts, incoming) = request.into_parts();
         let mut raw_body = RawBody::new(incoming, &parts, activity);
         raw_body.details.peer = parts.extensions.get().copied().unwrap_or_default();
         let request_id = self.request_id();
@@ -135,32 +138,34 @@ impl ServerState {
             .flatten();
         let cors_request =
             CorsRequest::from_request(&parts.method, &parts.headers).filter(|_| parts.method != Method::OPTIONS);
-        let cors_request = cors_request.and_then(|cors_request| Some((cors_request, self.target(&parts).ok()?)));
-        // The URI and the host are needed for the CORS headers of an error that occurs before the bucket is known.
-        let (uri, host) = (parts.uri.clone(), parts.headers.get(HOST).cloned());
-        // The future is pinned in place, because it is as large as the largest operation and each move would copy it.
-        let response = pin!(async {
-            match probe {
-                Some(probe) => Ok(self.probe_response(probe).await),
-                None => self.dispatch(parts, raw_body.clone()).await,
+        let cors_request =
+            cors_request.and_then(|cors_request| Some(Box::new((cors_request, self.target(&parts).ok()?))));
+        // The host is needed for the CORS headers of an error that occurs before the bucket is known.
+        let host = parts.headers.get(HOST).cloned();
+        let (mut result, cors_headers) = {
+            let response = pin!(self.dispatch(probe, &mut parts, &raw_body));
+            match cors_request.as_deref() {
+                None => (response.await, None),
+                // The lookup runs concurrently, so that an unreachable store does not cause two successive timeouts.
+                Some((request, target)) => Box::pin(join(response, self.cors_headers(request, target))).await,
             }
-        });
-        // The CORS lookup runs concurrently, so that an unreachable store does not delay the response by two timeouts.
-        let cors_headers = pin!(async {
-            self.cors_headers(&cors_request.as_ref()?.0, &cors_request.as_ref()?.1)
-                .await
-        });
-        let (result, cors_headers) = join(response, cors_headers).await;
+        };
+        if let Err(error) = &mut result {
+            let host = host.as_ref().and_then(|host| host.to_str().ok()).or(parts.uri.host());
+            Box::pin(self.explain_addressing(error, host.unwrap_or_default())).await;
+        }
         let keep_alive = raw_body.discard_remainder(version).await;
         let has_cors = match (raw_body.details.has_cors(), &result) {
-            (None, Err(error)) => Box::pin(self.has_cors_after_error(error, uri, host)).await,
+            (None, Err(error)) => Box::pin(self.has_cors_after_error(error, parts.uri.clone(), host)).await,
             (has_cors, _) => has_cors.unwrap_or(false),
         };
         let mut response = raw_body.charge_response(respond(result, response_context));
         if has_cors {
             cors::vary_by_origin(response.headers_mut());
         }
-        response.headers_mut().extend(cors_headers.into_iter().flatten());
+        if let Some(cors_headers) = cors_headers {
+            response.headers_mut().extend(cors_headers);
+        }
         if is_signed_read {
             caching::vary_by_authorization(response.headers_mut());
         }
@@ -179,30 +184,36 @@ impl ServerState {
         }
     }
 
-    async fn dispatch(self: &Arc<Self>, parts: Parts, raw_body: RawBody) -> Result<S3Response, S3Error> {
+    async fn dispatch(
+        self: &Arc<Self>,
+        probe: Option<Probe>,
+        parts: &mut Parts,
+        raw_body: &RawBody,
+    ) -> Result<S3Response, S3Error> {
+        if let Some(probe) = probe {
+            return Ok(self.probe_response(probe).await);
+        }
         if parts.method == Method::OPTIONS {
-            let target = self.target(&parts);
+            let target = self.target(parts);
             let bucket_names = target.as_ref().ok().and_then(Target::bucket).cloned();
-            return offline::scope(
-                bucket_names.into_iter().collect(),
-                Box::pin(self.preflight(&parts, target)),
-            )
-            .await;
+            let preflight = Box::pin(self.preflight(parts, target));
+            return Box::pin(offline::scope(bucket_names.into_iter().collect(), preflight)).await;
         }
         if let Some(service) = minio::service(parts.uri.path()) {
-            Box::pin(self.reject_minio_service(service, &parts)).await?;
+            Box::pin(self.reject_minio_service(service, parts)).await?;
         }
         let query = Query::parse(parts.uri.query().unwrap_or_default())?;
-        let target = self.target(&parts)?;
-        if target == Target::Service
-            && let Some(call) = query_protocol::Call::new(self, &parts, &query, &raw_body)
-        {
-            return Ok(Box::pin(call.respond()).await);
+        let target = self.target(parts)?;
+        if target == Target::Service {
+            if let Some(call) = query_protocol::Call::new(self, parts, &query, raw_body) {
+                return Ok(Box::pin(call.respond()).await);
+            }
+            Box::pin(self.check_service_request(&parts.method, host(parts), &query)).await?;
         }
         minio::check_event_stream(&target, &query)?;
-        let bucket_names = consistency::offline_bucket(&parts, &target, &query);
-        let begin_change = |log| changes::PendingChange::begin(log, &parts, &target, &query, &raw_body.details);
-        let change = self.change_log.get().and_then(begin_change);
+        let bucket_names = consistency::offline_bucket(parts, &target, &query);
+        let begin_change = |log| changes::PendingChange::begin(log, parts, &target, &query, &raw_body.details);
+        let change = self.change_log.get().and_then(begin_change).map(Box::new);
         let serve = pin!(self.serve(parts, target, query, raw_body));
         let context = TaskContext {
             offline: Offline::for_buckets(bucket_names.into_iter().collect()),
@@ -218,12 +229,12 @@ impl ServerState {
     /// Authenticates, rate-limits, routes and runs a request, and records its details for the access log and metrics.
     async fn serve(
         self: &Arc<Self>,
-        parts: Parts,
+        parts: &mut Parts,
         target: Target,
         query: Query,
-        raw_body: RawBody,
+        raw_body: &RawBody,
     ) -> Result<S3Response, S3Error> {
-        let path = uri::full_path(self.path(&parts), self.host(&parts), self.config.domain.as_deref());
+        let path = uri::full_path(self.path(parts), self.host(parts), self.config.domain.as_deref());
         let now = (self.config.clock)();
         let is_logged = self.config.log_request.is_some() || changes::is_change(&parts.method, &target);
         let record_caller = |caller: &Caller| {
@@ -233,7 +244,7 @@ impl ServerState {
         };
         record_caller(&Caller::Anonymous);
         let identity = auth::authenticate(
-            &parts,
+            parts,
             &query,
             &path,
             auth::Service::S3,
@@ -256,10 +267,10 @@ impl ServerState {
                 parent.as_ref().unwrap_or(&identity.caller),
                 credential,
                 &parts.headers,
-                &raw_body,
+                raw_body,
             )
             .await?;
-        let headers = request::with_query_headers(parts.headers, &query)?;
+        let headers = request::with_query_headers(std::mem::take(&mut parts.headers), &query)?;
         let operation = Operation::from_request(&parts.method, &target, &query, &headers)?;
         raw_body.details.record_operation(operation.name);
         raw_body.open_account(parent.as_ref().unwrap_or(&identity.caller), operation.name);
@@ -294,7 +305,7 @@ impl ServerState {
         }
         let server = Arc::clone(self);
         let wait = Duration::from_millis(self.config.early_answer_ms);
-        delayed::respond(wait, |early_response| {
+        Box::pin(delayed::respond(wait, |early_response| {
             // The operation can outlive this call, so it has its own task context.
             let context = TaskContext {
                 cause: Some(cause),
@@ -303,7 +314,7 @@ impl ServerState {
                 ..TaskContext::default()
             };
             Box::pin(context.scope(async move { ops::run(&server, operation, request).await }))
-        })
+        }))
         .await
     }
 

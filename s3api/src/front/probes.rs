@@ -59,15 +59,18 @@ impl ServerState {
     /// not show that, because a node's own name can also be below the domain for virtual-hosted buckets.
     pub(super) async fn probe(&self, parts: &Parts) -> Option<Probe> {
         let probe = Probe::from_request(parts)?;
-        let is_in_bucket = match uri::bucket_in_host(self.host(parts), self.config.domain.as_deref()) {
+        (!Box::pin(self.is_in_bucket(probe, parts)).await).then_some(probe)
+    }
+
+    async fn is_in_bucket(&self, probe: Probe, parts: &Parts) -> bool {
+        match uri::bucket_in_host(self.host(parts), self.config.domain.as_deref()) {
             Some(name) if probe != Probe::Readiness => self.has_bucket_in_time(&name).await,
             Some(name) => self.has_bucket(&name).await,
             // These paths never address a bucket. Otherwise any access key could disable the probes by creating a
             // bucket named `health`.
             None if parts.uri.path().starts_with(HEALTH_PATH) => false,
             None => self.has_bucket_in_time(MINIO_BUCKET).await,
-        };
-        (!is_in_bucket).then_some(probe)
+        }
     }
 
     /// Rejects a request for a path of one of MinIO's APIs, unless it addresses an object in an existing bucket.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::future::{Future, pending};
 use std::io;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,10 +19,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{Id, JoinError, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::warn;
 
 use super::S3Server;
+use super::closing::{before_first_request, supervise};
 use super::k2v::{self, K2v};
 use super::protocol::http_builder;
 use crate::http::budget::http2;
@@ -32,6 +33,7 @@ use crate::http::connection::arrivals::Arrivals;
 use crate::http::connection::descriptors::move_outside_reserve;
 use crate::http::connection::downloads;
 use crate::http::connection::footprint::RequestSize;
+use crate::http::connection::header_case::HeaderCase;
 use crate::http::connection::interim::Interim;
 use crate::http::connection::peer::Peer;
 use crate::http::connection::port::Port;
@@ -39,7 +41,6 @@ use crate::http::connection::socket::{Socket, lengthen_backlog, tune};
 use crate::http::connection::tls::Certificates;
 use crate::http::connection::unsent::AdaptiveLimit;
 use crate::http::response::ResponseBody;
-use crate::object::Timestamp;
 use crate::s3::config::S3ServerConfig;
 use crate::s3::server::ServerState;
 use crate::store::ObjectStore;
@@ -49,14 +50,6 @@ const ACCEPT_BACKOFF_MS: u64 = 100;
 /// Each port accepts this many connections even if that uses the file descriptors reserved for storage and peers, so
 /// that a crowded port cannot block the others.
 const CONNECTIONS_MIN: usize = 8;
-/// How long the graceful shutdown of a connection that has timed out may take.
-const TIMEOUT_GRACE_MS: u64 = 1_000;
-
-/// How long an idle connection stays open at shutdown, which is longer than a round trip around the world.
-///
-/// A request that is in transit when the connection closes is lost, and its client cannot know whether it was executed.
-/// Within this time, a busy client receives a response with `Connection: close` and moves elsewhere.
-const IDLE_CLOSE_DELAY_MS: u64 = 500;
 
 /// The request handler of a port.
 pub(super) trait RequestHandler: Send + Sync + 'static {
@@ -203,22 +196,6 @@ async fn handshake_and_serve(
     }
 }
 
-/// Runs a step that precedes the first request of a connection. Returns `None` if the connection must be closed
-/// instead.
-pub(super) async fn before_first_request<T>(
-    step: impl Future<Output = T>,
-    activity: &Activity,
-    shutdown: impl Future<Output = ()>,
-) -> Option<T> {
-    tokio::select! {
-        result = step => Some(result),
-        // The timeout for the first request is already running.
-        () = activity.timed_out() => None,
-        () = activity.evicted() => None,
-        () = async { shutdown.await; sleep(Duration::from_millis(IDLE_CLOSE_DELAY_MS)).await } => None,
-    }
-}
-
 /// Serves the requests of one connection.
 pub(super) fn serve_requests(
     handler: Arc<dyn RequestHandler>,
@@ -240,13 +217,14 @@ async fn drive_connection(
 ) {
     let config = handler.config();
     let builder = http_builder(config);
-    let interim = Interim::default();
-    let socket = interim.socket(Socket::new(connection, activity.clone()));
+    let (interim, header_case) = (Interim::default(), HeaderCase::default());
+    let socket = header_case.socket(interim.socket(Socket::new(connection, activity.clone())));
     let service = RequestService {
         handler: Arc::clone(&handler),
         peer,
         activity: activity.clone(),
         interim,
+        header_case,
     };
     let connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
     supervise(
@@ -265,6 +243,7 @@ struct RequestService {
     peer: Peer,
     activity: Activity,
     interim: Interim,
+    header_case: HeaderCase,
 }
 
 impl Service<Request<Incoming>> for RequestService {
@@ -276,7 +255,7 @@ impl Service<Request<Incoming>> for RequestService {
         let client = self.handler.config().proxies.client(self.peer, request.headers());
         request.extensions_mut().insert(client);
         let (handler, activity) = (Arc::clone(&self.handler), self.activity.clone());
-        let interim = self.interim.for_request(&request);
+        let (interim, header_case) = (self.interim.for_request(&request), self.header_case.clone());
         Box::pin(async move {
             let version = request.version();
             let is_multiplexed = version == Version::HTTP_2 && activity.has_open_request();
@@ -287,9 +266,10 @@ impl Service<Request<Incoming>> for RequestService {
             };
             let responding = handler.respond_to(request, &activity);
             let response = match interim {
-                Some(interim) => interim.send_until(responding).await,
+                Some(interim) => Box::pin(interim.send_until(responding)).await,
                 None => responding.await,
             };
+            header_case.start_response(version);
             Ok(prepare_response(http2::hold(response, slot), version, &activity, open))
         })
     }
@@ -309,43 +289,8 @@ pub(super) fn prepare_response(
     }
     // Set `Date` here. The library caches that header until the clock passes it, so it would keep a future date after
     // the clock is set back.
-    let now = Timestamp::from_ms(
-        u64::try_from(clock::system().seconds())
-            .unwrap_or(0)
-            .saturating_mul(1000),
-    );
-    if let Ok(date) = HeaderValue::try_from(clock::http(now)) {
-        response.headers_mut().insert(DATE, date);
-    }
+    response.headers_mut().insert(DATE, clock::date_header(clock::system()));
     open.attach_to(response)
-}
-
-/// Drives a connection of the HTTP library until it ends, times out, is evicted or is shut down.
-pub(super) async fn supervise<C: Future>(
-    mut connection: Pin<&mut C>,
-    close_gracefully: impl FnOnce(Pin<&mut C>),
-    config: &S3ServerConfig,
-    activity: &Activity,
-    shutdown: impl Future<Output = ()>,
-) {
-    let grace_ms = tokio::select! {
-        // A connection error affects only that client, which sees it too, so it is not logged.
-        _ = connection.as_mut() => return,
-        () = activity.evicted() => return,
-        () = activity.timed_out() => TIMEOUT_GRACE_MS,
-        () = shutdown => {
-            activity.close_gracefully();
-            // HTTP/2 reports to the client which requests were accepted, so it needs no delay.
-            let delay_ms = if activity.is_http2() { 0 } else { IDLE_CLOSE_DELAY_MS };
-            let delay_ms = delay_ms.min(config.shutdown_grace_ms);
-            if timeout(Duration::from_millis(delay_ms), connection.as_mut()).await.is_ok() {
-                return;
-            }
-            config.shutdown_grace_ms - delay_ms
-        }
-    };
-    close_gracefully(connection.as_mut());
-    let _ = timeout(Duration::from_millis(grace_ms), connection).await;
 }
 
 impl Connections {

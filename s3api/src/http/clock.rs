@@ -1,15 +1,16 @@
 //! The date formats of S3, and the wall clock that request dates are compared with.
 
+use std::cell::RefCell;
 use std::time::{Duration, SystemTime};
 
+use hyper::header::HeaderValue;
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 use time::parsing::Parsed;
-use time::{Date, Month, OffsetDateTime, PrimitiveDateTime};
+use time::{Date, Month, OffsetDateTime};
 
 use crate::object::Timestamp;
 
-const COMPACT: &[BorrowedFormatItem<'_>] = format_description!("[year][month][day]T[hour][minute][second]Z");
 /// The W3C profile of ISO 8601, in which the separators and everything after the year are optional.
 const ISO: &[BorrowedFormatItem<'_>] = format_description!(
     version = 2,
@@ -50,10 +51,16 @@ pub(crate) fn system() -> WallTime {
 
 /// Parses the compact format, `YYYYMMDD'T'HHMMSS'Z'`.
 pub(crate) fn parse_compact(text: &str) -> Option<WallTime> {
-    // The length rules out a sign in front of the year.
-    let time = PrimitiveDateTime::parse(text, COMPACT)
-        .ok()
-        .filter(|_| text.len() == 16)?;
+    // Every signed request has such a date, and the parser of the `time` crate interprets its format at run time.
+    let bytes = text.as_bytes();
+    if bytes.len() != 16 || bytes[8] != b'T' || bytes[15] != b'Z' {
+        return None;
+    }
+    let digit = |index: usize| bytes[index].checked_sub(b'0').filter(|digit| *digit < 10);
+    let pair = |index: usize| Some(10 * digit(index)? + digit(index + 1)?);
+    let year = 100 * i32::from(pair(0)?) + i32::from(pair(2)?);
+    let date = Date::from_calendar_date(year, Month::try_from(pair(4)?).ok()?, pair(6)?).ok()?;
+    let time = date.with_hms(pair(9)?, pair(11)?, pair(13)?).ok()?;
     Some(WallTime(time.assume_utc().unix_timestamp()))
 }
 
@@ -103,6 +110,24 @@ pub(crate) fn parse_any(text: &str) -> Option<WallTime> {
         i64::try_from(time.seconds()).ok().map(WallTime)
     };
     parse_compact(text).or_else(from_http)
+}
+
+/// The `Date` header of a response. Each thread formats it once per second.
+pub(crate) fn date_header(now: WallTime) -> HeaderValue {
+    thread_local! {
+        static LAST: RefCell<Option<(WallTime, HeaderValue)>> = const { RefCell::new(None) };
+    }
+    LAST.with_borrow_mut(|last| {
+        last.take_if(|(time, _)| *time != now);
+        let (_, value) = last.get_or_insert_with(|| {
+            let time = Timestamp::from_ms(u64::try_from(now.0).unwrap_or(0).saturating_mul(1000));
+            (
+                now,
+                HeaderValue::try_from(http(time)).expect("a date is printable ASCII"),
+            )
+        });
+        value.clone()
+    })
 }
 
 /// Formats a time as an HTTP date.
@@ -256,5 +281,13 @@ mod tests {
             http(Timestamp::from_ms(1_369_353_600_999)),
             "Fri, 24 May 2013 00:00:00 GMT"
         );
+    }
+
+    #[test]
+    fn date_header_follows_a_clock_that_is_set_back() {
+        for second in [5, 5, 6, 1] {
+            let expected = format!("Thu, 01 Jan 1970 00:00:0{second} GMT");
+            assert_eq!(date_header(WallTime(second)), expected);
+        }
     }
 }

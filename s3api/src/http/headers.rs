@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use hyper::header::HeaderMap;
+use hyper::header::{HeaderMap, HeaderValue};
 
 use super::clock;
 use super::error::{Code, S3Error};
@@ -12,13 +12,16 @@ use crate::object::condition::{EtagSet, ReadCondition, WriteCondition};
 
 const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
 
+/// The first value of a header.
+pub(crate) fn find<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h HeaderValue> {
+    // A PUT looks up about forty headers and has about ten. A linear scan is faster than parsing and hashing each name.
+    let mut names = headers.keys();
+    headers.get(names.find(|candidate| candidate.as_str().eq_ignore_ascii_case(name))?)
+}
+
 /// The value of a header as text; `None` if it is absent or empty.
 pub(crate) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, S3Error> {
-    // A PUT looks up about forty headers and has about ten. A linear scan is faster than parsing and hashing each name.
-    let header_name = headers
-        .keys()
-        .find(|header_name| header_name.as_str().eq_ignore_ascii_case(name));
-    let Some(value) = header_name.and_then(|header_name| headers.get(header_name)) else {
+    let Some(value) = find(headers, name) else {
         return Ok(None);
     };
     let text = std::str::from_utf8(value.as_bytes())
@@ -36,6 +39,9 @@ pub(crate) fn write_condition(headers: &HeaderMap) -> Result<WriteCondition, S3E
 
 /// Parses the preconditions of a read. `prefix` is `x-amz-copy-source-` for the source of a copy, and otherwise empty.
 pub(crate) fn read_condition(headers: &HeaderMap, prefix: &str) -> Result<ReadCondition, S3Error> {
+    if prefix.is_empty() && !headers.keys().any(|name| name.as_str().starts_with("if-")) {
+        return Ok(ReadCondition::default());
+    }
     let prefixed = |name| match prefix {
         "" => Cow::Borrowed(name),
         prefix => Cow::Owned([prefix, name].concat()),

@@ -203,7 +203,7 @@ impl RawBody {
             Progress::Receiving if self.remaining_bytes() > DRAIN_MAX_BYTES as u64 => KeepAlive::Close,
             Progress::Receiving => {
                 let limit = Duration::from_millis(DRAIN_TIMEOUT_MS);
-                timeout(limit, self.drain(DRAIN_MAX_BYTES))
+                Box::pin(timeout(limit, self.drain(DRAIN_MAX_BYTES)))
                     .await
                     .unwrap_or(KeepAlive::Close)
             }

@@ -13,7 +13,7 @@ use tracing::{debug, error, warn};
 use super::delayed::{self, PendingOperation};
 use super::error::{Code, S3Error};
 use super::request_log::RequestDetails;
-use super::{rejected_tokens, xml};
+use super::{misconfiguration, rejected_tokens, xml};
 use crate::body::ByteStream;
 use crate::error::StoreError;
 
@@ -140,7 +140,9 @@ pub(crate) fn respond_with(
     let response = result.unwrap_or_else(|error| error_response(error, &context));
     let mut response = response.into_response(context);
     if let Ok(id) = request_id {
-        response.headers_mut().insert(REQUEST_ID, id);
+        response
+            .headers_mut()
+            .insert(const { HeaderName::from_static(REQUEST_ID) }, id);
     }
     response
 }
@@ -158,6 +160,7 @@ impl ResponseContext {
             && error.code != Code::NotModified
         {
             details.record_error(error.code.name());
+            misconfiguration::log(error, request_id, details.peer.address);
             rejected_tokens::log(error, request_id, details.peer.address);
         }
         match result {

@@ -29,6 +29,9 @@ pub(crate) enum Target {
 impl Query {
     /// Parses a query string without its `?`. As in forms, `+` is a space.
     pub(crate) fn parse(text: &str) -> Result<Query, S3Error> {
+        if text.is_empty() {
+            return Ok(Query::default());
+        }
         let pairs = text.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             Ok((decode_form(name)?, decode_form(value)?))
@@ -130,8 +133,8 @@ pub(crate) fn full_path<'p>(path: &'p str, host: &str, domain: Option<&str>) -> 
 
 /// The bucket name in a virtual-hosted request. If several domains match, the longest takes precedence.
 pub(crate) fn bucket_in_host(host: &str, domain: Option<&str>) -> Option<String> {
-    let host = host_name(host)?.to_ascii_lowercase();
-    let domain = domain.map(str::to_ascii_lowercase);
+    let host = lowercase(host_name(host)?);
+    let domain = domain.map(lowercase);
     let prefix_before = |domain: &str| match host.strip_suffix(domain)? {
         "" => Some(""),
         rest => rest.strip_suffix('.'),
@@ -139,6 +142,14 @@ pub(crate) fn bucket_in_host(host: &str, domain: Option<&str>) -> Option<String>
     let domains = domain.as_deref().into_iter().chain(LOCAL_DOMAINS);
     let bucket = domains.filter_map(prefix_before).min_by_key(|bucket| bucket.len())?;
     (!bucket.is_empty()).then(|| bucket.to_owned())
+}
+
+/// The text in ASCII lower case. It is copied only if that changes it.
+pub(crate) fn lowercase(text: &str) -> Cow<'_, str> {
+    match text.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        true => Cow::Owned(text.to_ascii_lowercase()),
+        false => Cow::Borrowed(text),
+    }
 }
 
 /// The name in a `Host` header, without its port or a trailing dot; `None` for an IPv6 address.
@@ -149,6 +160,9 @@ pub(crate) fn host_name(host: &str) -> Option<&str> {
 
 /// Decodes percent-encoding. The result must be UTF-8.
 pub(crate) fn decode(text: &str) -> Result<String, S3Error> {
+    if !text.contains('%') {
+        return Ok(text.to_owned());
+    }
     String::from_utf8(decode_bytes(text)).map_err(|_| Code::InvalidURI.into())
 }
 
@@ -177,11 +191,16 @@ fn hex_byte(digits: &[u8]) -> Option<u8> {
     crate::object::unhex::<1>(std::str::from_utf8(digits).ok()?).map(|[byte]| byte)
 }
 
+/// Whether a byte never needs percent-encoding.
+pub(crate) fn is_unreserved(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~')
+}
+
 /// Percent-encodes as signatures require: every byte except letters, digits, `-._~` and the bytes in `unreserved`.
 pub(crate) fn encode(bytes: &[u8], unreserved: &[u8]) -> String {
     let mut encoded = String::with_capacity(bytes.len());
     for &byte in bytes {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || unreserved.contains(&byte) {
+        if is_unreserved(byte) || unreserved.contains(&byte) {
             encoded.push(char::from(byte));
         } else {
             // Writing to a string cannot fail.

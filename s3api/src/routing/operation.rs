@@ -105,6 +105,15 @@ pub struct Operation {
     pub headers: &'static [&'static [&'static str]],
 }
 
+/// Most requests address an object, and most rows do not, so those requests start their search here.
+const FIRST_OBJECT_ROW: usize = {
+    let mut row = 0;
+    while !matches!(TABLE[row].scope, Scope::Object) {
+        row += 1;
+    }
+    row
+};
+
 /// The headers that every operation honours, or that have no effect here. The most frequent come first.
 const COMMON: [&str; 6] = [
     "x-amz-date",
@@ -149,7 +158,8 @@ impl Operation {
                 None => query.has(selector),
             },
         };
-        TABLE
+        let first_row = if scope == Scope::Object { FIRST_OBJECT_ROW } else { 0 };
+        TABLE[first_row..]
             .iter()
             .filter(|row| row.scope == scope && row.method == method.as_str())
             .find(|row| row.selectors.iter().all(|selector| is_selected(selector)))

@@ -16,6 +16,7 @@ use crate::auth::Verifier;
 use crate::bucket::{AccessKey, BucketCreation, BucketId, BucketInfo, Caller, Credential, Delegation};
 use crate::error::StoreError;
 use crate::http::error::S3Error;
+use crate::object::hex;
 use crate::settings::Setting;
 use crate::settings::cors::Rules;
 use crate::store::erased::AnyStore;
@@ -59,10 +60,10 @@ impl ServerState {
     pub(crate) fn request_id(&self) -> String {
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
         // Multiplying by an odd number is a permutation, so IDs look random but never repeat within a process.
-        format!(
-            "{:016X}",
-            self.seed.wrapping_add(number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
-        )
+        let id = self.seed.wrapping_add(number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let mut text = hex(&id.to_be_bytes());
+        text.make_ascii_uppercase();
+        text
     }
 
     /// Looks up the credentials of a request: an access key, which is temporary if it comes with a session token.

@@ -23,8 +23,9 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use trellis_locks::Mutex;
 
 use super::{K2v, Progress};
+use crate::front::closing::{before_first_request, supervise};
 use crate::front::protocol::HEADERS_MAX;
-use crate::front::serve::{self, RequestHandler as _, Stream, before_first_request, prepare_response, supervise};
+use crate::front::serve::{self, RequestHandler as _, Stream, prepare_response};
 use crate::http::connection::activity::{Activity, OpenBody};
 use crate::http::connection::footprint::RequestSize;
 use crate::http::connection::peer::Peer;

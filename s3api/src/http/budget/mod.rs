@@ -82,7 +82,7 @@ async fn reserve(account: Account, bytes: usize) -> Result<Reservation, StoreErr
         return Ok(reservation);
     }
     let pool = pools_for(bytes)[0];
-    pool.reserve(account.with_size(bytes), bytes, WAIT_MAX).await
+    Box::pin(pool.reserve(account.with_size(bytes), bytes, WAIT_MAX)).await
 }
 
 /// Waits for memory that is needed until a long request ends.

@@ -5,6 +5,7 @@ pub(crate) mod acl;
 pub(super) mod annotations;
 mod attributes;
 pub(crate) mod bucket;
+mod compatibility;
 mod content_addressing;
 mod copy;
 pub(crate) mod delete;
@@ -32,6 +33,7 @@ use crate::encryption::CUSTOMER_KEY_MD5;
 use crate::http::budget::{meter, transfer};
 use crate::http::error::{Code, S3Error};
 use crate::http::first_chunk::await_first_chunk;
+use crate::http::headers;
 use crate::http::response::{Content, S3Response};
 use crate::http::xml::escape;
 use crate::routing::operation::{Handler, Operation, Scope, Support};
@@ -39,46 +41,66 @@ use crate::routing::operation::{Handler, Operation, Scope, Support};
 pub(crate) use multipart::completion::parse_parts;
 
 /// Runs an operation, unless the request uses a feature that it does not support.
-pub(crate) async fn run(
+///
+/// It is not an `async fn`, whose future would hold two more copies of the request.
+pub(crate) fn run(
     server: &ServerState,
     operation: &'static Operation,
     request: S3Request,
-) -> Result<S3Response, S3Error> {
+) -> impl Future<Output = Result<S3Response, S3Error>> + Send {
     let user_agent = request.headers.get(USER_AGENT).cloned();
     // Unsupported anonymous requests are not logged, because anyone can send them. A form is not authenticated yet, so
     // it is logged.
     let should_log = request.caller != Caller::Anonymous || operation.is_form();
-    let key_md5 = request.headers.get(CUSTOMER_KEY_MD5).cloned();
+    let key_md5 = headers::find(&request.headers, CUSTOMER_KEY_MD5).cloned();
     let requester = request.body.raw_body.requester();
-    let mut result = match operation.check(&request.query, &request.headers) {
-        Ok(()) if matches!(operation.method, "GET" | "HEAD") => dispatch(server, operation, request).await,
+    let handler: BoxFuture<'_, _> = match operation.check(&request.query, &request.headers) {
+        Ok(()) if matches!(operation.method, "GET" | "HEAD") => start(server, operation, request),
         Ok(()) => {
             let details = request.body.raw_body.details.clone();
-            consistency::with_token(dispatch(server, operation, request), details).await
+            Box::pin(consistency::with_token(start(server, operation, request), details))
         }
-        Err(error) => Err(error),
+        Err(error) => Box::pin(ready(Err(error))),
     };
-    if let (Ok(response), Some(md5)) = (&mut result, key_md5) {
-        settings::encryption::echo_key_md5(response, md5);
-    }
-    if let Err(error) = &result
-        && error.code == Code::NotImplemented
-        && should_log
-    {
-        server.unsupported_log.log(&error.message, user_agent.as_ref());
-    }
-    let mut response = result?;
-    response.content = match response.content {
-        Content::Stream(body, length) => {
-            await_first_chunk(transfer::download(body, length, &requester).await?, length).await?
+    async move {
+        let mut result = handler.await;
+        if let (Ok(response), Some(md5)) = (&mut result, key_md5) {
+            settings::encryption::echo_key_md5(response, md5);
         }
-        content @ (Content::Empty
-        | Content::Absent(_)
-        | Content::Short(_)
-        | Content::Chunked(_)
-        | Content::Delayed(_)) => content,
-    };
-    Ok(response)
+        if let Err(error) = &result
+            && error.code == Code::NotImplemented
+            && should_log
+        {
+            server.unsupported_log.log(&error.message, user_agent.as_ref());
+        }
+        let mut response = result?;
+        response.content = match response.content {
+            Content::Stream(body, length) => {
+                await_first_chunk(transfer::download(body, length, &requester).await?, length).await?
+            }
+            content @ (Content::Empty
+            | Content::Absent(_)
+            | Content::Short(_)
+            | Content::Chunked(_)
+            | Content::Delayed(_)) => content,
+        };
+        Ok(response)
+    }
+}
+
+/// Dispatches a request, after adapting it to the compatibility mode of its bucket.
+fn start<'a>(
+    server: &'a ServerState,
+    operation: &'static Operation,
+    mut request: S3Request,
+) -> BoxFuture<'a, Result<S3Response, S3Error>> {
+    if !compatibility::may_adapt(&request) {
+        return dispatch(server, operation, request);
+    }
+    Box::pin(async move {
+        compatibility::adapt(server, &mut request).await?;
+        dispatch(server, operation, request).await
+    })
 }
 
 /// Selects the handler of an operation.

@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use hyper::StatusCode;
 use hyper::header::{
-    ACCEPT_RANGES, CACHE_CONTROL, CONTENT_RANGE, ETAG, EXPIRES, HeaderMap, HeaderName, LAST_MODIFIED, VARY,
+    ACCEPT_RANGES, CACHE_CONTROL, CONTENT_RANGE, ETAG, EXPIRES, HeaderMap, HeaderName, HeaderValue, LAST_MODIFIED, VARY,
 };
 
 use super::lock::with_lock;
@@ -43,6 +43,9 @@ const OVERRIDES: [(&str, &str); 6] = [
 /// The headers of a `304` response: those of RFC 9110, section 15.4.5, and `Last-Modified`.
 const NOT_MODIFIED_HEADERS: [HeaderName; 5] = [CACHE_CONTROL, ETAG, EXPIRES, LAST_MODIFIED, VARY];
 
+/// The number of headers that suffices for most responses, so that their map does not have to grow.
+const USUAL_HEADERS: usize = 12;
+
 pub(crate) async fn get(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let authorizer = request.authorizer(server).await?;
     encryption::check_read(request)?;
@@ -80,7 +83,9 @@ pub(crate) async fn get(server: &ServerState, request: &S3Request) -> Result<S3R
         };
         Ok(S3Response { content, ..response })
     };
-    finish(result.await, request, &authorizer, read_with_mode.as_ref())
+    let mut response = finish(result.await, request, &authorizer, read_with_mode.as_ref())?;
+    caching::forbid_compression(&request.headers, &mut response.headers);
+    Ok(response)
 }
 
 pub(crate) async fn head(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
@@ -166,15 +171,19 @@ fn response_headers(
     if verdict == ReadVerdict::Failed {
         return Err(Code::PreconditionFailed.into());
     }
-    let mut response = S3Response::empty(StatusCode::OK)
-        .header(ETAG, info.etag.to_string())
-        .header(LAST_MODIFIED, clock::http(info.modified))
-        .header(ACCEPT_RANGES, "bytes");
+    let mut response = S3Response::empty(StatusCode::OK);
+    response.headers.reserve(USUAL_HEADERS);
+    response = response
+        .header(ETAG, ["\"", info.etag.as_str(), "\""].concat())
+        .header(LAST_MODIFIED, clock::http(info.modified));
+    response
+        .headers
+        .insert(ACCEPT_RANGES, const { HeaderValue::from_static("bytes") });
     for (name, value) in metadata::to_headers(&info.metadata) {
         response = response.header(name, value);
     }
     response = with_encryption(response, &info.metadata).opt_header(
-        HeaderName::from_static("x-amz-tagging-count"),
+        const { HeaderName::from_static("x-amz-tagging-count") },
         tagging::count(&info.metadata),
     );
     response = with_overrides(response, request)?;

@@ -14,7 +14,7 @@ use crate::object::version::{VERSION_ID, VersionId};
 /// Adds the ID of the version that a request read or changed, if the bucket has ever had versioning.
 pub(super) fn with_version(response: S3Response, info: &ObjectInfo) -> S3Response {
     response.opt_header(
-        HeaderName::from_static(VERSION_ID),
+        const { HeaderName::from_static(VERSION_ID) },
         info.metadata.beside.get(VERSION_ID),
     )
 }

@@ -221,8 +221,7 @@ pub(crate) async fn unlock(
     let Some(mut seal) = find_seal(&reader.info().metadata, customer.as_ref())? else {
         return Ok(None);
     };
-    let key = seal
-        .open(&server.store, customer.as_ref())
+    let key = Box::pin(seal.open(&server.store, customer.as_ref()))
         .await
         .map_err(decryption_error)?;
     reader.try_unlock(key.clone())?;
@@ -267,7 +266,7 @@ pub(crate) async fn verify_customer_key(
     let customer = customer_key(server, request, "")?;
     match find_seal(&info.metadata, customer.as_ref())? {
         Some(seal) if seal.method.key_name().is_none() => {
-            seal.open(&server.store, customer.as_ref())
+            Box::pin(seal.open(&server.store, customer.as_ref()))
                 .await
                 .map_err(decryption_error)?;
         }

@@ -28,7 +28,7 @@ pub(crate) fn with_expiration(
     info: &ObjectInfo,
 ) -> S3Response {
     let header = expiration(settings, key, (info.size, info.modified, &info.metadata));
-    response.opt_header(HeaderName::from_static(EXPIRATION), header)
+    response.opt_header(const { HeaderName::from_static(EXPIRATION) }, header)
 }
 
 /// The value of `x-amz-expiration` for an object with this size, modification time and metadata.
