@@ -16,7 +16,7 @@ use trellis_s3api::bucket::{AccessKey, BucketName, Secret};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_spec::row::Blob;
-use trellis_store::{ClusterStore, ImportOutcome, KeyError, NewKey};
+use trellis_store::{ClusterStore, ImportOutcome, KeyError, NewKey, RightChange, RightsError};
 
 use super::bucket_variables::{Applier, BucketVariables};
 use super::operator::make_operator;
@@ -186,12 +186,6 @@ impl FirstStart {
                 continue;
             }
             if store.entry(CREATED_BUCKETS, bucket.as_str()).await?.is_some() {
-                if deferred.new_operator.is_some() {
-                    tracing::warn!(
-                        %bucket,
-                        "a bucket of {BUCKETS} was created before this access key; grant access with `trellis bucket allow`"
-                    );
-                }
                 continue;
             }
             match store.create_bucket(&origin, bucket).await {
@@ -199,16 +193,16 @@ impl FirstStart {
                     let details = json!({ "bucket": bucket.as_str(), "owner": owner.as_str() });
                     audit::automatic(BUCKETS, "create a bucket", details);
                 }
-                Err(StoreError::BucketAlreadyOwnedByYou) => {}
-                Err(StoreError::BucketAlreadyExists) => tracing::warn!(
-                    %bucket,
-                    "a bucket of {BUCKETS} belongs to another access key; grant access with `trellis bucket allow`"
-                ),
+                Err(StoreError::BucketAlreadyOwnedByYou | StoreError::BucketAlreadyExists) => {}
                 Err(error) => return Err(error),
             }
             deferred.unrecorded_buckets.push(bucket.clone());
         }
         let (applier, mut observations) = (Applier { store, node, owner }, Vec::new());
+        if !self.buckets.is_empty() {
+            let is_new_key = deferred.new_operator.as_ref() == Some(owner);
+            observations.push(self.transfer_buckets(&applier, is_new_key).await?);
+        }
         self.bucket_variables
             .apply(&applier, &self.buckets, &mut observations)
             .await?;
@@ -216,6 +210,64 @@ impl FirstStart {
             deferred.record(store, observation).await;
         }
         Ok(())
+    }
+
+    /// Transfers the buckets from the previous first key if the operator has changed the key's ID. A restart with the same
+    /// ID changes nothing, and the buckets of other keys are never transferred.
+    async fn transfer_buckets(&self, applier: &Applier<'_>, is_new_key: bool) -> Result<Observation, StoreError> {
+        let Applier { store, node, owner } = *applier;
+        let (observation, verdict) = Observation::compare(store, node, "owner".to_owned(), owner.0.clone()).await?;
+        // The record repeats an interrupted transfer. A cluster that has just been upgraded has no record yet.
+        let has_changed = self.is_key_from_variables && (is_new_key || matches!(verdict, Verdict::Changed(_)));
+        for name in &self.buckets {
+            let Some(bucket) = store
+                .bucket_uncached(name)
+                .await?
+                .filter(|bucket| bucket.owner != *owner)
+            else {
+                continue;
+            };
+            let previous = bucket.owner;
+            let was_first_key = verdict == Verdict::Changed(previous.0.clone())
+                || store
+                    .key_uncached(&previous)
+                    .await?
+                    .is_some_and(|key| key.name == KEY_NAME);
+            if has_changed && was_first_key {
+                // A transfer would suspend the keys that the previous owner has created for this bucket.
+                let keys = store
+                    .list_keys()
+                    .await
+                    .map_err(|error| StoreError::Internal(error.to_string()))?;
+                let mut children = keys.iter().filter(|key| key.parent.as_ref() == Some(&previous.0));
+                let (change, action) = match children.any(|key| key.bucket.as_deref() == Some(bucket.name.as_str())) {
+                    true => (RightChange::AllowWrite, "grant access to a bucket"),
+                    false => (RightChange::Own, "transfer a bucket"),
+                };
+                store
+                    .change_permission(name, owner, change)
+                    .await
+                    .map_err(|error| match error {
+                        RightsError::Store(error) => error,
+                        RightsError::IsOwner(_) | RightsError::EverybodyReads => {
+                            StoreError::Internal(error.to_string())
+                        }
+                    })?;
+                let details = json!({ "bucket": name.as_str(), "key": owner.as_str() });
+                audit::automatic(ACCESS_KEY_ID, action, details);
+                tracing::warn!(
+                    bucket = %name,
+                    %previous,
+                    "{ACCESS_KEY_ID} has changed; the previous key keeps its access until you run `trellis key delete`"
+                );
+            } else if bucket.grants.iter().all(|grant| grant.key != *owner) {
+                tracing::warn!(
+                    bucket = %name,
+                    "a bucket of {BUCKETS} belongs to another access key; grant access with `trellis bucket allow`"
+                );
+            }
+        }
+        Ok(observation)
     }
 }
 
