@@ -1,5 +1,5 @@
 # One node with an access key and a bucket, as S3 storage for an application:
-#   export TRELLIS_SECRET_ACCESS_KEY=$(openssl rand -hex 20)      # or put it in a .env file next to this one
+#   (umask 077; set -C; echo "TRELLIS_SECRET_ACCESS_KEY=$(openssl rand -hex 20)" >deploy/container/.env)
 #   docker compose -f deploy/container/compose.single.yaml up --wait
 # Other services use the endpoint http://trellis:3900 with path-style requests. See docs/deploy/containers.md.
 name: trellis-single
@@ -12,7 +12,7 @@ services:
       dockerfile: deploy/container/Containerfile
     environment:
       TRELLIS_ACCESS_KEY_ID: app
-      TRELLIS_SECRET_ACCESS_KEY: ${TRELLIS_SECRET_ACCESS_KEY:?set it to at least 8 characters}
+      TRELLIS_SECRET_ACCESS_KEY: ${TRELLIS_SECRET_ACCESS_KEY:?set it in .env, to at least 8 characters}
       TRELLIS_BUCKETS: uploads
     ports:
       - "127.0.0.1:3900:3900" # S3
@@ -20,10 +20,11 @@ services:
       - "127.0.0.1:3904:3904" # console
     # Contains the cluster secret as well as the data.
     volumes: [data:/var/lib/trellis]
-    # Succeeds once the buckets exist, and then as /health/serving does. Older images report only the verdict.
+    # Succeeds once the buckets exist, and then as /health/serving does. Older images have no --brief, and
+    # report only the verdict. The last command needs no configuration file.
     healthcheck:
       test: >-
-        trellis status --brief --json | grep -Eq '"serving": true|"verdict": "(well|ailing)"'
+        (trellis status --brief --json || trellis status --json || trellis status --json --data /var/lib/trellis/data) | grep -Eq '"serving": true|"verdict": "(well|ailing)"'
       interval: 5s
       start_period: 60s
     restart: unless-stopped

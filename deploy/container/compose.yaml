@@ -8,13 +8,14 @@ name: trellis
 x-node: &node
   image: trellis
   volumes: [cluster:/var/lib/trellis]
-  # Succeeds as /health/serving does. Older images report only the verdict.
+  # Succeeds as /health/serving does. Older images have no --brief, and report only the verdict.
   healthcheck:
     test: >-
-      trellis status --brief --json | grep -Eq '"serving": true|"verdict": "(well|ailing)"'
+      (trellis status --brief --json || trellis status --json) | grep -Eq '"serving": true|"verdict": "(well|ailing)"'
     interval: 5s
     start_period: 60s
   restart: unless-stopped
+  stop_grace_period: 60s
   depends_on:
     files: { condition: service_completed_successfully }
 
@@ -25,11 +26,13 @@ services:
       context: ../..
       dockerfile: deploy/container/Containerfile
     volumes: [cluster:/var/lib/trellis]
-    entrypoint: [sh, -c]
+    entrypoint: [sh, -ec]
+    # The credentials are for clients on the host, which cannot resolve the names of the services.
     command:
-      - >-
-        test -e /var/lib/trellis/node-3.toml ||
+      - |
+        test ! -e /var/lib/trellis/node-3.toml || exit 0
         trellis config generate --folder /var/lib/trellis --hosts node-1,node-2,node-3
+        sed -i 's|//node-1:|//127.0.0.1:|' /var/lib/trellis/credentials.env
   node-1:
     <<: *node
     environment: { TRELLIS_CONFIG: /var/lib/trellis/node-1.toml, TRELLIS_ADMIN_LISTEN: "0.0.0.0:3904" }

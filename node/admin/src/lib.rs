@@ -83,6 +83,7 @@ pub use status::context::serving::ServingReport;
 pub use status::context::{AdminContext, MeasuredFolders, NodeComponents};
 pub use status::health::{Cause, HealthReport, RedundancyReport, RedundancyState};
 pub use status::local::no_role::{NoRole, log_removal};
+pub use status::local::setup_variables::SetupVariables;
 pub use status::local::warnings::log_warnings;
 pub use status::peers::links::{LinkStatus, StatusReport, Uplink};
 pub use status::peers::mismatch::{ClusterSetting, SettingMismatch};

@@ -11,6 +11,7 @@ mod bucket;
 mod cluster_secret;
 mod completions;
 mod config;
+mod container;
 mod credentials;
 mod find;
 mod joining;
@@ -30,6 +31,7 @@ mod version;
 mod webhook;
 mod worker;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -123,8 +125,15 @@ pub fn run() -> ExitCode {
 
 /// Like [`run`], for a binary that reports this commit in `--version`.
 pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
+    let mut arguments: Vec<OsString> = std::env::args_os().collect();
+    if arguments.get(1).is_some_and(|first| first == container::ENTRY_POINT) {
+        arguments.remove(1);
+        if container::is_for_node(&arguments[1..]) {
+            return exit_code(container::run(&arguments[1..]));
+        }
+    }
     let long_version: &'static str = version::long_version(commit).leak();
-    let arguments = Cli::command().long_version(long_version).get_matches();
+    let arguments = Cli::command().long_version(long_version).get_matches_from(arguments);
     let cli = Cli::from_arg_matches(&arguments).unwrap_or_else(|error| error.format(&mut Cli::command()).exit());
     let result = match cli.command {
         Command::Dev(dev) => dev.run(),
@@ -162,6 +171,11 @@ pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
         Command::Completions(completions) => completions.run(),
         Command::Man(man) => man.run(),
     };
+    exit_code(result)
+}
+
+/// Flushes the log, and prints the error if there is one.
+fn exit_code(result: CliResult) -> ExitCode {
     trellis_env::logging::flush_all();
     match result {
         Ok(()) => ExitCode::SUCCESS,

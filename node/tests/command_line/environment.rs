@@ -37,17 +37,16 @@ fn status_of(port: u16, path: &str) -> Option<u16> {
     get(&url(port), path).map(|(status, _)| status)
 }
 
-/// The start script with nothing in its environment but the `trellis` in `bin` and the path of the configuration.
-fn start_script(bin: &Path, volume: &Path) -> Command {
-    let mut command = Command::new(START_SCRIPT);
-    command.env_clear().env("PATH", bin);
-    command.env("TRELLIS_CONFIG", volume.join("trellis.toml"));
-    command
+/// The directory of the `trellis` binary.
+pub(crate) fn bin() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_trellis")).parent().unwrap()
 }
 
-/// The start script with the real binary. S3, peers, the metrics and the console use consecutive ports from `port`.
+/// The image's entry point. S3, peers, the metrics and the console use consecutive ports from `port`.
 pub(crate) fn container(volume: &Path, port: u16) -> Command {
-    let mut command = start_script(Path::new(env!("CARGO_BIN_EXE_trellis")).parent().unwrap(), volume);
+    let mut command = Command::new(START_SCRIPT);
+    command.env_clear().env("PATH", bin());
+    command.env("TRELLIS_CONFIG", volume.join("trellis.toml"));
     command.env("TRELLIS_DATA_DIR", volume.join("data"));
     for (port, section) in (port..).zip(["S3", "LINKS", "METRICS", "ADMIN"]) {
         command.env(format!("TRELLIS_{section}_LISTEN"), format!("127.0.0.1:{port}"));
@@ -98,9 +97,6 @@ fn container_serves_an_applications_bucket_on_its_first_start() {
     assert_eq!(status_of(port + 2, "/metrics"), Some(200));
     assert_eq!(status_of(port + 3, "/console/"), Some(200));
     wait_until_key_is_operator(&mut node, &data);
-    node.wait_until("`up` has finished", || {
-        fs::read_to_string(&log).unwrap().contains("Ctrl-C")
-    });
     assert!(!volume.join("credentials.env").exists() && !volume.join("cluster.secret").exists());
 
     // A restart creates the buckets that were added to the variable. It does not recreate a deleted bucket, and it
@@ -149,27 +145,6 @@ fn container_serves_an_applications_bucket_on_its_first_start() {
     ] {
         assert!(!log.contains(unwanted), "{unwanted} is in the log:\n{log}");
     }
-}
-
-#[test]
-fn container_starts_after_an_interrupted_first_start_and_warns_about_a_new_key() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports(4));
-    let (volume, log) = (home.path(), home.path().join("container.log"));
-    fs::write(volume.join("cluster.secret"), "").unwrap();
-    let mut command = container(volume, port);
-    command.envs([("TRELLIS_SECRET_ACCESS_KEY", SECRET), ("TRELLIS_BUCKETS", "uploads")]);
-    let mut node = Process::spawn(command.env("TRELLIS_ACCESS_KEY_ID", "application"), &log);
-    node.wait_until_healthy(&url(port));
-    wait_until_key_is_operator(&mut node, &volume.join("data"));
-    assert!(volume.join("cluster.secret.unused").exists());
-    node.wait_until("`up` has finished", || {
-        fs::read_to_string(&log).unwrap().contains("Ctrl-C")
-    });
-    assert!(node.stop_by(Signal::TERM).success());
-
-    let mut node = Process::spawn(command.env("TRELLIS_ACCESS_KEY_ID", "another"), &log);
-    node.wait_until_healthy(&url(port));
-    node.wait_for_log("was created before this access key");
 }
 
 #[test]
@@ -293,19 +268,6 @@ fn container_with_an_unmounted_volume_stops_when_a_former_peer_connects() {
 #[test]
 fn container_with_an_unmounted_volume_stops_for_an_authenticated_peer_at_any_age() {
     check_unmounted_volume(Some(CLUSTER_SECRET));
-}
-
-#[test]
-fn container_listens_on_all_interfaces_by_default() {
-    let home = tempfile::tempdir().unwrap();
-    std::os::unix::fs::symlink("/bin/echo", home.path().join("trellis")).unwrap();
-    let arguments = start_script(home.path(), home.path()).output().unwrap().stdout;
-    let arguments = String::from_utf8(arguments).unwrap();
-    let listeners = "--s3 0.0.0.0:3900 --metrics 0.0.0.0:3903 --admin 0.0.0.0:3904";
-    assert!(
-        arguments.starts_with("up ") && arguments.contains(listeners),
-        "{arguments}"
-    );
 }
 
 #[test]

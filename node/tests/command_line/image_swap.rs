@@ -7,7 +7,7 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use super::access::client::{Caller, Endpoint};
-use super::environment::{START_SCRIPT, container, url};
+use super::environment::{START_SCRIPT, bin, container, url};
 use super::support::{Process, free_ports, get, json, ok, text};
 
 fn shop(secret: &str) -> Caller {
@@ -42,7 +42,10 @@ fn service_for_minio_stops_with_the_lines_to_change() {
         (Path::new(START_SCRIPT), "", "9001"),
     ] {
         let mut command = Command::new(program);
-        command.env_clear().args(arguments.split_whitespace());
+        command
+            .env_clear()
+            .env("PATH", bin())
+            .args(arguments.split_whitespace());
         command.env("TRELLIS_CONFIG", home.path().join("trellis.toml"));
         command.env("TRELLIS_DATA_DIR", home.path().join("data"));
         command.envs([
@@ -111,7 +114,7 @@ fn changed_variables_take_effect_and_unchanged_ones_do_not_undo_commands() {
     let is_public = |bucket: &str| get(&url(port), &format!("/{bucket}/note")).unwrap().0 == 200;
     let is_valid = |secret: &str| s3.send(&shop(secret), "GET /uploads/note", "").status == 200;
 
-    let mut node = start(&mut command);
+    let node = start(&mut command);
     for bucket in ["uploads", "assets", "logos"] {
         let request = format!("PUT /{bucket}/note");
         assert_eq!(s3.send(&shop("first-secret"), &request, "hello").status, 200);
@@ -125,9 +128,6 @@ fn changed_variables_take_effect_and_unchanged_ones_do_not_undo_commands() {
             .unwrap()
             .contains("\nregion")
     );
-    node.wait_until("`up` has finished", || {
-        fs::read_to_string(&log).unwrap().contains("Ctrl-C")
-    });
     let rotated = json(&["key", "rotate", "shop", "--json", "--data", text(&data)]);
     let rotated = rotated["secret"].as_str().unwrap();
     ok(&["bucket", "deny", "logos", "--everyone", "--data", text(&data)]);
@@ -145,13 +145,15 @@ fn changed_variables_take_effect_and_unchanged_ones_do_not_undo_commands() {
     assert_eq!([rotated, "first-secret"].map(is_valid), [true, false]);
     assert_eq!(["assets", "logos"].map(is_public), [true, false]);
     assert_eq!(cors(rotated).status, 200);
-    assert!(node.log().contains("MINIO_REGION is a variable of MinIO") && node.log().contains("not a log level"));
+    assert!(node.log().contains("not a log level"));
     assert!(node.stop_by(Signal::TERM).success());
 
     command
+        .env_remove("TRELLIS_LOG_FILTER")
         .env_remove("TRELLIS_PUBLIC_BUCKETS")
         .env_remove("TRELLIS_CORS_ORIGINS");
-    let _node = start(command.env("TRELLIS_SECRET_ACCESS_KEY", "second-secret"));
+    let mut node = start(command.env("TRELLIS_SECRET_ACCESS_KEY", "second-secret"));
+    node.wait_for_log("MINIO_REGION is a variable of MinIO");
     assert_eq!([rotated, "second-secret"].map(is_valid), [false, true]);
     assert!(!is_public("assets"));
     assert_eq!(cors("second-secret").status, 404);

@@ -32,6 +32,7 @@ use trellis_storage::{BlockFiles, DiskRows, OpenReport};
 use trellis_store::ClusterStore;
 
 use super::health::{Quorums, UnavailablePartitions};
+use super::local::setup_variables::SetupVariables;
 use super::local::warnings::{
     HostMount, corrupt_rows, duplicate_node_warning, missing_objects, paused_lifecycles, rejected_node,
 };
@@ -123,6 +124,7 @@ struct Inner {
     surveys: Arc<Surveys>,
     storage: StorageMonitor,
     mounted: HostMount,
+    setup_variables: Mutex<SetupVariables>,
     revocation: revocation::RevocationState,
     probes: serving::ProbeState,
     /// The records of backups when they were last read.
@@ -154,6 +156,7 @@ impl AdminContext {
             surveys: Arc::default(),
             storage: StorageMonitor::default(),
             mounted: HostMount::detect(&components.data_folder),
+            setup_variables: Mutex::default(),
             revocation: Default::default(),
             probes: Default::default(),
             backups: Mutex::new(None),
@@ -223,6 +226,12 @@ impl AdminContext {
     /// Locks the file of staged layout changes.
     pub(crate) fn lock_staged_changes(&self) -> MutexGuard<'_, ()> {
         self.inner.staging.lock()
+    }
+
+    /// Sets the variables of a container that the status compares with the node's state.
+    #[doc(hidden)]
+    pub fn set_setup_variables(&self, variables: SetupVariables) {
+        *self.inner.setup_variables.lock() = variables;
     }
 
     /// Marks the node as ready for clients. This has no effect once the node is stopping.
@@ -304,6 +313,7 @@ impl AdminContext {
         for (code, messages) in messages {
             problems.extend(messages.iter().map(|message| Problem::of_message(code, message)));
         }
+        problems.extend(self.inner.setup_variables.lock().problems(self));
         problems.extend(corrupt_rows(&repairs.corrupt.get()));
         problems.extend(repairs.recovery.report().map(|report| {
             let action = "keep all nodes running until this has finished";

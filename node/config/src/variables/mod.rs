@@ -37,6 +37,10 @@ pub const CORS_ORIGINS: &str = "TRELLIS_CORS_ORIGINS";
 pub const REGION: &str = "TRELLIS_S3_REGION";
 /// The invitation for `trellis join`.
 pub const JOIN: &str = "TRELLIS_JOIN";
+/// The zone of a container's new node.
+pub const ZONE: &str = "TRELLIS_ZONE";
+/// The address of a container's node, if its configuration has none.
+pub const ADDRESS: &str = "TRELLIS_ADDRESS";
 /// The fingerprint of a cluster secret that the node accepts although its data was written with another one.
 pub const ACCEPT_SECRET: &str = "TRELLIS_ACCEPT_SECRET_FINGERPRINT";
 /// All earlier cluster secrets, from which a node rebuilds its lost file `cluster-secrets`.
@@ -56,14 +60,8 @@ const OTHER_VALUES: [&str; 8] = [
     CORS_ORIGINS,
     JOIN,
 ];
-/// Variables of the commands and of the container's start script.
-const OTHER_NAMES: [&str; 5] = [
-    ACCEPT_SECRET,
-    "TRELLIS_CONFIG",
-    "TRELLIS_DATA",
-    "TRELLIS_ZONE",
-    "TRELLIS_ADDRESS",
-];
+/// Variables of the commands and of the container's entry point.
+const OTHER_NAMES: [&str; 5] = [ACCEPT_SECRET, "TRELLIS_CONFIG", "TRELLIS_DATA", ZONE, ADDRESS];
 
 /// The non-empty `TRELLIS_` variables of a process, without the quotes that cannot be part of their values.
 /// Not `Debug`, because they include secrets.
@@ -246,9 +244,8 @@ fn is_other_value(name: &str) -> bool {
     OTHER_VALUES.contains(&name.strip_suffix(FILE_SUFFIX).unwrap_or(name))
 }
 
-/// Whether Kubernetes or Docker generated the variable for a service or a linked container whose name starts with
-/// `trellis`.
-fn is_service_link(name: &str, value: &str) -> bool {
+/// Whether Kubernetes or Docker generated the variable for a service or a linked container.
+pub fn is_service_link(name: &str, value: &str) -> bool {
     let mut after_port = name.split("_PORT_").skip(1);
     name.ends_with("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")

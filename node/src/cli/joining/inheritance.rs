@@ -6,7 +6,7 @@ use trellis_config::ConfigFile;
 use trellis_config::shared::{SharedSettings, differences};
 
 use crate::cli::CliResult;
-use crate::cli::terminal::output::{note, print_line};
+use crate::cli::terminal::output::Messages;
 
 /// The warning for a cluster whose nodes sent no settings.
 pub(super) const NOT_INHERITED: &str = "the cluster did not send its settings, probably because it runs an older version. \
@@ -14,15 +14,15 @@ pub(super) const NOT_INHERITED: &str = "the cluster did not send its settings, p
     of another node, and restart this node";
 
 /// Compares the configuration in the file `config` and in the variables with the settings of the inviting node.
-pub(super) fn report(cluster: Option<&SharedSettings>, config: &Path) -> CliResult {
+pub(super) fn report(cluster: Option<&SharedSettings>, config: &Path, messages: &mut Messages) -> CliResult {
     let Some(cluster) = cluster else {
-        note(format!("warning: {NOT_INHERITED}"));
+        messages.warnings.push(NOT_INHERITED.to_owned());
         return Ok(());
     };
     let file = ConfigFile::load(config)?;
     let keys = cluster.custom_keys();
     if !keys.is_empty() {
-        print_line(format!(
+        messages.results.push(format!(
             "This node inherits the cluster's settings for {}.",
             keys.join(", ")
         ));
@@ -32,7 +32,7 @@ pub(super) fn report(cluster: Option<&SharedSettings>, config: &Path) -> CliResu
         cluster.summary(),
     );
     for difference in differences(&[("the inviting node", &theirs), ("this node", &own)]) {
-        note(format!("warning: {}", difference.describe(|node| (*node).to_owned())));
+        messages.warnings.push(difference.describe(|node| (*node).to_owned()));
     }
     Ok(())
 }

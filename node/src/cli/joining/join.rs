@@ -2,6 +2,7 @@
 //!
 //! A *newcomer* is a node that joins with an invitation, and the *welcome* is the inviting node's reply to it.
 
+use std::error::Error;
 use std::time::Duration;
 
 use clap::Args;
@@ -13,17 +14,17 @@ use trellis_cluster::folder::NodeName;
 use trellis_config::ConfigError;
 use trellis_config::membership::Hint;
 use trellis_config::membership::joining::{
-    Invitation, JoinReply, JoinRequest, create_node_with, open_or_create_node, settings_in_reply,
+    Installation, Invitation, JoinReply, JoinRequest, create_node_with, open_or_create_node, settings_in_reply,
 };
 use trellis_config::variables::{JOIN, Variables, invalid};
-use trellis_env::Env;
+use trellis_env::{Env, boxed};
 use trellis_link::joining::send_request;
 
 use super::proposal::Proposal;
 use super::{MachineOptions, inheritance, not_serving, wait_until};
 use crate::cli::running::runtime;
 use crate::cli::terminal::admin::exit_with_usage_error;
-use crate::cli::terminal::output::{counted, print_line, short_id};
+use crate::cli::terminal::output::{Messages, counted, print_line, short_id};
 use crate::cli::{CliResult, audit};
 use crate::start::first_start::FirstStart;
 
@@ -68,8 +69,22 @@ pub(in crate::cli) struct Join {
     machine: MachineOptions,
 }
 
+/// A node that the cluster has admitted, and that has not started yet.
+pub(in crate::cli) struct Admission {
+    installation: Installation,
+    id: String,
+    /// The number of machines that the invitation still admits.
+    machines_left: u32,
+    request: PendingJoin,
+}
+
 impl Join {
-    pub(in crate::cli) fn run(self) -> CliResult {
+    /// Presents the invitation, and writes the files of the node.
+    #[boxed(?Send)]
+    pub(in crate::cli) async fn write_files(
+        &self,
+        messages: &mut Messages,
+    ) -> Result<Admission, Box<dyn Error + Send + Sync>> {
         let Join {
             invitation,
             zone,
@@ -77,10 +92,10 @@ impl Join {
             yes,
             machine,
         } = self;
-        let runtime = runtime()?;
-        let _entered = runtime.enter();
         let (env, (installation, mut setup)) = (Env::real(), machine.installation()?);
-        let invitation = invitation.map_or_else(|| invitation_from(&setup.variables), Ok)?;
+        let invitation = invitation
+            .clone()
+            .map_or_else(|| invitation_from(&setup.variables), Ok)?;
         FirstStart::from_variables(&setup.variables)?.require_owner()?;
         let announced_zone = zone.clone().filter(|_| replace.is_none()).unwrap_or_default();
         let newcomer = machine.newcomer(&env, &installation, announced_zone)?;
@@ -91,10 +106,8 @@ impl Join {
             newcomer: newcomer.clone(),
         };
         let join_request = serde_json::to_vec(&join_request)?;
-        let response = runtime.block_on(async {
-            let request = send_request(&env, &identity, invitation.host, &invitation.address, &join_request);
-            tokio::time::timeout(RESPONSE_TIMEOUT, request).await
-        });
+        let request = send_request(&env, &identity, invitation.host, &invitation.address, &join_request);
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, request).await;
         let unreachable_error = |reason: String| {
             format!(
                 "cannot reach the node at {}: {reason}. Check that it is running and that its firewall allows connections to \
@@ -118,7 +131,7 @@ impl Join {
                 address: invitation.address.clone(),
             },
             layout_version: welcome.layout_version,
-            goal: match &replace {
+            goal: match replace {
                 Some(old) => JoinGoal::Replace {
                     old: old.clone(),
                     zone: zone.clone(),
@@ -127,7 +140,7 @@ impl Join {
                 },
                 None => JoinGoal::Add(newcomers),
             },
-            is_confirmed: yes,
+            is_confirmed: *yes,
             awaited_member: None,
         };
         // Once the configuration exists, a restart runs `trellis server` instead of this command.
@@ -139,24 +152,42 @@ impl Join {
             "join",
             json!({ "host": welcome.host, "zone": zone, "replace": replace }),
         );
-        inheritance::report(cluster_settings.as_ref(), &installation.config)?;
-        machine.run(&runtime, &installation, async |mut client| {
-            wait_until(&mut client, |status| unconnected(welcome.host, status)).await?;
+        inheritance::report(cluster_settings.as_ref(), &installation.config, messages)?;
+        Ok(Admission {
+            installation,
+            id: newcomer.id.to_string(),
+            machines_left: welcome.left,
+            request,
+        })
+    }
+
+    pub(in crate::cli) fn run(self) -> CliResult {
+        let (runtime, mut messages) = (runtime()?, Messages::default());
+        let _entered = runtime.enter();
+        let Admission {
+            installation,
+            id,
+            machines_left,
+            request,
+        } = runtime.block_on(self.write_files(&mut messages))?;
+        messages.print();
+        self.machine.run(&runtime, &installation, async |mut client| {
+            wait_until(&mut client, |status| unconnected(request.host.name, status)).await?;
             print_line(format!(
                 "This machine joined the cluster as node {}.",
-                short_id(&newcomer.id.to_string())
+                short_id(&id)
             ));
-            if replace.is_none() && welcome.left > 0 {
+            if self.replace.is_none() && machines_left > 0 {
                 print_line(format!(
                     "{} can join with the same invitation. The last one proposes the layout; until then, this node stores \
                      no data.",
-                    counted(welcome.left.into(), "more machine", "more machines")
+                    counted(machines_left.into(), "more machine", "more machines")
                 ));
                 return Ok(());
             }
             let mut proposal = Proposal {
                 data_dir: &installation.data,
-                id: newcomer.id.to_string(),
+                id: id.clone(),
                 request: request.clone(),
             };
             proposal.follow(&mut client).await?;

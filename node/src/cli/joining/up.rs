@@ -1,5 +1,8 @@
 //! `trellis up`.
 
+use std::error::Error;
+use std::net::Ipv4Addr;
+
 use clap::Args;
 use serde_json::json;
 use trellis_admin::{InvitationResponse, NewInvitation, Status};
@@ -8,9 +11,9 @@ use trellis_config::membership::joining::{CREDENTIALS_FILE, Installation, create
 use trellis_config::partitions;
 use trellis_env::Env;
 
-use super::{MachineOptions, not_serving, options, wait_until};
+use super::{MachineOptions, not_serving, options, sudo, wait_until};
 use crate::cli::running::runtime;
-use crate::cli::terminal::output::print_line;
+use crate::cli::terminal::output::{Messages, print_line};
 use crate::cli::{CliResult, audit};
 use crate::start::first_start::FirstStart;
 use crate::start::provisional::Provisional;
@@ -54,30 +57,28 @@ pub(in crate::cli) struct Up {
 }
 
 impl Up {
-    pub(in crate::cli) fn run(self) -> CliResult {
-        let Up {
-            zone,
-            machines,
-            partitions,
-            provisional,
-            machine,
-        } = self;
-        let runtime = runtime()?;
-        let _entered = runtime.enter();
+    /// Writes the files of the node. Also returns the ID or the location of its first access key.
+    pub(in crate::cli) fn write_files(
+        &self,
+        messages: &mut Messages,
+    ) -> Result<(Installation, String), Box<dyn Error + Send + Sync>> {
+        let (machine, machines) = (&self.machine, self.machines);
         let (env, (installation, setup)) = (Env::real(), machine.installation()?);
-        let address = peer_address(&installation)?;
+        let address = peer_address(&installation, machines)?;
         let first_start = FirstStart::from_variables(&setup.variables)?;
-        let node = machine.newcomer(&env, &installation, zone)?;
-        let partitions = partitions.unwrap_or_else(|| partitions::recommended(machines as usize));
+        let node = machine.newcomer(&env, &installation, self.zone.clone())?;
+        let partitions = self
+            .partitions
+            .unwrap_or_else(|| partitions::recommended(machines as usize));
         installation.check_variables(&setup, &node)?;
         let is_new = !has_run(&installation.data);
-        if provisional && is_new {
+        if self.provisional && is_new {
             Provisional::create(&env, &installation.data)?;
         }
         create_cluster_with(&env, &installation, &setup, &node, &address, partitions)?;
         audit::record(&installation.data, "up", json!({ "zone": node.zone, "is_new": is_new }));
         if !is_new {
-            print_line(format!(
+            messages.results.push(format!(
                 "{} already contains a node, which keeps its cluster, zone, capacity and access keys.",
                 installation.data.display()
             ));
@@ -87,6 +88,15 @@ impl Up {
             None if is_new => format!("in {}", installation.config.with_file_name(CREDENTIALS_FILE).display()),
             None => "unchanged".to_owned(),
         };
+        Ok((installation, key))
+    }
+
+    pub(in crate::cli) fn run(self) -> CliResult {
+        let (runtime, mut messages) = (runtime()?, Messages::default());
+        let _entered = runtime.enter();
+        let (installation, key) = self.write_files(&mut messages)?;
+        messages.print();
+        let (machine, machines) = (&self.machine, self.machines);
         machine.run(&runtime, &installation, async |mut client| {
             wait_until(&mut client, not_serving).await?;
             print_line(format!(
@@ -104,15 +114,17 @@ impl Up {
                 };
                 let response: InvitationResponse = client.post("/v1/invitations", &request).await?;
                 print_line(format!(
-                    "\nWithin 24 hours, run this on {} more machine{}:\n\n  trellis join {} --zone ZONE\n\nAnyone \
+                    "\nWithin 24 hours, run this on {} more machine{}:\n\n  {}trellis join {} --zone ZONE\n\nAnyone \
                      who has this invitation can join the cluster, so send it over a secure channel.",
                     machines - 1,
                     if machines == 2 { "" } else { "s" },
+                    sudo(),
                     response.invitation
                 ));
             }
             print_line(format!(
-                "\nTo check the cluster, run: trellis status{}",
+                "\nTo check the cluster, run: {}trellis status{}",
+                sudo(),
                 options(&installation.data)
             ));
             Ok(())
@@ -120,12 +132,12 @@ impl Up {
     }
 }
 
-/// The address at which other nodes reach this one.
-fn peer_address(installation: &Installation) -> Result<String, &'static str> {
+/// The address at which other nodes reach this one. A single node needs no network.
+fn peer_address(installation: &Installation, machines: u32) -> Result<String, &'static str> {
     match &installation.advertise {
         Some(address) => Ok(address.clone()),
         None if !installation.links.ip().is_unspecified() => Ok(installation.links.to_string()),
-        None => match own_address() {
+        None => match own_address().or((machines == 1).then_some(Ipv4Addr::LOCALHOST)) {
             Some(address) => Ok(format!("{address}:{}", installation.links.port())),
             None => Err("this machine has no address that other machines can reach; specify --address HOST"),
         },

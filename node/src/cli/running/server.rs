@@ -1,9 +1,11 @@
 //! `trellis server`.
 
+use std::error::Error;
 use std::ffi::OsString;
 use std::path::Path;
 
 use clap::Args;
+use trellis_admin::SetupVariables;
 use trellis_config::ConfigFile;
 use trellis_env::{Env, boxed};
 
@@ -36,21 +38,47 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) fn run(self) -> CliResult {
-        let (config, path) = ConfigFile::load_optional(config_file(self.config.as_deref()))?;
-        self.log.start(&config.node.log.filter, config.node.log.format)?;
-        runtime()?.block_on(self.serve(config, path))
+        let (config, path) = self.load()?;
+        runtime()?.block_on(async {
+            serve(
+                Signals::listen()?,
+                Reloads::listen()?,
+                config,
+                path,
+                SetupVariables::default(),
+            )
+            .await
+        })
     }
 
-    #[boxed(?Send)]
-    async fn serve(&self, config: ConfigFile, path: &Path) -> CliResult {
-        let (mut signals, reloads) = (Signals::listen()?, Reloads::listen()?);
-        let env = Env::real();
-        let start = server::start_file(&env, &config, path);
-        let Some(started) = signals.run_until_signal(start).await else {
-            return Ok(());
-        };
-        let node = started?;
-        reloads.apply_to(&env, &node);
-        signals.wait_then_stop(node.failure(), node.stop()).await
+    pub(in crate::cli) fn config_path(&self) -> Option<&Path> {
+        config_file(self.config.as_deref())
     }
+
+    /// Reads the configuration, and starts the log that it specifies.
+    pub(in crate::cli) fn load(&self) -> Result<(ConfigFile, &Path), Box<dyn Error + Send + Sync>> {
+        let (config, path) = ConfigFile::load_optional(self.config_path())?;
+        self.log.start(&config.node.log.filter, config.node.log.format)?;
+        Ok((config, path))
+    }
+}
+
+/// Runs the node until a signal or a failure stops it.
+#[boxed(?Send)]
+pub(in crate::cli) async fn serve(
+    mut signals: Signals,
+    reloads: Reloads,
+    config: ConfigFile,
+    path: &Path,
+    setup: SetupVariables,
+) -> CliResult {
+    let env = Env::real();
+    let start = server::start_file(&env, &config, path);
+    let Some(started) = signals.run_until_signal(start).await else {
+        return Ok(());
+    };
+    let node = started?;
+    node.admin_context().set_setup_variables(setup);
+    reloads.apply_to(&env, &node);
+    signals.wait_then_stop(node.failure(), node.stop()).await
 }

@@ -9,11 +9,11 @@ use clap::Args;
 use clap::error::ErrorKind;
 use futures_core::future::LocalBoxFuture;
 use serde::Serialize;
-use trellis_admin::{Client, ClientError};
-use trellis_config::Config;
+use trellis_admin::{Client, ClientError, SOCKET_FILE};
 use trellis_config::variables::DATA_DIR;
+use trellis_config::{Config, ConfigError};
 
-use super::output::{print, quoted};
+use super::output::{note, print, quoted};
 use crate::cli::CliResult;
 
 /// The environment variable for the data directory, if no option specifies it.
@@ -84,7 +84,6 @@ impl AdminArgs {
 
     /// The data directory, from the options, the variables or the defaults, in that order.
     pub(crate) fn data_dir(&self) -> Result<PathBuf, Box<dyn Error + Send + Sync>> {
-        let data_dir_of = |config: &Path| Config::load(config).map(|config| config.data_folder);
         Ok(match (&self.data, &self.config) {
             (Some(data), _) => data.clone(),
             (None, Some(config)) => data_dir_of(config)?,
@@ -120,6 +119,28 @@ impl AdminArgs {
     /// Prints `value` as JSON with `--json`, and otherwise as human-readable text.
     pub(crate) fn print<T: Serialize>(&self, value: &T, to_text: impl FnOnce(&T) -> String) -> CliResult {
         print(self.json, value, || to_text(value))
+    }
+}
+
+/// The data directory in a configuration file. A mistake elsewhere in the file is only a warning while the node runs,
+/// because a failed health check would restart a working node, which could then not start.
+fn data_dir_of(config: &Path) -> Result<PathBuf, ConfigError> {
+    let error = match Config::load(config) {
+        Ok(config) => return Ok(config.data_folder),
+        Err(error) => error,
+    };
+    let text = trellis_env::text::decode(&std::fs::read(config).unwrap_or_default()).unwrap_or_default();
+    let in_line = |line: &str| {
+        let table: toml::Table = line.parse().ok()?;
+        let value = table.get("data_dir").or(table.get("data_folder"))?;
+        Some(config.parent()?.join(value.as_str()?))
+    };
+    match path_variable(DATA_DIR).or_else(|| text.lines().find_map(in_line)) {
+        Some(data_dir) if data_dir.join(SOCKET_FILE).exists() => {
+            note(format!("warning: the node may be unable to restart: {error}"));
+            Ok(data_dir)
+        }
+        Some(_) | None => Err(error),
     }
 }
 

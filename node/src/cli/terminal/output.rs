@@ -41,6 +41,29 @@ pub(crate) fn note(text: impl Display) {
     let _ = writeln!(io::stderr(), "{text}");
 }
 
+/// The output of a step that a command prints, and that a container logs once its log is configured.
+#[derive(Default)]
+pub(crate) struct Messages {
+    pub(crate) results: Vec<String>,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Messages {
+    pub(crate) fn print(&self) {
+        self.results.iter().for_each(print_line);
+        self.warnings.iter().for_each(|text| note(format!("warning: {text}")));
+    }
+
+    pub(crate) fn log(&self) {
+        self.results
+            .iter()
+            .for_each(|text| tracing::info!(target: "trellis_node::start", "{text}"));
+        self.warnings
+            .iter()
+            .for_each(|text| tracing::warn!(target: "trellis_node::start", "{text}"));
+    }
+}
+
 /// Prints an error to standard error, followed by those of its causes that its message does not include.
 pub(crate) fn print_error(error: &(dyn Error + 'static)) {
     let mut text = error.to_string();

@@ -108,8 +108,15 @@ pub async fn run(context: AdminContext) {
             }
         }
         let JoinProgress {
-            state, reason, changes, ..
+            state,
+            reason,
+            changes,
+            unreachable,
+            ..
         } = advance(&context, &request, request.is_confirmed).await;
+        if let (JoinState::Blocked, Some(member)) = (state, unreachable) {
+            await_member(&context, request, member);
+        }
         match state {
             JoinState::Finished if changes.is_empty() => break,
             JoinState::Finished => {
@@ -129,6 +136,23 @@ pub async fn run(context: AdminContext) {
     }
     if let Err(error) = PendingJoin::remove(context.data_dir()) {
         tracing::warn!(%error, "cannot remove the request to join");
+    }
+}
+
+/// Advises the operator about a member that blocks the addition of nodes, unless the command has done so.
+fn await_member(context: &AdminContext, mut request: PendingJoin, member: String) {
+    if !request.is_confirmed || request.awaited_member.is_some() || !matches!(request.goal, JoinGoal::Add(_)) {
+        return;
+    }
+    let id = context.name().to_string();
+    let advice = format!(
+        "start node {member:.16} to finish the join, or replace it with this node: run `trellis node replace {member:.16} \
+         {id:.16}` and `trellis layout apply`"
+    );
+    request.awaited_member = Some(member);
+    match request.save(context.data_dir()) {
+        Ok(()) => tracing::warn!("{advice}"),
+        Err(error) => tracing::warn!(%error, "cannot update the request to join"),
     }
 }
 

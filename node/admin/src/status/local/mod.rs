@@ -3,5 +3,6 @@
 pub(crate) mod clock;
 pub(crate) mod descriptors;
 pub(crate) mod no_role;
+pub(crate) mod setup_variables;
 pub(crate) mod warnings;
 pub(crate) mod workers;

@@ -128,6 +128,8 @@ codes! {
     DirectoryRejected = "directory-rejected", Error, Warning, Local;
     /// Another process runs with a copy of this node's data directory.
     DuplicateNode = "duplicate-node", Error, Warning, Local;
+    /// This container has an invitation, but its volume belongs to another cluster.
+    JoinIgnored = "join-ignored", Error, Warning, Local;
     /// This node has corrupt rows.
     CorruptRows = "corrupt-rows", Error, Warning, Local;
     /// Objects are missing after a forced layout.
@@ -162,6 +164,8 @@ codes! {
     ConnectionMissing = "connection-missing", Warning, Warning, Local;
     /// A shared setting differs between nodes.
     SettingDiffers = "setting-differs", Warning, Warning, Cluster;
+    /// The zone or address in a variable of this container is not that of its node.
+    VariableIgnored = "variable-ignored", Warning, Warning, Local;
     /// A node's version cannot read the data that this node stores.
     NodeTooOld = "node-too-old", Warning, Warning, Local;
     /// A node that was removed from the layout has connected again.
