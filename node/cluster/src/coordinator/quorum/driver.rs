@@ -11,6 +11,8 @@ use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
@@ -76,8 +78,8 @@ pub(in crate::coordinator) struct Quorum<'a> {
     coordinator: &'a Coordinator,
     pub place: Place,
     pub tracker: ReplyTracker,
-    /// There are few calls, so polling all of them costs less than tracking which one is ready.
-    calls: Vec<Boxed<'static, RoundReply>>,
+    /// `None` until the first call, because even an empty set allocates.
+    calls: Option<FuturesUnordered<Boxed<'static, RoundReply>>>,
     /// The replies that [`Self::hold_replies`] has received.
     buffered_replies: Vec<RoundReply>,
     deadline: Deadline,
@@ -104,7 +106,7 @@ impl<'a> Quorum<'a> {
             coordinator,
             place,
             tracker: ReplyTracker::default(),
-            calls: Vec::new(),
+            calls: None,
             buffered_replies: Vec::new(),
             deadline: Deadline::Stopped,
             stragglers: None,
@@ -205,7 +207,7 @@ impl<'a> Quorum<'a> {
 
     /// Adds an outstanding call.
     pub(in crate::coordinator) fn add_call(&mut self, call: Boxed<'static, RoundReply>) {
-        self.calls.push(call);
+        self.calls.get_or_insert_default().push(call);
     }
 
     /// Waits for the next event. `row` returns the key that determines the attempt's shard.
@@ -322,14 +324,10 @@ impl<'a> Quorum<'a> {
     }
 
     fn poll_calls(&mut self, context: &mut Context<'_>) -> Poll<RoundReply> {
-        for index in 0..self.calls.len() {
-            let reply = self.calls[index].as_mut().poll(context);
-            if reply.is_ready() {
-                drop(self.calls.remove(index));
-                return reply;
-            }
+        match self.calls.as_mut().map(|calls| calls.poll_next_unpin(context)) {
+            Some(Poll::Ready(Some(received))) => Poll::Ready(received),
+            Some(Poll::Ready(None) | Poll::Pending) | None => Poll::Pending,
         }
-        Poll::Pending
     }
 
     fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<Result<RoundReply, Timeout>> {
@@ -421,8 +419,8 @@ impl<'a> Quorum<'a> {
                 pending_acks.record(received.node, ack_of(&received.reply));
             }
         };
-        if !self.calls.is_empty() {
-            coordinator.linger(self.calls.into_iter().collect(), self.proposal_bytes, record);
+        if let Some(calls) = self.calls {
+            coordinator.linger(calls, self.proposal_bytes, record);
         }
     }
 }
