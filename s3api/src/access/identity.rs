@@ -225,6 +225,11 @@ impl Identity {
         self.readable().any(|policy| policy.s3.needs(action, need))
     }
 
+    /// The `Id` elements of the caller's policies.
+    pub(crate) fn policy_ids(&self) -> impl Iterator<Item = &str> {
+        self.readable().map(|policy| policy.id.as_str())
+    }
+
     /// Whether a statement covers this action.
     pub(crate) fn covers(&self, action: &str) -> bool {
         self.readable().any(|policy| policy.s3.covers(action))

@@ -57,6 +57,8 @@ pub(crate) struct Rules {
     pub(crate) acl: Option<Acl>,
     /// Whether the bucket has ever had versioning. If not, the null version is the current object.
     pub(crate) is_versioned: bool,
+    /// Whether the canned ACL `private` is accepted even if ACLs are disabled, as in compatibility mode.
+    pub(crate) accepts_private_acl: bool,
 }
 
 /// The state of a bucket's policy.

@@ -86,6 +86,7 @@ impl Rules {
         let enforced = Ownership::BucketOwnerEnforced;
         Rules {
             is_versioned: settings.versioning() != Versioning::Unversioned,
+            accepts_private_acl: settings.dialect().is_some(),
             policy,
             block: block.map_or(PublicAccessBlock::default(), |text| {
                 PublicAccessBlock::parse(text).unwrap_or(PublicAccessBlock::ALL)

@@ -29,6 +29,8 @@ pub struct IdentityPolicy {
     services: Vec<ServiceStatement>,
     warnings: Vec<String>,
     duplicate_sid: Option<String>,
+    /// The `Id` element; empty if there is none.
+    pub(in crate::access) id: String,
     /// A hash of the document, which is comparable only within one process.
     pub(in crate::access) fingerprint: u64,
 }
@@ -74,8 +76,14 @@ impl IdentityPolicy {
             services: Vec::new(),
             warnings: Vec::new(),
             duplicate_sid: None,
+            id: String::new(),
             fingerprint: hasher.finish(),
         };
+        if let Json::Map(members) = &json
+            && let Some((_, Json::Text(id))) = members.iter().find(|(name, _)| name == "Id")
+        {
+            policy.id.clone_from(id);
+        }
         let mut sids = BTreeSet::new();
         for (label, statement) in parse::statements(&json).map_err(InvalidPolicy)? {
             if let Some(sid) = sid(statement).filter(|sid| !sids.insert(*sid)) {

@@ -3,8 +3,8 @@
 use tracing::{debug, info};
 
 use super::{Authorizer, is_missing};
-use crate::access::{Verdict, actions};
-use crate::bucket::{Caller, EVERYONE};
+use crate::access::{Subject, Verdict, actions};
+use crate::bucket::{Action, Caller, EVERYONE};
 use crate::error::StoreError;
 use crate::http::clock;
 use crate::http::error::{Code, DELETE_MARKER, S3Error};
@@ -15,10 +15,16 @@ impl Authorizer<'_> {
     /// Converts a store error about an object. A caller that may not list the bucket does not learn that the object is
     /// missing.
     pub(crate) fn object_error(&self, error: StoreError, key: &ObjectKey) -> S3Error {
-        match is_missing(&error) && !self.may_list(key) {
+        match is_missing(&error) && !self.may_list(key) && !self.reveals_absence(key) {
             true => Code::AccessDenied.into(),
             false => self.convert_error(error, key, self.version.is_some()),
         }
+    }
+
+    /// In compatibility mode, as on MinIO, a caller that may read a key also learns that it is missing.
+    fn reveals_absence(&self, key: &ObjectKey) -> bool {
+        let permission = self.permission("GetObject", Action::Read, Some(key));
+        self.settings.dialect().is_some() && self.evaluate(permission, Subject::None, None) == Verdict::Allowed
     }
 
     /// Converts a store error about the tags or the lock of an object. As on AWS, these operations are not allowed on a

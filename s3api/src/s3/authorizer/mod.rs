@@ -266,8 +266,8 @@ impl<'c> Authorizer<'c> {
             .resolve_verdict(server, self.permission(action, grant, key))
             .await?;
         if matches!(&verdict, Verdict::Denied(reason) if !reason.is_explicit())
-            && UPLOAD_ACTIONS.contains(&action)
-            && Box::pin(self.is_writing_initiator(server)).await?
+            && (self.is_implied_by_upload(action)
+                || (UPLOAD_ACTIONS.contains(&action) && Box::pin(self.is_writing_initiator(server)).await?))
         {
             verdict = Verdict::Allowed;
         }
@@ -283,6 +283,13 @@ impl<'c> Authorizer<'c> {
             Verdict::Allowed => Ok(()),
             Verdict::Denied(_) | Verdict::NeedsObject => Err(self.deny(action, key, &verdict)),
         }
+    }
+
+    /// In compatibility mode, the permission to upload or copy an object, which is checked first, covers its tags.
+    fn is_implied_by_upload(&self, action: &str) -> bool {
+        matches!(action, "PutObjectTagging" | "GetObjectTagging")
+            && actions::for_operation(self.request.context.operation.name) == "PutObject"
+            && self.settings.dialect().is_some()
     }
 
     /// Whether the caller may write the object, and has initiated the upload that the request addresses.

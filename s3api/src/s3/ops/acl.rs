@@ -27,7 +27,7 @@ use crate::settings::{Setting, SettingsChange};
 use crate::store::ObjectStore;
 
 /// The grant headers, in the order in which their grants appear in an ACL.
-const GRANT_HEADERS: [(&str, Permission); 5] = [
+pub(super) const GRANT_HEADERS: [(&str, Permission); 5] = [
     (READ, Permission::Read),
     (WRITE, Permission::Write),
     (READ_ACP, Permission::ReadAcp),
@@ -35,7 +35,7 @@ const GRANT_HEADERS: [(&str, Permission); 5] = [
     (FULL_CONTROL, Permission::FullControl),
 ];
 /// The operations that set the ACL of the object that they create.
-const CREATING_OPERATIONS: [&str; 4] = ["PutObject", "CopyObject", "CreateMultipartUpload", "PostObject"];
+pub(super) const CREATING_OPERATIONS: [&str; 4] = ["PutObject", "CopyObject", "CreateMultipartUpload", "PostObject"];
 
 /// The maximum number of grants in an ACL, as on AWS.
 const GRANTS_MAX: usize = 100;
@@ -131,7 +131,8 @@ pub(crate) async fn authorize_headers(
 
 /// Rejects an ACL that the bucket's rules do not allow, or that names an access key that does not exist.
 pub(super) async fn check(server: &ServerState, rules: &Rules, owner: &AccessKey, acl: &Acl) -> Result<(), S3Error> {
-    if !rules.acls_enabled() && !acl.grants_only_to(owner) {
+    let changes_nothing = acl.grants_only_to(owner) || (rules.accepts_private_acl && acl.is_private(owner));
+    if !rules.acls_enabled() && !changes_nothing {
         return Err(Code::AccessControlListNotSupported.into());
     }
     if acl.is_private(owner) {

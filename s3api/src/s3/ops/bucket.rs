@@ -7,7 +7,7 @@ use hyper::header::{HeaderMap, HeaderName, LOCATION};
 
 use super::response::write_identity;
 use super::settings::versioning;
-use super::{acl, content_addressing, import, tagging};
+use super::{acl, compatibility, content_addressing, import, tagging};
 use crate::access::actions::LIST_BUCKETS;
 use crate::access::identity::{Context, Identity};
 use crate::access::{Ownership, Rules};
@@ -134,6 +134,7 @@ pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Resu
     if delegation.is_some() || require_global(&request, "CreateBucket", name.as_str(), may_create).is_err() {
         return Err(creation_error(server, &request, Code::AccessDenied.into()).await);
     }
+    let dialect = compatibility::adapt_creation(&mut request);
     let mut settings = parse_access_settings(server, &request.headers, &origin.caller).await?;
     settings.append(&mut versioning::for_new_bucket(server, &request.headers)?);
     let addressing = content_addressing::for_new_bucket(&request.headers)?;
@@ -167,6 +168,9 @@ pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Resu
         }
         None => server.store.create_bucket(&origin, &name).await,
     };
+    if let Some(dialect) = dialect.filter(|_| created.is_ok()) {
+        compatibility::add_initial_settings(dialect, &mut settings);
+    }
     let bucket = match created {
         Err(StoreError::BucketAlreadyOwnedByYou) if server.config.reported_region() == LEGACY_REGION => {
             Ok(recreate(server, &request, addressing, &mut settings).await?)

@@ -13,7 +13,7 @@ use super::read::now;
 use super::response::{with_new_version, write_object_checksum, write_part_checksum};
 use super::settings::encryption;
 use super::settings::lifecycle::with_expiration;
-use super::{acl, annotations, content_addressing, lock, metadata, tagging};
+use super::{acl, annotations, compatibility, content_addressing, lock, metadata, tagging};
 use crate::body::Body;
 use crate::bucket::{Action, BucketInfo, BucketName};
 use crate::encryption::{BodyKey, Seal};
@@ -178,6 +178,7 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     let mut authorizer = Authorizer::for_bucket(request, server, &bucket, "x-amz-source-expected-bucket-owner").await?;
     // Without versioning, the null version is the object itself, and s3:GetObject suffices.
     authorizer.version = version.filter(|version| authorizer.rules().is_versioned || !version.is_null());
+    key = compatibility::stored_key(request, &authorizer.settings, key);
     let mut lookup = authorizer.address(&key).get(&server.store).await;
     let is_missing = match lookup {
         Err(StoreError::NoSuchKey | StoreError::NoSuchVersion) => true,
@@ -187,6 +188,7 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     // Some clients (Go's `url.QueryEscape`) encode a space as `+`, whereas others send a literal `+` unencoded.
     if is_missing && header.contains('+') {
         (_, key, _) = parse_source(&header.replace('+', "%20"))?;
+        key = compatibility::stored_key(request, &authorizer.settings, key);
         lookup = authorizer.address(&key).get(&server.store).await;
     }
     let read = authorizer.read(&key, pin!(ready(lookup)), AnyReader::info).await;

@@ -5,7 +5,7 @@ use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderName};
 use tokio::task::yield_now;
 
-use super::{content_addressing, lock};
+use super::{compatibility, content_addressing, lock};
 use crate::bucket::Action;
 use crate::error::StoreError;
 use crate::http::budget;
@@ -174,6 +174,7 @@ async fn delete_entry(
     let version = object.text("VersionId").map(|text| parse_version("VersionId", text));
     let version = version.transpose()?;
     let (key, preconditions) = parse_entry(object)?;
+    let key = compatibility::stored_key(request, &authorizer.settings, key);
     let address = Address {
         version: version.as_ref(),
         ..authorizer.address(&key)

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use hyper::StatusCode;
 use hyper::header::HeaderMap;
 
-use super::required_grant;
 use super::response::with_version;
+use super::{compatibility, required_grant};
 use crate::auth::source::UnreadBody;
 use crate::http::error::{Code, S3Error};
 use crate::http::headers;
@@ -124,7 +124,7 @@ async fn handle_object(
 async fn handle_bucket(
     server: &ServerState,
     operation: &'static Operation,
-    request: S3Request,
+    mut request: S3Request,
 ) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, required_grant(operation)).await?;
     if operation.method == "GET" {
@@ -133,7 +133,10 @@ async fn handle_bucket(
         return Ok(S3Response::xml(document(&Tags::decode(text).unwrap_or_default())));
     }
     let (origin, status) = (request.origin()?, success_status(operation));
-    let tags = requested_tags(server, operation, &request.headers, request.body).await?;
+    let body = request.take_body();
+    let tags = requested_tags(server, operation, &request.headers, body).await?;
+    let tags = compatibility::replacement_tags(server, &request, &bucket, tags).await?;
+    let tags = validate(tags, Scope::Bucket)?;
     let text = (!tags.is_empty()).then(|| tags.encode());
     let change = SettingsChange::from([(Setting::Tagging, text)]);
     server.store.change_settings(&origin, &bucket, change).await?;

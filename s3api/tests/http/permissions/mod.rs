@@ -2,6 +2,7 @@
 
 pub(crate) mod acls;
 pub(crate) mod auth;
+mod compatibility;
 pub(crate) mod condition_keys;
 pub(crate) mod identity;
 pub(crate) mod ignored_input;

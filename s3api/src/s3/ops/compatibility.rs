@@ -1,0 +1,135 @@
+//! Adapts the requests to a bucket in [compatibility mode](crate::settings::compatibility).
+//!
+//! A request is adapted before it is authorised, so policies apply to the key that is actually read or written.
+
+use hyper::header::{HeaderMap, USER_AGENT};
+
+use super::acl::{CREATING_OPERATIONS, GRANT_HEADERS};
+use crate::access::acl::ACL;
+use crate::access::{Ownership, PublicAccessBlock};
+use crate::bucket::{Action, BucketInfo};
+use crate::error::StoreError;
+use crate::http::error::S3Error;
+use crate::http::uri::Target;
+use crate::object::ObjectKey;
+use crate::routing::headers::OWNERSHIP;
+use crate::s3::authorizer::Authorizer;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
+use crate::settings::compatibility::{Dialect, TAG};
+use crate::settings::{Setting, Settings, SettingsChange};
+use crate::store::ObjectStore;
+use crate::tags::{Tag, Tags};
+
+/// Whether the mode would change the request. Other requests need no additional lookup of their bucket.
+pub(super) fn may_adapt(request: &S3Request) -> bool {
+    let key = request.target.key();
+    key.is_some_and(|key| key.as_str().starts_with('/') || is_upload_with_acl(request))
+}
+
+/// Drops the leading slashes of the key and the ACL of an upload, if the bucket is in compatibility mode.
+pub(super) async fn adapt(server: &ServerState, request: &mut S3Request) -> Result<(), S3Error> {
+    let Target::Object(name, key) = request.target.clone() else {
+        return Ok(());
+    };
+    let bucket_error = |error: StoreError| S3Error::from(error).field("BucketName", name.as_str());
+    let bucket = server.store.bucket(&name).await.map_err(bucket_error)?;
+    let settings = server.store.settings(&bucket).await.map_err(bucket_error)?;
+    if let Some(dialect) = dialect(request, &settings) {
+        request.target = Target::Object(name, dialect.stored_key(key));
+        if is_upload_with_acl(request) {
+            remove_acl(&mut request.headers);
+        }
+    }
+    Ok(())
+}
+
+/// The stored form of a key in a header or a document.
+pub(super) fn stored_key(request: &S3Request, settings: &Settings, key: ObjectKey) -> ObjectKey {
+    if key.as_str().starts_with('/')
+        && let Some(dialect) = dialect(request, settings)
+    {
+        return dialect.stored_key(key);
+    }
+    key
+}
+
+fn dialect(request: &S3Request, settings: &Settings) -> Option<Dialect> {
+    settings.dialect().filter(|_| !is_from_mirror(request))
+}
+
+/// Mirrors and backups, including those of earlier releases, must address exactly the keys that they have listed. A
+/// client that imitates them gets the ordinary S3 behaviour, which is authorised as usual.
+fn is_from_mirror(request: &S3Request) -> bool {
+    let agent = request.headers.get(USER_AGENT);
+    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"trellis-mirror/"))
+}
+
+/// The two canned ACLs that grant nothing do not count, because a policy can require them.
+fn is_upload_with_acl(request: &S3Request) -> bool {
+    CREATING_OPERATIONS.contains(&request.context.operation.name)
+        && request.headers.iter().any(|(name, value)| match name.as_str() {
+            ACL => value != "private" && value != "bucket-owner-full-control",
+            name => name.starts_with("x-amz-grant-"),
+        })
+}
+
+fn remove_acl(headers: &mut HeaderMap) {
+    headers.remove(ACL);
+    for (name, _) in GRANT_HEADERS {
+        headers.remove(name);
+    }
+}
+
+/// Drops the ACL of a CreateBucket by an imported key, and returns the mode of the new bucket. A client that specifies
+/// the object ownership gets an ordinary bucket.
+pub(super) fn adapt_creation(request: &mut S3Request) -> Option<Dialect> {
+    let dialect = request.identity.as_ref()?.policy_ids().find_map(Dialect::from_tags)?;
+    if request.headers.contains_key(OWNERSHIP) || is_from_mirror(request) {
+        return None;
+    }
+    remove_acl(&mut request.headers);
+    Some(dialect)
+}
+
+/// Adds the mode, and the settings that disable ACLs, to the settings of a new bucket.
+pub(super) fn add_initial_settings(dialect: Dialect, settings: &mut SettingsChange) {
+    let requested = settings.remove(&Setting::Tagging).flatten().unwrap_or_default();
+    let tags = with_default_mode(Tags::decode(&requested).unwrap_or_default(), Some(dialect.name()));
+    let block = PublicAccessBlock {
+        ignore_acls: true,
+        ..PublicAccessBlock::default()
+    };
+    let ownership = Ownership::BucketOwnerEnforced.name().to_owned();
+    settings.insert(Setting::Tagging, Some(tags.encode()));
+    settings.insert(Setting::PublicAccessBlock, Some(block.to_text()));
+    settings.insert(Setting::Ownership, Some(ownership));
+}
+
+/// The tags that replace those of a bucket. The mode is kept unless they name it, because applications that manage their
+/// bucket's tags do not know it. It affects authorisation, so changing it requires the permission to set the policy.
+pub(super) async fn replacement_tags(
+    server: &ServerState,
+    request: &S3Request,
+    bucket: &BucketInfo,
+    requested: Tags,
+) -> Result<Tags, S3Error> {
+    let authorizer = Authorizer::for_authorized(request, bucket);
+    let current = authorizer.settings.get(Setting::Tagging).and_then(Tags::decode);
+    let mode = current.as_ref().and_then(|tags| tags.get(TAG));
+    let tags = with_default_mode(requested, mode);
+    if tags.get(TAG) != mode {
+        authorizer
+            .require(server, "PutBucketPolicy", Action::Administer, None)
+            .await?;
+    }
+    Ok(tags)
+}
+
+fn with_default_mode(tags: Tags, mode: Option<&str>) -> Tags {
+    let tag = mode.filter(|_| tags.get(TAG).is_none()).map(|mode| Tag {
+        key: TAG.to_owned(),
+        value: mode.to_owned(),
+    });
+    tags.iter().cloned().chain(tag).collect()
+}

@@ -1,0 +1,154 @@
+//! Buckets in the compatibility mode for applications of MinIO and Garage.
+
+use std::sync::Arc;
+
+use serde_json::json;
+use trellis_s3api::access::identity::IdentityPolicy;
+
+use super::identity::{set_identity, statement, with_policies};
+use super::policies::by_guest;
+use crate::common::{GUEST, KEY, Request, Server};
+use crate::forms::signed_form;
+
+fn set_mode(mode: &str) -> Request {
+    let tag = format!("<Tag><Key>trellis-compatibility</Key><Value>{mode}</Value></Tag>");
+    Request::new("PUT", "/bucket?tagging").body(format!("<Tagging><TagSet>{tag}</TagSet></Tagging>"))
+}
+
+/// A bucket in which the guest can read and write all objects but those in `secret/`.
+async fn in_mode(mode: &str) -> Server {
+    let server = Server::start().await;
+    set_mode(mode).send(&server).await.expect(204, "");
+    let statements = [
+        statement("Allow", "GetObject PutObject DeleteObject PutBucketTagging", "*"),
+        statement("Deny", "*", "bucket/secret/*"),
+        statement("Deny", "PutObjectTagging", "bucket/untagged"),
+    ];
+    set_identity(&server, with_policies(GUEST, &statements));
+    server
+}
+
+fn put(path: &str, header: &str, value: &str) -> Request {
+    Request::new("PUT", path).header(header, value)
+}
+
+#[tokio::test]
+async fn put_object_covers_tags_and_discarded_acls() {
+    for (mode, status) in [("minio", 200), ("garage", 200), ("off", 403)] {
+        let server = in_mode(mode).await;
+        put("/bucket/a", "x-amz-tagging", "a=b")
+            .send(&server)
+            .await
+            .expect(200, "");
+        for (request, status) in [
+            (put("/bucket/b", "x-amz-tagging", "a=b"), status),
+            (put("/bucket/b", "x-amz-copy-source", "bucket/a"), status),
+            (put("/bucket/b", "x-amz-grant-read", &format!("id={GUEST}")), status),
+            (put("/bucket/a", "x-amz-acl", "public-read"), status),
+            (put("/bucket/a?acl", "x-amz-acl", "public-read"), 403),
+            (put("/bucket/untagged", "x-amz-tagging", "a=b"), 403),
+            (Request::new("GET", "/bucket/a?tagging"), 403),
+            (Request::new("PUT", "/bucket/a?tagging"), 403),
+        ] {
+            assert_eq!(by_guest(request).send(&server).await.status, status, "{mode}");
+        }
+        assert_eq!(
+            server.get("/bucket/a?acl").await.elements("Permission"),
+            ["FULL_CONTROL"]
+        );
+    }
+}
+
+#[tokio::test]
+async fn leading_slashes_are_dropped_wherever_a_request_names_a_key() {
+    for (mode, keys) in [
+        ("minio", ["a/b", "copy"]),
+        ("garage", ["a//b", "copy"]),
+        ("off", ["//a//b", "/copy"]),
+    ] {
+        let server = in_mode(mode).await;
+        server.put("/bucket///a//b", "").await.expect(200, "");
+        let form = signed_form(&[("key", "/form")], "[\"starts-with\",\"$key\",\"\"]", "content");
+        form.send(&server).await.expect(204, "");
+        put("/bucket//copy", "x-amz-copy-source", "bucket//form")
+            .send(&server)
+            .await
+            .expect(200, "");
+        server
+            .post("/bucket?delete", "<Delete><Object><Key>/form</Key></Object></Delete>")
+            .await
+            .expect(200, "");
+        assert_eq!(server.get("/bucket").await.elements("Key"), keys);
+        assert_eq!(server.get("/bucket//copy").await.text(), "content");
+    }
+}
+
+#[tokio::test]
+async fn missing_key_is_reported_to_a_caller_that_may_read_it() {
+    for (mode, key, status) in [("minio", "a", 404), ("minio", "secret/a", 403), ("off", "a", 403)] {
+        let request = by_guest(Request::new("GET", &format!("/bucket/{key}")));
+        assert_eq!(request.send(&in_mode(mode).await).await.status, status);
+    }
+}
+
+#[tokio::test]
+async fn leading_slash_does_not_bypass_a_denial() {
+    let server = in_mode("minio").await;
+    server.put("/bucket/secret/a", "").await.expect(200, "");
+    for request in [
+        Request::new("GET", "/bucket//secret/a"),
+        Request::new("PUT", "/bucket/%2Fsecret/a"),
+        put("/bucket/copy", "x-amz-copy-source", "bucket//secret/a"),
+        Request::new("POST", "/bucket?delete").body("<Delete><Object><Key>/secret/a</Key></Object></Delete>"),
+    ] {
+        assert_eq!(by_guest(request).send(&server).await.elements("Code"), ["AccessDenied"]);
+    }
+}
+
+#[tokio::test]
+async fn permission_to_set_tags_neither_changes_nor_removes_the_mode() {
+    let server = in_mode("minio").await;
+    for (request, status) in [
+        (set_mode("off"), 403),
+        (set_mode("minio"), 204),
+        (Request::new("DELETE", "/bucket?tagging"), 204),
+    ] {
+        assert_eq!(by_guest(request).send(&server).await.status, status);
+        assert_eq!(server.get("/bucket?tagging").await.elements("Value"), ["minio"]);
+    }
+}
+
+#[tokio::test]
+async fn imported_key_creates_buckets_without_acls_and_leaves_existing_ones_unchanged() {
+    let server = Server::start().await;
+    let statements = [statement("Allow", "*", "*")];
+    let policy = json!({ "Id": "trellis-compatibility=minio", "Statement": statements });
+    let mut identity = with_policies(KEY, &statements);
+    identity.policies[0].policy = Some(Arc::new(IdentityPolicy::parse(&policy.to_string()).unwrap()));
+    set_identity(&server, identity);
+    for (request, bucket, status) in [
+        (put("/new", "x-amz-acl", "public-read"), "new", 200),
+        (put("/plain", "x-amz-object-ownership", "ObjectWriter"), "plain", 404),
+        (Request::new("PUT", "/bucket"), "bucket", 404),
+    ] {
+        request.send(&server).await.expect(200, "");
+        for setting in ["tagging", "publicAccessBlock"] {
+            assert_eq!(server.get(&format!("/{bucket}?{setting}")).await.status, status);
+        }
+    }
+    assert!(
+        server
+            .get("/new?ownershipControls")
+            .await
+            .text()
+            .contains("BucketOwnerEnforced")
+    );
+    for (path, acl, status) in [
+        ("/new/a", "private", 200),
+        ("/new/a", "public-read", 200),
+        ("/new/a?acl", "private", 200),
+        ("/new/a?acl", "public-read", 400),
+    ] {
+        assert_eq!(put(path, "x-amz-acl", acl).send(&server).await.status, status);
+    }
+}
