@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use hyper::Method;
 use trellis_locks::Mutex;
 use trellis_s3api::object::import::{HAS_ITEMS, INSPECT};
+use trellis_s3api::settings::compatibility::Dialect;
 
 use crate::client::{Call, Client, Reply, header};
 use crate::error::{Error, Result};
@@ -39,6 +40,8 @@ pub(crate) struct Bucket {
     pub(crate) lists_versions: bool,
     /// Whether listings request [change tokens](Entry::token).
     pub(crate) lists_tokens: bool,
+    /// The kind of the store, if it is MinIO or Garage.
+    pub(crate) dialect: Option<Dialect>,
     /// The `Server` header.
     server: String,
     /// The subresources that the store does not implement.
@@ -124,6 +127,7 @@ impl Bucket {
             owner: None,
             lists_versions: true,
             lists_tokens: false,
+            dialect: None,
             server: String::new(),
             unsupported: Mutex::default(),
         };
@@ -188,11 +192,26 @@ impl Bucket {
                 "the bucket has versioning, but {profile} cannot list its versions"
             )));
         }
+        self.dialect = self.detect_dialect(&acl).filter(|_| self.client.snapshot.is_none());
         if self.is_minio() {
             // MinIO returns a constant ACL for every object.
             self.unsupported.lock().extend(["acl", "annotation"]);
         }
         Ok(())
+    }
+
+    /// Garage sends no `Server`, and a proxy can replace that of MinIO, so their placeholder ACLs identify them too.
+    fn detect_dialect(&self, acl: &Reading) -> Option<Dialect> {
+        let placeholder = acl.document().filter(|_| self.owner.is_none());
+        let grantee = placeholder.and_then(|acl| acl.child("AccessControlList")?.child("Grant")?.child("Grantee"));
+        let is_nameless = |grantee: &Element| grantee.get("Type").is_some() && grantee.child("ID").is_none();
+        if self.server.starts_with("MinIO") || (self.lists_versions && grantee.is_some_and(is_nameless)) {
+            return Some(Dialect::Minio);
+        }
+        // Early versions of Garage do not implement GetBucketAcl.
+        let may_be_garage = self.server.is_empty() || self.client.profile.region == "garage";
+        let has_no_acls = placeholder.is_some() || (matches!(acl, Reading::Unsupported) && may_be_garage);
+        (has_no_acls && !self.lists_versions && !self.is_trellis()).then_some(Dialect::Garage)
     }
 
     pub(crate) fn is_versioned(&self) -> bool {
@@ -205,7 +224,7 @@ impl Bucket {
     }
 
     pub(crate) fn is_minio(&self) -> bool {
-        self.server.starts_with("MinIO")
+        self.dialect == Some(Dialect::Minio)
     }
 
     /// Whether the store may be Garage, which has no versions, or an earlier release of Trellis, which sends no `Server`.

@@ -161,6 +161,11 @@ impl Job {
         self.may_replace(subject, None::<&()>)
     }
 
+    /// Whether there is no ledger of an earlier run.
+    pub(crate) fn is_first_run(&self) -> bool {
+        self.ledger.as_ref().is_none_or(|ledger| ledger.is_new)
+    }
+
     /// Reports a value in the destination that [may not be replaced](Job::may_replace).
     pub(crate) fn conflict(&self, key: Option<&str>, subject: &str) {
         let detail = format!("{subject}: the destination has another value, which is not known to be an earlier copy");
@@ -172,7 +177,7 @@ impl Job {
         let place = place
             .map(|directory| format!(" in {}", directory.display()))
             .unwrap_or_default();
-        let cause = match self.ledger.as_ref().is_none_or(|ledger| ledger.is_new) {
+        let cause = match self.is_first_run() {
             true => format!(
                 "No ledger of an earlier run was found{place}, so outdated copies are reported as conflicts too. If the mirror \
                  has run on another machine or with other profile names, run it that way again."

@@ -1,13 +1,17 @@
 //! The settings of a bucket. Most are applied after its objects, so that they cannot expire or lock a partial copy.
 
 mod backup;
+mod implicit;
 mod lifecycle;
+mod minio_policy;
 mod origin;
 mod prepare;
 mod record;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+use trellis_s3api::settings::compatibility::Dialect;
 
 use crate::bucket::{BUCKET_ACL, OBJECT_LOCK, Reading, Subresource, VERSIONING, Versioning};
 use crate::error::Result;
@@ -199,6 +203,10 @@ impl Job {
             } else {
                 self.mirror_setting(setting).await?;
             }
+            // A node of an earlier release replaces this tag together with the others.
+            if let Some(dialect) = self.compatibility_mode.filter(|_| setting.query == TAGGING.query) {
+                self.add_compatibility_tag(dialect).await?;
+            }
         }
         Ok(())
     }
@@ -276,14 +284,27 @@ impl Job {
             self.lose_unless_recorded(setting, error);
             return Ok(());
         }
-        let (value, is_lifecycle) = (Value::of(&original), setting.query == LIFECYCLE.query);
-        let may_remove = options.delete && !options.backup && REMOVABLE.contains(&setting.query);
+        let (mut value, is_lifecycle) = (self.explicit_value(&original), setting.query == LIFECYCLE.query);
+        let leaves_minio = self.source_dialect() == Some(Dialect::Minio) && !destination.is_minio();
+        if leaves_minio && let Some(Value::Json(policy)) = &value {
+            let converted = minio_policy::convert(policy);
+            if converted.as_ref() != Some(policy) {
+                self.session.note(&format!(
+                    "The policy of {} is restricted to anonymous requests, because MinIO ignores it for all others.",
+                    destination.name
+                ));
+            }
+            value = converted.map(Value::Json);
+        }
+        // MinIO allows cross-origin requests without any rule.
+        let is_implicit = leaves_minio && setting.query == CORS.query;
+        let may_remove = options.delete && !options.backup && REMOVABLE.contains(&setting.query) && !is_implicit;
         let may_remove = (may_remove || (is_lifecycle && options.backup)) && !matches!(original, Reading::Unsupported);
         if value.is_none() && !may_remove {
             return Ok(());
         }
         let reading = destination.read(setting, None).await?;
-        let existing = Value::of(&reading);
+        let existing = self.explicit_value(&reading);
         let wanted = match value {
             value if is_lifecycle && options.backup => {
                 let rules = lifecycle::for_backup(
@@ -347,10 +368,10 @@ impl Job {
     async fn check_setting(&self, setting: Subresource, wanted: Option<Value>, previous: Option<Value>) -> Result<()> {
         let missing = |stored: &Option<Value>| wanted.as_ref().and_then(|wanted| wanted.missing_from(stored.as_ref()));
         let reading = self.destination.read(setting, None).await?;
-        let mut stored = Value::of(&reading);
+        let mut stored = self.explicit_value(&reading);
         if missing(&stored).is_some() && reading.obstacle().is_none() {
             self.session.env.clock.sleep(CACHE_TIME).await;
-            stored = Value::of(&self.destination.read(setting, None).await?);
+            stored = self.explicit_value(&self.destination.read(setting, None).await?);
         }
         // A new policy may deny reading it.
         let value = if reading.obstacle().is_none() { &stored } else { &wanted };

@@ -56,7 +56,8 @@ impl Job {
             self.mirror_setting(ENCRYPTION).await?;
         }
         // This comes first, because it can keep objects with a public ACL private.
-        self.mirror_setting(PUBLIC_ACCESS_BLOCK).await
+        self.mirror_setting(PUBLIC_ACCESS_BLOCK).await?;
+        Box::pin(self.mirror_implicit_settings()).await
     }
 
     async fn create_bucket(&mut self, with_lock: bool) -> Result<()> {

@@ -3,6 +3,7 @@
 mod backups;
 mod conflicts;
 mod faults;
+mod implicit;
 mod providers;
 mod snapshots;
 mod support;

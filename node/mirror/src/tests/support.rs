@@ -329,6 +329,8 @@ pub(super) enum Fault {
     BadRequest(&'static str, &'static str),
     /// Omits checksums, the number of tags and the headers of Trellis from the response.
     Foreign,
+    /// Identifies the store as MinIO, which allows this origin.
+    Minio(&'static str),
     /// Rejects a checksum in a trailer without naming it.
     NoTrailers,
     /// Returns a longer body for an object with `Content-Encoding`, unless the request accepts this coding.
@@ -384,6 +386,11 @@ impl Proxy {
         let mut body = body.collect().await.unwrap().to_bytes().to_vec();
         if fault == Fault::Corrupt {
             body[0] ^= 1;
+        }
+        if let Fault::Minio(origin) = fault {
+            head.headers.insert("server", "MinIO".parse().unwrap());
+            head.headers
+                .insert("access-control-allow-origin", origin.parse().unwrap());
         }
         if fault == Fault::Foreign {
             let is_omitted = |name: &str| {

@@ -20,6 +20,7 @@ use trellis_admin::{bucket_name, check_key_id, check_key_name};
 use trellis_env::http::{Authorities, HttpClient};
 use trellis_env::{Env, secret_file};
 use trellis_s3api::access::identity::IdentityPolicy;
+use trellis_s3api::settings::compatibility::Dialect;
 
 use super::description::{Description, Table};
 use super::identity::policy_table;
@@ -290,7 +291,7 @@ fn add_key(key: &Key, owner: &str, description: &mut Description) {
         }
     }
     let mut policies = Vec::new();
-    if let Some(document) = policy(&key.buckets) {
+    if let Some(document) = policy(key) {
         match IdentityPolicy::parse(&document) {
             Ok(_) => {
                 let name = format!("garage-{id}");
@@ -306,10 +307,10 @@ fn add_key(key: &Key, owner: &str, description: &mut Description) {
     description.add(table);
 }
 
-/// The policy that allows what these permissions allow, unless that is nothing.
-fn policy(buckets: &[KeyBucket]) -> Option<String> {
+/// The policy that allows what a key's permissions allow, unless that is nothing.
+fn policy(key: &Key) -> Option<String> {
     let statement = |actions: &[&str], is_granted: fn(&BucketPermissions) -> bool| {
-        let granted = buckets.iter().filter(|bucket| is_granted(&bucket.permissions));
+        let granted = key.buckets.iter().filter(|bucket| is_granted(&bucket.permissions));
         let mut resources: Vec<String> = granted
             .filter_map(|bucket| valid_names(&bucket.global_aliases).first().copied())
             .flat_map(|name| [format!("arn:aws:s3:::{name}"), format!("arn:aws:s3:::{name}/*")])
@@ -322,8 +323,13 @@ fn policy(buckets: &[KeyBucket]) -> Option<String> {
         statement(WRITE_ACTIONS, |permissions| permissions.write),
         statement(OWNER_ACTIONS, |permissions| permissions.owner),
     ];
-    let statements: Vec<Value> = statements.into_iter().flatten().collect();
-    (!statements.is_empty()).then(|| json!({ "Version": "2012-10-17", "Statement": statements }).to_string())
+    let mut statements: Vec<Value> = statements.into_iter().flatten().collect();
+    // The key needs the policy's `Id` for its new buckets, and a policy needs a statement. Every key has this permission.
+    if statements.is_empty() && key.permissions.create_bucket {
+        statements.push(json!({ "Effect": "Allow", "Action": "sts:GetCallerIdentity", "Resource": "*" }));
+    }
+    let id = Dialect::Garage.policy_id();
+    (!statements.is_empty()).then(|| json!({ "Version": "2012-10-17", "Id": id, "Statement": statements }).to_string())
 }
 
 #[cfg(test)]

@@ -5,11 +5,14 @@
 
 use serde_json::{Value, json};
 use trellis_s3api::access::identity::{IdentityPolicy, from_minio};
+use trellis_s3api::settings::compatibility::Dialect;
 
 use super::principals::elements;
 
-pub(super) const ALLOW_ALL: &str =
-    r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":"s3:*","Resource":"arn:aws:s3:::*"}]}"#;
+pub(super) const ALLOW_ALL: &str = concat!(
+    r#"{"Version":"2012-10-17","Id":"trellis-compatibility=minio","#,
+    r#""Statement":[{"Effect":"Allow","Action":"s3:*","Resource":"arn:aws:s3:::*"}]}"#
+);
 pub(super) const DENY_ALL: &str =
     r#"{"Version":"2012-10-17","Statement":[{"Effect":"Deny","Action":"s3:*","Resource":"arn:aws:s3:::*"}]}"#;
 
@@ -92,7 +95,7 @@ pub(super) fn for_user(policy: &Value, user: &str) -> Value {
 }
 
 fn document(statements: &[Value]) -> String {
-    json!({ "Version": "2012-10-17", "Statement": statements }).to_string()
+    json!({ "Version": "2012-10-17", "Id": Dialect::Minio.policy_id(), "Statement": statements }).to_string()
 }
 
 fn problem(statement: &Value) -> Option<String> {
@@ -121,6 +124,7 @@ fn convert_statement(statement: Value, lose: &mut dyn FnMut(String)) -> Option<V
                     lose(NO_BUCKET_CREATION.to_owned());
                 }
             }
+            ("Resource", false) | ("NotResource", true) => add_keys_with_slash(&mut names),
             ("NotAction" | "Resource" | "NotResource", _) => {}
             _ => continue,
         }
@@ -190,6 +194,14 @@ fn deny_publishing(statement: &Value) -> Option<Value> {
     (!resources.is_empty()).then_some(denial)
 }
 
+/// MinIO stores `/secret/a` as `secret/a`. A node of an earlier release keeps the slash, and must protect that key too.
+fn add_keys_with_slash(resources: &mut Vec<String>) {
+    let paths = resources.iter().filter_map(|resource| resource.split_once('/'));
+    let paths = paths.filter(|(_, key)| !key.is_empty() && !key.starts_with(['*', '/']));
+    let additions: Vec<String> = paths.map(|(bucket, key)| format!("{bucket}//{key}")).collect();
+    resources.extend(additions);
+}
+
 fn add_denied_actions(actions: &mut Vec<String>) {
     for (action, related) in ALSO_DENIED {
         let is_listed = |name: &str| actions.iter().any(|pattern| matches(pattern, name));
@@ -246,6 +258,15 @@ mod tests {
         assert_eq!(
             statement["Resource"],
             json!(["arn:aws:s3:::photos/*", "arn:aws:s3:::photos"])
+        );
+    }
+
+    #[test]
+    fn deny_also_covers_keys_with_a_leading_slash() {
+        let (statement, _) = convert_one("Deny", "s3:GetObject", "photos/a*", &Value::Null);
+        assert_eq!(
+            statement["Resource"],
+            json!(["arn:aws:s3:::photos//a*", "arn:aws:s3:::photos/a*"])
         );
     }
 

@@ -1,0 +1,71 @@
+//! The settings that reproduce the behaviour of MinIO.
+
+use super::support::{Fault, Store, complete, mirror, options, with};
+use super::{SETTINGS, stores};
+use crate::{Loss, Options, Report};
+
+const IMPLICIT: [&str; 4] = ["publicAccessBlock", "ownershipControls", "cors", "tagging"];
+
+async fn migrate(source: &Store, destination: &Store, origin: &'static str, mut options: Options) -> Report {
+    options.accepted.insert(Loss::UnlistedKeys);
+    let profile = source.behind_proxy(move |_, _| Fault::Minio(origin)).await;
+    let report = mirror(&profile, &destination.profile, destination.with_ledger(options)).await;
+    assert!(report.complete, "{report:#?}");
+    report
+}
+
+#[tokio::test]
+async fn implicit_settings_are_applied_once_and_cors_only_if_every_origin_was_allowed() {
+    for origin in ["*", "https://example.org"] {
+        let (source, destination) = stores(false).await;
+        source.put("a", &[], "a").await;
+        migrate(&source, &destination, origin, options()).await;
+        source.set("", "tagging", SETTINGS[1].1).await;
+        for changes in [1, 0] {
+            let report = migrate(&source, &destination, origin, with(|options| options.delete = true)).await;
+            assert_eq!(report.counts.settings, changes);
+        }
+        for setting in IMPLICIT {
+            assert_eq!(
+                destination.has_setting(setting).await,
+                setting != "cors" || origin == "*"
+            );
+        }
+        let tags = destination.text("", &[("tagging", "")]).await;
+        assert!(tags.contains("b c") && tags.contains("minio"), "{tags}");
+    }
+}
+
+#[tokio::test]
+async fn bucket_that_was_in_use_keeps_its_behaviour() {
+    let source = Store::with_bucket("source", false).await;
+    let destination = Store::with_bucket("destination", false).await;
+    source.put("a", &[], "a").await;
+    destination.put("b", &[("x-amz-acl", "public-read")], "b").await;
+    for overwrite in [false, false, true] {
+        let report = migrate(
+            &source,
+            &destination,
+            "*",
+            with(|options| options.overwrite = overwrite),
+        )
+        .await;
+        assert_eq!(report.notes.concat().contains("had objects"), !overwrite);
+        for setting in IMPLICIT {
+            assert_eq!(destination.has_setting(setting).await, overwrite);
+        }
+    }
+}
+
+#[tokio::test]
+async fn mirror_copies_exact_keys_in_compatibility_mode() {
+    let (source, destination) = stores(false).await;
+    let migrated = Store::start("migrated").await;
+    migrate(&source, &migrated, "*", options()).await;
+    for key in ["a", "/a"] {
+        migrated.put(key, &[], key).await;
+        complete(&migrated, &destination, options()).await;
+    }
+    assert_eq!(destination.text("a", &[]).await, "a");
+    assert_eq!(destination.text("/a", &[]).await, "/a");
+}
