@@ -15,7 +15,7 @@ use trellis_store::access::identity::{Attachments, Role as StoredRole};
 use trellis_store::{KeyRights, KeySummary};
 
 use crate::jwt::quoted;
-use crate::sts::OWN_KEY_ROLE;
+use crate::sts::{OWN_KEY_ROLE, is_own_key};
 use crate::trust::{self, Applicant, TrustPolicy};
 use crate::{Identity, IdentityError, Provider, arn};
 
@@ -135,7 +135,9 @@ impl NewRole {
 
 impl From<StoredRole> for Role {
     fn from(stored: StoredRole) -> Role {
-        let StoredRole { key, attachments, data } = stored;
+        let StoredRole {
+            key, attachments, data, ..
+        } = stored;
         let data: RoleData = serde_json::from_value(data).unwrap_or_default();
         let warnings = TrustPolicy::parse(&data.trust_policy).map(|policy| policy.warnings(&key.name, key.operator));
         Role {
@@ -324,7 +326,7 @@ impl Identity {
         reference: &str,
         context: &Context,
     ) -> Result<Option<String>, IdentityError> {
-        if reference.is_empty() || arn::role_name(reference) == Some(OWN_KEY_ROLE) {
+        if reference.is_empty() || is_own_key(reference) {
             return Ok(None);
         }
         let unusable =

@@ -29,11 +29,11 @@ const ACCOUNT: &str = "000000000000";
 
 impl QueryHandler for Identity {
     fn operation(&self, service: QueryService, action: &str) -> Option<&'static str> {
-        let actions: &[&'static str] = match service {
-            QueryService::Sts => &ACTIONS,
+        let actions: &[&[&'static str]] = match service {
+            QueryService::Sts => &[&ACTIONS],
             QueryService::Iam => iam::ACTIONS,
         };
-        actions.iter().copied().find(|name| *name == action)
+        actions.iter().copied().flatten().copied().find(|name| *name == action)
     }
 
     fn call<'a>(&'a self, request: &'a QueryRequest) -> QueryFuture<'a> {
@@ -54,17 +54,31 @@ async fn assume_role(identity: &Identity, request: &QueryRequest) -> Result<Xml,
     let options = SessionOptions::parse(&request.parameters)?;
     let name = options.name.clone().unwrap_or_else(|| DEFAULT_NAME.to_owned());
     let role_arn = options.role_arn.as_deref();
-    let Some(role_arn) = role_arn.filter(|role_arn| arn::role_name(role_arn) != Some(OWN_KEY_ROLE)) else {
+    let Some(role_arn) = role_arn.filter(|role_arn| !is_own_key(role_arn)) else {
         let user = assumed_role_user(&signer.key, OWN_KEY_ROLE, &name);
         let credentials = issue_for_own_key(store, request, name, options).await?;
         return Ok(credentials.element("AssumedRoleUser", user));
     };
-    let role = identity.role_for_key(role_arn, request).await?;
+    let role = identity.role_for_key(role_arn, request).await.map_err(|mut error| {
+        if error.code == "AccessDenied" {
+            error.message += " For a session of the access key itself, as on MinIO, use arn:aws:iam:::role/self.";
+        }
+        error
+    })?;
     let duration_s = options.duration_within(role.max_duration_s)?;
     let source = store.calling_key(&signer.key, &signer.secret);
     let mut session = Session::new(AccessKey(role.id), name, source);
     session.policy = options.policy;
     issue(store, session, duration_s, &role.name).await
+}
+
+/// Whether a `RoleArn` stands for the caller's own key. MinIO ignores it, so its clients send placeholders such as
+/// `arn:xxx:xxx:xxx:xxxx`. A mistyped or deleted role must not count, because the key can have more access than the role.
+pub(crate) fn is_own_key(role_arn: &str) -> bool {
+    match arn::role_name(role_arn) {
+        Some(name) => name == OWN_KEY_ROLE,
+        None => !role_arn.contains(":iam:") && !role_arn.contains('/'),
+    }
 }
 
 async fn get_session_token(store: &ClusterStore, request: &QueryRequest) -> Result<Xml, QueryError> {
@@ -173,5 +187,23 @@ fn issue_error(error: IssueError) -> QueryError {
         IssueError::TooLarge { .. } => QueryError::new(400, "PackedPolicyTooLarge", error.to_string()),
         IssueError::NoParent => QueryError::access_denied(error.to_string()),
         IssueError::Store(error) => error.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_own_key;
+
+    #[test]
+    fn placeholder_stands_for_the_key_but_a_mistyped_role_does_not() {
+        assert!(is_own_key("arn:xxx:xxx:xxx:xxxx") && is_own_key("arn:aws:iam:::role/self"));
+        for role in [
+            "ci",
+            "arn:aws:iam:::role/ci",
+            "arn:aws:iam:::ci",
+            "arn:aws:aim:::role/ci",
+        ] {
+            assert!(!is_own_key(role), "{role}");
+        }
     }
 }
