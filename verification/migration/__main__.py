@@ -10,6 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import backup_format
+import behaviour
 import drill
 import garage
 import history
@@ -31,6 +32,7 @@ SCENARIOS: dict[str, Callable[[Workspace], None]] = {
     "seaweed": seaweed.run,
     "minio": minio.run,
     "garage": garage.run,
+    "behaviour": behaviour.run,
 }
 
 

@@ -194,6 +194,7 @@ def move_out(workspace: Workspace, old: Garage, cluster: Cluster) -> None:
     """Copies to a new bucket in Garage, with what only Trellis can store."""
     s3 = cluster.account.s3
     s3.delete_object(Bucket="objects", Key="sse-c")
+    cluster.end_compatibility_mode("objects")
     # Garage would store this key without its slash, over another object.
     rejected_keys = {"/plain"}
     for key in rejected_keys:
@@ -202,7 +203,7 @@ def move_out(workspace: Workspace, old: Garage, cluster: Cluster) -> None:
     old.create_bucket("out")
     arguments = "new/objects old/out"
     report = mirror(workspace, arguments, status=INCOMPLETE)
-    assert loss_names(report) == {"modification-times", "versions", "tags", "keys"}, report["losses"]
+    assert loss_names(report) == {"modification-times", "versions", "tags", "keys", "bucket-settings"}, report["losses"]
     source, copy = snapshot.take(cluster.account, ["objects"]), snapshot.read_bucket(old.account, "out")
     snapshot.assert_no_unreported_difference(source, {"objects": copy}, report)
     current_keys = {key for key, history in source["objects"].histories.items() if history[-1]} - rejected_keys

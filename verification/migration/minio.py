@@ -135,7 +135,12 @@ def move_objects_in(workspace: Workspace, old: Minio, cluster: Cluster) -> None:
     kill_mirror(workspace, "old/objects new", "a multipart upload is open", has_upload)
     kill_mirror(workspace, "old new", "a version is copied", has_versions)
     report = mirror(workspace, "old new --accept-loss unlisted-keys")
-    snapshot.assert_identical(source, snapshot.take(cluster.account, BUCKETS))
+    copy = snapshot.take(cluster.account, BUCKETS)
+    for bucket in copy.values():
+        # MinIO allows every origin without a rule. The scenario `behaviour` compares the effects.
+        assert bucket.settings["get_bucket_cors"]
+        bucket.settings["get_bucket_cors"] = {}
+    snapshot.assert_identical(source, copy)
     assert not s3.list_multipart_uploads(Bucket="objects").get("Uploads"), "an interrupted upload was left behind"
     assert_nothing_to_copy(workspace, "old new", report)
     assert http("GET", f"{cluster.account.url}/objects/plain") == b"plain"
@@ -152,6 +157,7 @@ def move_hidden_keys(workspace: Workspace, old: Minio, cluster: Cluster) -> None
     counts = mirror(workspace, "old/hidden new --delete --accept-loss unlisted-keys")["counts"]
     assert counts["unchanged"] == len(keys) and not counts["deleted"], counts
 
+    make_ordinary(cluster, "hidden")
     cluster.account.s3.put_bucket_versioning(Bucket="hidden", VersioningConfiguration={"Status": "Enabled"})
     report = mirror(workspace, "new/hidden old/hidden-out", status=INCOMPLETE)
     assert loss_names(report) == {"modification-times", "keys"}, report["losses"]
@@ -173,11 +179,16 @@ def move_users_in(workspace: Workspace, old: Minio, cluster: Cluster) -> None:
     # MinIO ignores the ACL of an upload, so no key may gain a way to publish objects.
     s3 = cluster.account.with_key("uploader", CREDENTIALS["uploader"][0]).s3
     upload = {"Bucket": "shared", "Key": "public/upload", "Body": b""}
-    assert status_of(lambda: s3.put_object(**upload, ACL="public-read")) == 403
-    for acl in ("private", "bucket-owner-full-control"):
+    for acl in ("private", "bucket-owner-full-control", "public-read"):
         s3.put_object(**upload, ACL=acl)
+        assert status_of(lambda: http("GET", f"{cluster.account.url}/shared/public/upload")) == 403
     expiring = [key["id"] for key in cluster.json("key list") if key.get("ends_ms")]
     assert expiring == ["limited"], expiring
+
+
+def make_ordinary(cluster: Cluster, bucket: str) -> None:
+    cluster.end_compatibility_mode(bucket)
+    cluster.account.s3.delete_bucket_cors(Bucket=bucket)
 
 
 def without_k2v(cluster: Cluster) -> Account:
@@ -187,6 +198,8 @@ def without_k2v(cluster: Cluster) -> Account:
 def move_out(workspace: Workspace, old: Minio, cluster: Cluster) -> None:
     """Copies to new buckets in MinIO, with what only Trellis can store."""
     s3 = cluster.account.s3
+    for bucket in BUCKETS:
+        make_ordinary(cluster, bucket)
     for key in ["x/./y", "double//slash"]:
         s3.put_object(Bucket="history", Key=key, Body=b"rejected by MinIO")
     s3.put_object(Bucket="history", Key="acl", Body=b"public", ACL="public-read")

@@ -24,6 +24,8 @@ SETTINGS = [
     "get_bucket_tagging",
     "get_bucket_policy",
 ]
+# A migration adds one of these bucket tags. The scenario `behaviour` tests their effect.
+MIGRATION_TAGS = [{"Key": "trellis-compatibility", "Value": store} for store in ("minio", "garage")]
 # The losses that explain a missing key, a different history or a different setting.
 EXPLANATIONS = {
     "keys": {"keys", "customer-keys", "versions"},
@@ -68,6 +70,7 @@ def normalise(value: Any) -> Any:
         fields.pop("TransitionDefaultMinimumObjectSize", None)
         return {name: field for name, field in fields.items() if field}
     if isinstance(value, list):
+        value = [item for item in value if item not in MIGRATION_TAGS]
         items = sorted(map(normalise, value), key=lambda item: json.dumps(item, sort_keys=True, default=str))
         return items[0] if len(items) == 1 else items
     return value

@@ -47,6 +47,17 @@ class Cluster:
     def json(self, command: str) -> Any:
         return json.loads(self.run(f"{command} --json"))
 
+    def end_compatibility_mode(self, bucket: str) -> None:
+        """Gives a migrated bucket the behaviour of S3, as the manual describes."""
+        s3 = self.account.s3
+        tags = [
+            tag | {"Value": "off"} if tag["Key"] == "trellis-compatibility" else tag
+            for tag in s3.get_bucket_tagging(Bucket=bucket)["TagSet"]
+        ]
+        s3.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": tags})
+        s3.delete_bucket_ownership_controls(Bucket=bucket)
+        s3.delete_public_access_block(Bucket=bucket)
+
     def destroy(self) -> None:
         kill(self.process)
         shutil.rmtree(self.directory)
