@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use rustix::process::geteuid;
 use trellis_admin::Client;
 use trellis_cluster::folder::{FolderError, read_name};
 use trellis_config::membership::joining::Installation;
@@ -20,6 +21,8 @@ use crate::cli::terminal::output::{note, print_line, quoted};
 
 /// The installed name of `deploy/trellis.service`.
 const SERVICE: &str = "trellis.service";
+/// Where a manual installation and the package put the service.
+const UNIT_DIRS: [&str; 2] = ["/etc/systemd/system", "/usr/lib/systemd/system"];
 const DROP_IN: &str = "/etc/systemd/system/trellis.service.d/trellis-data.conf";
 /// A directory that exists only if the machine was booted with systemd.
 const SYSTEMD: &str = "/run/systemd/system";
@@ -27,14 +30,17 @@ const SYSTEMD: &str = "/run/systemd/system";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(in crate::cli) fn is_installed() -> bool {
-    static IS_INSTALLED: LazyLock<bool> =
-        LazyLock::new(|| Path::new(SYSTEMD).exists() && run("systemctl", &["cat", SERVICE]).is_ok());
+    static IS_INSTALLED: LazyLock<bool> = LazyLock::new(|| {
+        // Users other than root can query systemd only through D-Bus, which a minimal system does not have.
+        let is_found_as_file = !geteuid().is_root() && UNIT_DIRS.iter().any(|dir| Path::new(dir).join(SERVICE).exists());
+        Path::new(SYSTEMD).exists() && (is_found_as_file || run("systemctl", &["cat", SERVICE]).is_ok())
+    });
     *IS_INSTALLED
 }
 
 /// Whether this process can set up the service.
 pub(super) fn is_available() -> bool {
-    rustix::process::geteuid().is_root() && is_installed()
+    geteuid().is_root() && is_installed()
 }
 
 /// The prefix of the commands that are printed. Other machines are assumed to be installed like this one.
