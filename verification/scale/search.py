@@ -47,7 +47,7 @@ class Connection:
         for attempt in range(REQUEST_ATTEMPTS):
             self.writer.write(request.encode())
             head = (await self.reader.readuntil(b"\r\n\r\n")).decode()
-            length = re.search(r"content-length: (\d+)", head)
+            length = re.search(r"content-length: (\d+)", head.lower())
             body = (await self.reader.readexactly(int(length[1]) if length else 0)).decode()
             if head.startswith("HTTP/1.1 200"):
                 return head, body

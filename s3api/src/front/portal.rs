@@ -36,6 +36,7 @@ use crate::http::connection::activity::Activity;
 use crate::http::connection::peer::Peer;
 use crate::http::connection::port::Port;
 use crate::http::error::{Code, S3Error};
+use crate::http::misconfiguration;
 use crate::http::raw_body::{KeepAlive, RawBody};
 use crate::http::rejected_tokens;
 use crate::http::response::{Content, ResponseBody, ResponseContext, S3Response, respond};
@@ -375,6 +376,7 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
         let portal_request = self.read_request(&mut parts, &raw_body).await;
         if let Err(error) = &portal_request {
             let address = parts.extensions.get::<Peer>().and_then(|peer| peer.address);
+            misconfiguration::log(error, &response_context.request_id, address);
             rejected_tokens::log(error, &response_context.request_id, address);
         }
         let (response, body) = self

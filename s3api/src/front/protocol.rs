@@ -14,6 +14,8 @@ pub(super) fn http_builder(config: &S3ServerConfig) -> Builder<TokioExecutor> {
         .http1()
         // `Activity` enforces the timeouts for both HTTP versions.
         .header_read_timeout(None)
+        // `HeaderCase` depends on headers and bodies being in separate slices.
+        .writev(true)
         // The library requires at least 8 KiB.
         .max_buf_size(config.header_max_bytes.max(8192))
         .max_headers(HEADERS_MAX);

@@ -24,6 +24,7 @@ use crate::auth::source::UnreadBody;
 use crate::auth::{Payload, Service, Verifier};
 use crate::bucket::Caller;
 use crate::http::budget::document::Coverage;
+use crate::http::misconfiguration;
 use crate::http::raw_body::RawBody;
 use crate::http::rejected_tokens;
 use crate::http::response::S3Response;
@@ -99,6 +100,7 @@ impl<'a> Call<'a> {
         let (action, code) = (details.operation_name(), error.code);
         details.record_error(code);
         if let Some(cause) = &error.cause {
+            misconfiguration::log(cause, request_id, details.peer.address);
             rejected_tokens::log(cause, request_id, details.peer.address);
         }
         match error.cause.as_ref().and_then(|cause| cause.detail.as_deref()) {

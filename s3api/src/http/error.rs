@@ -24,6 +24,8 @@ pub(crate) struct S3Error {
     pub(crate) detail: Option<String>,
     /// The check that a session token has failed, which is logged but not sent to the client.
     pub(crate) token_rejection: Option<Rejection>,
+    /// Whether the message names a likely mistake in the configuration of a proxy or a client.
+    pub(crate) is_misconfiguration: bool,
 }
 
 /// Declares the codes with their name, status and default message in one table; three matches over seventy codes would
@@ -166,6 +168,15 @@ impl S3Error {
             headers: Vec::new(),
             detail: None,
             token_rejection: None,
+            is_misconfiguration: false,
+        }
+    }
+
+    /// Creates an error that is also logged, because its message helps the operator to correct a configuration.
+    pub(crate) fn misconfiguration(code: Code, message: String) -> S3Error {
+        S3Error {
+            is_misconfiguration: true,
+            ..S3Error::with(code, message)
         }
     }
 

@@ -11,6 +11,7 @@ pub(crate) mod error;
 pub(crate) mod first_chunk;
 pub(crate) mod form;
 pub(crate) mod headers;
+pub(crate) mod misconfiguration;
 pub(crate) mod range;
 pub(crate) mod raw_body;
 pub(crate) mod rejected_tokens;

@@ -14,17 +14,20 @@ use super::error::S3Error;
 const LINES_PER_WINDOW: u32 = 60;
 const WINDOW: Duration = Duration::from_secs(60);
 
-static LIMITER: Mutex<Limiter> = Mutex::new(Limiter::new());
+static LIMITER: Mutex<Limiter> = Mutex::new(Limiter::new(LINES_PER_WINDOW));
 
-struct Limiter {
+/// Limits the number of log lines per minute.
+pub(super) struct Limiter {
+    lines_max: u32,
     window_start: Option<Instant>,
     logged: u32,
     omitted: u64,
 }
 
 impl Limiter {
-    const fn new() -> Limiter {
+    pub(super) const fn new(lines_max: u32) -> Limiter {
         Limiter {
+            lines_max,
             window_start: None,
             logged: 0,
             omitted: 0,
@@ -32,11 +35,11 @@ impl Limiter {
     }
 
     /// If a line may be logged now, returns the number of lines that were omitted since the previous one.
-    fn admit(&mut self, now: Instant) -> Option<u64> {
+    pub(super) fn admit(&mut self, now: Instant) -> Option<u64> {
         if self.window_start.is_none_or(|start| now >= start + WINDOW) {
             (self.window_start, self.logged) = (Some(now), 0);
         }
-        if self.logged == LINES_PER_WINDOW {
+        if self.logged == self.lines_max {
             self.omitted += 1;
             return None;
         }
@@ -61,7 +64,7 @@ mod tests {
 
     #[test]
     fn omitted_lines_are_counted_in_the_next_window() {
-        let (mut limiter, start) = (Limiter::new(), now());
+        let (mut limiter, start) = (Limiter::new(60), now());
         assert_eq!((0..100).filter_map(|_| limiter.admit(start)).count(), 60);
         assert_eq!([0; 2].map(|_| limiter.admit(start + WINDOW)), [Some(40), Some(0)]);
     }

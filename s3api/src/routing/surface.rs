@@ -45,12 +45,15 @@ const CLOSING: &str = "\
   also has access to the buckets that it owns or has a grant for, and can list them, without any policy.
 - **STS.** `AssumeRole`, `AssumeRoleWithWebIdentity`, `GetSessionToken` and `GetCallerIdentity` are served on the S3 port.
   [Temporary credentials](../use/temporary-credentials.md) work with both signature versions and in POST forms.
-- **IAM.** Operators can call [twelve actions](../use/roles.md#iam-api) for roles, inline policies and providers on the S3 port.
+- **IAM.** Operators can call [the actions](../use/roles.md#iam-api) for roles, inline policies and providers on the S3 port.
 - **Signed headers.** The signature must cover `host`, and every `x-amz-` header except `x-amz-content-sha256` and
-  `x-amz-cf-id`. It must also cover the header of a [search](../use/search.md).
+  `x-amz-cf-id`. It must also cover the header of a [search](../use/search.md). A
+  [proxy](../deploy/reverse-proxy.md#signature-errors) may change `Accept-Encoding` and remove `Expect`.
+- **Response headers** are spelled as on AWS over HTTP/1.1: `ETag` and `Content-Length`, but `x-amz-` names in lower case.
 - **Regions.** Unless `s3.region` is set, requests can be signed for any region, and responses name `us-east-1`.
 - **Addressing.** Path-style requests always work. Virtual-hosted-style requests work for `BUCKET.localhost`,
-  `BUCKET.s3.localhost` and subdomains of `s3.domain`.
+  `BUCKET.s3.localhost` and subdomains of `s3.domain`. For [other domains](../use/clients.md#addressing-style), errors name
+  that setting.
 - **Slow operations.** As on AWS, a slow copy or multipart completion starts its response with `200` and white space. A
   later failure appears as an `<Error>` document in that response. Its headers are complete, including the [version
   ID](../use/versioning.md#slow-copies-and-completions).

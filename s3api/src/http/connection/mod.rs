@@ -5,6 +5,7 @@ pub(crate) mod arrivals;
 pub(crate) mod descriptors;
 pub(crate) mod downloads;
 pub(crate) mod footprint;
+pub(crate) mod header_case;
 pub(crate) mod interim;
 pub(crate) mod memory;
 pub mod network;

@@ -15,6 +15,12 @@ const FORWARDED: &str = "forwarded";
 const FORWARDED_FOR: &str = "x-forwarded-for";
 const FORWARDED_PROTO: &str = "x-forwarded-proto";
 
+/// Whether a request has a header that proxies add. Any client can send one, so this must not affect permissions.
+pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
+    let names = [FORWARDED_FOR, FORWARDED_PROTO, FORWARDED, "via", "x-real-ip"];
+    names.into_iter().any(|name| headers.contains_key(name))
+}
+
 /// The trusted reverse proxies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Proxies {

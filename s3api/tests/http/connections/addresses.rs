@@ -48,6 +48,36 @@ async fn subdomains_of_localhost_address_buckets() {
 }
 
 #[tokio::test]
+async fn virtual_hosted_requests_to_an_unknown_domain_name_the_setting() {
+    let server = Server::start().await;
+    server.put("/my.files", "").await.expect(200, "");
+    for (bucket, method, path, status, code) in [
+        ("bucket", "GET", "/?list-type=2", 400, "InvalidRequest"),
+        ("bucket", "GET", "/?prefix=a", 400, "InvalidRequest"),
+        ("bucket", "GET", "/?versioning", 400, "InvalidRequest"),
+        ("my.files", "GET", "/?delimiter=%2F", 400, "InvalidRequest"),
+        ("new", "PUT", "/", 400, "InvalidRequest"),
+        ("bucket", "GET", "/photos/a", 404, "NoSuchBucket"),
+        ("bucket", "GET", "/a", 400, "InvalidBucketName"),
+        // The same host names can be endpoints for path-style requests.
+        ("bucket", "GET", "/", 200, ""),
+        ("bucket", "GET", "/?max-buckets=5&prefix=b", 200, ""),
+        ("bucket", "GET", "/bucket?list-type=2", 200, ""),
+        ("store", "GET", "/?delimiter=%2F", 200, ""),
+    ] {
+        let response = send_to(
+            &format!("{bucket}.example.org:3900"),
+            Request::new(method, path),
+            &server,
+        )
+        .await;
+        response.expect(status, code);
+        let names_setting = response.text().contains("set s3.domain to example.org ");
+        assert_eq!(names_setting, status != 200, "{}", response.text());
+    }
+}
+
+#[tokio::test]
 async fn put_object_to_an_unknown_bucket_does_not_create_a_bucket() {
     let server = Server::start().await;
     let put = || Request::new("PUT", "/hello");

@@ -1,6 +1,7 @@
 //! Connection handling: keep-alive, `100 Continue`, malformed requests, limits and graceful shutdown.
 
 pub(crate) mod addresses;
+pub(crate) mod proxies;
 pub(crate) mod timeouts;
 pub(crate) mod tls;
 
@@ -27,6 +28,49 @@ async fn read_response(stream: &mut TcpStream) -> Response {
         let read = stream.read(&mut chunk).await.unwrap();
         assert_ne!(read, 0, "the connection ended: {}", String::from_utf8_lossy(&bytes));
         bytes.extend_from_slice(&chunk[..read]);
+    }
+}
+
+#[tokio::test]
+async fn header_names_are_spelled_as_on_aws_and_bodies_are_unchanged() {
+    let server = Server::start().await;
+    let body = "HTTP/1.1 200 OK\r\netag: a\r\ncontent-length: 0\r\n\r\n".repeat(20);
+    let put = Request::new("PUT", "/bucket/a").header("x-amz-meta-etag", "dark-red");
+    put.body(body.as_str()).send(&server).await.expect(200, "");
+    let request = |method| Request::new(method, "/bucket/a");
+    let mut requests = ["HEAD", "HEAD", "GET", "GET", "HEAD"]
+        .map(|method| request(method).bytes("node"))
+        .concat();
+    requests.extend(request("GET").unsigned("connection", "close").bytes("node"));
+    // The requests are pipelined, and a short buffer splits the responses at arbitrary positions.
+    for buffer_bytes in [1, 7, 300, 1 << 16] {
+        let (mut input, reader) = tokio::io::duplex(requests.len());
+        let (mut output, writer) = tokio::io::duplex(buffer_bytes);
+        input.write_all(&requests).await.unwrap();
+        let serving = server
+            .api
+            .serve_connection(tokio::io::join(reader, writer), std::future::pending());
+        let receiving = async move {
+            let mut received = String::new();
+            output.read_to_string(&mut received).await.unwrap();
+            drop(input);
+            received
+        };
+        let ((), received) = tokio::join!(serving, receiving);
+        assert_eq!(received.matches(&body).count(), 3, "{received}");
+        for start in [
+            "ETag:",
+            "Content-Length:",
+            "Last-Modified:",
+            "Date:",
+            "x-amz-meta-etag: dark-red",
+        ] {
+            assert_eq!(
+                received.matches(&format!("\r\n{start}")).count(),
+                6,
+                "{start} {received}"
+            );
+        }
     }
 }
 

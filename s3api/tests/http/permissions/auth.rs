@@ -165,7 +165,7 @@ async fn headers_in_a_presigned_query_count_as_headers() {
 }
 
 /// Signs a request and replaces `from` with `to` before sending it, as a proxy might.
-async fn send_modified(server: &Server, request: Request, from: &str, to: &str) -> Response {
+pub(crate) async fn send_modified(server: &Server, request: Request, from: &str, to: &str) -> Response {
     let bytes = request
         .unsigned("connection", "close")
         .bytes(&server.address.to_string());

@@ -41,7 +41,7 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 const HANDSHAKE_RECORD: u8 = 22;
 /// The response to a client that does not start with a TLS handshake.
 const TLS_REQUIRED_RESPONSE: &[u8] =
-    b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: 67\r\nconnection: close\r\n\r\n\
+    b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: 67\r\nConnection: close\r\n\r\n\
     This port speaks TLS. Write https:// in place of http:// to use it.";
 /// How much input from such a client is discarded, and for how long, before the connection is closed.
 const LINGER_MAX_BYTES: u64 = 64 << 10;
