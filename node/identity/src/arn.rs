@@ -1,8 +1,18 @@
-//! The ARNs of roles, providers and keys. As in bucket policies, the account of an ARN is ignored.
+//! The ARNs of roles, policies, providers and keys. As in bucket policies, the account of an ARN is ignored.
 
 /// The ARN of a role.
 pub fn of_role(name: &str) -> String {
     format!("arn:aws:iam:::role/{name}")
+}
+
+/// The ARN of a named policy.
+pub(crate) fn of_policy(name: &str) -> String {
+    format!("arn:aws:iam:::policy/{name}")
+}
+
+/// The name in the ARN of a policy.
+pub(crate) fn policy_name(arn: &str) -> Option<&str> {
+    split(arn)?.1.strip_prefix("policy/")
 }
 
 /// The ARN of the provider with this issuer.

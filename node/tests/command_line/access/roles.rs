@@ -337,6 +337,32 @@ fn only_unrestricted_operators_can_use_the_iam_api() {
         assert_eq!(node.s3.send(caller, "GET /photos", "").status, 403);
     }
 
+    let role = |action: &str, parameter: (&str, &str)| iam(action, &[("RoleName", "ci"), parameter]);
+    let read = |action: &str| iam(action, &create[..1]);
+    assert_eq!(role("UpdateRoleDescription", ("Description", "Builds")).status, 200);
+    assert_eq!(role("UpdateRole", ("MaxSessionDuration", "7200")).status, 200);
+    let new_trust = trust.replace(app.id(), "owner");
+    assert_eq!(
+        role("UpdateAssumeRolePolicy", ("PolicyDocument", &new_trust)).status,
+        200
+    );
+    for response in [read("GetRole"), iam("ListRoles", &[])] {
+        assert_eq!(element(&response, "Description"), "Builds");
+        assert_eq!(element(&response, "MaxSessionDuration"), "7200");
+        assert!(element(&response, "AssumeRolePolicyDocument").contains("owner"));
+    }
+    let attached = ("PolicyArn", "arn:aws:iam:::policy/list");
+    node.run(&format!("policy set list {}", node.input_file("list.json", &document)));
+    assert_eq!(role("AttachRolePolicy", attached).status, 200);
+    assert_eq!(element(&read("ListAttachedRolePolicies"), "PolicyArn"), attached.1);
+    assert_eq!([(); 2].map(|()| role("DetachRolePolicy", attached).status), [200, 404]);
+    assert_eq!(error(&node.call("iam", &app, "DeleteRole", &create[..1])), DENIED);
+    for status in [200, 404] {
+        for action in ["GetRole", "ListRoleTags", "ListInstanceProfilesForRole", "DeleteRole"] {
+            assert_eq!(read(action).status, status, "{action}");
+        }
+    }
+
     let keys = node.input_file("keys.json", &Issuer::new(ISSUER).key_set().to_string());
     node.run(&format!(
         "provider add sso --issuer {ISSUER} --audience trellis --keys-file {keys}"
@@ -351,6 +377,12 @@ fn only_unrestricted_operators_can_use_the_iam_api() {
         element(&iam("GetOpenIDConnectProvider", &provider), "member"),
         "trellis"
     );
+    for (verb, id) in [("AddClientIDTo", "other"), ("RemoveClientIDFrom", "trellis")] {
+        let action = format!("{verb}OpenIDConnectProvider");
+        assert_eq!(iam(&action, &[provider[0], ("ClientID", id)]).status, 200);
+    }
+    assert_eq!(element(&iam("GetOpenIDConnectProvider", &provider), "member"), "other");
+    assert_eq!(element(&iam("ListOpenIDConnectProviders", &[]), "Arn"), provider[0].1);
     assert_eq!(iam("DeleteOpenIDConnectProvider", &provider).status, 200);
     assert_eq!(
         error(&iam("GetOpenIDConnectProvider", &provider)),

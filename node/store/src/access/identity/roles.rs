@@ -5,9 +5,10 @@ use serde_json::Value;
 use trellis_cluster::SINCE_IDENTITY;
 use trellis_env::boxed;
 use trellis_s3api::error::StoreError;
+use trellis_spec::row::Blob;
 
 use super::{Attachments, IdentityError, check_name, concurrent_change};
-use crate::access::keys::row::KeyRow;
+use crate::access::keys::row::{DESCRIPTION, KeyRow};
 use crate::access::keys::{stored_rights, summary};
 use crate::common::support::require_format;
 use crate::{ClusterStore, KeyError, KeyRights, KeySummary, Provenance};
@@ -21,11 +22,15 @@ pub struct Role {
     pub attachments: Attachments,
     /// Who may assume the role, and for how long. The store does not interpret it.
     pub data: Value,
+    /// Free text, which can be empty.
+    pub description: String,
 }
 
 impl Role {
     fn from_row(row: KeyRow) -> Option<Role> {
+        let description = row.fields.get(&DESCRIPTION);
         Some(Role {
+            description: description.map_or_else(String::new, |text| String::from_utf8_lossy(text).into_owned()),
             data: row.role.clone()?,
             attachments: row.attachments.clone(),
             key: summary(row),
@@ -94,7 +99,7 @@ impl ClusterStore {
         Ok(self.access_keys.key_row(id).await?.and_then(Role::from_row))
     }
 
-    /// Changes a role in one write. `change` can modify its data, its policies and groups, and the flags
+    /// Changes a role in one write. `change` can modify its data, description, policies and groups, and the flags
     /// `creates_buckets` and `operator`.
     #[boxed]
     pub async fn change_role<'a>(
@@ -112,6 +117,10 @@ impl ClusterStore {
             if is_current {
                 (row.role, row.attachments) = (Some(role.data.clone()), role.attachments.clone());
                 (row.key.rights, row.is_operator) = (stored_rights(role.key.creates_buckets), role.key.operator);
+                match role.description.as_bytes() {
+                    [] => row.fields.remove(&DESCRIPTION),
+                    text => row.fields.insert(DESCRIPTION, Blob::from(text)),
+                };
             }
         };
         self.access_keys.change_key(id, replace, KeyError::Store).await?;

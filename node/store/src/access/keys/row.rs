@@ -34,6 +34,9 @@ pub const ATTACHMENTS: u16 = 6;
 pub const ROLE: u16 = 7;
 /// An empty field that hides the row of a child key whose parent has policies.
 pub const HIDDEN: u16 = 8;
+/// The field for the description of a role, as text. It is not part of [`ROLE`], because earlier versions do not let
+/// anyone assume a role whose data has an unknown member.
+pub const DESCRIPTION: u16 = 9;
 
 /// The decoded row of an access key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +54,7 @@ pub struct KeyRow {
     pub attachments: Attachments,
     /// The data of a role; `None` for an access key.
     pub role: Option<serde_json::Value>,
-    /// The fields [`DISABLED`] and [`HIDDEN`], and fields that this release cannot decode, which are preserved.
+    /// The fields [`DISABLED`], [`HIDDEN`] and [`DESCRIPTION`], and fields that this release cannot decode, which are preserved.
     pub fields: BTreeMap<u16, Blob>,
 }
 

@@ -2,24 +2,46 @@
 //!
 //! It has the same callers as the admin API: only operators.
 
+mod providers;
+mod roles;
+
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value};
 use trellis_env::audit::{Entry, Outcome, Via};
-use trellis_env::hex::hex;
 use trellis_s3api::access::identity::{AdminAccess, IdentityPolicy, authorize_admin};
-use trellis_s3api::front::query_protocol::{Parameters, QueryError, QueryRequest, QuerySigner, Xml, iso_time};
+use trellis_s3api::front::query_protocol::{Parameters, QueryError, QueryRequest, QuerySigner, Xml};
 use trellis_store::access::identity::Attachments;
 
 use crate::jwt::quoted;
-use crate::{Identity, IdentityError, NewProvider, NewRole, Provider, ProviderSettings, arn};
+use crate::{Identity, IdentityError};
 
-pub(crate) const ACTIONS: &[&str] = &[
-    "CreateOpenIDConnectProvider",
+const ROLE_ACTIONS: &[&str] = &[
+    "AttachRolePolicy",
     "CreateRole",
+    "DeleteRole",
+    "DetachRolePolicy",
+    "GetRole",
+    "ListAttachedRolePolicies",
+    "ListInstanceProfilesForRole",
+    "ListRoleTags",
+    "ListRoles",
+    "UpdateAssumeRolePolicy",
+    "UpdateRole",
+    "UpdateRoleDescription",
+];
+const PROVIDER_ACTIONS: &[&str] = &[
+    "AddClientIDToOpenIDConnectProvider",
+    "CreateOpenIDConnectProvider",
     "DeleteOpenIDConnectProvider",
+    "GetOpenIDConnectProvider",
+    "ListOpenIDConnectProviderTags",
+    "ListOpenIDConnectProviders",
+    "RemoveClientIDFromOpenIDConnectProvider",
+    "UpdateOpenIDConnectProviderThumbprint",
+];
+const INLINE_POLICY_ACTIONS: &[&str] = &[
     "DeleteRolePolicy",
     "DeleteUserPolicy",
-    "GetOpenIDConnectProvider",
     "GetRolePolicy",
     "GetUserPolicy",
     "ListRolePolicies",
@@ -27,9 +49,18 @@ pub(crate) const ACTIONS: &[&str] = &[
     "PutRolePolicy",
     "PutUserPolicy",
 ];
+pub(crate) const ACTIONS: &[&[&str]] = &[ROLE_ACTIONS, PROVIDER_ACTIONS, INLINE_POLICY_ACTIONS];
 
 /// The parameters that the audit trail shows. Policies are absent, because their conditions can contain secrets.
-const AUDITED_PARAMETERS: [&str; 5] = ["RoleName", "UserName", "PolicyName", "Url", "OpenIDConnectProviderArn"];
+const AUDITED_PARAMETERS: [&str; 7] = [
+    "RoleName",
+    "UserName",
+    "PolicyName",
+    "PolicyArn",
+    "Url",
+    "ClientID",
+    "OpenIDConnectProviderArn",
+];
 const POLICY_NAME_MAX_BYTES: usize = 128;
 /// The characters that RFC 3986 requires to be encoded. IAM returns policies in that encoding.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -108,77 +139,10 @@ impl Identity {
             )));
         }
         match request.action {
-            "CreateRole" => self.iam_create_role(parameters).await,
-            "CreateOpenIDConnectProvider" => self.iam_create_provider(parameters).await,
-            "GetOpenIDConnectProvider" => Ok(provider_xml(&self.iam_provider(parameters).await?)),
-            "DeleteOpenIDConnectProvider" => {
-                self.remove_provider(&self.iam_provider(parameters).await?.name).await?;
-                Ok(Xml::new())
-            }
+            action if ROLE_ACTIONS.contains(&action) => self.iam_role_action(action, parameters).await,
+            action if PROVIDER_ACTIONS.contains(&action) => self.iam_provider_action(action, parameters).await,
             action => self.iam_inline_policy(action, parameters).await,
         }
-    }
-
-    async fn iam_create_role(&self, parameters: &Parameters) -> Result<Xml, QueryError> {
-        if parameters.get("Path").is_some_and(|path| path != "/") {
-            return Err(QueryError::validation(
-                "Roles have no paths; omit Path, or set it to \"/\".",
-            ));
-        }
-        let duration = parameters.get("MaxSessionDuration").map(str::parse).transpose();
-        let request = NewRole {
-            name: parameters.require("RoleName")?.to_owned(),
-            trust_policy: parameters.require("AssumeRolePolicyDocument")?.to_owned(),
-            max_duration_s: duration.map_err(|_| QueryError::validation("MaxSessionDuration must be a number."))?,
-            ..NewRole::default()
-        };
-        let role = self.create_role(request).await?;
-        let content = Xml::new()
-            .text("Path", "/")
-            .text("RoleName", &role.name)
-            .text("RoleId", &role.id)
-            .text("Arn", &role.arn)
-            .text("CreateDate", iso_time(role.created_ms))
-            .text(
-                "AssumeRolePolicyDocument",
-                utf8_percent_encode(&role.trust_policy, RESERVED),
-            )
-            .text("MaxSessionDuration", role.max_duration_s);
-        Ok(Xml::new().element("Role", content))
-    }
-
-    /// Thumbprints are ignored, because certificates are verified against certificate authorities.
-    async fn iam_create_provider(&self, parameters: &Parameters) -> Result<Xml, QueryError> {
-        let issuer = parameters.require("Url")?;
-        let settings = ProviderSettings {
-            issuer: issuer.to_owned(),
-            audiences: parameters
-                .members("ClientIDList")
-                .into_iter()
-                .map(str::to_owned)
-                .collect(),
-            ..ProviderSettings::default()
-        };
-        let request = NewProvider {
-            name: provider_name(issuer),
-            settings,
-            ..NewProvider::default()
-        };
-        let provider = self.add_provider(request).await?;
-        Ok(Xml::new().text("OpenIDConnectProviderArn", provider.arn))
-    }
-
-    async fn iam_provider(&self, parameters: &Parameters) -> Result<Provider, QueryError> {
-        let reference = parameters.require("OpenIDConnectProviderArn")?;
-        let (issuer, providers) = (
-            arn::provider_issuer(reference),
-            self.providers_within(std::time::Duration::ZERO).await?,
-        );
-        let provider = providers
-            .iter()
-            .find(|provider| Some(arn::issuer_name(&provider.settings.issuer)) == issuer);
-        let missing = || IdentityError::NotFound(format!("there is no provider {}", quoted(reference)));
-        Ok(Provider::clone(provider.ok_or_else(missing)?))
     }
 
     /// Puts, gets, lists or deletes the inline policies of a role or a user.
@@ -267,29 +231,10 @@ fn policy_document(parameters: &Parameters) -> Result<&str, QueryError> {
     }
 }
 
-fn provider_xml(provider: &Provider) -> Xml {
-    let audiences = provider.settings.audiences.iter().chain(&provider.settings.client_id);
-    Xml::new()
-        .text("Url", arn::issuer_name(&provider.settings.issuer))
-        .element(
-            "ClientIDList",
-            audiences.fold(Xml::new(), |list, id| list.text("member", id)),
-        )
-        .element("ThumbprintList", Xml::new())
-        .text("CreateDate", iso_time(provider.created_ms))
-}
-
-/// A name for a provider that is created through IAM, where providers have none: its host, and a digest of the rest.
-fn provider_name(issuer: &str) -> String {
-    const HOST_MAX_CHARS: usize = 55;
-    let name = arn::issuer_name(issuer);
-    let is_plain = |character: &char| character.is_ascii_alphanumeric() || "-.".contains(*character);
-    let host: String = name.chars().take_while(is_plain).take(HOST_MAX_CHARS).collect();
-    match host == name {
-        true => host,
-        false => format!(
-            "{host}-{}",
-            hex(&ring::digest::digest(&ring::digest::SHA256, name.as_bytes()).as_ref()[..4])
-        ),
-    }
+/// A list with all its members. No list is long enough to need pagination.
+fn list(name: &str, members: impl IntoIterator<Item = Xml>) -> Xml {
+    let members = members
+        .into_iter()
+        .fold(Xml::new(), |list, member| list.element("member", member));
+    Xml::new().element(name, members).text("IsTruncated", false)
 }
