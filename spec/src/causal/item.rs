@@ -186,13 +186,15 @@ impl<B> Siblings<B> {
 
     /// The token with which a write replaces exactly these values.
     pub fn token<R: Rules>(&self) -> Token {
-        let mut dots: BTreeSet<Dot> = self.0.iter().map(|value| value.dot).collect();
+        let mut dots: Vec<Dot> = self.0.iter().map(|value| value.dot).collect();
         if R::lacks(Flaw::TokenCoversEarlierDots) {
             for Value { dot, .. } in &self.0 {
                 dots.extend((1..dot.number).map(|number| Dot { number, ..*dot }));
             }
         }
-        Token::new(dots.into_iter().collect(), self.0.iter().any(Value::is_live))
+        dots.sort_unstable();
+        dots.dedup();
+        Token::new(dots, self.0.iter().any(Value::is_live))
     }
 }
 

@@ -78,8 +78,7 @@ impl<K: Ord + Clone, B: Clone, R: Rules> Scan<K, B, R> {
     }
 
     fn merge(&self) -> Option<Page<K, B>> {
-        let is_quorum_reduced = R::lacks(Flaw::ListingFromOne);
-        if !self.round.has_quorum(is_quorum_reduced, &|_| true) {
+        if !self.round.has_quorum(R::lacks(Flaw::ListingFromOne), &|_| true) {
             return None;
         }
         let responses = self.round.responses.values();
@@ -93,25 +92,46 @@ impl<K: Ord + Clone, B: Clone, R: Rules> Scan<K, B, R> {
             vector: vectors
                 .reduce(|combined, vector| common_dots(combined, &vector, R::lacks(Flaw::MarkerOfAnyReplica)))?,
         };
-        let keys: BTreeSet<&K> = responses.clone().flat_map(|scanned| scanned.items.keys()).collect();
-        for key in keys.into_iter().filter(|key| bound.is_none_or(|bound| *key < bound)) {
-            let dots = |scanned: &Scanned<K, B>| scanned.items.get(key).map_or(Vec::new(), |values| dots_of(values));
-            let is_agreed = |candidate: &Vec<Dot>| {
-                R::lacks(Flaw::ListingWithoutRepair)
-                    || (self.round).has_quorum(is_quorum_reduced, &|scanned| dots(scanned) == *candidate)
-            };
-            let mut observed = Observed::default();
-            for values in responses.clone().filter_map(|scanned| scanned.items.get(key)) {
-                observed.add(values.clone());
+        let mut cursors: Vec<_> = responses.map(|scanned| scanned.items.iter().peekable()).collect();
+        let (mut items, mut reports) = (Vec::new(), Vec::new());
+        while let Some(key) = cursors.iter_mut().filter_map(|cursor| Some(cursor.peek()?.0)).min()
+            && bound.is_none_or(|bound| key < bound)
+        {
+            reports.clear();
+            for cursor in &mut cursors {
+                let item = cursor.next_if(|(next, _)| *next == key);
+                reports.push(item.map_or(&[][..], |(_, values)| values.as_slice()));
             }
-            let agreed = responses.clone().map(dots).find(is_agreed);
-            match agreed.and_then(|dots| observed.siblings(&dots)) {
-                Some(siblings) if siblings.values().is_empty() => {}
-                Some(siblings) => _ = page.items.insert(key.clone(), siblings),
-                None => _ = page.suspects.insert(key.clone(), observed.into_values()),
+            match self.merge_item(key, &reports) {
+                Ok(siblings) if siblings.values().is_empty() => {}
+                Ok(siblings) => items.push((key.clone(), siblings)),
+                Err(values) => _ = page.suspects.insert(key.clone(), values),
             }
         }
+        page.items = items.into_iter().collect();
         Some(page)
+    }
+
+    /// Returns the values of an item on which a quorum agrees, or all values of a suspect as the error. `reports` has
+    /// the item's values from each response, and the responses must form a quorum.
+    fn merge_item(&self, key: &K, reports: &[&[Value<B>]]) -> Result<Siblings<B>, Vec<Value<B>>> {
+        // If all responses agree, a quorum does. Nearly all items take this path, which copies each value only once.
+        let dot = |value: &Value<B>| value.dot;
+        if let Some(complete) = reports.iter().find(|values| values.iter().all(Value::is_complete))
+            && (reports.iter()).all(|values| values.iter().map(dot).eq(complete.iter().map(dot)))
+        {
+            return Ok(Siblings::new(complete.to_vec()));
+        }
+        let dots = |scanned: &Scanned<K, B>| scanned.items.get(key).map_or(Vec::new(), |values| dots_of(values));
+        let is_agreed = |candidate: &Vec<Dot>| {
+            R::lacks(Flaw::ListingWithoutRepair)
+                || (self.round).has_quorum(R::lacks(Flaw::ListingFromOne), &|scanned| dots(scanned) == *candidate)
+        };
+        let mut observed = Observed::default();
+        observed.add(reports.iter().copied().flatten().cloned());
+        let agreed = self.round.responses.values().map(dots).find(is_agreed);
+        let siblings = agreed.and_then(|dots| observed.siblings(&dots));
+        siblings.ok_or_else(|| observed.into_values())
     }
 }
 

@@ -141,7 +141,8 @@ impl Marker {
 
 /// Encodes ascending dots.
 pub(super) fn encode(format: u8, dots: &[Dot]) -> String {
-    let mut bytes = alloc::vec![format, 0, 0, 0, 0];
+    let mut bytes = Vec::with_capacity(HEADER_BYTES + size_of_val(dots));
+    bytes.extend([format, 0, 0, 0, 0]);
     for group in dots.chunk_by(|a, b| a.by == b.by) {
         bytes.extend(group[0].by.0.to_be_bytes());
         put_varint(&mut bytes, group.len() as u64);
@@ -153,7 +154,7 @@ pub(super) fn encode(format: u8, dots: &[Dot]) -> String {
     }
     let checksum = Blake2b::<U4>::digest(&bytes);
     bytes[1..HEADER_BYTES].copy_from_slice(&checksum);
-    let mut text = String::new();
+    let mut text = String::with_capacity(4 * bytes.len().div_ceil(3));
     for chunk in bytes.chunks(3) {
         let bits = (chunk.iter().zip([16, 8, 0])).fold(0, |bits, (byte, shift)| bits | usize::from(*byte) << shift);
         let shifts = [18, 12, 6, 0].into_iter().take(chunk.len() + 1);

@@ -280,7 +280,7 @@ pub fn terminate_key(key: &ObjectKey) -> RowKey {
 
 /// Splits bytes that start with a [terminated key](terminate_key) into the decoded key and the rest.
 pub fn split_terminated_key(bytes: &[u8]) -> Option<(RowKey, &[u8])> {
-    let mut key = Vec::new();
+    let mut key = Vec::with_capacity(bytes.len());
     let mut at = 0;
     loop {
         match (*bytes.get(at)?, bytes.get(at + 1)) {

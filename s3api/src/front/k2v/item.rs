@@ -9,7 +9,7 @@ use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName};
 
 use super::authorization::{Permission, authorize, read_body};
 use super::input::{self, check_key, check_read_mode, check_token, invalid};
-use super::json::{self, JSON, Values};
+use super::json::{self, JSON};
 use super::waiting::{Shutdown, Wait};
 use super::{Backend, Outcome};
 use crate::bucket::BucketInfo;
@@ -151,7 +151,7 @@ impl Format {
                 S3Response::empty(StatusCode::NO_CONTENT).header(CONTENT_TYPE, BINARY)
             }
             (Format::Binary, _) => S3Response::empty(StatusCode::CONFLICT),
-            (Format::Json | Format::Either, _) => json::response(&Values(item)),
+            (Format::Json | Format::Either, _) => json::values_response(item),
         };
         response.header(HeaderName::from_static(TOKEN_HEADER), &item.token)
     }

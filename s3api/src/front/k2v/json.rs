@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::header::{CONTENT_TYPE, HeaderName};
 use hyper::{Method, StatusCode};
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 
 use crate::error::StoreError;
 use crate::http::budget::account::{Account, Requester};
@@ -21,17 +21,6 @@ pub(super) const JSON: &str = "application/json";
 /// status if it fails. The buffer is small because it is not charged to the memory budget while a page is read.
 const CHUNK_BYTES: usize = 32 << 10;
 
-/// The values of an item in Base64, with `null` for a tombstone.
-pub(super) struct Values<'i>(pub(super) &'i Item);
-
-/// An item in a range: its sort key, its causality token and its values.
-#[derive(Serialize)]
-pub(super) struct RangeItem<'i> {
-    sk: &'i str,
-    ct: &'i str,
-    v: Values<'i>,
-}
-
 /// A response that is produced incrementally.
 pub(super) trait Document: Send + 'static {
     /// Appends the next fragment to `out`. Its reads are charged to `account`. Returns whether the document is complete.
@@ -42,21 +31,39 @@ pub(super) trait Document: Send + 'static {
     ) -> impl Future<Output = Result<bool, StoreError>> + Send;
 }
 
-impl Serialize for Values<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let encode = |value: &Bytes| base64_simd::STANDARD.encode_to_string(value);
-        serializer.collect_seq(self.0.values.iter().map(|value| value.as_ref().map(encode)))
-    }
+/// Writes an item of a range: its sort key, its causality token and its values.
+pub(super) fn write_item(out: &mut Vec<u8>, sort_key: &str, item: &Item) {
+    out.extend_from_slice(b"{\"sk\":");
+    write(out, &sort_key);
+    out.extend_from_slice(b",\"ct\":");
+    write(out, &item.token);
+    out.extend_from_slice(b",\"v\":");
+    write_values(out, item);
+    out.push(b'}');
 }
 
-impl<'i> RangeItem<'i> {
-    pub(super) fn new(sort_key: &'i str, item: &'i Item) -> RangeItem<'i> {
-        RangeItem {
-            sk: sort_key,
-            ct: &item.token,
-            v: Values(item),
+/// Writes the values of an item in Base64, with `null` for a tombstone. Base64 needs no escapes, so it bypasses the
+/// serialiser, which would examine and copy every character.
+fn write_values(out: &mut Vec<u8>, item: &Item) {
+    out.push(b'[');
+    for (index, value) in item.values.iter().enumerate() {
+        out.extend((index > 0).then_some(b','));
+        match value {
+            Some(value) => {
+                out.push(b'"');
+                base64_simd::STANDARD.encode_append(value, out);
+                out.push(b'"');
+            }
+            None => out.extend_from_slice(b"null"),
         }
     }
+    out.push(b']');
+}
+
+pub(super) fn values_response(item: &Item) -> S3Response {
+    let mut out = Vec::new();
+    write_values(&mut out, item);
+    with_content(Content::Short(out.into()))
 }
 
 pub(super) fn write(out: &mut Vec<u8>, value: &impl Serialize) {

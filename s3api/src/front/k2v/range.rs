@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::authorization::{Permission, authorize, read_body};
 use super::input::{self, check_length, check_read_mode, key_range, parameter};
-use super::json::{self, Document, RangeItem};
+use super::json::{self, Document};
 use super::waiting::{Shutdown, Wait};
 use super::{Backend, Outcome};
 use crate::bucket::BucketInfo;
@@ -191,7 +191,7 @@ impl Document for PollRangeResponse {
         };
         for (key, item) in &page.items {
             out.extend(std::mem::replace(&mut self.has_items, true).then_some(b','));
-            json::write(out, &RangeItem::new(key, item));
+            json::write_item(out, key, item);
         }
         match page.end {
             PageEnd::Next(next) => self.next = Some(next),

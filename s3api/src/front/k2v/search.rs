@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Backend;
 use super::input::{check_key, invalid, key_range};
-use super::json::{self, Document, RangeItem};
+use super::json::{self, Document};
 use super::range::Cursor;
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
@@ -192,8 +192,7 @@ impl ReadBatchResponse {
     }
 
     fn write_page(&mut self, out: &mut Vec<u8>, mut scan: Scan, page: RangePage<Item>) {
-        let write_item = |out: &mut Vec<u8>, key: &str, item: &Item| json::write(out, &RangeItem::new(key, item));
-        if !scan.cursor.write_page(out, page, write_item) {
+        if !scan.cursor.write_page(out, page, json::write_item) {
             self.current = Some(scan);
         }
     }

@@ -1,6 +1,8 @@
 //! Tests of reading and polling a range of K2V items. A *suspect* is an item on which no quorum agrees, and a
 //! [`Marker`] records the writes that a polling client has already received.
 
+use core::cell::Cell;
+
 use super::*;
 use crate::causal::range::{Changes, Page, RangeOutcome, RangeReport, Scanned};
 
@@ -121,4 +123,40 @@ fn marker_covers_exactly_the_unreturned_writes_that_every_responding_replica_had
     changes.add_page::<_, _, Sound>(&scan(&cluster, 5, &[0, 1]).unwrap());
     let marker = changes.finish();
     assert!(!marker.is_outdated_by([dot(1, 1)]) && marker.is_outdated_by([dot(1, 2)]));
+}
+
+/// Content that counts its copies.
+struct CountedCopies<'a>(&'a Cell<usize>);
+
+impl Clone for CountedCopies<'_> {
+    fn clone(&self) -> Self {
+        self.0.set(self.0.get() + 1);
+        CountedCopies(self.0)
+    }
+}
+
+#[test]
+fn agreed_value_is_copied_once_and_is_a_suspect_if_no_replica_sent_its_content() {
+    for has_content in [[true, true], [true, false], [false, true], [false, false]] {
+        let (copies, mut scan) = (Cell::new(0), Scan::<Key, _, Sound>::new(sets(&[0, 1])));
+        let mut step = scan.on(Input::Start);
+        for (node, has_content) in has_content.into_iter().enumerate() {
+            let item = |key: Key| {
+                let Value { dot, entry, .. } = value(u64::from(key) + 1, &[]);
+                let bytes = has_content.then_some(CountedCopies(&copies));
+                (key, vec![Value { dot, entry, bytes }])
+            };
+            let (vector, items, bound) = (VersionVector::default(), (0..100).map(item).collect(), None);
+            step = scan.on(Input::Response(1, id(node), Scanned { vector, items, bound }));
+        }
+        let Step::Done(Some(page)) = step else {
+            panic!("all replicas have responded")
+        };
+        let expected = if has_content.contains(&true) {
+            [100, 100, 0]
+        } else {
+            [0, 0, 100]
+        };
+        assert_eq!([copies.get(), page.items.len(), page.suspects.len()], expected);
+    }
 }
