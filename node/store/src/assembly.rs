@@ -239,6 +239,7 @@ impl AssembledNode {
             worker("sharding", store().balance_shards()),
             worker("healing", self.store.healer.clone().run()),
             worker("reconciliation", store().reconcile_buckets()),
+            worker("caches", store().refresh_caches()),
         ]
     }
 }

@@ -46,6 +46,7 @@ use trellis_cluster::events::Queue;
 use trellis_cluster::{ClusterError, Coordinator, Gatekeeper, KeyLocks};
 use trellis_env::Boxed;
 use trellis_locks::Mutex;
+use trellis_s3api::bucket::AccessKey;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_spec::layout::GatedRow;
@@ -242,6 +243,13 @@ impl ClusterStore {
     /// worker, deletions would stay paused forever after such a layout.
     pub fn reconcile_buckets(self) -> impl Future<Output = ()> {
         Arc::new(Reconciler::new(self.coordinator, self.buckets)).run()
+    }
+
+    /// Keeps the access keys and buckets that are in use cached, until the node stops.
+    async fn refresh_caches(self) {
+        let keys = &*self.access_keys;
+        let look_up = |key: AccessKey| async move { drop(keys.look_up_key(&key).await) };
+        tokio::join!(keys.credentials.refresh_active(look_up), self.buckets.refresh_cache());
     }
 
     /// Counts unfinished uploads and aborts idle ones until the node stops.

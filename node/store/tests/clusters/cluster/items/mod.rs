@@ -5,6 +5,7 @@
 
 mod clocks;
 mod lasting_faults;
+mod latency;
 mod limits;
 mod polls;
 mod repairs;
