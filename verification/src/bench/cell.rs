@@ -8,23 +8,23 @@ use hyper::{Method, StatusCode};
 use tokio::task::JoinSet;
 
 use super::latencies::Latencies;
-use super::system::{RESPONSE_TIMEOUT, System, SystemError};
+use super::replay::{Clients, Step, make_unique, random_body};
+use super::system::{BUCKET, RESPONSE_TIMEOUT, System, SystemError, cpu_time_s};
 use crate::clock::Clock;
 use crate::s3client::{Connection, Request};
 
 /// The number of keys that each client overwrites in rotation.
-const KEYS_PER_CLIENT: u64 = 8;
+const KEYS_PER_CLIENT: usize = 8;
 /// The total size of the objects of one size that are prepared for reading. Their number is limited to between 4 and
 /// 256.
 const READ_BYTES: u64 = 128 << 20;
-/// Every chunk of this size that is written is unique and incompressible, so deduplication and compression gain
-/// nothing.
-const CHUNK_BYTES: usize = 4096;
 /// The size of a range read.
 const RANGE_BYTES: usize = 4096;
 /// The number of objects that are prepared for listing.
-const LISTED_OBJECTS: u64 = 10_000;
-const PAGE_KEYS: &str = "1000";
+const LISTED_OBJECTS: u64 = 3_000;
+const PAGE_KEYS: usize = 1000;
+/// Every entry of a listing is longer than this.
+const ENTRY_MIN_BYTES: usize = 150;
 const FILLING_CLIENTS: u64 = 32;
 const PUT_ATTEMPTS: u32 = 100;
 const PUT_RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -69,6 +69,7 @@ pub struct Measurement {
     latencies: Latencies,
     elapsed: Duration,
     cpu_time_s: f64,
+    client_cpu_time_s: f64,
 }
 
 impl Cell {
@@ -97,22 +98,25 @@ impl Cell {
     /// Measures one system.
     pub async fn measure(self, system: &System) -> Result<Measurement, SystemError> {
         self.warm_up(system).await;
-        let (clock, cpu_before_s) = (Clock::start(), system.cpu_time_s()?);
-        let latencies = match self.operation {
-            Operation::GetUnderLoad => self.measure_under_load(system).await?,
-            Operation::Put | Operation::Get | Operation::GetRange | Operation::Mixed | Operation::List => {
-                Latencies::merge(self.spawn(system).join_all().await)
+        let clients = self.prepare_clients(system);
+        let background = (self.operation == Operation::GetUnderLoad).then(|| {
+            let (size, clients) = (BACKGROUND_BYTES, BACKGROUND_CLIENTS);
+            Cell { size, clients, ..self }.prepare_clients(system)
+        });
+        let requests = async {
+            match background {
+                Some(background) => self.run_under_load(clients, background).await,
+                None => Ok(clients.run(self.duration).await),
             }
         };
+        let measurement = Measurement::of(system, requests).await?;
         Ok(Measurement {
             size: match self.operation {
                 Operation::GetRange => RANGE_BYTES,
                 Operation::List => 0,
                 Operation::Put | Operation::Get | Operation::Mixed | Operation::GetUnderLoad => self.size,
             },
-            latencies,
-            elapsed: clock.elapsed(),
-            cpu_time_s: system.cpu_time_s()? - cpu_before_s,
+            ..measurement
         })
     }
 
@@ -127,44 +131,60 @@ impl Cell {
             for node in 0..system.target.endpoints.len() {
                 let mut client = Client::new(system, node as u32, 0);
                 for number in 0..count {
-                    client.get(&format!("{prefix}/{number}"), None).await;
+                    client.get(&format!("{prefix}/{number}")).await;
                 }
             }
         }
     }
 
-    fn spawn(self, system: &System) -> JoinSet<Latencies> {
-        let mut clients = JoinSet::new();
-        for client in 0..self.clients {
-            clients.spawn(run_client(system.clone(), client, self));
-        }
-        clients
+    fn prepare_clients(self, system: &System) -> Clients {
+        let writes = matches!(self.operation, Operation::Put | Operation::Mixed);
+        let mut listed: Vec<String> = (0..LISTED_OBJECTS).map(|number| format!("listed/{number}")).collect();
+        listed.sort();
+        let step = |client, index| self.step(client, index, &listed);
+        Clients::new(system, self.clients, if writes { self.size } else { 0 }, step)
     }
 
-    /// Measures reads while background clients read large objects. The measured clients run on a dedicated thread, so
-    /// that they wait for the store and not for the background clients.
-    async fn measure_under_load(self, system: &System) -> Result<Latencies, SystemError> {
-        let background = Cell {
-            operation: Operation::Get,
-            size: BACKGROUND_BYTES,
-            clients: BACKGROUND_CLIENTS,
-            ..self
+    /// The request of a client with this index. `listed` has the keys of a complete listing.
+    fn step(self, client: u32, index: usize, listed: &[String]) -> Step {
+        let read_key = format!("{}/{}", self.size, fastrand::u64(..object_count(self.size)));
+        let write_key = format!("{}/written/{client}/{}", self.size, index % KEYS_PER_CLIENT);
+        let get = Request::new(Method::GET, BUCKET, &read_key);
+        let put = Request::new(Method::PUT, BUCKET, &write_key).with_unsigned_body(Bytes::new());
+        let (request, status, body_min_bytes) = match self.operation {
+            Operation::Put => (put, StatusCode::OK, 0),
+            Operation::Mixed if index % 10 >= 7 => (put, StatusCode::OK, 0),
+            Operation::Get | Operation::Mixed | Operation::GetUnderLoad => (get, StatusCode::OK, self.size),
+            Operation::GetRange => {
+                let start = fastrand::usize(..self.size.saturating_sub(RANGE_BYTES).max(1));
+                let request = get.with_header("range", format!("bytes={start}-{}", start + RANGE_BYTES - 1));
+                (request, StatusCode::PARTIAL_CONTENT, RANGE_BYTES.min(self.size))
+            }
+            Operation::List => {
+                let mut request = Request::new(Method::GET, BUCKET, "")
+                    .with_query("list-type", "2")
+                    .with_query("max-keys", &PAGE_KEYS.to_string())
+                    .with_query("prefix", "listed/");
+                if let Some(previous) = listed[..index * PAGE_KEYS % listed.len()].last() {
+                    request = request.with_query("start-after", previous);
+                }
+                (request, StatusCode::OK, PAGE_KEYS * ENTRY_MIN_BYTES)
+            }
         };
-        let background = background.spawn(system);
-        let foreground = Cell {
-            operation: Operation::Get,
-            ..self
-        };
-        let (system, runtime) = (
-            system.clone(),
-            tokio::runtime::Builder::new_current_thread().enable_all().build()?,
-        );
-        let foreground = move || runtime.block_on(async { foreground.spawn(&system).join_all().await });
-        let latencies = tokio::task::spawn_blocking(foreground)
-            .await
-            .map_err(std::io::Error::other)?;
-        background.join_all().await;
-        Ok(Latencies::merge(latencies))
+        Step {
+            request,
+            status,
+            body_min_bytes,
+        }
+    }
+
+    /// Runs the measured clients on a dedicated thread, so that they wait for the store and not for the background
+    /// clients.
+    async fn run_under_load(self, measured: Clients, background: Clients) -> Result<Latencies, SystemError> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let measured = tokio::task::spawn_blocking(move || runtime.block_on(measured.run(self.duration)));
+        background.run(self.duration).await;
+        Ok(measured.await.map_err(std::io::Error::other)?)
     }
 }
 
@@ -192,7 +212,7 @@ pub(super) async fn fill(system: &System, prefix: &str, size: usize, count: u64)
 
 /// Whether an object can be read.
 pub(super) async fn is_readable(system: &System, key: &str) -> bool {
-    Client::new(system, 0, 0).get(key, None).await
+    Client::new(system, 0, 0).get(key).await
 }
 
 /// The number of objects of this size that are prepared for reading.
@@ -200,48 +220,19 @@ fn object_count(size: usize) -> u64 {
     (READ_BYTES / size.max(1) as u64).clamp(4, 256)
 }
 
-/// A client with one request in flight at a time.
+/// A client that prepares objects for a measurement.
 struct Client {
     system: System,
     connection: Connection,
     body: Bytes,
 }
 
-/// Repeats the cell's operation as the client with this number, until the cell's duration has elapsed.
-async fn run_client(system: System, number: u32, cell: Cell) -> Latencies {
-    let writes = matches!(cell.operation, Operation::Put | Operation::Mixed);
-    let mut client = Client::new(&system, number, if writes { cell.size } else { 0 });
-    let (mut latencies, clock, mut request_count) = (Latencies::default(), Clock::start(), 0);
-    // The key after which the next listing page starts.
-    let mut after = None;
-    while clock.elapsed() < cell.duration {
-        let read_key = format!("{}/{}", cell.size, fastrand::u64(..object_count(cell.size)));
-        let write_key = format!("{}/written/{number}/{}", cell.size, request_count % KEYS_PER_CLIENT);
-        let started_at = clock.elapsed();
-        let succeeded = match cell.operation {
-            Operation::Put => client.put(&write_key).await,
-            Operation::Mixed if request_count % 10 >= 7 => client.put(&write_key).await,
-            Operation::Get | Operation::Mixed | Operation::GetUnderLoad => client.get(&read_key, None).await,
-            Operation::GetRange => {
-                let range_start = fastrand::usize(..cell.size.saturating_sub(RANGE_BYTES).max(1));
-                client.get(&read_key, Some(range_start)).await
-            }
-            Operation::List => client.list(&mut after).await,
-        };
-        latencies.add(succeeded.then(|| clock.elapsed() - started_at));
-        request_count += 1;
-    }
-    latencies
-}
-
 impl Client {
     fn new(system: &System, number: u32, size: usize) -> Self {
-        let mut body = vec![0; size];
-        fastrand::fill(&mut body);
         Client {
             system: system.clone(),
             connection: system.connection(number),
-            body: body.into(),
+            body: random_body(size).into(),
         }
     }
 
@@ -252,7 +243,7 @@ impl Client {
         self.body = body.freeze();
         let request = Request::new(Method::PUT, &self.system.target.bucket, key);
         let request = request.with_unsigned_body(self.body.clone());
-        self.send(&request, StatusCode::OK).await
+        self.send(&request).await
     }
 
     /// Writes an object and returns whether that succeeded. It retries, because a store that has just started may
@@ -267,60 +258,46 @@ impl Client {
         false
     }
 
-    async fn get(&mut self, key: &str, range_start: Option<usize>) -> bool {
-        let request = Request::new(Method::GET, &self.system.target.bucket, key);
-        match range_start {
-            None => self.send(&request, StatusCode::OK).await,
-            Some(range_start) => {
-                let range = format!("bytes={range_start}-{}", range_start + RANGE_BYTES - 1);
-                let request = request.with_header("range", range);
-                self.send(&request, StatusCode::PARTIAL_CONTENT).await
-            }
-        }
+    async fn get(&mut self, key: &str) -> bool {
+        self.send(&Request::new(Method::GET, BUCKET, key)).await
     }
 
-    /// Lists the page after the key `after`, and sets `after` to the last key of that page, or to `None` at the end.
-    async fn list(&mut self, after: &mut Option<String>) -> bool {
-        let request = Request::new(Method::GET, &self.system.target.bucket, "")
-            .with_query("list-type", "2")
-            .with_query("max-keys", PAGE_KEYS)
-            .with_query("prefix", "listed/");
-        let request = match &after {
-            Some(key) => request.with_query("start-after", key),
-            None => request,
-        };
-        let credentials = self.system.credentials();
-        let response = self.connection.exchange(&request, credentials, RESPONSE_TIMEOUT).await;
-        let Some(page) = response.ok().filter(|reply| reply.status == StatusCode::OK) else {
-            return false;
-        };
-        let text = String::from_utf8_lossy(&page.body);
-        let last = text.rsplit("<Key>").next().and_then(|rest| rest.split("</Key>").next());
-        let has_more = text.contains("<IsTruncated>true<");
-        *after = last.filter(|_| has_more).map(str::to_owned);
-        text.contains("<Key>")
-    }
-
-    async fn send(&mut self, request: &Request, expected: StatusCode) -> bool {
+    async fn send(&mut self, request: &Request) -> bool {
         let credentials = self.system.credentials();
         let response = self
             .connection
             .exchange_unread(request, credentials, RESPONSE_TIMEOUT)
             .await;
-        response.is_ok_and(|reply| reply.status == expected)
-    }
-}
-
-/// Makes a body unique by overwriting a few bytes of each chunk.
-fn make_unique(body: &mut [u8]) {
-    for chunk in body.chunks_mut(CHUNK_BYTES) {
-        let nonce = fastrand::u128(..).to_le_bytes();
-        let length = chunk.len().min(nonce.len());
-        chunk[..length].copy_from_slice(&nonce[..length]);
+        response.is_ok_and(|reply| reply.status == StatusCode::OK)
     }
 }
 
 impl Measurement {
+    /// Measures the duration of the requests, and the CPU time of the store and of this process.
+    pub(super) async fn of<E: From<std::io::Error>>(
+        system: &System,
+        requests: impl Future<Output = Result<Latencies, E>>,
+    ) -> Result<Self, E> {
+        let client = [std::process::id()];
+        let (store_before_s, client_before_s, clock) = (system.cpu_time_s()?, cpu_time_s(&client)?, Clock::start());
+        let latencies = requests.await?;
+        Ok(Measurement {
+            size: 0,
+            latencies,
+            elapsed: clock.elapsed(),
+            cpu_time_s: system.cpu_time_s()? - store_before_s,
+            client_cpu_time_s: cpu_time_s(&client)? - client_before_s,
+        })
+    }
+
+    pub(super) fn median_ms(&self) -> f64 {
+        self.latencies.percentile_ms(50).unwrap_or(f64::NAN)
+    }
+
+    pub(super) fn client_cpu_ms(&self) -> f64 {
+        self.client_cpu_time_s * 1e3 / self.latencies.count() as f64
+    }
+
     /// The round with the median rate, and the failures of all rounds.
     pub(super) fn median(mut rounds: Vec<Measurement>) -> Measurement {
         rounds.sort_by(|a, b| a.rate().total_cmp(&b.rate()));

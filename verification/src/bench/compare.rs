@@ -3,12 +3,12 @@
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use super::cell::{Cell, Measurement, Operation};
 use super::disk::durable_mib_per_s;
 use super::peers::{Peer, Store};
-use super::system::{System, SystemError};
+use super::rounds::{Rounds, Workload};
+use super::system::System;
 use crate::cluster::{Cluster, Harness, Launch, Shape};
 
 const KIB: usize = 1 << 10;
@@ -22,7 +22,7 @@ const ROWS: [(&str, Operation, usize, u32); 15] = [
     ("GET 1 KiB", Operation::Get, KIB, 32),
     ("PUT 64 KiB", Operation::Put, 64 * KIB, 32),
     ("GET 64 KiB", Operation::Get, 64 * KIB, 32),
-    ("7 GET, 3 PUT 64 KiB", Operation::Mixed, 64 * KIB, 32),
+    ("70% GET, 30% PUT, 64 KiB", Operation::Mixed, 64 * KIB, 32),
     ("PUT 1 MiB", Operation::Put, MIB, 1),
     ("GET 1 MiB", Operation::Get, MIB, 1),
     ("PUT 64 MiB", Operation::Put, 64 * MIB, 4),
@@ -51,15 +51,11 @@ pub struct Compare {
     /// The SeaweedFS binary, if it is not `weed` on PATH.
     #[arg(long, value_name = "FILE")]
     seaweedfs: Option<PathBuf>,
-    /// Only rows whose name contains this, such as `GET` or `64 MiB`.
-    #[arg(long, default_value = "", hide_default_value = true)]
-    only: String,
-    /// Seconds for each store in each round.
-    #[arg(long, default_value_t = 2)]
-    seconds: u64,
-    /// The number of rounds for each row. The round with a store's median rate is reported.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
-    rounds: u16,
+    /// Only rows whose name and number of clients contain this, such as `GET` or `64 MiB, 4 clients`. Can be repeated.
+    #[arg(long)]
+    only: Vec<String>,
+    #[command(flatten)]
+    rounds: Rounds,
     /// The directory for the stores' data. The default is a temporary directory.
     #[arg(long = "folder")]
     directory: Option<PathBuf>,
@@ -86,7 +82,7 @@ impl Compare {
             self.print_rows(&stores, &directory.join(format!("nodes-{nodes}")), *nodes)
                 .await?;
         }
-        let disk = |file_mib| durable_mib_per_s(&directory, file_mib, Duration::from_secs(self.seconds));
+        let disk = |file_mib| durable_mib_per_s(&directory, file_mib, self.rounds.duration);
         let (small, large) = (disk(1)?, disk(64)?);
         println!(
             "\nThe raw disk sustains {small:.0} MiB/s of synced writes in 1 MiB files, and {large:.0} in 64 MiB files."
@@ -103,9 +99,9 @@ impl Compare {
     ) -> Result<(), Box<dyn Error>> {
         let cells: Vec<(&str, Cell)> = ROWS
             .into_iter()
-            .filter(|(name, ..)| name.contains(&self.only))
+            .filter(|(name, .., clients)| self.selects(&format!("{name}, {clients} clients")))
             .map(|(name, operation, size, clients)| {
-                let duration = Duration::from_secs(self.seconds);
+                let duration = self.rounds.duration;
                 (
                     name,
                     Cell {
@@ -135,7 +131,14 @@ impl Compare {
             Cell::prepare(&unnamed_cells, system).await?;
         }
         for (name, cell) in cells {
-            let medians = self.medians(cell, &systems).await?;
+            let workload = Workload {
+                operation: name,
+                nodes,
+                clients: cell.clients,
+                round_trip_ms: 0,
+            };
+            let measure = async |system: &System| cell.measure(system).await;
+            let medians = self.rounds.medians(workload, &systems, measure).await?;
             let (trellis_median, mut others) = (&medians[0], medians[1..].iter());
             let mut row = format!(
                 "| {nodes} | {name} | {} | {} |",
@@ -157,16 +160,8 @@ impl Compare {
         Ok(())
     }
 
-    /// The median round of each system. The systems take turns, so that a slow period of the machine affects all of
-    /// them.
-    async fn medians(&self, cell: Cell, systems: &[&System]) -> Result<Vec<Measurement>, SystemError> {
-        let mut rounds_by_system = vec![Vec::new(); systems.len()];
-        for _ in 0..self.rounds {
-            for (system, rounds) in systems.iter().zip(&mut rounds_by_system) {
-                rounds.push(cell.measure(system).await?);
-            }
-        }
-        Ok(rounds_by_system.into_iter().map(Measurement::median).collect())
+    fn selects(&self, row: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|part| row.contains(part))
     }
 
     fn binary(&self, store: Store) -> Option<PathBuf> {

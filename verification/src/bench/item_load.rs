@@ -2,6 +2,7 @@
 //!
 //! K2V is the key-value API (docs/use/k2v.md). An *item* is addressed by a partition key and a sort key.
 
+use std::error::Error;
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
@@ -10,8 +11,10 @@ use futures_util::future::try_join_all;
 use hyper::StatusCode;
 use trellis_s3api::store::items::{ItemKey, ItemWrite, KeyRange};
 
+use super::cell::Measurement;
 use super::latencies::Latencies;
-use super::system::{BUCKET, RESPONSE_TIMEOUT, System, cpu_time_s};
+use super::replay::{Clients, Step};
+use super::system::{BUCKET, RESPONSE_TIMEOUT, System};
 use crate::clock::Clock;
 use crate::k2v::http;
 use crate::s3client::{Connection, Reply, Request};
@@ -37,15 +40,6 @@ pub(super) enum Operation {
     /// Polls an item on one node and replaces its value through the next. The time runs from sending the write until
     /// the poll returns.
     Poll,
-}
-
-/// The result of one round.
-pub(super) struct Measurement {
-    operation: Operation,
-    pub(super) rate: f64,
-    latencies: Latencies,
-    /// CPU seconds of all nodes and of this process.
-    cpu_seconds: [f64; 2],
 }
 
 /// Writes the items that are read later, and checks that a page of them is complete.
@@ -76,29 +70,43 @@ pub(super) async fn measure(
     operation: Operation,
     clients: u32,
     duration: Duration,
-) -> Result<Measurement, String> {
-    let cpu_seconds = || {
-        let seconds = system
-            .cpu_time_s()
-            .and_then(|nodes| Ok([nodes, cpu_time_s(&[std::process::id()])?]));
-        seconds.map_err(|error| format!("cannot read the CPU time of a process: {error}"))
+) -> Result<Measurement, Box<dyn Error>> {
+    let (request, items): (fn() -> Request, usize) = match operation {
+        Operation::Read => (item_request, 1),
+        Operation::Range => (page_request, PAGE_ITEMS),
+        Operation::Insert => return measure_writes(system, clients, duration, Client::insert).await,
+        Operation::Poll => return measure_writes(system, clients, duration, Client::poll).await,
     };
-    let (before, clock) = (cpu_seconds()?, Clock::start());
-    let run = async |number| {
+    let clients = Clients::new(system, clients, 0, |_, _| Step {
+        request: request(),
+        status: StatusCode::OK,
+        body_min_bytes: items * base64_simd::STANDARD.encoded_length(VALUE_BYTES),
+    });
+    let requests = async { Ok::<_, std::io::Error>(clients.run(duration).await) };
+    let measurement = Measurement::of(system, requests).await?;
+    match measurement.failed() {
+        0 => Ok(measurement),
+        failed => Err(format!("{}: {operation}: {failed} requests failed", system.name).into()),
+    }
+}
+
+/// Repeats an operation that returns its latency. Each write has a new key, so it cannot be signed in advance.
+async fn measure_writes<'a>(
+    system: &'a System,
+    clients: u32,
+    duration: Duration,
+    operation: impl AsyncFn(&mut Client<'a>) -> Result<Duration, String>,
+) -> Result<Measurement, Box<dyn Error>> {
+    let (clock, operation) = (Clock::start(), &operation);
+    let run = |number| async move {
         let (mut client, mut latencies) = (Client::new(system, number), Latencies::default());
         while clock.elapsed() < duration {
-            latencies.add(Some(client.run(operation).await?));
+            latencies.add(Some(operation(&mut client).await?));
         }
-        Ok::<_, String>(latencies)
+        Ok::<_, Box<dyn Error>>(latencies)
     };
-    let latencies = Latencies::merge(try_join_all((0..clients).map(run)).await?);
-    let (elapsed, after) = (clock.elapsed(), cpu_seconds()?);
-    Ok(Measurement {
-        operation,
-        rate: latencies.count() as f64 / elapsed.as_secs_f64(),
-        latencies,
-        cpu_seconds: [0, 1].map(|index| after[index] - before[index]),
-    })
+    let requests = async { try_join_all((0..clients).map(run)).await.map(Latencies::merge) };
+    Measurement::of(system, requests).await
 }
 
 struct Client<'a> {
@@ -116,18 +124,9 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Performs one operation, and returns its latency.
-    async fn run(&mut self, operation: Operation) -> Result<Duration, String> {
+    async fn insert(&mut self) -> Result<Duration, String> {
         let clock = Clock::start();
-        match operation {
-            Operation::Insert => self.write(&[insert(self.new_key("inserted"), None)]).await?,
-            Operation::Read => {
-                let key = stored_key(fastrand::u32(..PARTITIONS), fastrand::usize(..ITEMS_PER_PARTITION));
-                self.send(&http::read(BUCKET, &key), StatusCode::OK).await?;
-            }
-            Operation::Range => drop(self.send(&page_request(), StatusCode::OK).await?),
-            Operation::Poll => return self.poll().await,
-        }
+        self.write(&[insert(self.new_key("inserted"), None)]).await?;
         Ok(clock.elapsed())
     }
 
@@ -193,6 +192,11 @@ fn insert(key: ItemKey, token: Option<String>) -> ItemWrite {
     ItemWrite { key, token, value }
 }
 
+fn item_request() -> Request {
+    let key = stored_key(fastrand::u32(..PARTITIONS), fastrand::usize(..ITEMS_PER_PARTITION));
+    http::read(BUCKET, &key)
+}
+
 fn page_request() -> Request {
     let first = stored_key(
         fastrand::u32(..PARTITIONS),
@@ -216,21 +220,15 @@ impl Display for Operation {
     }
 }
 
-/// The cells for the rate, the latencies and the CPU times. Polls mostly wait, so they have only latencies.
-impl Display for Measurement {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let [median, p99] = [50, 99].map(|percent| self.latencies.percentile_ms(percent).unwrap_or(f64::NAN));
-        let [server, client] = self
-            .cpu_seconds
-            .map(|seconds| 1e3 * seconds / self.latencies.count() as f64);
-        match self.operation {
-            Operation::Poll => write!(f, "| {median:.2} | {p99:.2} | |"),
+impl Operation {
+    /// The cells for the rate, the latencies and the CPU times. Polls mostly wait, so they have only latencies.
+    pub(super) fn cells(self, round: &Measurement) -> String {
+        let latencies = format!("{:.2} | {:.2}", round.median_ms(), round.p99_ms());
+        let (rate, server, client) = (round.rate(), round.cpu_ms(), round.client_cpu_ms());
+        match self {
+            Operation::Poll => format!("| {latencies} | |"),
             Operation::Insert | Operation::Read | Operation::Range => {
-                write!(
-                    f,
-                    "{:.0} | {median:.2} | {p99:.2} | {server:.3} | {client:.3}",
-                    self.rate
-                )
+                format!("{rate:.0} | {latencies} | {server:.3} | {client:.3}")
             }
         }
     }

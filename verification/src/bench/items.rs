@@ -4,8 +4,9 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::item_load::{self, Measurement, Operation};
+use super::item_load::{self, Operation};
 use super::peers::{Peer, start_garage_for_k2v};
+use super::rounds::{Rounds, Workload};
 use super::system::System;
 use crate::cluster::{Cluster, Flow, Harness, Launch, Shape, Wiring};
 
@@ -30,12 +31,8 @@ pub struct CompareItems {
     /// The round-trip time between three nodes in the last rows, in milliseconds. 0 omits these rows.
     #[arg(long, default_value_t = 100)]
     round_trip_ms: u64,
-    /// Seconds for each store in each round.
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
-    seconds: u64,
-    /// The number of rounds for each row. The round with a store's median rate is reported.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
-    rounds: u16,
+    #[command(flatten)]
+    rounds: Rounds,
     /// The directory for the stores' data. The default is a temporary directory.
     #[arg(long = "folder")]
     directory: Option<PathBuf>,
@@ -65,8 +62,7 @@ impl CompareItems {
                 .start(&directory.path().join(number.to_string()), *nodes, Wiring::Direct)
                 .await?;
             for operation in [Operation::Read, Operation::Range, Operation::Poll, Operation::Insert] {
-                self.compare(&stores, &nodes.to_string(), operation, self.clients)
-                    .await?;
+                self.compare(&stores, *nodes, 0, operation, self.clients).await?;
             }
         }
         if self.round_trip_ms > 0 {
@@ -74,9 +70,15 @@ impl CompareItems {
                 .start(&directory.path().join("distant"), DISTANT_NODES, Wiring::Proxied)
                 .await?;
             stores.delay_links(Duration::from_millis(self.round_trip_ms) / 2);
-            let nodes = format!("{DISTANT_NODES}, {} ms apart", self.round_trip_ms);
             for operation in [Operation::Read, Operation::Poll, Operation::Insert] {
-                self.compare(&stores, &nodes, operation, DISTANT_NODES.into()).await?;
+                self.compare(
+                    &stores,
+                    DISTANT_NODES,
+                    self.round_trip_ms,
+                    operation,
+                    DISTANT_NODES.into(),
+                )
+                .await?;
             }
         }
         Ok(())
@@ -113,26 +115,36 @@ impl CompareItems {
         })
     }
 
-    /// Measures one operation on both stores, and prints a row for each. The stores alternate, so that a slow period of
-    /// the machine affects both.
+    /// Measures one operation on both stores, and prints a row for each.
     #[expect(clippy::print_stdout, reason = "the table is the command's output")]
     async fn compare(
         &self,
         stores: &Stores,
-        nodes: &str,
+        nodes: u16,
+        round_trip_ms: u64,
         operation: Operation,
         clients: u32,
     ) -> Result<(), Box<dyn Error>> {
-        let mut results: [Vec<Measurement>; 2] = Default::default();
-        for _ in 0..self.rounds {
-            for (system, rounds) in stores.systems.iter().zip(&mut results) {
-                rounds.push(item_load::measure(system, operation, clients, Duration::from_secs(self.seconds)).await?);
-            }
-        }
-        for (system, mut rounds) in stores.systems.iter().zip(results) {
-            rounds.sort_by(|first, second| first.rate.total_cmp(&second.rate));
-            let (name, median) = (&system.name, &rounds[rounds.len() / 2]);
-            println!("| {nodes} | {operation} | {clients} | {name} | {median} |");
+        let name = format!("K2V {operation}");
+        let workload = Workload {
+            operation: &name,
+            nodes,
+            clients,
+            round_trip_ms,
+        };
+        let measure =
+            async |system: &System| item_load::measure(system, operation, clients, self.rounds.duration).await;
+        let medians = self
+            .rounds
+            .medians(workload, &stores.systems.each_ref(), measure)
+            .await?;
+        let nodes = match round_trip_ms {
+            0 => nodes.to_string(),
+            _ => format!("{nodes}, {round_trip_ms} ms apart"),
+        };
+        for (system, median) in stores.systems.iter().zip(medians) {
+            let (store, cells) = (&system.name, operation.cells(&median));
+            println!("| {nodes} | {operation} | {clients} | {store} | {cells} |");
         }
         Ok(())
     }

@@ -13,7 +13,9 @@ mod join;
 mod latencies;
 mod load;
 mod peers;
+mod replay;
 mod restart;
+mod rounds;
 mod spread;
 mod system;
 

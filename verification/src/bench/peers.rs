@@ -237,6 +237,7 @@ fn start_seaweedfs(binary: &Path, directory: &Path) -> Result<Peer, PeerError> {
         format!("-master.port.grpc={}", port + 5),
         format!("-volume.port.grpc={}", port + 6),
         format!("-filer.port.grpc={}", port + 7),
+        "-s3.port.iceberg=0".to_owned(),
         "-volume.max=50".to_owned(),
         "-master.volumeSizeLimitMB=1024".to_owned(),
     ];

@@ -145,8 +145,11 @@ impl System {
 
     /// A connection for the client with this number. Clients are spread evenly over the nodes.
     pub(super) fn connection(&self, client: u32) -> Connection {
-        let endpoints = &self.target.endpoints;
-        Connection::new(endpoints[client as usize % endpoints.len()].clone())
+        Connection::new(self.endpoint(client).clone())
+    }
+
+    pub(super) fn endpoint(&self, client: u32) -> &Endpoint {
+        &self.target.endpoints[client as usize % self.target.endpoints.len()]
     }
 
     pub(super) fn credentials(&self) -> &Credentials {

@@ -113,7 +113,15 @@ impl Request {
         }
     }
 
-    fn sign(&self, host: &str, credentials: &Credentials) -> Result<hyper::Request<Full<Bytes>>, hyper::http::Error> {
+    pub(crate) fn body(&self) -> &Bytes {
+        &self.body
+    }
+
+    pub(crate) fn sign(
+        &self,
+        host: &str,
+        credentials: &Credentials,
+    ) -> Result<hyper::Request<Full<Bytes>>, hyper::http::Error> {
         let mut headers = self.headers.clone();
         headers.push(("host".to_owned(), host.to_owned()));
         let (method, path, query, body) = (self.method.as_str(), &self.path, &self.query, &self.body);
