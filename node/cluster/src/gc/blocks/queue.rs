@@ -45,7 +45,7 @@ pub(super) struct Wait {
 impl Collector {
     /// Queues the versions that have new dependents, and those in notices.
     #[boxed]
-    pub(super) async fn admit_candidates(&self) -> Result<(), BlockStoreError> {
+    pub(super) async fn admit_candidates(&mut self) -> Result<(), BlockStoreError> {
         let mut from = record_key(ADDED, &[]);
         let end = end_of(&from);
         loop {
@@ -58,6 +58,7 @@ impl Collector {
         notices::create(&self.coordinator).await?;
         let mut after = Bytes::new();
         while let Some((key, mut notice)) = notices::next_for(self.rows(), self.coordinator.me(), &after)? {
+            self.sweep.covers_notices = false;
             if self.has_prefix(&record_key(ANNOTATED, &[]))? {
                 notice.versions.append(&mut notice.inline);
             }

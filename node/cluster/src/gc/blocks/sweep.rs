@@ -16,7 +16,7 @@ use trellis_link::{SINCE_GARBAGE_NOTICES, SINCE_QUIET_PEERS};
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::RowKey;
-use trellis_storage::{Batch, Change, SpaceClass};
+use trellis_storage::{Batch, Change, SpaceClass, WriteAdmission};
 
 use super::notices::{self, Lookup, Request, is_named, storage_nodes};
 use super::rate_limit::Speed;
@@ -50,6 +50,8 @@ pub(super) struct Sweep {
     change_counts: Vec<Option<u64>>,
     /// Whether the last round has used up its time for the sweep.
     pub is_behind: bool,
+    /// Whether a sweep has started since the last notice, and since the start of the process.
+    pub covers_notices: bool,
 }
 
 /// The durable part of the state. If it is missing or corrupt, a sweep starts.
@@ -100,6 +102,7 @@ impl Collector {
     }
 
     pub(super) fn start_sweep(&mut self) {
+        self.sweep.covers_notices = true;
         let progress = &mut self.sweep.progress;
         progress.started_us = self.coordinator.due_us();
         progress.layout = self.coordinator.layouts().now().newest();
@@ -118,8 +121,11 @@ impl Collector {
             Speed::Urgent => coordinator.limits.scrub_pause_s.min(URGENT_INTERVAL_S),
             Speed::Throttled(_) => coordinator.limits.scrub_pause_s,
         };
+        // Without the index, only a sweep finds the dependents of a dropped version. A disk can stay too full for the
+        // index for weeks, and is then swept only after deletions.
+        let has_space = self.rows().taking() == WriteAdmission::Everything;
         let is_due = coordinator.replica.repairs().is_sweep_requested.swap(false, Ordering::Relaxed)
-            || !progress.is_indexed
+            || (!progress.is_indexed && (has_space || !self.sweep.covers_notices))
             || coordinator.due_us().abs_diff(progress.started_us) / 1_000_000 >= interval_s
             // A removed node may have had undelivered notices, and a forced layout can lose rows.
             || progress.layout != coordinator.layouts().now().newest()

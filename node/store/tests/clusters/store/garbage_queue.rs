@@ -138,6 +138,33 @@ fn first_sweep_builds_the_index_although_restarts_interrupt_it() {
 }
 
 #[test]
+fn node_without_space_for_the_index_sweeps_only_after_deletions() {
+    Simulation::run(7, |simulation| async move {
+        let mut cluster = Cluster::start(simulation).await;
+        cluster.put("old", &bytes(1, 2)).await.unwrap();
+        cluster.put("kept", &bytes(2, 2)).await.unwrap();
+        cluster.sleep(SETTLING_TIME).await;
+        cluster.lose_hints(2, None).await;
+        // Well within the reserve, because a restart frees some space.
+        cluster.rows[2].set_free(800 << 10);
+        cluster.restart(2);
+        cluster.sleep(SETTLING_TIME).await;
+        assert!(cluster.hints(2, Some(DEPENDENTS)).is_empty());
+        let rows = &cluster.stores[2].coordinator.replica.cells().rows;
+        let last_sweep = || rows.get(&[GARBAGE, SWEEP]).unwrap().value.unwrap();
+        let first_sweep = last_sweep();
+        cluster.sleep(SETTLING_TIME).await;
+        assert_eq!(last_sweep(), first_sweep);
+        cluster.delete("old").await.unwrap();
+        cluster.sleep(SETTLING_TIME).await;
+        assert_eq!(cluster.stored_blocks(&[2]), block_hashes(&bytes(2, 2)));
+        cluster.rows[2].set_full(false);
+        cluster.sleep(SETTLING_TIME).await;
+        assert_eq!(cluster.hints(2, Some(DEPENDENTS)), cluster.hints(0, Some(DEPENDENTS)));
+    });
+}
+
+#[test]
 fn waiting_space_is_reported_with_its_reason() {
     Simulation::run(5, |simulation| async move {
         let limits = Limits {
