@@ -2,8 +2,9 @@
 //!
 //! Every node periodically scans the uploads whose rows it stores, at a limited rate. An upload that
 //! [has expired](trellis_spec::upload::IdlePeriods) is aborted in the same way as by a client, with a compare-and-swap on
-//! its row.
+//! its row. A check lists all parts on a quorum, so an upload that receives no writes is checked less and less often.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,9 @@ use crate::data::body::parts::stored_parts;
 
 /// The interval between scans.
 const SCAN_INTERVAL_S: u64 = 900;
+/// A check is reused for this multiple of the time for which the upload had been idle, and for at most a day.
+const REUSE_FACTOR: u64 = 4;
+const REUSE_MAX_US: u64 = 24 * 3600 * 1_000_000;
 /// The number of rows that one step of a scan reads.
 const STEP_ROWS: usize = 256;
 /// The key prefix of upload rows.
@@ -51,6 +55,21 @@ struct Candidate {
     key: ObjectKey,
     upload: UploadId,
 }
+
+/// The state of an unfinished upload according to a quorum.
+#[derive(Clone, Copy)]
+struct Check {
+    /// The time before the upload was read.
+    at_us: u64,
+    /// When its row and its newest part were written.
+    row_us: u64,
+    part_us: u64,
+    initiated_ms: u64,
+    bytes: u64,
+}
+
+/// The latest check of each upload that a scan has found.
+type Checks = BTreeMap<(BucketId, UploadId), Check>;
 
 /// The worker that counts unfinished uploads and aborts idle ones.
 pub(crate) struct UploadExpiry {
@@ -79,6 +98,7 @@ impl UploadExpiry {
         // This node's last commit before a scan that found no upload. The scan is not repeated until the next commit,
         // so that an idle disk can spin down.
         let mut empty_at = None;
+        let mut checks = Checks::new();
         loop {
             self.coordinator.pause_until_reconciled(Worker::UploadExpiry).await;
             self.coordinator.pause_until_date_known(Worker::UploadExpiry).await;
@@ -86,7 +106,7 @@ impl UploadExpiry {
             let last_commit = self.coordinator.replica.last_commit();
             let result = match last_commit.is_some() && last_commit == empty_at {
                 true => Ok(UnfinishedUploads::default()),
-                false => self.scan_uploads().await,
+                false => self.scan_uploads(&mut checks).await,
             };
             match result {
                 Ok(mut totals) => {
@@ -103,8 +123,8 @@ impl UploadExpiry {
         }
     }
 
-    async fn scan_uploads(&self) -> Result<UnfinishedUploads, StoreError> {
-        let mut totals = UnfinishedUploads::default();
+    async fn scan_uploads(&self, checks: &mut Checks) -> Result<UnfinishedUploads, StoreError> {
+        let mut found = Checks::new();
         let layouts = self.coordinator.layouts().now();
         let me = layouts.peer.me;
         let newest = layouts.peer.knowledge.newest();
@@ -114,10 +134,16 @@ impl UploadExpiry {
         });
         for partition in local_partitions {
             for prefix in self.prefixes(partition).await {
-                self.scan_prefix(partition, &prefix, &mut totals).await?;
+                self.scan_prefix(partition, &prefix, checks, &mut found).await?;
             }
         }
-        Ok(totals)
+        *checks = found;
+        Ok(UnfinishedUploads {
+            count: checks.len() as u64,
+            bytes: checks.values().map(|check| check.bytes).sum(),
+            oldest_ms: checks.values().map(|check| check.initiated_ms).min(),
+            ..UnfinishedUploads::default()
+        })
     }
 
     /// The key prefixes of the rows to scan. Shards that have only finished uploads are omitted.
@@ -137,7 +163,8 @@ impl UploadExpiry {
         &self,
         partition: Partition,
         prefix: &[u8],
-        totals: &mut UnfinishedUploads,
+        previous: &Checks,
+        found: &mut Checks,
     ) -> Result<(), StoreError> {
         let mut last_lookup: Option<(BucketId, Option<BucketInfo>)> = None;
         let mut from = Some(prefix.to_vec());
@@ -153,7 +180,11 @@ impl UploadExpiry {
                     None => self.existing_bucket(id).await?,
                 };
                 if let Some(bucket_info) = &bucket_info {
-                    self.check_upload(bucket_info, &candidate, totals).await?;
+                    let check = match previous.get(&(id, candidate.upload)) {
+                        Some(check) if self.is_reusable(check) => Some(*check),
+                        Some(_) | None => self.check_upload(bucket_info, &candidate).await?,
+                    };
+                    found.extend(check.map(|check| ((id, candidate.upload), check)));
                     self.coordinator.worker_progress().step(Worker::UploadExpiry);
                 }
                 last_lookup = Some((id, bucket_info));
@@ -202,13 +233,20 @@ impl UploadExpiry {
         Ok(in_use.as_ref().and_then(info))
     }
 
-    /// Aborts an upload if it is idle, and otherwise counts it if it is unfinished.
-    async fn check_upload(
-        &self,
-        bucket: &BucketInfo,
-        candidate: &Candidate,
-        totals: &mut UnfinishedUploads,
-    ) -> Result<(), StoreError> {
+    /// Reusing a check affects only the reported size: it neither causes nor delays an abort.
+    fn is_reusable(&self, check: &Check) -> bool {
+        let idle_us = check.at_us.saturating_sub(check.row_us.max(check.part_us));
+        let (now_us, reuse_us) = (self.coordinator.due_us(), idle_us.saturating_mul(REUSE_FACTOR));
+        now_us.abs_diff(check.at_us) < reuse_us.min(REUSE_MAX_US) && !self.has_expired(check, now_us)
+    }
+
+    fn has_expired(&self, check: &Check, now_us: u64) -> bool {
+        let periods = self.coordinator.limits.idle_periods();
+        periods.is_some_and(|periods| periods.has_expired::<NodeRules>(now_us, check.row_us, check.part_us))
+    }
+
+    /// Aborts an upload if it is idle. Returns its state if it remains unfinished.
+    async fn check_upload(&self, bucket: &BucketInfo, candidate: &Candidate) -> Result<Option<Check>, StoreError> {
         self.coordinator.throttle_steps(2).await;
         let now_us = self.coordinator.due_us();
         let upload = match self
@@ -217,25 +255,24 @@ impl UploadExpiry {
             .await
         {
             Ok(upload) if upload.row.is_unfinished() => upload,
-            Ok(_) | Err(StoreError::NoSuchUpload | StoreError::NoSuchBucket) => return Ok(()),
+            Ok(_) | Err(StoreError::NoSuchUpload | StoreError::NoSuchBucket) => return Ok(None),
             Err(error) => return Err(error),
         };
         // The parts are listed after the row was read, so a part written before that read is either found now or never.
         let (parts, _) = stored_parts(&self.coordinator, candidate.upload, 0, usize::MAX).await?;
         let parts = || parts.values().flatten().map(|part| &part.info);
         let newest_ms = parts().map(|part| part.modified.ms()).max().unwrap_or_default();
-        let periods = self.coordinator.limits.idle_periods();
-        let part_us = newest_ms.saturating_mul(1000);
-        let is_idle =
-            periods.is_some_and(|periods| periods.has_expired::<NodeRules>(now_us, upload.written_us, part_us));
-        if is_idle && self.coordinator.allows_deletion() && self.abort_idle(bucket, &candidate.key, &upload).await {
-            return Ok(());
-        }
-        totals.count += 1;
-        totals.bytes += parts().map(|part| part.size).sum::<u64>();
-        let started_ms = upload.row.initiated_ms;
-        totals.oldest_ms = Some(totals.oldest_ms.map_or(started_ms, |oldest| oldest.min(started_ms)));
-        Ok(())
+        let check = Check {
+            at_us: now_us,
+            row_us: upload.written_us,
+            part_us: newest_ms.saturating_mul(1000),
+            initiated_ms: upload.row.initiated_ms,
+            bytes: parts().map(|part| part.size).sum(),
+        };
+        let is_aborted = self.has_expired(&check, now_us)
+            && self.coordinator.allows_deletion()
+            && self.abort_idle(bucket, &candidate.key, &upload).await;
+        Ok((!is_aborted).then_some(check))
     }
 
     /// Aborts an idle upload, and returns whether it no longer exists. The abort fails if the row has changed since it
