@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_env::tags::table::BLOCK_REFERENCES;
 use trellis_env::{Boxed, Spawn};
 use trellis_link::{Lane, LinkError, Message, Network, PeerId, Progress, Service, Traffic};
 use trellis_locks::Mutex;
@@ -32,8 +33,10 @@ pub(super) fn charged_to<F: Future>(account: String, work: F) -> impl Future<Out
 pub(super) struct Cost {
     pub messages: usize,
     pub bytes: usize,
-    /// The rows and block files that were looked up, whether or not they were cached.
-    pub reads: usize,
+    /// The rows that were read, whether or not they were cached.
+    pub rows: usize,
+    /// The block files and block references that were looked up.
+    pub blocks: usize,
 }
 
 pub(super) type Costs = BTreeMap<String, Cost>;
@@ -58,8 +61,16 @@ impl Meter {
         std::mem::take(&mut self.0.lock())
     }
 
-    fn charge_reads(&self, reads: usize) {
-        self.0.lock().entry(account()).or_default().reads += reads;
+    /// Charges reads from the table of this key.
+    fn charge_rows(&self, key: &[u8], count: usize) {
+        match key.starts_with(&[BLOCK_REFERENCES]) {
+            true => self.charge_blocks(count),
+            false => self.0.lock().entry(account()).or_default().rows += count,
+        }
+    }
+
+    fn charge_blocks(&self, count: usize) {
+        self.0.lock().entry(account()).or_default().blocks += count;
     }
 
     fn charge_message(&self, message: &Message) {
@@ -111,13 +122,13 @@ impl<S: Service> Service for Metered<Arc<S>> {
 
 impl<R: Rows> Rows for Metered<R> {
     fn get(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
-        self.meter.charge_reads(1);
+        self.meter.charge_rows(key, 1);
         self.inner.get(key)
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Bytes)>>, RowsError> {
         let page = self.inner.scan(from, to, limit)?;
-        self.meter.charge_reads(page.value.len().max(1));
+        self.meter.charge_rows(from, page.value.len().max(1));
         Ok(page)
     }
 
@@ -142,7 +153,7 @@ impl<R: Rows> Rows for Metered<R> {
     }
 
     fn verify(&self, pass: &mut Verification) -> Result<Option<u64>, RowsError> {
-        self.meter.charge_reads(1);
+        self.meter.charge_rows(&[], 1);
         self.inner.verify(pass)
     }
 
@@ -165,17 +176,17 @@ impl<B: Blocks> Blocks for Metered<B> {
     }
 
     fn get(&self, name: BlockName) -> Boxed<'_, Result<Option<Bytes>, BlocksError>> {
-        self.meter.charge_reads(1);
+        self.meter.charge_blocks(1);
         self.inner.get(name)
     }
 
     fn has(&self, name: BlockName) -> Boxed<'_, Result<bool, BlocksError>> {
-        self.meter.charge_reads(1);
+        self.meter.charge_blocks(1);
         self.inner.has(name)
     }
 
     fn size(&self, name: BlockName) -> Boxed<'_, Result<Option<u64>, BlocksError>> {
-        self.meter.charge_reads(1);
+        self.meter.charge_blocks(1);
         self.inner.size(name)
     }
 
@@ -186,7 +197,7 @@ impl<B: Blocks> Blocks for Metered<B> {
     fn list(&self, after: Option<BlockName>, limit: usize) -> Boxed<'_, Result<BlockNames, BlocksError>> {
         Box::pin(async move {
             let page = self.inner.list(after, limit).await?;
-            self.meter.charge_reads(page.found.len().max(1));
+            self.meter.charge_blocks(page.found.len().max(1));
             Ok(page)
         })
     }

@@ -13,62 +13,92 @@ use workload::{Size, measure};
 #[derive(Clone, Copy)]
 struct Growth {
     traffic: usize,
-    reads: usize,
+    rows: usize,
+    blocks: usize,
 }
 
-const FLAT: Growth = Growth { traffic: 1, reads: 1 };
-/// The cost has a fixed limit, which the small cluster does not reach.
-const CAPPED: Growth = Growth { traffic: 4, reads: 4 };
-const READS: Growth = Growth { reads: FACTOR, ..FLAT };
-const ALL: Growth = Growth {
+const FLAT: Growth = Growth {
+    traffic: 1,
+    rows: 1,
+    blocks: 1,
+};
+const ROWS: Growth = Growth { rows: FACTOR, ..FLAT };
+const BLOCKS: Growth = Growth { blocks: FACTOR, ..FLAT };
+const READS: Growth = Growth { blocks: FACTOR, ..ROWS };
+/// Rows are read and sent.
+const SENT: Growth = Growth {
     traffic: FACTOR,
-    ..READS
+    ..ROWS
+};
+/// A listing requests at least 128 rows, which is more than the small cluster has.
+const PAGE: Growth = Growth {
+    traffic: 4,
+    rows: 4,
+    ..FLAT
 };
 
 /// The permitted growth with live data, with deleted data and with buckets. Each exception states its reason.
 const TABLE: &[(&str, [Growth; 3])] = &[
-    // The workers, during half an hour with one PUT and one DELETE.
+    // The workers, during 20 minutes in which a few objects are written, deleted and expired.
     ("standing", [FLAT; 3]),
     ("gossip", [FLAT; 3]),
     ("bandwidth", [FLAT; 3]),
-    // It visits each partition that has rows.
-    ("movers", [FLAT, FLAT, CAPPED]),
-    // Only a lookup of each file detects lost blocks. The lookups are limited to a twentieth of the time.
-    ("repairer", [READS, FLAT, FLAT]),
+    ("caches", [FLAT; 3]),
+    // Only a lookup of each file detects lost blocks. If the lookups take a minute, they run at most daily.
+    ("repairer", [BLOCKS, FLAT, FLAT]),
     ("scrubber", [FLAT; 3]),
     ("collector", [FLAT; 3]),
     ("forgetter", [FLAT; 3]),
+    // It counts the open uploads. The interval at which it lists the parts of an idle one grows to a day.
+    ("uploads", [ROWS, FLAT, FLAT]),
+    // Each open upload may be due. Each round lists the buckets once, to find those with rules.
+    ("lifecycle", [ROWS, ROWS, SENT]),
+    (meter::OTHER, [FLAT; 3]),
+    // These only check for work, because there is no webhook, imbalance, lost node or new layout.
     ("webhooks", [FLAT; 3]),
     ("events", [FLAT; 3]),
-    // Each open upload is checked for new parts, which other nodes store.
-    ("uploads", [ALL, FLAT, FLAT]),
-    // Each open upload may be due, and each bucket may have rules.
-    ("lifecycle", [READS, FLAT, ALL]),
     ("sharding", [FLAT; 3]),
     ("healing", [FLAT; 3]),
     ("reconciliation", [FLAT; 3]),
-    (meter::OTHER, [FLAT; 3]),
-    // Rows are stored by key but compared by hash, so finding those that differ takes a local scan.
-    // The digests grow by a byte per row, and until all leaves of the trees are in use.
-    ("catching up", [Growth { traffic: 2, ..READS }; 3]),
+    // It reads one key per table of each partition in use. The buckets of the small cluster use only some partitions.
+    ("movers", [FLAT, Growth { rows: 2, ..FLAT }, Growth { rows: 2, ..FLAT }]),
+    // Rows are stored by key but compared by hash, so a partition that differs is read once, sequentially and without
+    // bodies. The digests grow by a byte per row. The blocks are those of the repairer.
+    (
+        "catching up",
+        [Growth { traffic: 2, ..READS }, Growth { traffic: 2, ..ROWS }, FLAT],
+    ),
     // Its purpose is to read everything.
-    ("scrub", [READS; 3]),
-    // It finds the garbage that was never reported, so it looks up the row of every block.
-    ("sweep", [ALL, READS, FLAT]),
+    ("scrub", [READS, ROWS, ROWS]),
+    // It finds the garbage that was never reported, so it looks up the row of every block once a month.
+    (
+        "sweep",
+        [
+            Growth {
+                traffic: FACTOR,
+                ..READS
+            },
+            ROWS,
+            FLAT,
+        ],
+    ),
+    // Each tombstone is purged once.
+    ("purging tombstones", [FLAT, SENT, FLAT]),
     ("PUT", [FLAT; 3]),
     ("GET", [FLAT; 3]),
     ("DELETE", [FLAT; 3]),
-    // A page has at least 128 rows. Replicas read a page of dead rows before they skip the rest, and send only a digest.
-    ("ListObjects", [CAPPED, READS, FLAT]),
-    ("ListObjects, versioned", [CAPPED, READS, FLAT]),
-    ("ListObjects, drained", [FLAT, READS, FLAT]),
-    ("ListObjectVersions", [CAPPED, CAPPED, FLAT]),
-    ("ListMultipartUploads", [CAPPED, READS, FLAT]),
-    ("DeleteBucket", [FLAT, READS, FLAT]),
-    // These report on every bucket.
-    ("ListBuckets", [FLAT, FLAT, ALL]),
-    ("status", [FLAT, FLAT, ALL]),
-    ("metrics", [FLAT, FLAT, ALL]),
+    // Replicas send only a digest of dead rows. They read one page of them, and skip the rest of a run with cached
+    // digests. A page has up to 16,384 tombstones in ListObjects, and otherwise up to `limits.scan_max_rows` rows.
+    ("ListObjects", [PAGE, ROWS, FLAT]),
+    ("ListObjects, versioned", [PAGE, ROWS, FLAT]),
+    ("ListObjects, drained", [FLAT, ROWS, FLAT]),
+    ("ListMultipartUploads", [PAGE, ROWS, FLAT]),
+    ("ListObjectVersions", [PAGE, PAGE, FLAT]),
+    ("DeleteBucket", [FLAT, ROWS, FLAT]),
+    // These report the name, the shard move or the usage of every bucket. Deleted buckets are dead rows.
+    ("ListBuckets", [FLAT, ROWS, SENT]),
+    ("status", [FLAT, ROWS, SENT]),
+    ("metrics", [FLAT, ROWS, SENT]),
 ];
 
 const FACTOR: usize = 10;
@@ -85,7 +115,8 @@ impl Growth {
             |small: usize, large: usize, factor: usize, margin: usize| large <= (small + small / 4 + margin) * factor;
         is_within(small.messages, large.messages, self.traffic, 10)
             && is_within(small.bytes, large.bytes, self.traffic, 1000)
-            && is_within(small.reads, large.reads, self.reads, 30)
+            && is_within(small.rows, large.rows, self.rows, 30)
+            && is_within(small.blocks, large.blocks, self.blocks, 30)
     }
 }
 
@@ -123,9 +154,14 @@ fn costs_grow_only_where_the_table_permits() {
         .map(|name| format!("{name} is missing from the table"))
         .collect();
 
-    let cell = |Cost { messages, bytes, reads }| format!("{messages:>7}{bytes:>9}{reads:>7}");
-    let headings = large.each_ref().map(|(heading, _)| format!("{heading:>23}  "));
-    println!("{:<24}{:>23}  {}", "messages, bytes, reads", "N", headings.concat());
+    let cell = |cost: Cost| {
+        format!(
+            "{:>6}{:>8}{:>7}{:>7}",
+            cost.messages, cost.bytes, cost.rows, cost.blocks
+        )
+    };
+    let headings = large.each_ref().map(|(heading, _)| format!("{heading:>28}  "));
+    println!("{:<51}N  {}", "messages, bytes, rows, blocks", headings.concat());
     for (name, growths) in TABLE {
         print!("{name:<24}{}  ", cell(small[*name]));
         for (growth, (heading, costs)) in growths.iter().zip(&large) {

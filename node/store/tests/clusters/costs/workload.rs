@@ -32,17 +32,19 @@ const MINUTE: Duration = Duration::from_secs(60);
 const NODES: u8 = 4;
 /// The interval of the workers that normally run every hour.
 const ROUND_S: u64 = 900;
+/// The initial tombstones are purged after all other measurements.
+const TOMBSTONE_AGE_S: u64 = 54 * 60;
 const PAGE: usize = 10;
 const RULES: &str = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>tmp/</Prefix></Filter>\
-    <Expiration><Days>30</Days></Expiration></Rule></LifecycleConfiguration>";
+    <Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration></Rule></LifecycleConfiguration>";
 
 #[derive(Clone, Copy)]
 pub(super) struct Size {
     /// The number of objects and of versions, each with a block. There are half as many open uploads.
     pub live: usize,
-    /// The number of deleted objects, deleted versions and finished uploads.
+    /// The number of deleted objects, deleted versions and finished uploads. An eighth as many buckets are deleted.
     pub deleted: usize,
-    /// The number of additional buckets, and of deleted ones.
+    /// The number of additional buckets.
     pub buckets: usize,
 }
 
@@ -67,9 +69,10 @@ pub(super) fn measure(size: Size) -> Costs {
     Simulation::run(1, |simulation| async move {
         let mut cluster = Cluster::start(simulation);
         let buckets = cluster.fill(size).await;
-        cluster.measure_workers(&buckets.plain).await;
+        cluster.measure_workers(&buckets).await;
         cluster.measure_requests(&buckets).await;
         cluster.measure_repairs(&buckets.plain).await;
+        cluster.measure_purge().await;
         cluster.costs
     })
 }
@@ -108,7 +111,7 @@ impl Cluster {
             peer_logs: Arc::default(),
             limits: Limits {
                 inline_max_bytes: 0,
-                tombstone_age_s: 16 * ROUND_S,
+                tombstone_age_s: TOMBSTONE_AGE_S,
                 ..Limits::default()
             },
         };
@@ -180,6 +183,8 @@ impl Cluster {
             .await;
         for number in 0..size.buckets {
             create_bucket(store, &format!("live-{number}")).await;
+        }
+        for number in 0..size.deleted / 8 {
             let bucket = create_bucket(store, &format!("deleted-{number}")).await;
             store.delete_bucket(&origin, &bucket).await.unwrap();
         }
@@ -190,14 +195,21 @@ impl Cluster {
         }
     }
 
-    /// Measures half an hour with one PUT and one DELETE, after every worker has processed the initial data.
-    async fn measure_workers(&mut self, bucket: &BucketInfo) {
+    /// Measures 20 minutes in which objects are written, deleted and expired, after every worker has processed the
+    /// initial data.
+    async fn measure_workers(&mut self, Buckets { plain, versioned, .. }: &Buckets) {
         self.simulation.sleep(27 * MINUTE - self.simulation.now()).await;
         self.meter.take();
-        put(&self.stores[0], bucket, "new").await;
-        delete(&self.stores[0], bucket, "live/0000").await;
-        self.simulation.sleep(30 * MINUTE).await;
+        let store = &self.stores[0];
+        for (bucket, name) in [(plain, "new"), (plain, "tmp/due"), (versioned, "tmp/due")] {
+            put(store, bucket, name).await;
+        }
+        delete(store, plain, "live/0000").await;
+        self.simulation.sleep(20 * MINUTE).await;
         self.costs.extend(self.meter.take());
+        for bucket in [plain, versioned] {
+            assert!(get(store, bucket, "tmp/due").await.is_err(), "it has not expired");
+        }
     }
 
     async fn measure_requests(&mut self, buckets: &Buckets) {
@@ -313,6 +325,13 @@ impl Cluster {
         for (name, account) in [("scrub", "scrubber"), ("sweep", "collector")] {
             self.costs.insert(name.to_owned(), costs[account]);
         }
+    }
+
+    async fn measure_purge(&mut self) {
+        let end = Duration::from_secs(TOMBSTONE_AGE_S) + 4 * MINUTE;
+        self.simulation.sleep(end - self.simulation.now()).await;
+        self.record("purging tombstones", "forgetter").await;
+        assert!(self.costs["purging tombstones"].messages > 0);
     }
 
     /// Waits for the slowest replica, and records the cost of an account, which must not be zero.
