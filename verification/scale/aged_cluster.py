@@ -22,6 +22,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -29,7 +30,6 @@ from large_ranges import NODES, BenchmarkError, Client, Cluster, Traffic
 
 BUCKET = "/aged"
 INLINE_MAX_BYTES = 16
-BLOCK_FILE_BYTES = 4096
 WRITERS = 64
 ATTEMPTS = 5
 # The number of live objects after which loading records its progress.
@@ -135,13 +135,18 @@ class Benchmark:
             time.sleep(interval_s)
         return time.monotonic() - started
 
+    def is_collector_paused(self, node: int, after_runs: int = 0) -> bool:
+        """The collector does not pause between rounds during a sweep."""
+        run = self.worker(node, "collector")
+        return bool(run["runs"] > after_runs and run["state"] == "idle" and time.time() > run["ended_ms"] / 1000 + 2)
+
     def wait_for_collection(self) -> float:
-        """Waits until each node reports exactly the space of the live blocks."""
+        """Waits until no node has a sweep in progress, or space to reclaim."""
 
-        def is_collected(node: int) -> object:
-            return self.query(node, "status")["storage"]["blocks_bytes"] == self.objects * BLOCK_FILE_BYTES
+        def is_collected(node: int) -> bool:
+            return self.is_collector_paused(node) and not self.query(node, "status")["storage"].get("returning")
 
-        return self.wait("garbage collection", lambda: all(map(is_collected, NODES)), 10)
+        return sum(self.wait("garbage collection", partial(is_collected, node), 3) for node in NODES)
 
     @contextmanager
     def offline(self, node: int) -> Iterator[None]:
@@ -159,6 +164,10 @@ class Benchmark:
 
     def keys(self, prefix: str) -> list[str]:
         return [f"tmp/{prefix}/{number:08}" for number in range(self.batch)]
+
+    def settle(self) -> None:
+        """Includes the first sweep if an earlier release has loaded the cluster."""
+        report("Collecting the garbage from before the start", f"{self.wait_for_collection() / 60:.1f} min")
 
     def status(self) -> None:
         slowest_s = max(self.wait("the status", lambda: self.query(1, "status"), 0) for _ in range(10))
@@ -193,8 +202,13 @@ class Benchmark:
 
     def space(self) -> None:
         put(self.cluster, self.keys("deleted"))
+        names = [hashlib.blake2b(block_of(key), digest_size=32).hexdigest() for key in self.keys("deleted")]
+        files = [self.cluster.data(node) / "blocks" / name[:2] / name[2] / name for name in names for node in NODES]
+        if not any(file.exists() for file in files):
+            raise BenchmarkError(f"there is no block file such as {files[0]}")
         delete(self.cluster, self.keys("deleted"))
-        report(f"Reclaiming the space of {self.batch:,} deleted blocks", f"{self.wait_for_collection() / 60:.1f} min")
+        seconds = self.wait("the deletion of blocks", lambda: not any(file.exists() for file in files), 10)
+        report(f"Reclaiming the space of {self.batch:,} deleted blocks", f"{seconds / 60:.1f} min")
 
     def sent_bytes(self) -> int:
         return self.traffic.payload_bytes + self.traffic.chunks * HEADER_BYTES
@@ -225,20 +239,16 @@ class Benchmark:
         report(f"Expiring {self.batch:,} objects", f"{seconds:.0f} s, {self.batch / seconds:,.0f} objects/s")
 
     def sweep(self) -> None:
-        """A scrub also starts a sweep of the garbage collector, which does not pause between rounds until it ends."""
+        """A scrub also starts a sweep of the garbage collector."""
         before, started, runs = self.sent_bytes(), time.monotonic(), self.worker(1, "collector")["runs"]
         self.cluster.run("repair", "scrub", "--wait", "--data", str(self.cluster.data(1)))
-
-        def is_finished() -> object:
-            collector = self.worker(1, "collector")
-            return collector["runs"] > runs and collector["state"] == "idle" and time.time() > collector["ended_ms"] / 1000 + 5
-
-        self.wait("the sweep", is_finished, 5)
+        self.wait("the sweep", lambda: self.is_collector_paused(1, runs), 5)
         seconds, sent_mb = time.monotonic() - started, (self.sent_bytes() - before) / 1e6
         report("Scrub and sweep of one node, with all traffic meanwhile", f"{seconds:.0f} s, {sent_mb:.1f} MB")
 
 
 MEASUREMENTS = {
+    "settle": Benchmark.settle,
     "status": Benchmark.status,
     "catch-up": Benchmark.catch_up,
     "space": Benchmark.space,
