@@ -32,7 +32,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 pub(in crate::cli) fn is_installed() -> bool {
     static IS_INSTALLED: LazyLock<bool> = LazyLock::new(|| {
         // Users other than root can query systemd only through D-Bus, which a minimal system does not have.
-        let is_found_as_file = !geteuid().is_root() && UNIT_DIRS.iter().any(|dir| Path::new(dir).join(SERVICE).exists());
+        let is_found_as_file =
+            !geteuid().is_root() && UNIT_DIRS.iter().any(|dir| Path::new(dir).join(SERVICE).exists());
         Path::new(SYSTEMD).exists() && (is_found_as_file || run("systemctl", &["cat", SERVICE]).is_ok())
     });
     *IS_INSTALLED
