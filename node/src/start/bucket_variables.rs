@@ -8,7 +8,7 @@ use trellis_env::audit;
 use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName, EVERYONE};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::front::document::Kind;
-use trellis_s3api::settings::exposure::{blocks_public_access, public_through};
+use trellis_s3api::settings::exposure::{PublicThrough, blocks_public_access, public_through};
 use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_store::{ClusterStore, RightChange, RightsError};
@@ -26,6 +26,8 @@ const EXPOSED_HEADERS: [&str; 7] = [
     "x-amz-version-id",
 ];
 const PREFLIGHT_CACHE_S: u32 = 3600;
+/// The subject under which the list of public buckets is recorded.
+const PUBLIC_SUBJECT: &str = "public";
 
 /// The values of the variables. Each is empty if its variable is unset, and `None` if it is invalid and changes nothing.
 pub(super) struct BucketVariables {
@@ -88,7 +90,7 @@ impl Applier<'_> {
 
     async fn apply_public(&self, public: &[BucketName]) -> Result<Observation, StoreError> {
         let names: Vec<&str> = public.iter().map(BucketName::as_str).collect();
-        let (observation, previous) = self.compare("public".to_owned(), &names.join(",")).await?;
+        let (observation, previous) = self.compare(PUBLIC_SUBJECT.to_owned(), &names.join(",")).await?;
         if let Some(previous) = previous {
             let previous: Vec<BucketName> = items(&previous).filter_map(|name| bucket_name(name).ok()).collect();
             for bucket in previous.iter().chain(public) {
@@ -167,6 +169,33 @@ impl Applier<'_> {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Warns about the buckets that were removed from the variable on a node without a usable first access key.
+///
+/// They stay public, because an operator may have removed all variables after the setup. Nothing is recorded, so every
+/// start repeats the warning, and the change takes effect if the key is configured again.
+pub(super) async fn report_still_public(store: &ClusterStore, node: &str) -> Result<(), StoreError> {
+    let listed = public_buckets(&Variables::from_environment()).unwrap_or_default();
+    let (_, verdict) = Observation::compare(store, node, PUBLIC_SUBJECT.to_owned(), String::new()).await?;
+    let Verdict::Changed(previous) = verdict else {
+        return Ok(());
+    };
+    let mut removed: Vec<BucketName> = items(&previous).filter_map(|name| bucket_name(name).ok()).collect();
+    removed.retain(|name| !listed.contains(name));
+    for name in &removed {
+        let Some(bucket) = store.bucket_uncached(name).await? else {
+            continue;
+        };
+        let settings = store.settings_uncached(&bucket).await?;
+        if public_through(&bucket, &settings).contains(&PublicThrough::Permission) {
+            tracing::warn!(
+                "the bucket {name} is still public, because a change of {PUBLIC_BUCKETS} requires a first access key; \
+                 to make it private, run `trellis bucket deny {name} --everyone`"
+            );
+        }
+    }
+    Ok(())
 }
 
 fn public_buckets(variables: &Variables) -> Result<Vec<BucketName>, ConfigError> {

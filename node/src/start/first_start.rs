@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use trellis_admin::{bucket_name, check_key_id, check_key_secret};
+use trellis_cluster::folder::read_name;
 use trellis_config::variables::{ACCESS_KEY_ID, BUCKETS, PUBLIC_BUCKETS, SECRET_ACCESS_KEY, Variables, invalid, items};
 use trellis_config::{Config, ConfigError};
 use trellis_env::{Env, audit, boxed};
@@ -18,12 +19,13 @@ use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_spec::row::Blob;
 use trellis_store::{ClusterStore, ImportOutcome, KeyError, NewKey, RightChange, RightsError};
 
-use super::bucket_variables::{Applier, BucketVariables};
+use super::bucket_variables::{Applier, BucketVariables, report_still_public};
 use super::operator::make_operator;
 use super::variable_history::{Observation, Verdict};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
+const REPORT_RETRY_DELAY: Duration = Duration::from_secs(5);
 const KEY_NAME: &str = "first";
 /// The kind of the entries (small replicated records) that list the created buckets, so that a restart does not
 /// recreate a deleted bucket.
@@ -120,6 +122,8 @@ impl FirstStart {
     async fn try_create(&self, store: &ClusterStore, node: &str, deferred: &mut Deferred) -> Result<(), KeyError> {
         if let Some(key) = self.import_key(store, node, deferred).await? {
             self.create_buckets(store, node, &key.id, deferred).await?;
+        } else {
+            report_still_public(store, node).await?;
         }
         Ok(())
     }
@@ -137,7 +141,7 @@ impl FirstStart {
             // The key is noted for the operator role before it is imported, because an import can take effect even if
             // it fails or reports that the key exists.
             deferred.new_operator = Some(key.id.clone());
-            let outcome = store.import_key(KEY_NAME, key).await;
+            let outcome = store.import_key(&unused_key_name(store).await?, key).await;
             if let Err(KeyError::Store(StoreError::InvalidRequest(reason))) = &outcome {
                 tracing::warn!(%reason, "neither the first access key nor its buckets are created");
                 deferred.new_operator = None;
@@ -232,7 +236,7 @@ impl FirstStart {
                 || store
                     .key_uncached(&previous)
                     .await?
-                    .is_some_and(|key| key.name == KEY_NAME);
+                    .is_some_and(|key| is_first_key_name(&key.name));
             if has_changed && was_first_key {
                 // A transfer would suspend the keys that the previous owner has created for this bucket.
                 let keys = store
@@ -269,6 +273,39 @@ impl FirstStart {
         }
         Ok(observation)
     }
+}
+
+/// Reports the buckets that stay public if the node has no first access key. It does not delay readiness.
+pub(crate) fn report_removed_variables(env: &Env, store: &ClusterStore, config: &Config, path: &Path) {
+    if Variables::from_environment().is_set(ACCESS_KEY_ID) || matches!(config.first_access_key(path), Ok(Some(_))) {
+        return;
+    }
+    let Ok(node) = read_name(&config.data_folder) else {
+        return;
+    };
+    let (clock, store, node) = (env.clock.clone(), store.clone(), node.to_string());
+    let report = async move {
+        while report_still_public(&store, &node).await.is_err() {
+            clock.sleep(REPORT_RETRY_DELAY).await;
+        }
+    };
+    env.spawner.spawn("removed-variables", Box::pin(report));
+}
+
+/// The first of the names `first`, `first-2` and so on that no access key has.
+async fn unused_key_name(store: &ClusterStore) -> Result<String, KeyError> {
+    let keys = store.list_keys().await?;
+    let (mut name, mut number) = (KEY_NAME.to_owned(), 1);
+    while keys.iter().any(|key| key.name == name) {
+        number += 1;
+        name = format!("{KEY_NAME}-{number}");
+    }
+    Ok(name)
+}
+
+fn is_first_key_name(name: &str) -> bool {
+    let numbered = name.split_once('-').filter(|(_, number)| number.parse::<u32>().is_ok());
+    numbered.map_or(name, |(stem, _)| stem) == KEY_NAME
 }
 
 /// Gives the key the secret from the variable if the operator has changed that variable.

@@ -342,10 +342,43 @@ fn new_key_id_gets_the_buckets_of_the_previous_first_key_once() {
         200
     );
     node.wait_for_log("belongs to another access key");
+    assert!(container.run("key show first --json").contains("\"app\""));
+    assert!(container.run("key show first-2 --json").contains("\"production\""));
     container.run("bucket allow uploads --key app --owner");
     container.run("bucket deny uploads --key production");
     stop(node);
 
     let _node = container.start(&[]);
     assert_eq!(container.send("production", "GET /uploads/note"), 403);
+}
+
+#[test]
+fn changed_variables_that_cannot_take_effect_are_reported_with_the_next_step() {
+    let mut container = Container::new();
+    let mut node = container.start(&[("TRELLIS_PUBLIC_BUCKETS", "uploads")]);
+    // The variables are recorded before this step.
+    node.wait_for_log("make the first access key an operator");
+    stop(node);
+
+    container.command.env("TRELLIS_CLUSTER_SECRET", "12".repeat(32));
+    let error = container.error();
+    assert!(
+        error.contains("Remove the variable") && !error.contains("config secret"),
+        "{error}"
+    );
+    container.command.env_remove("TRELLIS_CLUSTER_SECRET");
+
+    let (data, other) = (container.path("data"), container.path("other"));
+    container.command.env("TRELLIS_DATA_DIR", other);
+    let error = container.error();
+    assert!(
+        error.contains("TRELLIS_DATA_DIR, revert") && !error.contains("node init"),
+        "{error}"
+    );
+
+    for name in ["ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "BUCKETS", "PUBLIC_BUCKETS"] {
+        container.command.env_remove(format!("TRELLIS_{name}"));
+    }
+    let mut node = container.start(&[("TRELLIS_DATA_DIR", text(&data))]);
+    node.wait_for_log("trellis bucket deny uploads --everyone");
 }

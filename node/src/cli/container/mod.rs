@@ -14,10 +14,11 @@ use clap::Args;
 use rustix::process::{WaitOptions, getegid, geteuid, getpid, wait};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use trellis_admin::SetupVariables;
-use trellis_config::Config;
+use trellis_cluster::folder::FolderError;
 use trellis_config::membership::is_address;
 use trellis_config::membership::joining::Invitation;
-use trellis_config::variables::{ADDRESS, JOIN, Variables, ZONE, invalid};
+use trellis_config::variables::{ADDRESS, DATA_DIR, JOIN, Variables, ZONE, invalid};
+use trellis_config::{Config, ConfigError, SECRET_VARIABLE};
 use trellis_env::{Env, boxed};
 
 use super::CliResult;
@@ -26,6 +27,8 @@ use super::running::reload::Reloads;
 use super::running::server::{Server, serve};
 use super::running::{Signals, runtime};
 use super::terminal::output::Messages;
+use crate::node::StartError;
+use crate::start::server::ServerError;
 use volume::Volume;
 
 /// The argument that `deploy/container/start` puts before the container's command. It is not a subcommand, because
@@ -76,7 +79,43 @@ async fn start(command: &[OsString]) -> CliResult {
     let mut setup = apply_setup_variables(&variables, &mut file.node)?;
     // A node that has just used its invitation may not have met the inviting node yet.
     setup.inviting_node = setup.inviting_node.filter(|_| !is_new);
-    serve(signals, reloads, file, path, setup).await
+    let result = serve(signals, reloads, file, path, setup).await;
+    result.map_err(|error| {
+        let advice = error
+            .downcast_ref::<ServerError>()
+            .and_then(|error| advice_to_revert(error, &variables));
+        advice.filter(|_| volume.is_some()).map_or(error, Failure::from)
+    })
+}
+
+/// The message for an error that a changed variable causes. The general messages explain how to create a secret or a
+/// node, which does not help a container that has both.
+fn advice_to_revert(error: &ServerError, variables: &Variables) -> Option<String> {
+    if let ServerError::Config(ConfigError::Secrets { path, found }) = error {
+        let path = path.display();
+        return Some(match found {
+            0 => format!(
+                "{path} has no cluster_secret_file, and {SECRET_VARIABLE} is not set. Restore the variable's previous value"
+            ),
+            _ => format!(
+                "{SECRET_VARIABLE} is set, but this node already has a secret (cluster_secret_file in {path}). Remove \
+                 the variable, and keep the file"
+            ),
+        });
+    }
+    let ServerError::Start(StartError::Folder(
+        FolderError::NotInitialised(directory) | FolderError::Occupied { folder: directory, .. },
+    )) = error
+    else {
+        return None;
+    };
+    variables.is_set(DATA_DIR).then(|| {
+        format!(
+            "{} is not the data directory of a node. If you have added or changed {DATA_DIR}, revert that, because it \
+             does not move the data. Otherwise, check that the data volume is mounted",
+            directory.display()
+        )
+    })
 }
 
 /// Parses the options of a command.

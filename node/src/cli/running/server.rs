@@ -13,7 +13,7 @@ use super::reload::Reloads;
 use super::{LogOptions, Signals, runtime};
 use crate::cli::CliResult;
 use crate::cli::terminal::admin::{CONFIG_VARIABLE, config_file};
-use crate::start::server;
+use crate::start::{first_start, server};
 
 /// Run one node of a cluster.
 ///
@@ -79,6 +79,7 @@ pub(in crate::cli) async fn serve(
     };
     let node = started?;
     node.admin_context().set_setup_variables(setup);
+    first_start::report_removed_variables(&env, node.store(), &config.node, path);
     reloads.apply_to(&env, &node);
     signals.wait_then_stop(node.failure(), node.stop()).await
 }
