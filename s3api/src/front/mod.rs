@@ -209,6 +209,8 @@ impl ServerState {
                 return Ok(Box::pin(call.respond()).await);
             }
             Box::pin(self.check_service_request(&parts.method, host(parts), &query)).await?;
+        } else if let Target::Bucket(bucket) = &target {
+            Box::pin(self.check_bucket_request(parts, bucket, &query)).await?;
         }
         minio::check_event_stream(&target, &query)?;
         let bucket_names = consistency::offline_bucket(parts, &target, &query);

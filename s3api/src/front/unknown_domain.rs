@@ -7,10 +7,12 @@
 use std::net::Ipv4Addr;
 
 use hyper::Method;
+use hyper::http::request::Parts;
 
 use crate::bucket::BucketName;
 use crate::error::StoreError;
 use crate::http::error::{Code, S3Error};
+use crate::http::misconfiguration;
 use crate::http::uri::{self, Query};
 use crate::routing::service_model;
 use crate::s3::server::ServerState;
@@ -18,6 +20,10 @@ use crate::store::ObjectStore;
 
 /// The parameters of ListObjects. They prove nothing, because a client can also send them with ListBuckets.
 const LISTING_PARAMETERS: [&str; 5] = ["delimiter", "encoding-type", "marker", "max-keys", "prefix"];
+/// The values of `x-id` with which the SDKs for Go and JavaScript mark requests that resemble those for a bucket.
+const OBJECT_OPERATIONS: [&str; 4] = ["CopyObject", "DeleteObject", "GetObject", "PutObject"];
+/// The prefixes of headers that clients send with an upload or a copy, but not with CreateBucket.
+const OBJECT_HEADERS: [&str; 3] = ["x-amz-copy-source", "x-amz-meta-", "x-amz-sdk-checksum-algorithm"];
 /// The errors that result if the start of an object key is parsed as a bucket.
 const SYMPTOMS: [Code; 4] = [
     Code::InvalidBucketName,
@@ -54,6 +60,37 @@ impl ServerState {
         };
         let message = format!("The path of the request names no bucket. {}", advice(domain));
         Err(S3Error::misconfiguration(Code::InvalidRequest, message))
+    }
+
+    /// Rejects a request for an object whose key was parsed as `bucket`. Logs a creation or deletion that may be one.
+    pub(super) async fn check_bucket_request(
+        &self,
+        parts: &Parts,
+        bucket: &BucketName,
+        query: &Query,
+    ) -> Result<(), S3Error> {
+        let creates_or_deletes = [Method::PUT, Method::DELETE].contains(&parts.method)
+            && !query.iter().any(|(name, _)| service_model::is_selector(name));
+        let has_header = |prefix: &str| parts.headers.keys().any(|name| name.as_str().starts_with(prefix));
+        let is_for_object = query.get("x-id").is_some_and(|id| OBJECT_OPERATIONS.contains(&id))
+            || (creates_or_deletes && OBJECT_HEADERS.into_iter().any(has_header));
+        if (is_for_object || creates_or_deletes)
+            && let Some(name) = self.unknown_host(super::host(parts))
+            && let Some(domain) = self.domain_after_bucket(name).await?
+        {
+            if is_for_object {
+                let message = format!(
+                    "The request is for an object, but its path names no key. {}",
+                    advice(domain)
+                );
+                return Err(S3Error::misconfiguration(Code::InvalidRequest, message));
+            }
+            // Path-style clients such as rclone create their bucket in every run.
+            if name != format!("{bucket}.{domain}") {
+                misconfiguration::log_ambiguous_request(parts.method.as_str(), bucket.as_str(), &advice(domain));
+            }
+        }
+        Ok(())
     }
 
     /// Adds advice to an error that the addressing style may have caused.

@@ -27,3 +27,15 @@ pub(crate) fn log(error: &S3Error, request_id: &str, address: Option<IpAddr>) {
         warn!(%request_id, address, code, reason, omitted_lines, "request rejected");
     }
 }
+
+/// Logs a request that is served in path style, although its host name starts with the name of another bucket.
+pub(crate) fn log_ambiguous_request(method: &str, bucket: &str, hint: &str) {
+    let admission = LIMITER.lock().admit(now());
+    if let Some(omitted) = admission {
+        let omitted_lines = (omitted > 0).then_some(omitted);
+        warn!(
+            method,
+            bucket, hint, omitted_lines, "request for a bucket may be meant for an object"
+        );
+    }
+}

@@ -145,3 +145,25 @@ async fn bucket_named_health_does_not_disable_the_probes() {
         }
     }
 }
+
+#[tokio::test]
+async fn object_requests_to_an_unknown_domain_neither_create_nor_delete_buckets() {
+    let (server, host) = (Server::start().await, "bucket.example.org");
+    let put = |path: &str| Request::new("PUT", path);
+    for request in [
+        put("/folder/?x-id=PutObject"),
+        put("/empty.txt").header("x-amz-sdk-checksum-algorithm", "CRC32"),
+        put("/empty.txt").header("x-amz-meta-mtime", "1"),
+        put("/copy").header("x-amz-copy-source", "bucket/a"),
+        Request::new("DELETE", "/bucket/?x-id=DeleteObject"),
+        Request::new("GET", "/bucket?x-id=GetObject"),
+    ] {
+        let response = send_to(host, request, &server).await;
+        response.expect(400, "InvalidRequest");
+        assert!(response.text().contains("set s3.domain to example.org "));
+    }
+    for path in ["/bucket", "/other/", "/other/a?x-id=PutObject"] {
+        send_to(host, put(path), &server).await.expect(200, "");
+    }
+    assert_eq!(server.get("/").await.elements("Name"), ["bucket", "other"]);
+}
