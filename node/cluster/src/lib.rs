@@ -71,7 +71,7 @@ pub use health::absence::absent_nodes;
 pub use health::condition::{Condition, ConditionReply};
 pub use health::format::{
     OlderNode, UnreadyNode, in_use, is_format_harmless, may_store_format, nodes_too_old_for_layout,
-    nodes_unready_for_format, older_nodes,
+    nodes_unready_for_format, nodes_unready_for_version, older_nodes,
 };
 pub use health::local::{read_stale, stale_system_table};
 pub use health::lost::{LostObject, LostObjects, lost_objects};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use hyper::Method;
 use trellis_locks::Mutex;
 use trellis_s3api::object::import::{HAS_ITEMS, INSPECT};
-use trellis_s3api::settings::compatibility::Dialect;
+use trellis_s3api::settings::compatibility::{Dialect, TAG};
 
 use crate::client::{Call, Client, Reply, header};
 use crate::error::{Error, Result};
@@ -34,6 +34,8 @@ pub(crate) struct Bucket {
     pub(crate) content_addressing: Option<String>,
     /// Whether the bucket has had K2V items; `None` if the store does not report that.
     pub(crate) has_items: Option<bool>,
+    /// Whether the responding node implements the bucket tag [`TAG`].
+    pub(crate) supports_compatibility_mode: bool,
     /// The ID of the bucket's owner, if its ACL shows one.
     pub(crate) owner: Option<String>,
     /// Whether the store implements ListObjectVersions.
@@ -124,6 +126,7 @@ impl Bucket {
             has_lock: Some(false),
             content_addressing: None,
             has_items: None,
+            supports_compatibility_mode: false,
             owner: None,
             lists_versions: true,
             lists_tokens: false,
@@ -157,6 +160,9 @@ impl Bucket {
         bucket.has_items = reply
             .header(INSPECT)
             .map(|list| list.split(',').any(|name| name == HAS_ITEMS));
+        bucket.supports_compatibility_mode = reply
+            .header(INSPECT)
+            .is_some_and(|list| list.split(',').any(|name| name == TAG));
         bucket.read_features().await?;
         Ok(bucket)
     }

@@ -53,7 +53,9 @@ impl Dialect {
 }
 
 impl Settings {
-    pub(crate) fn dialect(&self) -> Option<Dialect> {
+    /// The compatibility mode, if it is enabled.
+    #[doc(hidden)]
+    pub fn dialect(&self) -> Option<Dialect> {
         Dialect::from_tags(self.get(Setting::Tagging)?)
     }
 }

@@ -105,6 +105,20 @@ pub async fn nodes_unready_for_format(coordinator: &Coordinator, format: u32) ->
     unready(&query_members(coordinator).await, format)
 }
 
+/// The nodes that prevent a feature which changes how requests are served, but needs no new format: members that do not
+/// respond, and connected nodes, with or without a role, that have an earlier link version.
+pub async fn nodes_unready_for_version(coordinator: &Coordinator, version: u16) -> Vec<UnreadyNode> {
+    let replies: BTreeMap<_, _> = query_members(coordinator).await.into_iter().collect();
+    let calls = &coordinator.calls;
+    let mut peers: BTreeSet<PeerId> = replies.keys().copied().collect();
+    peers.extend(calls.known_nodes().into_iter().filter_map(|node| calls.peer_of(node)));
+    let describe = |node: PeerId| {
+        let is_older = calls.version_of(node) < version;
+        (is_older || replies.get(&node) == Some(&ConditionReply::Nothing)).then_some(UnreadyNode { node, is_older })
+    };
+    peers.into_iter().filter_map(describe).collect()
+}
+
 /// Whether some member may store data of this format.
 pub async fn may_store_format(coordinator: &Coordinator, format: u32) -> bool {
     let replies = query_members(coordinator).await;

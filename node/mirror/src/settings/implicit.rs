@@ -22,10 +22,10 @@ const NOTES: [&str; 3] = [
     "The source ignores ACLs and the leading slash of a key, and needs no permission for the tags of an upload. To match \
      that, the first run gives each bucket IgnorePublicAcls, BucketOwnerEnforced and the bucket tag trellis-compatibility. \
      See docs/deploy/migrate.md.",
-    "Upgrade all nodes before you switch over: earlier releases keep a leading slash, and can reject an upload with an ACL \
-     or tags.",
-    "New buckets get these settings only if a key from `trellis import` creates them on an upgraded node. In other new \
-     buckets, public-read publishes an object.",
+    "The tag can be set only while every node is online and upgraded. A bucket that is created at another time rejects \
+     uploads with an ACL until you add the tag.",
+    "New buckets get these settings only if a key from `trellis import` creates them on an upgraded node, and the request \
+     specifies no object ownership. In other new buckets, public-read can publish an object.",
 ];
 const MINIO_DIFFERENCES: [&str; 7] = [
     "signed requests can also do what a bucket policy allows to everyone, and anonymous requests for versions need their \
@@ -78,7 +78,7 @@ impl Job {
         let mode = tags.and_then(|tags| tags.get(TAG)).cloned();
         let obstacle = match &mode {
             Some(mode) => (mode != dialect.name()).then_some("its tag trellis-compatibility has another value"),
-            None => self.obstacle_to_implicit_settings().await?,
+            None => (!self.is_destination_trellis()).then_some("the destination is not known to be Trellis"),
         };
         if let Some(obstacle) = obstacle {
             self.session.note(&format!(
@@ -86,6 +86,15 @@ impl Job {
                  object, and the slash can be part of the key, because {obstacle}.",
                 self.destination.name
             ));
+            return Ok(());
+        }
+        if mode.is_none() && self.is_destination_in_use() {
+            self.lose_setting(
+                PUBLIC_ACCESS_BLOCK,
+                "public-read uploads can publish objects, because the destination had objects before the first run and \
+                 keeps its settings. Pass --overwrite once, which also replaces conflicting objects, or see \
+                 \"Compatibility mode\" in docs/deploy/migrate.md",
+            );
             return Ok(());
         }
         self.report_differences(dialect);
@@ -109,32 +118,25 @@ impl Job {
         Ok(())
     }
 
-    /// Why the destination's behaviour is left unchanged, if it is.
-    async fn obstacle_to_implicit_settings(&self) -> Result<Option<&'static str>> {
+    fn is_destination_trellis(&self) -> bool {
         let destination = &self.destination;
         // A bucket is missing only in a dry run. Early releases of Trellis do not identify themselves.
-        let is_trellis = match destination.exists {
+        match destination.exists {
             true => destination.is_trellis() || (destination.lists_versions && destination.may_have_k2v()),
             false => self.keeps_times,
-        };
-        if !is_trellis {
-            return Ok(Some("the destination is not known to be Trellis"));
         }
-        if !self.destination_marks.has_objects {
-            return Ok(None);
-        }
-        // Other applications may depend on the ACLs of such a bucket. The ledger keeps that finding for later runs.
+    }
+
+    /// Whether other applications may depend on the destination's ACLs. The ledger keeps that finding for later runs.
+    fn is_destination_in_use(&self) -> bool {
         let subject = Subject::Setting(TAG);
-        if !self.options().overwrites() && (self.is_first_run() || !self.may_add(subject)) {
+        let is_in_use = self.destination_marks.has_objects
+            && !self.options().overwrites()
+            && (self.is_first_run() || !self.may_add(subject));
+        if is_in_use {
             self.record_copy(subject, Some(&"in use"));
-            return Ok(Some(
-                "the bucket had objects before the first run, and neither --overwrite nor --delete was passed",
-            ));
         }
-        let list = destination.call("ListObjects", Method::GET).query("prefix", "/");
-        let reply = destination.client.send(list.query("max-keys", "1")).await?;
-        let has_slash = reply.xml(&["ListBucketResult"])?.child("Contents").is_some();
-        Ok(has_slash.then_some("the bucket already has keys with a leading slash"))
+        is_in_use
     }
 
     fn report_differences(&self, dialect: Dialect) {
@@ -224,6 +226,15 @@ impl Job {
         };
         if tags.insert(TAG.to_owned(), dialect.name().to_owned()).is_some() {
             return Ok(true);
+        }
+        // Such a node would store the tag without checking the other nodes or the bucket's keys.
+        if self.destination.exists && !self.destination.supports_compatibility_mode {
+            self.lose_setting(
+                TAGGING,
+                "the destination runs an earlier release, so trellis-compatibility is not set; upgrade all nodes, and run \
+                 the mirror again",
+            );
+            return Ok(false);
         }
         self.write_setting(self.destination.put(TAGGING, None, tags::to_document(&tags)))
             .await

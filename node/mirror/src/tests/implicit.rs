@@ -6,10 +6,14 @@ use crate::{Loss, Options, Report};
 
 const IMPLICIT: [&str; 4] = ["publicAccessBlock", "ownershipControls", "cors", "tagging"];
 
-async fn migrate(source: &Store, destination: &Store, origin: &'static str, mut options: Options) -> Report {
+async fn try_migrate(source: &Store, destination: &Store, origin: &'static str, mut options: Options) -> Report {
     options.accepted.insert(Loss::UnlistedKeys);
     let profile = source.behind_proxy(move |_, _| Fault::Minio(origin)).await;
-    let report = mirror(&profile, &destination.profile, destination.with_ledger(options)).await;
+    mirror(&profile, &destination.profile, destination.with_ledger(options)).await
+}
+
+async fn migrate(source: &Store, destination: &Store, origin: &'static str, options: Options) -> Report {
+    let report = try_migrate(source, destination, origin, options).await;
     assert!(report.complete, "{report:#?}");
     report
 }
@@ -37,20 +41,21 @@ async fn implicit_settings_are_applied_once_and_cors_only_if_every_origin_was_al
 }
 
 #[tokio::test]
-async fn bucket_that_was_in_use_keeps_its_behaviour() {
+async fn bucket_that_was_in_use_is_reported_until_it_is_protected() {
     let source = Store::with_bucket("source", false).await;
     let destination = Store::with_bucket("destination", false).await;
     source.put("a", &[], "a").await;
     destination.put("b", &[("x-amz-acl", "public-read")], "b").await;
     for overwrite in [false, false, true] {
-        let report = migrate(
+        let report = try_migrate(
             &source,
             &destination,
             "*",
             with(|options| options.overwrite = overwrite),
         )
         .await;
-        assert_eq!(report.notes.concat().contains("had objects"), !overwrite);
+        assert_eq!(report.complete, overwrite);
+        assert_eq!(format!("{report:?}").contains("had objects"), !overwrite);
         for setting in IMPLICIT {
             assert_eq!(destination.has_setting(setting).await, overwrite);
         }
@@ -68,4 +73,16 @@ async fn mirror_copies_exact_keys_in_compatibility_mode() {
     }
     assert_eq!(destination.text("a", &[]).await, "a");
     assert_eq!(destination.text("/a", &[]).await, "/a");
+}
+
+#[tokio::test]
+async fn bucket_stays_private_if_the_mode_is_rejected() {
+    let source = Store::with_bucket("source", false).await;
+    let destination = Store::with_bucket("destination", false).await;
+    destination.put("/a", &[], "a").await;
+    let report = try_migrate(&source, &destination, "*", with(|options| options.overwrite = true)).await;
+    assert!(!report.complete, "{report:#?}");
+    for setting in IMPLICIT {
+        assert_eq!(destination.has_setting(setting).await, setting != "tagging");
+    }
 }

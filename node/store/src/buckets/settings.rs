@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use trellis_cluster::{SINCE_EXTENDED_ROWS, SINCE_VERSIONING};
+use trellis_cluster::{SINCE_EXTENDED_ROWS, SINCE_VERSIONING, nodes_unready_for_version};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
@@ -13,6 +13,9 @@ use super::versioning::open_gate;
 use super::{Buckets, CachedBucket};
 use crate::common::ids::bucket_id;
 use crate::common::support::{CoordinatorExt, require_format};
+
+/// The first link version whose nodes implement the compatibility mode of a bucket.
+const SINCE_COMPATIBILITY_MODE: u16 = 18;
 
 impl Buckets {
     /// The settings of a bucket, through the cache.
@@ -81,6 +84,9 @@ impl Buckets {
                 return Ok(());
             }
             row.settings.check_transition(&new_settings)?;
+            if row.settings.dialect().is_none() && new_settings.dialect().is_some() {
+                self.require_compatibility_support().await?;
+            }
             let versioning = |settings: &Settings| (settings.versioning(), settings.object_lock());
             let gate = (versioning(&new_settings) != versioning(&row.settings)).then(|| open_gate(&new_settings));
             row.settings = Arc::new(new_settings);
@@ -103,5 +109,18 @@ impl Buckets {
             }
         }
         Err(StoreError::SlowDown)
+    }
+
+    /// An older node would store keys with a leading slash, which the other nodes resolve to different objects.
+    async fn require_compatibility_support(&self) -> Result<(), StoreError> {
+        let nodes = nodes_unready_for_version(&self.coordinator, SINCE_COMPATIBILITY_MODE).await;
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+        Err(StoreError::InvalidBucketState(format!(
+            "Setting the tag trellis-compatibility requires every node to be online and upgraded: {}.",
+            nodes.join("; ")
+        )))
     }
 }

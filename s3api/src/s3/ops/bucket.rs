@@ -168,9 +168,7 @@ pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Resu
         }
         None => server.store.create_bucket(&origin, &name).await,
     };
-    if let Some(dialect) = dialect.filter(|_| created.is_ok()) {
-        compatibility::add_initial_settings(dialect, &mut settings);
-    }
+    let is_new = created.is_ok();
     let bucket = match created {
         Err(StoreError::BucketAlreadyOwnedByYou) if server.config.reported_region() == LEGACY_REGION => {
             Ok(recreate(server, &request, addressing, &mut settings).await?)
@@ -182,7 +180,9 @@ pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Resu
         created => created,
     };
     let bucket = bucket.map_err(|error| S3Error::from(error).field("BucketName", name.as_str()))?;
-    if !settings.is_empty() {
+    if is_new {
+        Box::pin(compatibility::initialize(server, &request, &bucket, dialect, settings)).await?;
+    } else if !settings.is_empty() {
         server.store.change_settings(&origin, &bucket, settings).await?;
     }
     let response = S3Response::empty(StatusCode::OK).header(LOCATION, format!("/{name}"));
@@ -229,6 +229,10 @@ async fn recreate(
     }
     if let Some(acl) = acl::parse_headers(&request.headers)? {
         acl::check(server, authorizer.rules(), &authorizer.bucket.owner, &acl).await?;
+    }
+    if settings.contains_key(&Setting::Tagging) {
+        let tags = compatibility::replacement_tags(server, &authorizer, compatibility::tags_in(settings)).await?;
+        settings.insert(Setting::Tagging, Some(tagging::validate(tags, Scope::Bucket)?.encode()));
     }
     // A retry may complete an interrupted creation. It must not enable Object Lock on a bucket that is in use, because
     // that cannot be undone.

@@ -2,14 +2,17 @@
 //!
 //! A request is adapted before it is authorised, so policies apply to the key that is actually read or written.
 
+use std::ops::Bound;
+
 use hyper::header::{HeaderMap, USER_AGENT};
+use tracing::warn;
 
 use super::acl::{CREATING_OPERATIONS, GRANT_HEADERS};
 use crate::access::acl::ACL;
 use crate::access::{Ownership, PublicAccessBlock};
 use crate::bucket::{Action, BucketInfo};
 use crate::error::StoreError;
-use crate::http::error::S3Error;
+use crate::http::error::{Code, S3Error};
 use crate::http::uri::Target;
 use crate::object::ObjectKey;
 use crate::routing::headers::OWNERSHIP;
@@ -19,6 +22,9 @@ use crate::s3::server::ServerState;
 use crate::settings::compatibility::{Dialect, TAG};
 use crate::settings::{Setting, Settings, SettingsChange};
 use crate::store::ObjectStore;
+use crate::store::listing::{Query, list_uploads};
+use crate::store::scan::UploadBound;
+use crate::store::versions::list_versions;
 use crate::tags::{Tag, Tags};
 
 /// Whether the mode would change the request. Other requests need no additional lookup of their bucket.
@@ -93,9 +99,8 @@ pub(super) fn adapt_creation(request: &mut S3Request) -> Option<Dialect> {
 }
 
 /// Adds the mode, and the settings that disable ACLs, to the settings of a new bucket.
-pub(super) fn add_initial_settings(dialect: Dialect, settings: &mut SettingsChange) {
-    let requested = settings.remove(&Setting::Tagging).flatten().unwrap_or_default();
-    let tags = with_default_mode(Tags::decode(&requested).unwrap_or_default(), Some(dialect.name()));
+fn add_initial_settings(dialect: Dialect, settings: &mut SettingsChange) {
+    let tags = with_default_mode(tags_in(settings), Some(dialect.name()));
     let block = PublicAccessBlock {
         ignore_acls: true,
         ..PublicAccessBlock::default()
@@ -106,15 +111,51 @@ pub(super) fn add_initial_settings(dialect: Dialect, settings: &mut SettingsChan
     settings.insert(Setting::Ownership, Some(ownership));
 }
 
+/// Applies the settings of a new bucket. If the cluster is not ready for the mode, the other settings still apply, so that
+/// the bucket is private. The request then fails only if it has named the mode itself.
+pub(super) async fn initialize(
+    server: &ServerState,
+    request: &S3Request,
+    bucket: &BucketInfo,
+    dialect: Option<Dialect>,
+    mut settings: SettingsChange,
+) -> Result<(), S3Error> {
+    let (origin, tags) = (request.origin()?, tags_in(&settings));
+    let is_requested = tags.get(TAG).is_some();
+    if let Some(dialect) = dialect {
+        add_initial_settings(dialect, &mut settings);
+    }
+    if settings.is_empty() {
+        return Ok(());
+    }
+    let reason = match server.store.change_settings(&origin, bucket, settings.clone()).await {
+        Err(StoreError::InvalidBucketState(reason)) if is_requested || dialect.is_some() => reason,
+        result => return result.map_err(S3Error::from),
+    };
+    let others: Tags = tags.iter().filter(|tag| tag.key != TAG).cloned().collect();
+    settings.insert(Setting::Tagging, (!others.is_empty()).then(|| others.encode()));
+    server.store.change_settings(&origin, bucket, settings).await?;
+    if is_requested {
+        let message = format!("The bucket was created without compatibility mode. {reason}");
+        return Err(S3Error::with(Code::InvalidBucketState, message));
+    }
+    warn!(bucket = bucket.name.as_str(), %reason, "bucket created without compatibility mode");
+    Ok(())
+}
+
+/// The bucket tags that a change sets.
+pub(super) fn tags_in(settings: &SettingsChange) -> Tags {
+    let text = settings.get(&Setting::Tagging).and_then(Option::as_deref);
+    text.and_then(Tags::decode).unwrap_or_default()
+}
+
 /// The tags that replace those of a bucket. The mode is kept unless they name it, because applications that manage their
 /// bucket's tags do not know it. It affects authorisation, so changing it requires the permission to set the policy.
 pub(super) async fn replacement_tags(
     server: &ServerState,
-    request: &S3Request,
-    bucket: &BucketInfo,
+    authorizer: &Authorizer<'_>,
     requested: Tags,
 ) -> Result<Tags, S3Error> {
-    let authorizer = Authorizer::for_authorized(request, bucket);
     let current = authorizer.settings.get(Setting::Tagging).and_then(Tags::decode);
     let mode = current.as_ref().and_then(|tags| tags.get(TAG));
     let tags = with_default_mode(requested, mode);
@@ -123,7 +164,29 @@ pub(super) async fn replacement_tags(
             .require(server, "PutBucketPolicy", Action::Administer, None)
             .await?;
     }
+    if authorizer.settings.dialect().is_none() && Dialect::from_tags(&tags.encode()).is_some() {
+        Box::pin(reject_leading_slashes(server, &authorizer.bucket)).await?;
+    }
     Ok(tags)
+}
+
+/// In compatibility mode, a request for such a key would read or delete another object.
+async fn reject_leading_slashes(server: &ServerState, bucket: &BucketInfo) -> Result<(), S3Error> {
+    let query = Query {
+        prefix: "/".to_owned(),
+        delimiter: None,
+        from: UploadBound::Key(Bound::Unbounded),
+        limit: 1,
+    };
+    // Uploads come first, so that one that completes in between is found as a version.
+    let uploads = list_uploads(&server.store, bucket, query.clone()).await?;
+    let versions = list_versions(&server.store, bucket, query).await?;
+    if uploads.entries.is_empty() && versions.entries.is_empty() {
+        return Ok(());
+    }
+    let message = "The tag trellis-compatibility would make keys with a leading slash unreachable. Move the objects with \
+                   the prefix / to other keys, remove their versions and multipart uploads, and try again.";
+    Err(S3Error::with(Code::InvalidBucketState, message))
 }
 
 fn with_default_mode(tags: Tags, mode: Option<&str>) -> Tags {

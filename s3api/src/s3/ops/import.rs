@@ -15,6 +15,7 @@ use crate::s3::address::Address;
 use crate::s3::authorizer::Authorizer;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
+use crate::settings::compatibility;
 use crate::store::ObjectStore;
 use crate::store::annotations::AnnotationScan;
 
@@ -69,14 +70,17 @@ pub(super) async fn inspect_caller(
     Ok(with_properties(response, &[(KEEPS_TIMES, keeps_times)]))
 }
 
-/// Reports whether a bucket may have K2V items.
+/// Reports whether a bucket may have K2V items, and that this node implements compatibility mode.
 pub(super) async fn inspect_bucket(
     server: &ServerState,
     bucket: &BucketInfo,
     response: S3Response,
 ) -> Result<S3Response, S3Error> {
     let has_items = server.store.may_have_items(bucket).await?;
-    Ok(with_properties(response, &[(HAS_ITEMS, has_items)]))
+    Ok(with_properties(
+        response,
+        &[(HAS_ITEMS, has_items), (compatibility::TAG, true)],
+    ))
 }
 
 /// Reports whether an object has an ACL or annotations. A property that the caller may not read, or that cannot be

@@ -15,6 +15,7 @@ use crate::http::xml::schema::group;
 use crate::http::xml::{self, Schema, Writer};
 use crate::object::{InternalMetadataChange, Metadata};
 use crate::routing::operation::{Operation, Scope};
+use crate::s3::authorizer::Authorizer;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::{Setting, SettingsChange};
@@ -135,7 +136,8 @@ async fn handle_bucket(
     let (origin, status) = (request.origin()?, success_status(operation));
     let body = request.take_body();
     let tags = requested_tags(server, operation, &request.headers, body).await?;
-    let tags = compatibility::replacement_tags(server, &request, &bucket, tags).await?;
+    let authorizer = Authorizer::for_authorized(&request, &bucket);
+    let tags = compatibility::replacement_tags(server, &authorizer, tags).await?;
     let tags = validate(tags, Scope::Bucket)?;
     let text = (!tags.is_empty()).then(|| tags.encode());
     let change = SettingsChange::from([(Setting::Tagging, text)]);

@@ -152,3 +152,17 @@ async fn imported_key_creates_buckets_without_acls_and_leaves_existing_ones_unch
         assert_eq!(put(path, "x-amz-acl", acl).send(&server).await.status, status);
     }
 }
+
+#[tokio::test]
+async fn mode_is_rejected_while_a_key_has_a_leading_slash() {
+    for (method, path) in [("PUT", "/bucket//a"), ("POST", "/bucket//a?uploads")] {
+        let server = Server::start().await;
+        Request::new(method, path).send(&server).await.expect(200, "");
+        set_mode("minio").send(&server).await.expect(409, "InvalidBucketState");
+        let tags = "<Tags><Tag><Key>trellis-compatibility</Key><Value>minio</Value></Tag></Tags>";
+        let document = format!("<CreateBucketConfiguration>{tags}</CreateBucketConfiguration>");
+        let recreate = Request::new("PUT", "/bucket").body(document);
+        recreate.send(&server).await.expect(409, "InvalidBucketState");
+        set_mode("off").send(&server).await.expect(204, "");
+    }
+}

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use trellis_cluster::{SINCE_AUTHENTICATED_ENCRYPTION, SINCE_VERSIONING, is_format_harmless, older_nodes};
 use trellis_link::PeerId;
+use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
 use trellis_spec::block::Finding;
@@ -106,5 +107,19 @@ fn the_row_of_a_versioned_bucket_raises_the_format_at_the_next_start() {
         cluster.nodes[0].durable.rows.set_format(4);
         cluster.restart(0, cluster.nodes[0].durable.rows.clone());
         assert_eq!(cluster.nodes[0].coordinator.replica.rows_format(), SINCE_VERSIONING);
+    });
+}
+
+#[test]
+fn compatibility_mode_requires_every_node_to_be_upgraded() {
+    Simulation::run(5, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 3, 3).await;
+        let (store, peer) = (&cluster.nodes[0].store, PeerId(cluster.nodes[2].member.key));
+        for (version, mode, is_accepted) in [(17, "minio", false), (18, "minio", true), (17, "off", true)] {
+            cluster.world.network.set_version(peer, version);
+            let change = SettingsChange::from([(Setting::Tagging, Some(format!("trellis-compatibility={mode}")))]);
+            let result = store.change_settings(&origin(), &cluster.bucket, change).await;
+            assert_eq!(result.is_ok(), is_accepted, "{result:?}");
+        }
     });
 }
