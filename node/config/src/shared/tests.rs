@@ -52,6 +52,8 @@ fn messages(first: &SharedSettings, second: &SharedSettings) -> Vec<String> {
 /// A valid value of a key that is not its default.
 fn other_value(key: &str) -> Value {
     match (key, SharedSettings::defaults().values.get(key)) {
+        // Its default is the maximum.
+        ("limits.block_bytes", _) => json!(1 << 20),
         (_, Some(Value::Number(number))) => json!(number.as_u64().unwrap() + 1),
         (_, Some(Value::Bool(flag))) => json!(!flag),
         ("encryption.default", _) => json!("aws:kms:office"),
