@@ -6,6 +6,7 @@
 //! A *place* is a partition with its replicas in the active layouts.
 
 pub(crate) mod attempt_log;
+mod promises;
 mod repairs;
 
 use std::time::Duration;
@@ -23,6 +24,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::pin::Clause;
 use trellis_spec::version::{self, Input, Operation, Request, Response, RowId, Step, VersionId};
 
+use self::promises::PromiseOrder;
 use super::quorum::driver::{Event, Quorum, Timeout};
 use super::quorum::hold::Hold;
 use super::quorum::replies::proposes;
@@ -104,6 +106,7 @@ struct Driver<'a> {
     /// Set if the operation takes priority over writers once they have preempted it.
     hold: Option<&'a Hold<'a>>,
     escalation: Escalation,
+    promises: PromiseOrder,
     /// The command, if it only reads and can therefore start again.
     reread: Option<KeyCommand>,
     /// The number of retries after which the operation is abandoned, and counts as completed.
@@ -254,6 +257,7 @@ impl<'a> Driver<'a> {
             contention: Contention::Expected,
             hold: None,
             escalation: Escalation::default(),
+            promises: PromiseOrder::default(),
             reread: None,
             retries_max: u32::MAX,
             options,
@@ -287,6 +291,7 @@ impl<'a> Driver<'a> {
                         step = replacement;
                         continue;
                     }
+                    self.promises.on_request(round, &request);
                     self.send(round, audience, &request);
                     Step::Wait
                 }
@@ -304,9 +309,14 @@ impl<'a> Driver<'a> {
                     self.supply_stamp(above, is_creation, Input::Stamp).await
                 }
                 Step::Wait => {
+                    if let Some(event) = self.promises.take_released() {
+                        step = self.on_event(event);
+                        continue;
+                    }
                     let key = &self.target.key;
                     let event = self.quorum.next(&|| key.row(RowId::Current).key).await;
-                    self.on_event(event)
+                    let admitted = self.promises.admit(event, &self.quorum.place.sets);
+                    admitted.map_or(Step::Wait, |event| self.on_event(event))
                 }
             };
         };
@@ -344,6 +354,7 @@ impl<'a> Driver<'a> {
             let (sets, options) = (self.quorum.place.sets.clone(), &self.options);
             self.operation = Operation::new(command.clone(), sets, options.op, options.until_us).delegating();
             self.quorum.restart();
+            self.promises = PromiseOrder::default();
         }
     }
 

@@ -358,3 +358,31 @@ fn deleted_versions_are_skipped_although_every_replica_has_missed_a_deletion() {
         assert_eq!(cluster.within(45, "versions", cluster.version_ids(2)).await[0], oldest);
     });
 }
+
+#[test]
+fn conditional_put_succeeds_through_a_replica_that_missed_the_current_version() {
+    for versioning in MODES {
+        Simulation::run(1, |simulation| async move {
+            let cluster = Cluster::with_versioning(simulation, versioning).await;
+            let peer = |node: usize| PeerId(cluster.members[node].key);
+            cluster.put("key", b"first").await.unwrap();
+            cluster.network.cut(peer(0), peer(2));
+            cluster.put("key", b"missed").await.unwrap();
+            // After this time, the write is no longer resent to the replica that missed it.
+            cluster.simulation.sleep(Duration::from_secs(10)).await;
+            cluster.network.heal();
+            cluster.move_apart(ROUND_TRIP);
+            let put = PutObject {
+                condition: WriteCondition {
+                    if_match: Some(EtagSet::Any),
+                    ..WriteCondition::none()
+                },
+                ..PutObject::default()
+            };
+            let (key, body) = (key("key"), Body::from_bytes(b"last".to_vec()));
+            let request = cluster.stores[2].put_object(&cluster.origin, &cluster.bucket, &key, put, body);
+            cluster.within(20, &format!("PUT, {versioning:?}"), request).await;
+            assert_eq!(cluster.get("key").await.unwrap(), b"last");
+        });
+    }
+}
