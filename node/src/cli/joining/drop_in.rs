@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn unusable_paths_are_rejected_with_the_reason() {
         for (path, reason) in [
-            ("/home/me/trellis", "hides /home"),
+            ("/home", "hides /home"),
             ("/mnt/usb/trellis", "is not mounted"),
             ("/srv/a\nb", "control character"),
             ("/srv/missing/../a", "`..`"),
