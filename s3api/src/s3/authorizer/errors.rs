@@ -21,6 +21,18 @@ impl Authorizer<'_> {
         }
     }
 
+    /// The error for a key that is stored with a leading slash, which compatibility mode would drop. A caller that may
+    /// not list the bucket does not learn that the key exists.
+    pub(crate) fn ambiguous_key_error(&self, key: &ObjectKey) -> S3Error {
+        if !self.may_list(key) {
+            return Code::AccessDenied.into();
+        }
+        let message = "An object is stored under this key, but compatibility mode drops the leading slash, so the request \
+                       is ambiguous. Set the bucket tag trellis-compatibility to off, move or delete the objects with the \
+                       prefix /, and set the tag again.";
+        S3Error::with(Code::InvalidBucketState, message).field("Key", key.as_str())
+    }
+
     /// In compatibility mode, as on MinIO, a caller that may read a key also learns that it is missing.
     fn reveals_absence(&self, key: &ObjectKey) -> bool {
         let permission = self.permission("GetObject", Action::Read, Some(key));

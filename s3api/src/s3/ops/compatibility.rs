@@ -41,23 +41,41 @@ pub(super) async fn adapt(server: &ServerState, request: &mut S3Request) -> Resu
     let bucket_error = |error: StoreError| S3Error::from(error).field("BucketName", name.as_str());
     let bucket = server.store.bucket(&name).await.map_err(bucket_error)?;
     let settings = server.store.settings(&bucket).await.map_err(bucket_error)?;
-    if let Some(dialect) = dialect(request, &settings) {
-        request.target = Target::Object(name, dialect.stored_key(key));
-        if is_upload_with_acl(request) {
-            remove_acl(&mut request.headers);
-        }
+    if dialect(request, &settings).is_none() {
+        return Ok(());
+    }
+    let key = stored_key(server, request, &request.authorizer(server).await?, key).await?;
+    request.target = Target::Object(name, key);
+    if is_upload_with_acl(request) {
+        remove_acl(&mut request.headers);
     }
     Ok(())
 }
 
-/// The stored form of a key in a header or a document.
-pub(super) fn stored_key(request: &S3Request, settings: &Settings, key: ObjectKey) -> ObjectKey {
-    if key.as_str().starts_with('/')
-        && let Some(dialect) = dialect(request, settings)
-    {
-        return dialect.stored_key(key);
+/// The stored form of a key in a path, a header or a document.
+///
+/// A mirror or a node of an earlier release can store a key with its leading slash. A request for that key could mean
+/// either object, so it is rejected. Preferring the exact key would not be safe: the retry of a deletion would find it
+/// missing, and delete the other object.
+pub(super) async fn stored_key(
+    server: &ServerState,
+    request: &S3Request,
+    authorizer: &Authorizer<'_>,
+    key: ObjectKey,
+) -> Result<ObjectKey, S3Error> {
+    let dialect = key
+        .as_str()
+        .starts_with('/')
+        .then(|| dialect(request, &authorizer.settings));
+    let stored = dialect.flatten().map(|dialect| dialect.stored_key(key.clone()));
+    let Some(stored) = stored.filter(|stored| *stored != key) else {
+        return Ok(key);
+    };
+    match Box::pin(server.store.head_object(&authorizer.bucket, &key)).await {
+        Err(StoreError::NoSuchKey) => Ok(stored),
+        Ok(_) | Err(StoreError::DeleteMarker { .. }) => Err(authorizer.ambiguous_key_error(&key)),
+        Err(error) => Err(error.into()),
     }
-    key
 }
 
 fn dialect(request: &S3Request, settings: &Settings) -> Option<Dialect> {

@@ -178,7 +178,7 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     let mut authorizer = Authorizer::for_bucket(request, server, &bucket, "x-amz-source-expected-bucket-owner").await?;
     // Without versioning, the null version is the object itself, and s3:GetObject suffices.
     authorizer.version = version.filter(|version| authorizer.rules().is_versioned || !version.is_null());
-    key = compatibility::stored_key(request, &authorizer.settings, key);
+    key = compatibility::stored_key(server, request, &authorizer, key).await?;
     let mut lookup = authorizer.address(&key).get(&server.store).await;
     let is_missing = match lookup {
         Err(StoreError::NoSuchKey | StoreError::NoSuchVersion) => true,
@@ -188,7 +188,7 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     // Some clients (Go's `url.QueryEscape`) encode a space as `+`, whereas others send a literal `+` unencoded.
     if is_missing && header.contains('+') {
         (_, key, _) = parse_source(&header.replace('+', "%20"))?;
-        key = compatibility::stored_key(request, &authorizer.settings, key);
+        key = compatibility::stored_key(server, request, &authorizer, key).await?;
         lookup = authorizer.address(&key).get(&server.store).await;
     }
     let read = authorizer.read(&key, pin!(ready(lookup)), AnyReader::info).await;

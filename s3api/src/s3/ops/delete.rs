@@ -174,7 +174,7 @@ async fn delete_entry(
     let version = object.text("VersionId").map(|text| parse_version("VersionId", text));
     let version = version.transpose()?;
     let (key, preconditions) = parse_entry(object)?;
-    let key = compatibility::stored_key(request, &authorizer.settings, key);
+    let key = compatibility::stored_key(server, request, authorizer, key).await?;
     let address = Address {
         version: version.as_ref(),
         ..authorizer.address(&key)

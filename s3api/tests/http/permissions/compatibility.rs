@@ -84,6 +84,39 @@ async fn leading_slashes_are_dropped_wherever_a_request_names_a_key() {
 }
 
 #[tokio::test]
+async fn key_that_is_stored_with_its_leading_slash_never_addresses_the_other_object() {
+    let by_mirror = |method| Request::new(method, "/bucket//a").header("user-agent", "trellis-mirror/0.3.0");
+    for has_delete_marker in [false, true] {
+        let server = in_mode("minio").await;
+        server.put("/bucket/a", "other").await.expect(200, "");
+        by_mirror("PUT").send(&server).await.expect(200, "");
+        if has_delete_marker {
+            let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+            server.put("/bucket?versioning", enabled).await.expect(200, "");
+            by_mirror("DELETE").send(&server).await.expect(204, "");
+        }
+        let requests = || {
+            [
+                Request::new("GET", "/bucket//a"),
+                Request::new("PUT", "/bucket//a"),
+                Request::new("DELETE", "/bucket//a"),
+                Request::new("DELETE", "/bucket//a?versionId=null"),
+                put("/bucket/copy", "x-amz-copy-source", "bucket//a"),
+                Request::new("POST", "/bucket?delete").body("<Delete><Object><Key>/a</Key></Object></Delete>"),
+            ]
+        };
+        for request in requests() {
+            assert_eq!(request.send(&server).await.elements("Code"), ["InvalidBucketState"]);
+        }
+        // The guest may not list the bucket.
+        for request in requests() {
+            assert_eq!(by_guest(request).send(&server).await.elements("Code"), ["AccessDenied"]);
+        }
+        assert_eq!(server.get("/bucket/a").await.text(), "other");
+    }
+}
+
+#[tokio::test]
 async fn missing_key_is_reported_to_a_caller_that_may_read_it() {
     for (mode, key, status) in [("minio", "a", 404), ("minio", "secret/a", 403), ("off", "a", 403)] {
         let request = by_guest(Request::new("GET", &format!("/bucket/{key}")));
