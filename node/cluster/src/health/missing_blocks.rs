@@ -20,6 +20,7 @@ use crate::blocks::block_store::BlockStoreError;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Target;
 use crate::coordinator::rows::operations::ClusterError;
+use crate::inventory::due::Priority;
 use crate::replica::Replica;
 
 /// The number of references that are checked in one page.
@@ -55,17 +56,23 @@ pub(crate) async fn detect_lost_blocks(
     coordinator: &Coordinator,
     is_routine: bool,
 ) -> Result<Vec<Partition>, BlockStoreError> {
-    let mut lost = Vec::new();
+    let (repairs, mut lost) = (coordinator.replica.repairs(), Vec::new());
     for partition in coordinator.replica.partitions_of_blocks() {
-        // A partition that is not in sync is due for a comparison anyway.
-        if !coordinator.replica.repairs().copies.is_in_sync(partition) {
-            continue;
-        }
         let now = coordinator.env.clock.monotonic();
-        if is_routine && coordinator.replica.repairs().disk_scans.is_valid(partition, now) {
+        if is_routine && repairs.disk_scans.is_valid(partition, now) {
             continue;
         }
-        let already_missing = coordinator.replica.repairs().copies.missing_leaves(partition);
+        let is_in_sync = repairs.copies.is_in_sync(partition);
+        let already_missing = repairs.copies.missing_leaves(partition);
+        // A new loss cannot be distinguished from the known ones here, so it is left to a comparison. That comparison
+        // must not reuse a scan from before the loss.
+        if !is_routine && (!is_in_sync || !already_missing.is_empty()) {
+            repairs.disk_scans.invalidate(&[partition]);
+            repairs.due.add([partition], Priority::Routine);
+        }
+        if !is_in_sync {
+            continue;
+        }
         let is_new = |leaves: LeafSet| {
             leaves
                 .iter()

@@ -23,6 +23,7 @@ use crate::blocks::block_store::BlockStoreError;
 use crate::blocks::presence::{PartialScan, RestoredScan, ScanDecision, ScanGuard, ScanTotals, validity};
 use crate::blocks::references::ReferenceTotals;
 use crate::common::amount::{Amount, Count};
+use crate::inventory::due::Priority;
 use crate::peers::trust::as_us;
 use crate::wire::{decode, encode};
 
@@ -151,14 +152,12 @@ impl Digests<'_> {
         };
         self.record_block_size(partition, count, size);
         let mut missing = std::mem::take(&mut scan.progress.missing);
+        self.suspect_missing(partition, &missing);
         // Interrupted uploads normally leave a few blocks missing. If there are many, the scan is repeated until they
         // have been repaired.
         if missing.len() > MISSING_CACHED_MAX {
             scan.finish_without_caching();
         } else {
-            missing
-                .iter()
-                .for_each(|block| _ = self.replica.block_store().suspect(*block));
             let stored = self.stored_form(&scan.progress, &missing);
             if scan.done(self.replica.env.clock.monotonic(), totals)
                 && let Some(stored) = stored
@@ -171,6 +170,20 @@ impl Digests<'_> {
             missing.extend(self.known_to_be_missing(partition).await?);
         }
         Ok(missing)
+    }
+
+    /// Marks the missing blocks of a scan as suspect, and schedules a comparison if any of them is new.
+    ///
+    /// Reads, spot checks and scrubs do not report a block that is already suspect. If a peer has requested the scan,
+    /// nothing else would therefore repair the block before the next routine comparison.
+    fn suspect_missing(&self, partition: Partition, missing: &[BlockName]) {
+        let mut has_new_suspect = false;
+        for block in missing.iter().take(MISSING_CACHED_MAX) {
+            has_new_suspect |= self.replica.block_store().suspect(*block);
+        }
+        if has_new_suspect {
+            self.replica.repairs().due.add([partition], Priority::Routine);
+        }
     }
 
     /// Looks up the blocks of the next references. Returns whether more references follow.

@@ -192,6 +192,21 @@ fn scrub_detects_missing_blocks() {
 }
 
 #[test]
+fn missing_block_is_restored_if_a_peers_comparison_detects_it() {
+    Simulation::run(29, |simulation| async move {
+        let cluster = Cluster::three_nodes(&simulation).await;
+        let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
+        cluster.put(0, "object", &body).await.unwrap();
+        simulation.sleep(REPAIR_ROUND).await;
+        assert!(cluster.nodes[1].durable.blocks.lose(BlockName::of(&body)));
+        cluster.nodes[0].coordinator.compare_now();
+        simulation.sleep(Duration::from_secs(10)).await;
+        let replica_report = cluster.replica_report(1);
+        assert_eq!(replica_report.repaired.blocks, 1, "{replica_report:?}");
+    });
+}
+
+#[test]
 fn repair_does_not_wait_for_a_node_that_crashes_during_the_comparison() {
     Simulation::run(30, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
