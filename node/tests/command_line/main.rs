@@ -20,6 +20,7 @@ mod forget_node;
 mod formats;
 mod generated;
 mod image_swap;
+mod invitations;
 mod joining;
 mod layout_commands;
 mod left_out;

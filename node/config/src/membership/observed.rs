@@ -30,8 +30,8 @@ impl Kind {
     }
 }
 
-/// Whether a peer that observes this address is at another site.
-pub(super) fn is_public(ip: IpAddr) -> bool {
+/// Whether an address is valid on the Internet. A peer that observes such an address is at another site.
+pub fn is_public(ip: IpAddr) -> bool {
     matches!(Kind::of(ip), Kind::PublicV4 | Kind::PublicV6)
 }
 

@@ -18,10 +18,11 @@ use trellis_config::membership::joining::{
 };
 use trellis_config::variables::{JOIN, Variables, invalid};
 use trellis_env::{Env, boxed};
+use trellis_link::HandshakeError;
 use trellis_link::joining::send_request;
 
 use super::proposal::Proposal;
-use super::{MachineOptions, inheritance, not_serving, wait_until};
+use super::{MachineOptions, inheritance, not_serving, reachability, wait_until};
 use crate::cli::running::runtime;
 use crate::cli::terminal::admin::exit_with_usage_error;
 use crate::cli::terminal::output::{Messages, counted, print_line, short_id};
@@ -108,15 +109,10 @@ impl Join {
         let join_request = serde_json::to_vec(&join_request)?;
         let request = send_request(&env, &identity, invitation.host, &invitation.address, &join_request);
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, request).await;
-        let unreachable_error = |reason: String| {
-            format!(
-                "cannot reach the node at {}: {reason}. Check that it is running and that its firewall allows connections to \
-                 that port. If its site can only dial out, run `trellis invite` on a node at another site",
-                invitation.address
-            )
+        let response = match response.unwrap_or(Err(HandshakeError::TimedOut)) {
+            Ok(response) => response,
+            Err(error) => return Err(reachability::join_failure(&invitation.address, &error).await.into()),
         };
-        let response = response.map_err(|_| unreachable_error("the request timed out".to_owned()))?;
-        let response = response.map_err(|error| unreachable_error(error.to_string()))?;
         let welcome = match serde_json::from_slice(&response)? {
             JoinReply::Welcome(welcome) => welcome,
             JoinReply::Refused(reason) => return Err(reason.into()),

@@ -7,6 +7,7 @@ mod invite;
 mod join;
 mod listeners;
 mod proposal;
+mod reachability;
 pub(super) mod service;
 mod up;
 

@@ -7,13 +7,15 @@ use clap::Args;
 use serde_json::json;
 use trellis_admin::{InvitationResponse, NewInvitation, Status};
 use trellis_cluster::folder::has_run;
-use trellis_config::membership::joining::{CREDENTIALS_FILE, Installation, create_cluster_with, own_address};
+use trellis_config::membership::joining::{
+    CREDENTIALS_FILE, Installation, Invitation, create_cluster_with, own_address,
+};
 use trellis_config::partitions;
 use trellis_env::Env;
 
-use super::{MachineOptions, not_serving, options, sudo, wait_until};
+use super::{MachineOptions, not_serving, options, reachability, sudo, wait_until};
 use crate::cli::running::runtime;
-use crate::cli::terminal::output::{Messages, print_line};
+use crate::cli::terminal::output::{Messages, note, print_line};
 use crate::cli::{CliResult, audit};
 use crate::start::first_start::FirstStart;
 use crate::start::provisional::Provisional;
@@ -121,6 +123,11 @@ impl Up {
                     sudo(),
                     response.invitation
                 ));
+                let invitation: Invitation = response.invitation.parse()?;
+                let options = format!(" --machines {}{}", request.machines, options(&installation.data));
+                if let Some(text) = reachability::invitation_note(&invitation.address, &options) {
+                    note(format!("\n{text}"));
+                }
             }
             print_line(format!(
                 "\nTo check the cluster, run: {}trellis status{}",

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use trellis_cluster::folder::NodeName;
 
+pub use super::observed::is_public;
 use crate::shared::SharedSettings;
 pub use address::{has_ipv6_address, own_address};
 pub use invitation::{Invitation, NotAnInvitation};

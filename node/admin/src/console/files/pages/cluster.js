@@ -190,6 +190,10 @@ export async function invite(options, replacedId) {
   if (source?.has_certificates)
     hints.push("TLS certificates are not copied: the new node serves plain HTTP until you configure them.");
   const { invitation } = await admin("POST", "/v1/invitations", { machines: 1, valid_s: DAY_S });
+  hints.push(
+    `The new machine must be able to reach ${invitation.split("@")[1]}.`,
+    "If that is a private address and the machine is at another site, replace it with this site's public address.",
+  );
   return { text: `sudo trellis join ${invitation} ${options}${listeners.join("")}`, hint: hints.join(" ") };
 }
 

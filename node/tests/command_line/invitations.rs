@@ -1,0 +1,47 @@
+//! The address in an invitation. `deploy/debian/try` tests private addresses, which need a network namespace.
+
+use super::machines::{invitation, start};
+use super::support::{fails, free_ports, json, text, trellis};
+
+#[test]
+fn invitation_with_another_address_admits_a_machine_that_cannot_reach_the_configured_one() {
+    let home = tempfile::tempdir().unwrap();
+    let closed_address = format!("127.0.0.1:{}", free_ports(1));
+    let (_first, output) = start(home.path(), "home", &["up", "--address", &closed_address]);
+    let note = format!("loopback address {closed_address}");
+    assert!(output.contains(&note), "{output}");
+    assert!(
+        output.contains("trellis invite --address PUBLIC_HOST --machines 2"),
+        "{output}"
+    );
+
+    let failed = home.path().join("failed/data");
+    let error = fails(
+        1,
+        &["join", invitation(&output), "--zone", "a", "--data", text(&failed)],
+    );
+    assert!(
+        error.contains("loopback address") && !error.contains("firewall"),
+        "{error}"
+    );
+
+    let data = home.path().join("home/data");
+    let invite = |address| ["invite", "--json", "--data", text(&data), "--address", address];
+    let config = std::fs::read_to_string(home.path().join("home/trellis.toml")).unwrap();
+    let config: toml::Table = config.parse().unwrap();
+    let response = json(&invite(config["links"]["listen"].as_str().unwrap()));
+    let line = response["invitation"].as_str().unwrap();
+    let (_second, output) = start(home.path(), "office", &["join", line, "--yes"]);
+    assert!(output.contains("The node serves S3"), "{output}");
+
+    // The port defaults to the configured one, and the note stays out of the output that scripts read.
+    let output = trellis(&invite("localhost")).output().unwrap();
+    let response: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let line = response["invitation"].as_str().unwrap();
+    assert!(
+        line.ends_with(&closed_address.replace("127.0.0.1", "@localhost")),
+        "{line}"
+    );
+    assert!(String::from_utf8_lossy(&output.stderr).contains("only on this machine"));
+    assert!(fails(2, &invite("https://localhost")).contains("HOST or HOST:PORT"));
+}
