@@ -1,13 +1,15 @@
 //! Reads and changes the settings in a bucket's row.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use trellis_cluster::{SINCE_EXTENDED_ROWS, SINCE_VERSIONING, nodes_unready_for_version};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::quota::Quota;
-use trellis_s3api::settings::{Setting, Settings, SettingsChange};
+use trellis_s3api::settings::{Setting, Settings, SettingsChange, compatibility};
+use trellis_spec::row::BucketId;
 
 use super::versioning::open_gate;
 use super::{Buckets, CachedBucket};
@@ -81,12 +83,16 @@ impl Buckets {
                         .await;
                     self.evict_bucket(id);
                 }
+                if names_disabled_compatibility_mode(change, &new_settings) {
+                    self.wait_for_caches(id).await;
+                }
                 return Ok(());
             }
             row.settings.check_transition(&new_settings)?;
             if row.settings.dialect().is_none() && new_settings.dialect().is_some() {
                 self.require_compatibility_support().await?;
             }
+            let leaves_mode = row.settings.dialect().is_some() && new_settings.dialect().is_none();
             let versioning = |settings: &Settings| (settings.versioning(), settings.object_lock());
             let gate = (versioning(&new_settings) != versioning(&row.settings)).then(|| open_gate(&new_settings));
             row.settings = Arc::new(new_settings);
@@ -105,10 +111,24 @@ impl Buckets {
                     // A lookup that ran concurrently may have cached the previous state.
                     self.evict_bucket(id);
                 }
+                // The caller may now delete the key `/a`. A node that still had the mode in its cache would resolve a
+                // retry of that request to `a`.
+                if leaves_mode {
+                    self.wait_for_caches(id).await;
+                }
                 return Ok(());
             }
         }
         Err(StoreError::SlowDown)
+    }
+
+    /// Waits until no node starts a request with settings from before this call.
+    async fn wait_for_caches(&self, id: BucketId) {
+        let ttl = Duration::from_millis(self.coordinator.limits.control_cache_ms);
+        if self.has_peers() {
+            self.coordinator.env.clock.sleep(ttl).await;
+        }
+        self.evict_bucket(id);
     }
 
     /// An older node would store keys with a leading slash, which the other nodes resolve to different objects.
@@ -123,4 +143,10 @@ impl Buckets {
             nodes.join("; ")
         )))
     }
+}
+
+/// Whether a change that had no effect may be the retry of one that disabled the compatibility mode.
+fn names_disabled_compatibility_mode(change: &SettingsChange, settings: &Settings) -> bool {
+    let tags = change.get(&Setting::Tagging).and_then(Option::as_deref);
+    settings.dialect().is_none() && tags.is_some_and(|tags| tags.contains(compatibility::TAG))
 }

@@ -111,7 +111,7 @@ impl Buckets {
         }
     }
 
-    fn has_peers(&self) -> bool {
+    pub(super) fn has_peers(&self) -> bool {
         let layouts = self.coordinator.layouts().now();
         let members = in_use(&layouts.peer.knowledge).flat_map(|layout| &layout.members);
         let mut nodes = members

@@ -123,3 +123,20 @@ fn compatibility_mode_requires_every_node_to_be_upgraded() {
         }
     });
 }
+
+#[test]
+fn disabling_compatibility_mode_returns_only_when_no_node_has_it_cached() {
+    Simulation::run(5, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 3, 3).await;
+        let (store, other) = (&cluster.nodes[0].store, &cluster.nodes[1].store);
+        for mode in ["minio", "off"] {
+            let change = SettingsChange::from([(Setting::Tagging, Some(format!("trellis-compatibility={mode}")))]);
+            store.change_settings(&origin(), &cluster.bucket, change).await.unwrap();
+            if mode == "minio" {
+                simulation.sleep(60 * SECOND).await;
+            }
+            let settings = other.settings(&cluster.bucket).await.unwrap();
+            assert_eq!(settings.dialect().is_some(), mode == "minio");
+        }
+    });
+}
