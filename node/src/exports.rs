@@ -175,10 +175,10 @@ pub mod cluster {
 pub mod config {
     pub use trellis_config::{
         ADMIN_PORT, AdminConfig, AdminListen, BandwidthConfig, CertificateConfig, Config, ConfigError, ConfigFile,
-        DefaultEncryption, EncryptionConfig, GenerateError, Generated, Generation, HostsGeneration, InitialLayout,
-        K2vConfig, LayoutNode, LinksConfig, LogConfig, MetricsConfig, NotARedundancy, NotAnAddress, Redundancy,
-        S3Config, SECRET_VARIABLE, WebsiteConfig, generate, generate_for_hosts, parse_admin_listen, parse_listen,
-        write_cluster_secret,
+        DefaultEncryption, EncryptionConfig, GenerateError, Generated, Generation, HostsGeneration, HttpsConfig,
+        InitialLayout, K2vConfig, LayoutNode, LinksConfig, LogConfig, MetricsConfig, NotARedundancy, NotAnAddress,
+        Redundancy, S3Config, SECRET_VARIABLE, WebsiteConfig, generate, generate_for_hosts, parse_admin_listen,
+        parse_listen, write_cluster_secret,
     };
 
     pub mod credentials {

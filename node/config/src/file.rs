@@ -18,8 +18,10 @@ use crate::{BadValue, Config, ConfigError, bad_value, listen, quantities, rename
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct ConfigFile {
-    /// All sections other than `[k2v]` and `[bandwidth]`.
+    /// All sections other than `[https]`, `[k2v]` and `[bandwidth]`.
     pub node: Config,
+    /// The additional S3 listener for TLS.
+    pub https: HttpsConfig,
     /// The K2V API.
     pub k2v: K2vConfig,
     /// The use of bandwidth between nodes.
@@ -31,8 +33,32 @@ pub struct ConfigFile {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Sections {
+    https: HttpsConfig,
     k2v: K2vConfig,
     bandwidth: BandwidthConfig,
+}
+
+/// The `[https]` section. It publishes S3 at a second address, so that `s3.listen` can stay where local clients expect it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct HttpsConfig {
+    /// The second address, which is disabled if unset. It requires a certificate.
+    #[serde(deserialize_with = "listen::deserialize_optional")]
+    pub listen: Option<SocketAddr>,
+}
+
+impl HttpsConfig {
+    fn check(&self, node: &Config) -> Result<(), BadValue> {
+        let problem = match self.listen {
+            Some(_) if node.certificate.is_empty() => "requires a [[certificate]], but none is configured",
+            Some(address) if address.port() != 0 && address == node.s3.listen => {
+                "is also the address of s3.listen, which already serves TLS; remove https.listen, or choose another port"
+            }
+            Some(_) | None => return Ok(()),
+        };
+        Err(bad_value("https.listen", problem))
+    }
 }
 
 /// The `[k2v]` section, for the K2V key-value API (`docs/use/k2v.md`). It uses the region, limits, access log and
@@ -137,6 +163,7 @@ impl ConfigFile {
         let file = Self::from_table(table);
         let mut file = file.map_err(|error| overlay.explain(&error, has_file).unwrap_or_else(|| file_error(error)))?;
         let checked = web::normalize_domains(&mut file.node).and_then(|()| file.node.check());
+        let checked = checked.and_then(|()| file.https.check(&file.node));
         let checked = checked.and_then(|()| file.bandwidth.check());
         checked.map_err(value_error)?;
         Ok(file)
@@ -145,9 +172,14 @@ impl ConfigFile {
     fn from_table(mut table: Spanned<DeTable<'_>>) -> Result<Self, toml::de::Error> {
         let sections = variables::section_names().filter_map(|name| table.get_mut().remove_entry(name));
         let sections: DeTable<'_> = sections.collect();
-        let Sections { k2v, bandwidth } =
+        let Sections { https, k2v, bandwidth } =
             Sections::deserialize(Deserializer::from(Spanned::new(table.span(), sections)))?;
         let node = Config::deserialize(Deserializer::from(table))?;
-        Ok(ConfigFile { node, k2v, bandwidth })
+        Ok(ConfigFile {
+            node,
+            https,
+            k2v,
+            bandwidth,
+        })
     }
 }

@@ -53,7 +53,7 @@ pub use admin::{ADMIN_PORT, AdminConfig, AdminListen, parse_admin_listen};
 pub use encryption::{DefaultEncryption, EncryptionConfig};
 pub use error::ConfigError;
 pub(crate) use error::{BadValue, bad_value};
-pub use file::{BandwidthConfig, ConfigFile, K2vConfig};
+pub use file::{BandwidthConfig, ConfigFile, HttpsConfig, K2vConfig};
 pub(crate) use generate::random_key;
 pub use generate::{
     GenerateError, Generated, Generation, HostsGeneration, generate, generate_for_hosts, write_cluster_secret,

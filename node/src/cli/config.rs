@@ -1,6 +1,7 @@
 //! `trellis config`.
 
 use std::ffi::OsString;
+use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
@@ -24,6 +25,7 @@ use super::running::runtime;
 use super::terminal::admin::{CONFIG_VARIABLE, SYSTEM_CONFIG, config_file, path_variable};
 use super::terminal::output::{bytes, counted, note, print, quoted};
 use super::{CliResult, audit};
+use crate::node::StartError;
 use crate::start::preflight;
 use crate::start::server::Listeners;
 
@@ -140,12 +142,22 @@ impl Check {
         let default =
             (system_config.exists() && path_variable(DATA_DIR).is_none()).then_some(system_config.as_os_str());
         let (env, argument) = (Env::real(), config_file(self.file.as_deref().or(default)));
-        let (ConfigFile { node: config, k2v, .. }, file) = ConfigFile::load_optional(argument)?;
+        let (sections, file) = ConfigFile::load_optional(argument)?;
+        let config = sections.node;
         let mut report = preflight::run(env.clock.wall_us(), &config, file)?;
         let is_running = is_locked(&config.data_folder);
         if !is_running {
             report.warnings.extend(preflight::check_for_corruption(&config)?);
-            Listeners::open_with_k2v(&config, &k2v).await?;
+            match Listeners::open_all(&config, &sections.k2v, &sections.https).await {
+                // The service has a capability that its user lacks in a shell.
+                Err(StartError::Listen { address, source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
+                    report.warnings.push(format!(
+                        "this user may not listen on {address}, so not all ports were checked. The node needs the \
+                         capability CAP_NET_BIND_SERVICE, which deploy/trellis.service grants"
+                    ));
+                }
+                listeners => drop(listeners?),
+            }
         }
         let (layout, name) = (&config.initial_layout, report.name);
         let capacity = config.block_folder.iter().map(|directory| directory.capacity.0);

@@ -116,6 +116,13 @@ impl Ports {
     }
 }
 
+/// The optional listeners that are not in [`Ports`], which programs construct and which therefore cannot gain fields.
+pub(crate) struct ExtraPorts {
+    /// The second S3 listener.
+    pub(crate) https: Option<Port>,
+    pub(crate) k2v: Option<Port>,
+}
+
 /// The port of the console and the admin API.
 pub struct AdminPort {
     port: Port,
@@ -188,7 +195,7 @@ pub(crate) fn open(
     config: S3ServerConfig,
     context: &AdminContext,
     ports: Ports,
-    k2v: Option<Port>,
+    ExtraPorts { https, k2v }: ExtraPorts,
     stop: CancellationToken,
 ) -> ServerTask {
     let clock = config.clock.clone();
@@ -211,10 +218,11 @@ pub(crate) fn open(
                 let _ = stop_signal.run_until_cancelled(certificates.watch(|| clock())).await;
             }
         };
+        let s3_ports = [ports.s3].into_iter().chain(https).collect();
         let website_ports = ports.websites.into_iter().collect();
         let admin = ports.admin.into_iter().map(|admin| admin.port).collect();
         tokio::join!(
-            server.serve_ports(vec![ports.s3], stop_signal.cancelled()),
+            server.serve_ports(s3_ports, stop_signal.cancelled()),
             server.serve_k2v(k2v.into_iter().collect(), stop_signal.cancelled()),
             websites.serve(website_ports, stop_signal.cancelled()),
             portal.serve_with_k2v(admin, stop_signal.cancelled()),

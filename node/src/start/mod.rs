@@ -9,6 +9,7 @@ pub(crate) mod first_start;
 pub(crate) mod front;
 mod keychain_file;
 mod keychain_restore;
+mod listening;
 mod memory_limit;
 pub mod node;
 mod operator;

@@ -32,10 +32,11 @@ use trellis_store::assembly::{AssembledNode, NodeBuilder, NodeParts};
 use trellis_store::{ClusterStore, SecretEvidence, SecretWrapping};
 
 use super::keychain_file::KeychainFile;
-use super::keychain_restore;
+pub use super::listening::listen;
 use super::provisional::Provisional;
 use super::secret_check::check_fingerprint;
-use crate::front::{self, Ports, ServerTask};
+use super::{keychain_restore, listening};
+use crate::front::{self, ExtraPorts, Ports, ServerTask};
 pub use trellis_admin::metrics::MetricsPort;
 pub use trellis_config::settings::Settings;
 
@@ -108,10 +109,7 @@ pub enum StartError {
     #[error("the system clock shows a time before 2025; set the clock, or wait for time synchronisation")]
     Clock,
     /// An address cannot be listened on.
-    #[error(
-        "cannot listen on {address} for {purpose}: {source}; stop the process that uses this address, or choose \
-         another address"
-    )]
+    #[error("cannot listen on {address} for {purpose}: {source}; {}", listening::advice(source))]
     Listen {
         /// The address.
         address: SocketAddr,
@@ -146,13 +144,14 @@ impl Node {
     /// Like [`Node::start`], and also serves the K2V API if there is a port for it.
     pub fn start_with_k2v(env: &Env, setup: Setup, k2v: Option<Port>) -> Result<Self, StartError> {
         let shared = (SharedSettings::of_runtime(&setup.settings), ListenAddresses::default());
-        Self::start_with(env, setup, k2v, &BandwidthConfig::default(), shared)
+        let extra_ports = ExtraPorts { https: None, k2v };
+        Self::start_with(env, setup, extra_ports, &BandwidthConfig::default(), shared)
     }
 
     pub(crate) fn start_with(
         env: &Env,
         setup: Setup,
-        k2v: Option<Port>,
+        extra_ports: ExtraPorts,
         bandwidth: &BandwidthConfig,
         (shared_settings, listeners): (SharedSettings, ListenAddresses),
     ) -> Result<Self, StartError> {
@@ -329,7 +328,9 @@ impl Node {
             data_folder: storage_dir.path().to_owned(),
             min_free_bytes: settings.rows.min_free_bytes,
             console: ports.admin.as_ref().map(|admin| admin.url.clone()),
-            s3: settings.public_url.unwrap_or_else(|| ports.s3.url()),
+            s3: settings
+                .public_url
+                .unwrap_or_else(|| extra_ports.https.as_ref().unwrap_or(&ports.s3).url()),
         };
         let context = AdminContext::with_ports(components, ports.website_url(), ports.certificates.clone());
         spawn_worker(env, "warnings", &stop, admin::log_warnings(context.clone()));
@@ -344,7 +345,7 @@ impl Node {
         }
         settings.front.webhooks = settings.webhooks.iter().map(|webhook| webhook.name.clone()).collect();
         let front = front::configure(settings.front, env, &context, request_metrics);
-        let server = front::open(store, front, &context, ports, k2v, stop.child_token());
+        let server = front::open(store, front, &context, ports, extra_ports, stop.child_token());
         Ok(Node {
             context,
             mesh,
@@ -486,14 +487,4 @@ fn row_store_directories(data_dir: &NodeFolder) -> MeasuredFolders {
         log: data_dir.log(),
         index: data_dir.rows().join("index"),
     }
-}
-
-/// Listens on an address. `purpose` appears in the error message.
-pub async fn listen(address: SocketAddr, purpose: &'static str) -> Result<TcpListener, StartError> {
-    let listener = TcpListener::bind(address).await;
-    listener.map_err(|source| StartError::Listen {
-        address,
-        purpose,
-        source,
-    })
 }

@@ -8,7 +8,7 @@ use trellis_cluster::first_layout::FirstLayoutState;
 use trellis_cluster::folder::{NodeFolder, NodeName, read_name};
 use trellis_config::shared::{ListenAddresses, SharedSettings};
 use trellis_config::{
-    ADMIN_PORT, AdminListen, BandwidthConfig, Config, ConfigError, ConfigFile, K2vConfig, stored_layout,
+    ADMIN_PORT, AdminListen, BandwidthConfig, Config, ConfigError, ConfigFile, HttpsConfig, K2vConfig, stored_layout,
 };
 use trellis_env::{Boxed, Env, audit};
 use trellis_s3api::port::Port;
@@ -16,7 +16,7 @@ use trellis_s3api::tls::UnusableCertificate;
 
 use super::first_start::FirstStart;
 use super::{peer_listener, preflight, secret_catch_up};
-use crate::front::{AdminPort, Ports};
+use crate::front::{AdminPort, ExtraPorts, Ports};
 use crate::node::{Node, Setup, StartError, listen};
 
 /// Why the node did not start.
@@ -37,6 +37,7 @@ pub enum ServerError {
 #[derive(Debug)]
 pub struct Listeners {
     s3: TcpListener,
+    https: Option<TcpListener>,
     websites: Option<TcpListener>,
     k2v: Option<TcpListener>,
     link: TcpListener,
@@ -52,6 +53,10 @@ impl Listeners {
 
     /// Also listens on the K2V address, if there is one.
     pub async fn open_with_k2v(config: &Config, k2v: &K2vConfig) -> Result<Self, StartError> {
+        Self::open_all(config, k2v, &HttpsConfig::default()).await
+    }
+
+    pub(crate) async fn open_all(config: &Config, k2v: &K2vConfig, https: &HttpsConfig) -> Result<Self, StartError> {
         Ok(Listeners {
             s3: listen(config.s3.listen, "S3").await?,
             websites: match config.website.listen {
@@ -65,6 +70,10 @@ impl Listeners {
             link: peer_listener::open(config.links.listen, own_address(config).as_deref()).await?,
             metrics: match config.metrics.listen {
                 Some(address) => Some(listen(address, "Prometheus").await?),
+                None => None,
+            },
+            https: match https.listen {
+                Some(address) => Some(listen(address, "HTTPS").await?),
                 None => None,
             },
             // Bound last, so that the default admin port cannot take a port that was configured for something else.
@@ -111,22 +120,31 @@ pub async fn start(env: &Env, config: &Config, path: &Path) -> Result<Node, Serv
 
 /// Like [`start`], and also serves the K2V API if it is configured.
 pub async fn start_with_k2v(env: &Env, config: &Config, k2v: &K2vConfig, path: &Path) -> Result<Node, ServerError> {
-    start_with(env, config, k2v, &BandwidthConfig::default(), path).await
+    start_with(
+        env,
+        config,
+        k2v,
+        &HttpsConfig::default(),
+        &BandwidthConfig::default(),
+        path,
+    )
+    .await
 }
 
 /// Like [`start`], with all sections of a configuration file.
 pub async fn start_file(env: &Env, file: &ConfigFile, path: &Path) -> Result<Node, ServerError> {
-    start_with(env, &file.node, &file.k2v, &file.bandwidth, path).await
+    start_with(env, &file.node, &file.k2v, &file.https, &file.bandwidth, path).await
 }
 
 async fn start_with(
     env: &Env,
     config: &Config,
     k2v: &K2vConfig,
+    https: &HttpsConfig,
     bandwidth: &BandwidthConfig,
     path: &Path,
 ) -> Result<Node, ServerError> {
-    let error = match try_start(env, config, k2v, bandwidth, path).await {
+    let error = match try_start(env, config, k2v, https, bandwidth, path).await {
         Err(ServerError::Start(StartError::Folder(error))) if secret_catch_up::may_resolve(&error) => {
             ServerError::Start(StartError::Folder(error))
         }
@@ -134,13 +152,14 @@ async fn start_with(
     };
     secret_catch_up::run(env, config, path).await.ok_or(error)?;
     tracing::info!("the cluster secret was rotated while this node was offline; a peer has sent the earlier secrets");
-    try_start(env, config, k2v, bandwidth, path).await
+    try_start(env, config, k2v, https, bandwidth, path).await
 }
 
 async fn try_start(
     env: &Env,
     config: &Config,
     k2v: &K2vConfig,
+    https: &HttpsConfig,
     bandwidth: &BandwidthConfig,
     path: &Path,
 ) -> Result<Node, ServerError> {
@@ -150,12 +169,13 @@ async fn try_start(
     let data_dir = NodeFolder::open(&config.data_folder).map_err(StartError::from)?;
     let Listeners {
         s3,
+        https: https_listener,
         websites,
         k2v: k2v_listener,
         link,
         metrics,
         admin,
-    } = Listeners::open_with_k2v(config, k2v).await?;
+    } = Listeners::open_all(config, k2v, https).await?;
     if report.beginning == FirstLayoutState::Corrected {
         let corrected = data_dir.correct_first_layout(&report.layout.hash(), env, config.storage.clone());
         corrected.map_err(StartError::from)?;
@@ -165,7 +185,10 @@ async fn try_start(
     let peer_address = link.local_addr().unwrap_or(config.links.listen);
     let admin = admin.map(|listener| AdminPort::new(listener, report.certificates.clone()));
     let console = admin.as_ref().map(|admin| admin.url.clone());
-    let k2v_port = k2v_listener.map(|listener| Port::new(listener, report.certificates.clone()));
+    let extra_ports = ExtraPorts {
+        https: https_listener.map(|listener| Port::new(listener, report.certificates.clone())),
+        k2v: k2v_listener.map(|listener| Port::new(listener, report.certificates.clone())),
+    };
     let setup = Setup {
         folder: data_dir,
         layout: report.layout,
@@ -187,9 +210,12 @@ async fn try_start(
         settings: config.settings(),
     };
     let shared = (SharedSettings::of(config, bandwidth), ListenAddresses::of(config, k2v));
-    let node = Node::start_with(env, setup, k2v_port, bandwidth, shared)?;
+    let node = Node::start_with(env, setup, extra_ports, bandwidth, shared)?;
     if let Err(error) = stored_layout::save(&config.data_folder, &config.initial_layout) {
         tracing::warn!(%error, "cannot save a reference copy of the initial layout; retrying at the next start");
+    }
+    if let Some(address) = https.listen {
+        tracing::info!(%address, "serving S3 over HTTPS");
     }
     if let Some(address) = config.website.listen {
         tracing::info!(%address, "serving websites");

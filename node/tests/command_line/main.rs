@@ -19,6 +19,7 @@ mod environment;
 mod forget_node;
 mod formats;
 mod generated;
+mod https;
 mod image_swap;
 mod invitations;
 mod joining;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::future::{Future, pending};
+use std::future::{Future, pending, ready};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -35,6 +35,7 @@ use crate::http::connection::downloads;
 use crate::http::connection::footprint::RequestSize;
 use crate::http::connection::header_case::HeaderCase;
 use crate::http::connection::interim::Interim;
+use crate::http::connection::local;
 use crate::http::connection::peer::Peer;
 use crate::http::connection::port::Port;
 use crate::http::connection::socket::{Socket, lengthen_backlog, tune};
@@ -164,7 +165,7 @@ fn spawn_listeners(
     listeners
 }
 
-/// Performs the TLS handshake if the port uses TLS, and then serves the connection.
+/// Performs the TLS handshake if the connection needs one, and then serves the connection.
 async fn handshake_and_serve(
     handler: Arc<dyn RequestHandler>,
     stream: TcpStream,
@@ -173,7 +174,14 @@ async fn handshake_and_serve(
     shutdown: BoxFuture<'static, ()>,
 ) {
     let (mut peer, shutdown) = (Peer::from_stream(&stream), shutdown.shared());
-    let stream: Stream = match certificates {
+    if certificates.is_some() {
+        let first_byte = before_first_request(local::plain_connection_port(&stream), &activity, shutdown.clone());
+        let Some(port) = Box::pin(first_byte).await else {
+            return;
+        };
+        peer.bypassed_tls_port = port;
+    }
+    let stream: Stream = match certificates.filter(|_| peer.bypassed_tls_port.is_none()) {
         None => Box::new(AdaptiveLimit::new(stream, |stream| stream, &activity)),
         Some(certificates) => {
             activity.record_tls();
@@ -254,6 +262,7 @@ impl Service<Request<Incoming>> for RequestService {
     fn call(&self, mut request: Request<Incoming>) -> Self::Future {
         let client = self.handler.config().proxies.client(self.peer, request.headers());
         request.extensions_mut().insert(client);
+        let requires_tls = local::requires_tls(&self.peer, &request);
         let (handler, activity) = (Arc::clone(&self.handler), self.activity.clone());
         let (interim, header_case) = (self.interim.for_request(&request), self.header_case.clone());
         Box::pin(async move {
@@ -264,7 +273,10 @@ impl Service<Request<Incoming>> for RequestService {
                 Some(None) => return Ok(prepare_response(http2::rejection(), version, &activity, open)),
                 slot => slot.flatten(),
             };
-            let responding = handler.respond_to(request, &activity);
+            let responding: ResponseFuture<'_> = match requires_tls {
+                true => Box::pin(ready(local::rejection())),
+                false => handler.respond_to(request, &activity),
+            };
             let response = match interim {
                 Some(interim) => Box::pin(interim.send_until(responding)).await,
                 None => responding.await,

@@ -65,7 +65,7 @@ pub(super) const LOCAL: &[&str] = &[
     "links.advertise", "s3.public_url", "s3.trusted_proxies", "s3.proxy_header", "encryption.customer_keys_over_http",
     "bandwidth.background_bytes_per_s", "s3.header_read_timeout_ms", "s3.body_idle_timeout_ms", "s3.idle_timeout_ms",
     "s3.shutdown_delay_ms", "s3.shutdown_grace_ms", "links.timing.reconnect_min_ms", "links.timing.reconnect_max_ms",
-    "links.timing.close_grace_ms",
+    "links.timing.close_grace_ms", "https.listen",
     // The node's own requests.
     "s3.delete_parallelism", "limits.straggler_timeout_ms", "limits.hedge_ms", "limits.resend_delay_ms",
     "limits.linger_ms", "limits.linger_bytes", "limits.contention_backoff_max_ms", "limits.scan_max_rows",

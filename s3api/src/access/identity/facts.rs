@@ -24,7 +24,7 @@ impl Context {
         let peer = Peer {
             address,
             secure: is_secure,
-            tls_version: None,
+            ..Peer::default()
         };
         Context::of_peer(&peer, now)
     }

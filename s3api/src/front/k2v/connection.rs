@@ -28,6 +28,7 @@ use crate::front::protocol::HEADERS_MAX;
 use crate::front::serve::{self, RequestHandler as _, Stream, prepare_response};
 use crate::http::connection::activity::{Activity, OpenBody};
 use crate::http::connection::footprint::RequestSize;
+use crate::http::connection::local;
 use crate::http::connection::peer::Peer;
 use crate::http::connection::rewind::Rewind;
 use crate::http::connection::socket::Socket;
@@ -159,10 +160,14 @@ impl Service<Request<Incoming>> for Session {
         }
         let client = self.handler.config().proxies.client(self.peer, request.headers());
         request.extensions_mut().insert(client);
+        let requires_tls = local::requires_tls(&self.peer, &request);
         let (handler, activity, parked) = (self.handler.clone(), self.activity.clone(), Arc::clone(&self.parked));
         let (version, placeholder) = (request.version(), placeholder(&request));
         Box::pin(async move {
             let open = activity.open_request(version, RequestSize::of(&request));
+            if requires_tls {
+                return Ok(prepare_response(local::rejection(), version, &activity, open));
+            }
             match handler.start(request, &activity).await {
                 Progress::Done(response) => Ok(prepare_response(response, version, &activity, open)),
                 Progress::Waiting(response) => {

@@ -7,6 +7,7 @@ pub(crate) mod downloads;
 pub(crate) mod footprint;
 pub(crate) mod header_case;
 pub(crate) mod interim;
+pub(crate) mod local;
 pub(crate) mod memory;
 pub mod network;
 pub(crate) mod peer;

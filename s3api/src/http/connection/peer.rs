@@ -14,6 +14,8 @@ pub(crate) struct Peer {
     pub(crate) secure: bool,
     /// The TLS version, such as `1.3`; unknown for a client behind a proxy.
     pub(crate) tls_version: Option<&'static str>,
+    /// The port of the connection, if it has certificates but this [local client](super::local) uses plain HTTP.
+    pub(crate) bypassed_tls_port: Option<u16>,
 }
 
 impl Peer {
@@ -40,6 +42,7 @@ impl Peer {
             address: address.map(|address| address.to_canonical()),
             secure: false,
             tls_version: None,
+            bypassed_tls_port: None,
         }
     }
 }

@@ -12,7 +12,8 @@ pub struct Port {
 }
 
 impl Port {
-    /// Creates a port that serves TLS if `certificates` is given, and plain HTTP otherwise.
+    /// Creates a port that serves TLS if `certificates` is given, and plain HTTP otherwise. Clients on this machine can
+    /// use plain HTTP in both cases, unless they forward requests for other machines.
     pub fn new(listener: TcpListener, certificates: Option<Certificates>) -> Port {
         Port { listener, certificates }
     }

@@ -65,7 +65,7 @@ impl Proxies {
             client = Peer {
                 address: hop.address,
                 secure: hop.secure.unwrap_or(client.secure),
-                tls_version: None,
+                ..Peer::default()
             };
         }
         client

@@ -38,7 +38,7 @@ const POLL_INTERVAL_MS: u64 = 5_000;
 /// The ALPN protocols, in order of preference.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 /// The first byte of every TLS connection: the content type of a handshake record.
-const HANDSHAKE_RECORD: u8 = 22;
+pub(super) const HANDSHAKE_RECORD: u8 = 22;
 /// The response to a client that does not start with a TLS handshake.
 const TLS_REQUIRED_RESPONSE: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: 67\r\nConnection: close\r\n\r\n\
