@@ -1,17 +1,21 @@
 //! Maintains the outgoing connections to one peer, one for each [`Lane`], and reconnects with backoff. If the peer
-//! cannot be dialed, it may open a [reversed](reversal) connection instead.
+//! cannot be dialed, it may open a [reversed](reversal) connection instead. Until either succeeds, the lane uses a
+//! [relay](crate::relay) if there is one.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use tokio_util::sync::CancellationToken;
+
 use crate::calling::Calling;
 use crate::connection::{IDLE_INTERVAL, Receive, Side};
 use crate::frame::{Frame, Violation};
 use crate::handshake::{self, Direction, HandshakeError, Session};
 use crate::mesh::Shared;
-use crate::roster::{FailureLog, Peer};
+use crate::relay::ends::keep_relayed;
+use crate::roster::{FailureLog, Peer, Route};
 use crate::tcp::{self, Connected};
 use crate::{Lane, PeerId, reversal, tls};
 
@@ -34,28 +38,41 @@ pub(crate) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
     }
     let (mut attempt, mut backoff) = (0, None);
     loop {
-        let is_handshaking = AtomicBool::new(false);
-        let (session, address) = tokio::select! {
-            biased;
-            () = cancelled(&shared, &peer) => return,
-            dialed = redial(&shared, &peer, lane, backoff, &mut attempt, &is_handshaking) => {
-                (dialed.session, Some(dialed.address))
-            }
-            mut session = reversal::request(&shared, &peer, lane, &is_handshaking) => {
-                reversal::accept(&mut session.stream).await;
-                (session, None)
-            }
+        let replaced = peer.stop.child_token();
+        let direct = async {
+            let opened = open_direct(&shared, &peer, lane, backoff, &mut attempt).await;
+            opened.inspect(|_| replaced.cancel())
         };
-        let started_at = shared.env.clock.monotonic();
-        use_connection(&shared, &peer, address, lane, session).await;
-        shared.roster.changed();
-        // A short-lived connection does not reset the backoff.
-        let lifetime = shared.env.clock.monotonic() - started_at;
-        if lifetime.as_millis() >= shared.timing.reconnect_max_ms.into() {
+        let (Some((route, session)), ()) = tokio::join!(direct, keep_relayed(&shared, &peer, lane, &replaced)) else {
+            return;
+        };
+        if use_connection(&shared, &peer, route, lane, session, &peer.stop).await {
             attempt = 0;
         }
         backoff = Some(shared.timing.backoff(attempt, shared.env.random_u64()));
         attempt += 1;
+    }
+}
+
+/// Waits for a dialed or reversed connection. Returns `None` if the peer is removed or the node shuts down first.
+async fn open_direct(
+    shared: &Shared,
+    peer: &Peer,
+    lane: Lane,
+    backoff: Option<Duration>,
+    attempt: &mut u32,
+) -> Option<(Route, Session)> {
+    let is_handshaking = AtomicBool::new(false);
+    tokio::select! {
+        biased;
+        () = cancelled(shared, peer) => None,
+        dialed = redial(shared, peer, lane, backoff, attempt, &is_handshaking) => {
+            Some((Route::Dialed(dialed.address), dialed.session))
+        }
+        mut session = reversal::request(shared, peer, lane, &is_handshaking) => {
+            reversal::accept(&mut session.stream).await;
+            Some((Route::Reversed, session))
+        }
     }
 }
 
@@ -115,7 +132,10 @@ async fn redial(
 /// be most of an idle node's work, so they are dialed only when a call needs them, or after the idle interval.
 async fn back_off(shared: &Shared, peer: &Peer, lane: Lane, backoff: Duration, failures: u32) {
     shared.env.clock.sleep(backoff).await;
-    if failures >= PROMPT_DIALS && shared.is_large_cluster() {
+    if peer.relay(lane).is_some() {
+        let lost = shared.roster.until(|| peer.relay(lane).is_none());
+        let _ = shared.env.timeout(shared.timing.relayed_redial_interval(), lost).await;
+    } else if failures >= PROMPT_DIALS && shared.is_large_cluster() {
         let _ = shared.env.timeout(IDLE_INTERVAL, peer.demand(lane).notified()).await;
     }
 }
@@ -141,7 +161,7 @@ pub(crate) async fn dial(
     is_handshaking: &AtomicBool,
     mut on_failure: impl FnMut(&str, HandshakeError),
 ) -> Option<Dialed> {
-    let (env, limit) = (&shared.env, Duration::from_millis(shared.timing.handshake_timeout_ms));
+    let (env, limit) = (&shared.env, shared.timing.handshake_timeout());
     let (mut reachability_hints, mut tried) = (peer.reachability_hints.subscribe(), Vec::new());
     loop {
         let addresses = peer.candidates();
@@ -204,7 +224,7 @@ async fn identify(shared: &Shared, address: &str) -> Option<PeerId> {
         let socket = tcp::connect(&shared.env, address).await?;
         shared.handshaker.dial_discovery(socket).await
     };
-    let limit = Duration::from_millis(shared.timing.handshake_timeout_ms);
+    let limit = shared.timing.handshake_timeout();
     // A failure is ignored, because the next dial repeats the exchange.
     let stream = shared.env.timeout(limit, proving).await.ok()?.ok()?;
     // Unlike the key in `HandshakeError::WrongKey`, this one has signed the handshake.
@@ -231,18 +251,30 @@ impl Receive for Outgoing<'_> {
     }
 }
 
-/// Sends calls over a connection until it closes. `address` is `None` if the connection is reversed.
-async fn use_connection(shared: &Shared, peer: &Peer, address: Option<String>, lane: Lane, session: Session) {
+/// Sends calls over a connection until it closes, or `unneeded` is cancelled. Returns whether the connection has lasted
+/// long enough to reset the backoff.
+pub(crate) async fn use_connection(
+    shared: &Shared,
+    peer: &Peer,
+    route: Route,
+    lane: Lane,
+    session: Session,
+    unneeded: &CancellationToken,
+) -> bool {
+    let (stop, started_at) = (unneeded.child_token(), shared.env.clock.monotonic());
     let Session { stream, generation } = session;
     let version = handshake::version(&stream);
     let connection = shared.connection(peer.id, lane, version, Side::Dialer);
     let calling = Arc::new(Calling::new(connection, version));
     shared.service.connected(peer.id);
-    let stop = peer.set_connected(lane, Arc::clone(&calling), address.clone());
+    peer.set_connected(lane, Arc::clone(&calling), route.clone(), stop.clone());
     shared.roster.changed();
-    match address.as_deref() {
-        Some(address) => tracing::info!(peer = %peer.id, address, ?lane, version, "connected"),
-        None => tracing::info!(peer = %peer.id, ?lane, version, "connected through a reversed connection"),
+    match route {
+        Route::Dialed(address) => {
+            tracing::info!(peer = %peer.id, address = address.as_str(), ?lane, version, "connected")
+        }
+        Route::Relayed(relay) => tracing::info!(peer = %peer.id, %relay, ?lane, version, "connected through a relay"),
+        Route::Reversed => tracing::info!(peer = %peer.id, ?lane, version, "connected through a reversed connection"),
     }
     let receiver = Outgoing {
         peer,
@@ -252,12 +284,14 @@ async fn use_connection(shared: &Shared, peer: &Peer, address: Option<String>, l
     let running = calling.connection.run(stream, &receiver, &stop, std::future::pending());
     let close_reason = shared.run_during(generation, &stop, running).await;
     peer.set_lost(lane);
-    if lane == Lane::Control {
+    if lane == Lane::Control && !unneeded.is_cancelled() {
         // A new address or a restarted router breaks both connections, but an idle one would fail only when it is used.
         peer.close_if_silent(Lane::Bulk, Duration::from_millis(shared.timing.peer_silence_ms / 2));
     }
     calling.close();
     tracing::info!(peer = %peer.id, ?lane, ending = %close_reason, "connection closed");
+    shared.roster.changed();
+    (shared.env.clock.monotonic() - started_at).as_millis() >= shared.timing.reconnect_max_ms.into()
 }
 
 fn report_failure(shared: &Shared, peer: &Peer, address: &str, lane: Lane, failure: HandshakeError) {

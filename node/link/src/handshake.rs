@@ -41,6 +41,8 @@ const EXPORTER_LABEL: &[u8] = b"EXPORTER trellis link";
 const REVERSED: u8 = 0x80;
 /// The bit in the lane field of a hello that marks a sender whose secret has been rotated.
 const ROTATED: u8 = 0x40;
+/// The bit in the lane field of a hello that marks a leg of a [circuit](crate::relay) through the listener.
+const LEG: u8 = 0x20;
 const PROOF_BYTES: usize = 32;
 const HELLO_BYTES: usize = MAGIC.len() + 2 + 1 + 32 + PROOF_BYTES;
 
@@ -52,6 +54,16 @@ pub(crate) struct Session {
     pub stream: Stream,
     /// The generation of the cluster secret that both sides had. The connection must not outlive it.
     pub generation: u32,
+}
+
+impl Session {
+    /// Discards the TLS session. The other side must not have sent anything that has not been read yet.
+    pub(crate) fn into_socket(self) -> TcpStream {
+        match self.stream {
+            TlsStream::Client(stream) => stream.into_inner().0.into_inner(),
+            TlsStream::Server(stream) => stream.into_inner().0.into_inner(),
+        }
+    }
 }
 
 /// The reason why a connection to or from a peer was not established. At most hellos were exchanged.
@@ -129,6 +141,8 @@ pub(crate) enum Caller {
     Peer(PeerId, Lane, Session),
     /// A node of the cluster that will serve requests on this connection.
     Reversed(PeerId, Lane, Session),
+    /// A node of the cluster that uses this node as a relay.
+    Leg(PeerId, Session),
     /// A machine that wants to join. It has proved only its key; its invitation has not been checked yet.
     Joiner(PeerId, Stream),
     /// A node that has proved the cluster secret and is looking for its cluster.
@@ -144,6 +158,8 @@ pub(crate) enum Direction {
     Forward,
     /// The side that was dialed.
     Reversed,
+    /// Neither, because the side that was dialed is a relay.
+    Leg,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -171,6 +187,7 @@ impl Handshaker {
         let lane = match direction {
             Direction::Forward => encode_lane(lane),
             Direction::Reversed => encode_lane(lane) | REVERSED,
+            Direction::Leg => encode_lane(lane) | LEG,
         };
         let state = self.keychain.state();
         let (history, lane) = (state.history(), lane | rotation_flag(state.history()));
@@ -207,9 +224,10 @@ impl Handshaker {
         let session = session.await?;
         let claims = decode_claims(&theirs).ok_or(HandshakeError::Malformed)?;
         let lane = lane_of(claims.lane)?;
-        Ok(match claims.lane & REVERSED != 0 {
-            true => Caller::Reversed(peer, lane, session),
-            false => Caller::Peer(peer, lane, session),
+        Ok(match claims.lane & (REVERSED | LEG) {
+            0 => Caller::Peer(peer, lane, session),
+            REVERSED => Caller::Reversed(peer, lane, session),
+            _ => Caller::Leg(peer, session),
         })
     }
 
@@ -353,7 +371,7 @@ fn rotation_flag(history: &History) -> u8 {
 
 /// The lane in the lane field of a hello.
 fn lane_of(field: u8) -> Result<Lane, HandshakeError> {
-    decode_lane(field & !(REVERSED | ROTATED)).ok_or(HandshakeError::Malformed)
+    decode_lane(field & !(REVERSED | ROTATED | LEG)).ok_or(HandshakeError::Malformed)
 }
 
 /// The part of a hello before its proof.

@@ -5,7 +5,8 @@
 //!
 //! In a mesh, every node keeps two connections to every peer, one per [`Lane`]. Each connection carries requests in one
 //! direction, so two nodes never need to agree on which of two simultaneous connections to keep. A node dials its own
-//! connections if it can; otherwise the peer opens them on request (`reversal`).
+//! connections if it can; otherwise the peer opens them on request (`reversal`). If neither can dial the other, a third
+//! node forwards their connections (`relay`).
 //!
 //! `listening` and `dialing` open connections with `tcp`, and `handshake` authenticates them with `tls` and `identity`.
 //! The [`Keychain`] holds the generations of the cluster secret.
@@ -28,6 +29,7 @@ mod limits;
 mod listening;
 pub mod mesh;
 mod queue;
+mod relay;
 mod reversal;
 mod roster;
 mod serving;
@@ -54,11 +56,12 @@ pub use joining::Host;
 pub use keychain::{Keychain, KeychainState, KeychainStore, SaveError};
 pub use limits::Timing;
 pub use mesh::{Mesh, MeshConfig};
+pub use relay::report::RelayedLink;
 pub use roster::{AddressConflict, LaneState, LaneStatus, PeerStatus};
 pub use traffic::{Flow, Progress, RateEstimate, Traffic};
 
 /// The newest link version, which determines the messages that nodes can exchange.
-pub const VERSION: u16 = 18;
+pub const VERSION: u16 = 19;
 /// The oldest supported link version, which is that of the first release.
 pub const FIRST_VERSION: u16 = 7;
 /// The first link version in which nodes report their health to each other.
@@ -113,6 +116,8 @@ pub const SINCE_GARBAGE_NOTICES: u16 = 18;
 pub const SINCE_ABRIDGED_PAGES: u16 = 18;
 /// The first link version whose nodes transfer blocks above 1 MiB within their memory limits.
 pub const SINCE_LARGE_BLOCKS: u16 = 18;
+/// The first link version in which a node can be the relay or an end of a relayed connection.
+const SINCE_RELAYED_CONNECTIONS: u16 = 19;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]

@@ -118,6 +118,15 @@ impl Default for Timing {
 }
 
 impl Timing {
+    pub(crate) fn handshake_timeout(&self) -> Duration {
+        Duration::from_millis(self.handshake_timeout_ms)
+    }
+
+    /// The interval between two attempts to replace a relayed connection with a direct one.
+    pub(crate) fn relayed_redial_interval(&self) -> Duration {
+        Duration::from_millis(self.reconnect_max_ms.saturating_mul(RELAYED_BACKOFF_FACTOR))
+    }
+
     /// The number of heartbeat intervals without incoming data after which a connection closes.
     pub(crate) fn silent_beats_max(&self) -> u64 {
         (self.peer_silence_ms / self.beat_interval_ms.max(1)).max(2)
@@ -138,6 +147,10 @@ impl Timing {
         Duration::from_millis(doubled.min(WRONG_NODE_BACKOFF_MAX_MS.max(self.reconnect_max_ms)))
     }
 }
+
+/// A peer with a relayed connection is dialed this many times less often than an unreachable one, because the attempts
+/// usually fail for as long as the cluster exists.
+const RELAYED_BACKOFF_FACTOR: u64 = 15;
 
 /// The maximum backoff for a peer at whose addresses other nodes respond.
 const WRONG_NODE_BACKOFF_MAX_MS: u64 = 5 * 60 * 1000;

@@ -13,6 +13,8 @@ use trellis_locks::Mutex;
 use crate::connection::{CloseReason, Connection, Side};
 use crate::handshake::{self, Caller, HandshakeError, Session};
 use crate::mesh::Shared;
+use crate::relay::report::RelayedLink;
+use crate::relay::{Dispatch, circuit};
 use crate::serving::Serving;
 use crate::{Lane, PeerId, discovery, joining};
 
@@ -46,8 +48,34 @@ pub(crate) struct IncomingConnections {
 pub(crate) struct IncomingConnection {
     pub connection: Arc<Connection>,
     pub version: u16,
+    pub origin: Origin,
+    /// The latest report of the peer on this connection.
+    pub relayed_links: Mutex<Vec<RelayedLink>>,
     stop: CancellationToken,
-    from: IpAddr,
+}
+
+/// How an incoming connection was opened, with the peer's address if the connection is direct.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The peer has dialed this node.
+    Dialed(SocketAddr),
+    /// This node has dialed the peer, at its request.
+    Reversed(SocketAddr),
+    /// Both have dialed a relay.
+    Relayed,
+}
+
+impl Origin {
+    fn address(self) -> Option<SocketAddr> {
+        match self {
+            Origin::Dialed(address) | Origin::Reversed(address) => Some(address),
+            Origin::Relayed => None,
+        }
+    }
+
+    fn source(self) -> Option<IpAddr> {
+        Some(self.address()?.ip().to_canonical())
+    }
 }
 
 /// Rate-limits and deduplicates the log lines about rejected connections.
@@ -87,7 +115,7 @@ pub(crate) async fn listen(shared: Arc<Shared>, listener: TcpListener) {
 }
 
 async fn respond(shared: Arc<Shared>, socket: TcpStream, from: SocketAddr, permit: OwnedSemaphorePermit) {
-    let limit = Duration::from_millis(shared.timing.handshake_timeout_ms);
+    let limit = shared.timing.handshake_timeout();
     let handshake = shared.handshaker.respond(socket);
     let result = tokio::select! {
         biased;
@@ -117,7 +145,16 @@ async fn respond(shared: Arc<Shared>, socket: TcpStream, from: SocketAddr, permi
         }
         Ok(Caller::Peer(id, lane, session)) => {
             drop(permit);
-            serve(shared, id, lane, from, session).await;
+            serve(shared, id, lane, Origin::Dialed(from), session).await;
+        }
+        Ok(Caller::Leg(id, mut session)) => {
+            let leg = shared.env.timeout(limit, circuit::read_leg(&mut session.stream)).await;
+            drop(permit);
+            if let Ok(Some(leg)) = leg
+                && let Err(error) = circuit::serve(&shared, id, leg, session).await
+            {
+                shared.incoming.log_rejection(&shared, from, &error.to_string());
+            }
         }
         Ok(Caller::Reversed(id, lane, session)) => {
             if let Some(peer) = shared.roster.get(id) {
@@ -134,24 +171,33 @@ async fn respond(shared: Arc<Shared>, socket: TcpStream, from: SocketAddr, permi
     }
 }
 
-/// Serves the requests on an authenticated connection until it closes. `from` is the address of its other end.
-pub(crate) async fn serve(shared: Arc<Shared>, peer: PeerId, lane: Lane, from: SocketAddr, session: Session) {
+/// Serves the requests on an authenticated connection until it closes.
+pub(crate) async fn serve(shared: Arc<Shared>, peer: PeerId, lane: Lane, origin: Origin, session: Session) {
     let Session { stream, generation } = session;
     let version = handshake::version(&stream);
     let connection = Arc::new(shared.connection(peer, lane, version, Side::Listener));
     let entry = Arc::new(IncomingConnection {
         connection: Arc::clone(&connection),
         version,
+        origin,
+        relayed_links: Mutex::default(),
         stop: shared.stop.child_token(),
-        from: from.ip().to_canonical(),
     });
     if !shared.incoming.register(&shared, peer, lane, &entry) {
-        return shared
-            .incoming
-            .log_rejection(&shared, from, "too many open connections");
+        if let Some(from) = origin.address() {
+            shared
+                .incoming
+                .log_rejection(&shared, from, "too many open connections");
+        }
+        return;
     }
     shared.service.connected(peer);
-    let (service, backlog) = (Arc::clone(&shared.service), Arc::clone(&shared.backlog));
+    shared.roster.changed();
+    let service = Arc::new(Dispatch {
+        shared: Arc::clone(&shared),
+        connection: Arc::clone(&entry),
+    });
+    let backlog = Arc::clone(&shared.backlog);
     let serving = Serving::new(Arc::clone(&connection), peer, version, service, backlog);
     let running = connection.run(stream, &serving, &entry.stop, shared.finish.cancelled());
     let close_reason = shared.run_during(generation, &entry.stop, running).await;
@@ -183,8 +229,8 @@ impl IncomingConnections {
             replaced.stop.cancel();
         }
         drop(connections);
-        if let Some(peer) = shared.roster.get(id) {
-            peer.set_source(entry.from);
+        if let Some((peer, source)) = shared.roster.get(id).zip(entry.origin.source()) {
+            peer.set_source(source);
             peer.reachability_hints.send_modify(|count| *count += 1);
         }
         true
@@ -196,9 +242,9 @@ impl IncomingConnections {
         connections.get(&(peer, Lane::Control)).cloned()
     }
 
-    /// The source address of the peer's incoming control connection, if there is one.
+    /// The source address of the peer's incoming control connection, if there is one and it is not relayed.
     pub(crate) fn source_address(&self, peer: PeerId) -> Option<IpAddr> {
-        self.control(peer).map(|entry| entry.from)
+        self.control(peer)?.origin.source()
     }
 
     fn unregister(&self, peer: PeerId, lane: Lane, entry: &Arc<IncomingConnection>) {

@@ -18,6 +18,9 @@ use crate::handshake::Handshaker;
 use crate::joining::Host;
 use crate::limits::Timing;
 use crate::listening::{self, IncomingConnections};
+use crate::relay::circuit::Circuits;
+use crate::relay::report::{self, RelayedLink};
+use crate::relay::search::{self, Relays};
 use crate::roster::{PeerStatus, Roster};
 use crate::tls::Credentials;
 use crate::traffic::{Meters, Progress, Traffic};
@@ -51,7 +54,7 @@ pub struct MeshConfig {
 /// Encrypted connections to all peers. Dropping the mesh closes them immediately; [`Mesh::close`] sends pending replies
 /// first.
 pub struct Mesh {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 /// A connection from a node that expected another node at this address.
@@ -86,6 +89,8 @@ pub(crate) struct Shared {
     pub(crate) roster: Arc<Roster>,
     pub(crate) incoming: IncomingConnections,
     pub(crate) backlog: Arc<NodeBacklog>,
+    pub(crate) relays: Relays,
+    pub(crate) circuits: Circuits,
     /// Starts a graceful shutdown: no connections are opened, and incoming ones close once their requests have been
     /// served.
     pub finish: CancellationToken,
@@ -184,6 +189,8 @@ impl Mesh {
             roster: Arc::new(Roster::new()),
             incoming: IncomingConnections::default(),
             backlog: Arc::default(),
+            relays: Relays::default(),
+            circuits: Circuits::default(),
             finish: stop.child_token(),
             stop,
             me: identity.peer_id(),
@@ -193,6 +200,8 @@ impl Mesh {
         });
         let listening = listening::listen(Arc::clone(&shared), listener);
         shared.env.spawner.spawn("listen", Box::pin(listening));
+        let searching = search::run(Arc::clone(&shared));
+        shared.env.spawner.spawn("relays", Box::pin(searching));
         let mesh = Self { shared };
         mesh.set_peers(peers);
         Arc::new(mesh)
@@ -227,7 +236,7 @@ impl Mesh {
         }
     }
 
-    /// The source address of the peer's incoming control connection, if there is one.
+    /// The source address of the peer's incoming control connection, if there is one and it is not relayed.
     pub fn source_address(&self, peer: PeerId) -> Option<IpAddr> {
         self.shared.incoming.source_address(peer)
     }
@@ -254,6 +263,12 @@ impl Mesh {
             }
         });
         directions.collect()
+    }
+
+    /// The pairs of nodes, among this one and its connected peers, that are connected through a relay.
+    #[doc(hidden)]
+    pub fn relayed_links(&self) -> Vec<RelayedLink> {
+        report::all_links(&self.shared)
     }
 
     /// Watches for callers that expected another node at this address. The value is the latest such caller, until one

@@ -17,9 +17,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::dialing::{self, Dialed};
 use crate::frame::Frame;
 use crate::handshake::{Direction, Session, Stream};
+use crate::listening::{self, Origin};
 use crate::mesh::Shared;
 use crate::roster::Peer;
-use crate::{Lane, SINCE_REVERSED_CONNECTIONS, listening};
+use crate::{Lane, SINCE_REVERSED_CONNECTIONS};
 
 /// How long dialing is tried alone before a reversed connection is requested, and the interval between requests.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,13 +28,13 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// The byte with which a node accepts a reversed connection.
 const ACCEPTED: u8 = 1;
 
-/// Requests a reversed connection whenever the peer is connected to this node, until one arrives. No request is sent
-/// while `is_handshaking` is set, because the peer is then slow rather than unreachable.
+/// Requests a reversed connection whenever the peer is connected to this node directly, until one arrives. No request
+/// is sent while `is_handshaking` is set, because the peer is then slow rather than unreachable.
 pub(crate) async fn request(shared: &Shared, peer: &Peer, lane: Lane, is_handshaking: &AtomicBool) -> Session {
     let (mut reachability_hints, mut reversed) = (peer.reachability_hints.subscribe(), peer.expect_reversed(lane));
     let control = || {
         let control = shared.incoming.control(peer.id);
-        control.filter(|control| control.version >= SINCE_REVERSED_CONNECTIONS)
+        control.filter(|control| control.version >= SINCE_REVERSED_CONNECTIONS && control.origin != Origin::Relayed)
     };
     loop {
         let is_possible = control().is_some();
@@ -67,7 +68,7 @@ pub(crate) async fn open_on_request(shared: Arc<Shared>, peer: Arc<Peer>, lane: 
             peer.reversal_requests(lane).notified().await;
             // The peer repeats its request after a failure.
             if let Some(Dialed { to, session, .. }) = open(&shared, &peer, lane).await {
-                let serving = listening::serve(Arc::clone(&shared), peer.id, lane, to, session);
+                let serving = listening::serve(Arc::clone(&shared), peer.id, lane, Origin::Reversed(to), session);
                 shared.env.spawner.spawn("answer", Box::pin(serving));
             }
         }
@@ -83,7 +84,7 @@ async fn open(shared: &Shared, peer: &Peer, lane: Lane) -> Option<Dialed> {
     let is_handshaking = AtomicBool::new(false);
     let dialing = dialing::dial(shared, peer, (lane, Direction::Reversed), &is_handshaking, |_, _| {});
     let mut dialed = dialing.await?;
-    let limit = Duration::from_millis(shared.timing.handshake_timeout_ms);
+    let limit = shared.timing.handshake_timeout();
     let reply = shared.env.timeout(limit, dialed.session.stream.read_u8()).await;
     matches!(reply, Ok(Ok(ACCEPTED))).then_some(dialed)
 }

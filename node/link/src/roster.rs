@@ -1,7 +1,8 @@
 //! The *roster*: a node's peers, their addresses, and the state of the outgoing connections to them, one for each
 //! [`Lane`].
 //!
-//! A [reversed](crate::reversal) connection is one that the peer has opened for this node's requests.
+//! A [reversed](crate::reversal) connection is one that the peer has opened for this node's requests, and a
+//! [relayed](crate::relay) one passes through a third node.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -52,7 +53,7 @@ struct Addresses {
     source: Option<IpAddr>,
     /// The former address of another node, at which this peer has authenticated.
     found: Option<String>,
-    /// The address of the latest connection or failure. `None` if that connection was reversed.
+    /// The address of the latest connection or failure. `None` if that connection was reversed or relayed.
     last: Option<String>,
 }
 
@@ -68,9 +69,19 @@ struct LaneSlot {
     reasons: Vec<HandshakeError>,
 }
 
+/// How an outgoing connection was opened.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Route {
+    /// This node has dialed the peer at this address.
+    Dialed(String),
+    Reversed,
+    /// Both have dialed this relay.
+    Relayed(PeerId),
+}
+
 enum SlotState {
     Connecting,
-    Connected(Arc<Calling>),
+    Connected(Arc<Calling>, Route),
     Waiting(HandshakeError),
     Lost,
     NoAddress,
@@ -200,6 +211,10 @@ impl Roster {
         self.changes.send_modify(|changes| *changes += 1);
     }
 
+    pub(crate) fn subscribe(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
+    }
+
     /// Waits until `is_reached` returns true. It is re-evaluated after every change.
     pub(crate) async fn until(&self, mut is_reached: impl FnMut() -> bool) {
         let mut changes = self.changes.subscribe();
@@ -283,8 +298,24 @@ impl Peer {
     /// The outgoing connection of a lane, if it is established.
     pub(crate) fn calling(&self, lane: Lane) -> Option<Arc<Calling>> {
         match &self.slot(lane).state {
-            SlotState::Connected(calling) => Some(Arc::clone(calling)),
+            SlotState::Connected(calling, _) => Some(Arc::clone(calling)),
             SlotState::Connecting | SlotState::Waiting(_) | SlotState::Lost | SlotState::NoAddress => None,
+        }
+    }
+
+    /// The route of a lane's connection, if it is established.
+    pub(crate) fn route(&self, lane: Lane) -> Option<Route> {
+        match &self.slot(lane).state {
+            SlotState::Connected(_, route) => Some(route.clone()),
+            SlotState::Connecting | SlotState::Waiting(_) | SlotState::Lost | SlotState::NoAddress => None,
+        }
+    }
+
+    /// The relay of a lane's connection, if it has one.
+    pub(crate) fn relay(&self, lane: Lane) -> Option<PeerId> {
+        match self.route(lane)? {
+            Route::Relayed(relay) => Some(relay),
+            Route::Dialed(_) | Route::Reversed => None,
         }
     }
 
@@ -319,29 +350,25 @@ impl Peer {
         }
     }
 
-    /// Records a new connection, and returns the token that closes it.
-    pub(crate) fn set_connected(
-        &self,
-        lane: Lane,
-        calling: Arc<Calling>,
-        address: Option<String>,
-    ) -> CancellationToken {
-        let stop = self.stop.child_token();
-        self.addresses.lock().last = address;
+    /// Records a new connection, and the token that closes it.
+    pub(crate) fn set_connected(&self, lane: Lane, calling: Arc<Calling>, route: Route, stop: CancellationToken) {
+        self.addresses.lock().last = match &route {
+            Route::Dialed(address) => Some(address.clone()),
+            Route::Reversed | Route::Relayed(_) => None,
+        };
         let mut slot = self.slot(lane);
         slot.connections += 1;
-        slot.stop = stop.clone();
+        slot.stop = stop;
         slot.reasons.clear();
-        slot.state = SlotState::Connected(calling);
+        slot.state = SlotState::Connected(calling, route);
         drop(slot);
         *self.conflict.lock() = None;
-        stop
     }
 
     /// Closes the connection of a lane if it has received nothing for this long.
     pub(crate) fn close_if_silent(&self, lane: Lane, limit: Duration) {
         let slot = self.slot(lane);
-        if matches!(&slot.state, SlotState::Connected(calling) if calling.connection.silence() >= limit) {
+        if matches!(&slot.state, SlotState::Connected(calling, _) if calling.connection.silence() >= limit) {
             slot.stop.cancel();
         }
     }
@@ -351,14 +378,19 @@ impl Peer {
     }
 
     pub(crate) fn set_no_address(&self, lane: Lane) {
-        self.slot(lane).state = SlotState::NoAddress;
+        if self.relay(lane).is_none() {
+            self.slot(lane).state = SlotState::NoAddress;
+        }
     }
 
     /// Records a failed dial, and returns whether it deserves a warning.
     ///
     /// Each reason is reported once between two connections. A wrong key is reported only for the control lane, because
-    /// both lanes reach the same node.
+    /// both lanes reach the same node. Failures are expected, and not recorded, while the lane is relayed.
     pub(crate) fn record_failure(&self, lane: Lane, address: &str, failure: HandshakeError) -> FailureLog {
+        if self.relay(lane).is_some() {
+            return FailureLog::Debug;
+        }
         let is_wrong_node = matches!(failure, HandshakeError::WrongKey(_));
         self.record_conflict(address, &failure);
         self.addresses.lock().last = Some(address.to_owned());
@@ -414,7 +446,7 @@ impl LaneSlot {
     fn status(&self) -> LaneStatus {
         let state = match &self.state {
             SlotState::Connecting => LaneState::Connecting,
-            SlotState::Connected(calling) => LaneState::Connected {
+            SlotState::Connected(calling, _) => LaneState::Connected {
                 silence: calling.connection.silence(),
             },
             SlotState::Waiting(failure) => LaneState::Failing(failure.clone()),

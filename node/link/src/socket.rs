@@ -1,6 +1,7 @@
 //! TCP options for peer connections.
 
 use std::io;
+use std::time::Duration;
 
 use tokio::net::TcpStream;
 
@@ -9,6 +10,13 @@ pub(crate) fn tune(socket: &TcpStream) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     tune_for_slow_links(socket);
     socket.set_nodelay(true)
+}
+
+/// Makes the kernel close a connection whose other side has vanished. No probe is sent while heartbeats arrive.
+pub(crate) fn keep_alive(socket: &TcpStream) -> io::Result<()> {
+    const FIRST_PROBE_AFTER: Duration = Duration::from_secs(120);
+
+    socket2::SockRef::from(socket).set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(FIRST_PROBE_AFTER))
 }
 
 /// Sets the options that help on slow links. The connection also works without them, so errors are ignored.

@@ -29,7 +29,8 @@ const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0
 
 /// The supported link versions, newest first, which are negotiated by ALPN (RFC 7301). Releases without ALPN use
 /// version 7.
-const VERSIONS: [(u16, &[u8]); 12] = [
+const VERSIONS: [(u16, &[u8]); 13] = [
+    (19, b"trellis/19"),
     (18, b"trellis/18"),
     (17, b"trellis/17"),
     (16, b"trellis/16"),

@@ -6,6 +6,7 @@ mod faults;
 mod generations;
 mod proxy;
 mod rejections;
+mod relays;
 mod routers;
 
 use std::future::Future;
