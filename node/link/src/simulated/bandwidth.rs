@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::relays::Route;
 use super::{Path, SimulatedNetwork};
 use crate::traffic::{MEASURED_MIN_BYTES, Meters, Traffic};
 use crate::{Lane, LinkError, PeerId};
@@ -48,17 +49,28 @@ impl Bandwidth {
         self.uplinks.get_mut(site)
     }
 
-    /// Reserves the uplink for the next fragment of a message. Returns its size, and the time at which it has been
-    /// sent.
-    fn reserve(&mut self, path: Path, remaining: usize, now: Duration) -> (usize, Duration) {
-        let Some(uplink) = self.uplink(path) else {
+    /// The rate of the slowest uplink on a route, if any limits it.
+    fn slowest(&mut self, route: &Route) -> Option<u64> {
+        let rates = route.hops().filter_map(|hop| Some(self.uplink(hop)?.bytes_per_second));
+        rates.min()
+    }
+
+    /// Reserves the uplinks of a route for the next fragment of a message. Returns its size, and the time at which all
+    /// of them have sent it.
+    fn reserve(&mut self, route: &Route, remaining: usize, now: Duration) -> (usize, Duration) {
+        let Some(slowest) = self.slowest(route) else {
             return (remaining, now);
         };
-        let fragment = usize::try_from(uplink.bytes_per_second / FRAGMENTS_PER_SECOND).unwrap_or(usize::MAX);
-        let bytes = remaining.min(fragment.max(FRAGMENT_MIN_BYTES));
-        let duration = Duration::from_nanos(bytes as u64 * 1_000_000_000 / uplink.bytes_per_second);
-        uplink.busy_until = uplink.busy_until.max(now) + duration;
-        (bytes, uplink.busy_until)
+        let fragment = usize::try_from(slowest / FRAGMENTS_PER_SECOND).unwrap_or(usize::MAX);
+        let (bytes, mut end) = (remaining.min(fragment.max(FRAGMENT_MIN_BYTES)), now);
+        for hop in route.hops() {
+            if let Some(uplink) = self.uplink(hop) {
+                let duration = Duration::from_nanos(bytes as u64 * 1_000_000_000 / uplink.bytes_per_second);
+                uplink.busy_until = uplink.busy_until.max(now) + duration;
+                end = end.max(uplink.busy_until);
+            }
+        }
+        (bytes, end)
     }
 }
 
@@ -94,15 +106,16 @@ impl SimulatedNetwork {
         self.state(|state| Arc::clone(state.bandwidth.meters.entry(path).or_default()))
     }
 
-    /// Sends a message through the sender's uplink and along its path.
+    /// Sends a message through the uplinks of its route, and along that route.
     pub(super) async fn transmit(
         &self,
         leg: Leg,
         bytes: usize,
         is_abandoned: &(dyn Fn() -> bool + Sync),
     ) -> Result<(), LinkError> {
-        if self.state(|state| state.bandwidth.uplink(leg.path).is_none()) {
-            self.travel(leg.path).await?;
+        let route = self.route(leg.path).ok_or(LinkError::Lost)?;
+        if self.state(|state| state.bandwidth.slowest(&route).is_none()) {
+            self.follow(&route).await?;
             self.count(leg, bytes);
             return Ok(());
         }
@@ -111,14 +124,19 @@ impl SimulatedNetwork {
         let queue_guard = queue.lock().await;
         let mut remaining = bytes;
         while remaining > 0 {
-            if is_abandoned() || !self.is_connected(leg.path.0, leg.path.1) {
+            if is_abandoned() || route.has_lost_relay() || !self.is_connected(leg.path.0, leg.path.1) {
                 return Err(LinkError::Lost);
             }
             let start = self.simulation.now();
-            let (fragment, end) = self.state(|state| state.bandwidth.reserve(leg.path, remaining, start));
+            let (fragment, end) = self.state(|state| state.bandwidth.reserve(&route, remaining, start));
             self.simulation.sleep(end - start).await;
             remaining -= fragment;
-            if !self.state(|state| state.cuts.contains_key(&leg.path)) {
+            if !self.state(|state| {
+                route
+                    .hops()
+                    .chain([leg.path])
+                    .any(|path| state.cuts.contains_key(&path))
+            }) {
                 self.count(leg, fragment);
             }
             if bytes >= MEASURED_MIN_BYTES && leg.lane == Lane::Bulk {
@@ -128,7 +146,7 @@ impl SimulatedNetwork {
             }
         }
         drop(queue_guard);
-        self.travel(leg.path).await
+        self.follow(&route).await
     }
 
     fn count(&self, leg: Leg, bytes: usize) {

@@ -8,6 +8,7 @@
 
 mod bandwidth;
 mod keychains;
+mod relays;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +25,7 @@ use crate::mesh::check_size;
 use crate::{Keychain, Lane, LinkError, Message, Network, PeerId, Progress, Service, Traffic};
 use bandwidth::{Bandwidth, Leg};
 use keychains::Handshake;
+use relays::Routers;
 
 /// The faults that the network injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,6 +99,7 @@ struct State {
     versions: BTreeMap<PeerId, u16>,
     keychains: BTreeMap<PeerId, Arc<Keychain>>,
     bandwidth: Bandwidth,
+    routers: Routers,
 }
 
 /// A direction: the sender and the receiver.
@@ -120,6 +123,7 @@ impl SimulatedNetwork {
             versions: BTreeMap::new(),
             keychains: BTreeMap::new(),
             bandwidth: Bandwidth::default(),
+            routers: Routers::default(),
         }));
         Self {
             simulation: simulation.clone(),
@@ -211,9 +215,14 @@ impl SimulatedNetwork {
             .filter(|attached| attached.node.is_up())
     }
 
-    /// Whether `from` considers itself connected to `to`. A connection needs both directions, and cuts are detected
-    /// with a delay.
+    /// Whether `from` considers itself connected to `to`.
     fn is_connected(&self, from: PeerId, to: PeerId) -> bool {
+        self.is_admitted(from, to) && self.route((from, to)).is_some()
+    }
+
+    /// Whether `from` could connect to `to` if there were no routers. A connection needs both directions, and cuts are
+    /// detected with a delay.
+    fn is_admitted(&self, from: PeerId, to: PeerId) -> bool {
         let now = self.simulation.now();
         let cut = self.state(|state| {
             let noticed = |since: &Duration| now >= *since + state.faults.silence;
@@ -239,11 +248,16 @@ impl SimulatedNetwork {
         let lost = self.simulation.chance(faults.losses_per_million);
         self.simulation.sleep(delay).await;
         if lost || self.state(|state| state.cuts.contains_key(&path)) {
-            self.simulation.record(("lost", path));
-            self.simulation.sleep(faults.silence).await;
-            return Err(LinkError::Lost);
+            return self.lose(path, faults.silence).await;
         }
         Ok(())
+    }
+
+    /// Fails after the time that the sender takes to detect the loss of a message.
+    async fn lose(&self, path: Path, silence: Duration) -> Result<(), LinkError> {
+        self.simulation.record(("lost", path));
+        self.simulation.sleep(silence).await;
+        Err(LinkError::Lost)
     }
 
     /// Delivers a request to its peer, and the reply to the caller, while both have this generation of the secret.
@@ -315,7 +329,8 @@ impl Network for Endpoint {
 
     fn round_trip(&self, to: PeerId) -> Option<Duration> {
         let connected = to != self.me && self.network.is_connected(self.me, to);
-        connected.then(|| 2 * self.network.distance((self.me, to)))
+        let route = connected.then(|| self.network.route((self.me, to)))??;
+        Some(route.hops().map(|hop| 2 * self.network.distance(hop)).sum())
     }
 }
 

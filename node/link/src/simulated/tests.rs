@@ -261,3 +261,37 @@ fn lag_delays_one_direction_without_changing_the_estimate() {
         assert!(elapsed(2).await < 10);
     });
 }
+
+#[test]
+fn relayed_call_has_the_delay_and_uplink_of_both_hops_and_needs_a_running_relay() {
+    Simulation::run(1, |simulation| async move {
+        const D: PeerId = PeerId([0xd; 32]);
+        let Pair { network, a, .. } = pair(&simulation, Faults::none());
+        [A, B].into_iter().for_each(|node| network.set_dials_out_only(node));
+        let call = |number| a.call(B, Lane::Control, request(number));
+        assert_eq!(call(1).await, Err(LinkError::NotConnected));
+
+        let relays = [("c", C), ("d", D)].map(|(name, id)| {
+            let node = simulation.node(name);
+            network.attach(&node, id, Arc::new(Arc::new(RequestLog::default())));
+            node
+        });
+        network.set_distance(A, C, Duration::from_millis(10));
+        network.set_distance(C, B, Duration::from_millis(20));
+        assert_eq!(a.round_trip(B), Some(Duration::from_millis(60)));
+        network.set_uplink(&[C], 100_000);
+        let (start, body) = (simulation.now(), Bytes::from(vec![0; 500_000]));
+        assert!(a.call(B, Lane::Bulk, Message { body, ..request(2) }).await.is_ok());
+        assert_eq!((simulation.now() - start).as_secs(), 10, "the echo crosses it again");
+
+        let crash = async {
+            simulation.sleep(Duration::from_millis(5)).await;
+            relays[0].crash();
+        };
+        assert_eq!(tokio::join!(call(3), crash).0, Err(LinkError::Lost));
+        assert_eq!(call(4).await, Ok(request(4)));
+        assert_eq!(network.relay_failovers(), 1);
+        relays[1].crash();
+        assert_eq!(call(5).await, Err(LinkError::NotConnected));
+    });
+}
