@@ -88,6 +88,7 @@ pub use status::local::warnings::log_warnings;
 pub use status::peers::links::{LinkStatus, StatusReport, Uplink};
 pub use status::peers::mismatch::{ClusterSetting, SettingMismatch};
 pub use status::peers::nodes::{describe_address_conflict, find_nodes, names};
+pub use status::peers::relays::RelayedLinkStatus;
 pub use status::redundancy::healing::{HealingChange, HealingGuard, HealingReport, PendingHealing};
 pub use status::storage::disks::{DiskMonitor, Disks};
 pub use status::uploads::UploadsStatus;

@@ -3,6 +3,8 @@
 use std::fs;
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
 
+use serde_json::json;
+
 use super::generated::Servers;
 use super::machines::{invitation, start};
 use super::support::{free_ports, ok, status, text};
@@ -18,9 +20,11 @@ impl Servers {
         fs::write(self.config(number), config).unwrap();
     }
 
-    fn make_unreachable(&self, number: u16) {
+    /// Returns the address at which the node really listens.
+    fn make_unreachable(&self, number: u16) -> String {
         let listen = format!("127.0.0.1:{}", free_ports(1));
         self.set_links(number, &listen, |old| format!("advertise = \"{old}\""));
+        listen
     }
 }
 
@@ -53,11 +57,40 @@ fn machine_that_only_dials_out_joins_and_forms_a_majority_with_one_other() {
 }
 
 #[test]
-fn every_status_names_the_missing_connection_between_two_nodes_that_only_dial_out() {
+fn two_nodes_that_only_dial_out_connect_through_the_third_and_every_status_counts_its_failure() {
     let servers = Servers::generate(3, 6);
     servers.make_unreachable(2);
     servers.make_unreachable(3);
-    let mut nodes = [1, 2, 3].map(|number| servers.spawn(number));
+    let mut nodes = [1, 2, 3].map(|number| servers.start(number));
+    let expected = [
+        "health   healthy",
+        "relayed  zone-2 and zone-3 through zone-1; no standby relay",
+        "One node failure can stop requests.",
+        "The failure of zone zone-1 stops requests.",
+    ];
+    nodes[0].wait_until("the relayed link is shown", || {
+        (1..=3).all(|number| {
+            let status = status(&["--config", &servers.config(number)]);
+            expected.iter().all(|line| status.contains(line)) && status.contains("via zone-1") == (number != 1)
+        })
+    });
+    let link = json!({"nodes": [servers.id(2), servers.id(3)], "relays": [servers.id(1)], "standby_relays": []});
+    nodes[0].wait_until("the JSON and the layout agree", || {
+        servers.status(1)["relayed_links"] == json!([link])
+            && servers.run_on(1, &["layout", "show"]).contains("Relays limit")
+    });
+}
+
+/// Node 2 can dial only node 1, which can dial only node 3, so there is no node that 2 and 3 can both dial.
+#[test]
+fn every_status_names_the_missing_connection_between_two_nodes_without_a_relay() {
+    let servers = Servers::generate(3, 6);
+    let addresses = [1, 2, 3].map(|number| servers.make_unreachable(number));
+    let mut nodes = [1, 2, 3].map(|number| servers.start(number));
+    for (from, to) in [(2, 1), (1, 3)] {
+        let target = format!("{}@{}", servers.id(to), addresses[usize::from(to) - 1]);
+        servers.run_on(from, &["node", "connect", &target]);
+    }
     for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
         node.wait_until_healthy(endpoint);
     }

@@ -69,7 +69,7 @@ pub async fn adopt(context: &AdminContext, request: Adopt) -> Result<AdoptionRep
         version: next.version.0,
         rejected: ids(&nodes.rejected),
         offline: ids(&nodes.offline),
-        tolerance: Tolerance::after_migration(&next, &nodes.offline),
+        tolerance: Tolerance::after_migration(&next, &nodes.offline, &context.relayed_links()),
     })
 }
 

@@ -159,7 +159,7 @@ pub async fn too_few_replicas(context: &AdminContext) -> Result<Option<Advice>, 
 /// releases, do not limit the replicas in a zone.
 pub fn avoidable_zone_risk(newest: &Layout) -> Option<Advice> {
     zone_limit(&newest.placement_requirements())?;
-    let zones = Tolerance::after_migration(newest, &BTreeSet::new()).critical_zones;
+    let zones = Tolerance::after_migration(newest, &BTreeSet::new(), &[]).critical_zones;
     (!zones.is_empty()).then(|| Advice {
         summary: format!(
             "the failure of zone {} would stop requests, which another placement avoids",

@@ -37,7 +37,7 @@ pub(super) fn tolerance_of(context: &AdminContext, layout: &Layout) -> Tolerance
         .unreachable_nodes(layout)
         .map(|member| member.id)
         .collect();
-    Tolerance::after_migration(layout, &unreachable)
+    Tolerance::after_migration(layout, &unreachable, &context.relayed_links())
 }
 
 /// Plans the next layout for the staged changes, and previews it. Unless a replication factor is staged, the layout
@@ -157,7 +157,7 @@ impl Draft {
             replication_factor_before: self.newest.replication_factor,
             desired_replication_factor: next.replication_factor,
             replication_warning: None,
-            tolerance: Tolerance::after_migration(next, &BTreeSet::new()),
+            tolerance: Tolerance::after_migration(next, &BTreeSet::new(), &[]),
             zone_redundancy: Redundancy(next.redundancy),
             usable_bytes_before: plan.usable_bytes_before,
             usable_bytes_after: plan.usable_bytes_after,

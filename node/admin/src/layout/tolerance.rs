@@ -2,14 +2,19 @@
 //!
 //! The figures are guarantees: they hold for any choice of nodes or zones, and for a write that only a quorum has.
 
+mod relays;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::health::format::in_use;
 use trellis_env::seeded::NodeRules;
+use trellis_link::{PeerId, RelayedLink};
 use trellis_spec::layout::{Knowledge, Layout};
 use trellis_spec::quorum::{NodeId, majority};
+
+use relays::Topology;
 
 /// The maximum number of zones that a summary names.
 const NAMED_ZONES_MAX: usize = 5;
@@ -20,7 +25,7 @@ const NAMED_ZONES_MAX: usize = 5;
 pub struct Tolerance {
     /// Whether every partition has a quorum without any further failure.
     pub has_quorums: bool,
-    /// The failures after which every partition still has a quorum.
+    /// The failures after which every remaining node still reaches a quorum of every partition.
     pub without_stopping: Failures,
     /// The permanent failures after which every acknowledged write is still on some node.
     pub without_data_loss: Failures,
@@ -46,6 +51,11 @@ type Spread<'a> = Vec<(&'a str, usize)>;
 impl Tolerance {
     /// Computes the tolerance of all active layouts. The `unavailable` nodes count as failed.
     pub fn of(knowledge: &Knowledge, unavailable: &BTreeSet<NodeId>) -> Self {
+        Tolerance::with_relays(knowledge, unavailable, &[])
+    }
+
+    /// Like [`Self::of`], for a cluster in which these links depend on their relays.
+    pub(crate) fn with_relays(knowledge: &Knowledge, unavailable: &BTreeSet<NodeId>, links: &[RelayedLink]) -> Self {
         let Some(newest) = knowledge.newest() else {
             return Tolerance::default();
         };
@@ -56,10 +66,12 @@ impl Tolerance {
 
         let (mut serving, mut durable) = (Failures::UNLIMITED, Failures::UNLIMITED);
         let (mut has_quorums, mut critical, mut voters) = (true, BTreeSet::new(), BTreeSet::new());
+        let mut replica_sets = BTreeSet::new();
         for partition in newest.partitions() {
             let view = knowledge.view(partition);
             for set in knowledge.replica_sets::<NodeRules>(partition, view).iter() {
                 voters.extend(set.nodes().iter().copied());
+                replica_sets.extend(links.first().map(|_| (set.nodes().to_vec(), set.quorum_size())));
                 let spread = spread_of(set.nodes(), &zones);
                 let spare = total(&spread).checked_sub(set.quorum_size());
                 has_quorums &= spare.is_some();
@@ -78,6 +90,20 @@ impl Tolerance {
             };
             durable.restrict(&spread, spare);
         }
+        let without_relays = serving;
+        if has_quorums && !links.is_empty() {
+            let members = || in_use(knowledge).flat_map(|layout| &layout.members);
+            let available = members().filter(|member| zones.contains_key(&member.id));
+            let topology = Topology {
+                links,
+                zones: members()
+                    .map(|member| (PeerId(member.key), member.zone.as_str()))
+                    .collect(),
+                available: available.map(|member| (member.id, PeerId(member.key))).collect(),
+                replica_sets,
+            };
+            topology.restrict(&mut serving, &mut critical);
+        }
         let mut tolerance = Tolerance {
             has_quorums,
             without_stopping: serving,
@@ -86,12 +112,15 @@ impl Tolerance {
             summary: String::new(),
         };
         tolerance.summary = tolerance.describe(newest, voters.len(), voters.intersection(unavailable).count());
+        if serving != without_relays {
+            tolerance.summary += " Relays limit this tolerance: add a node that all sites can reach, in another zone.";
+        }
         tolerance
     }
 
     /// Computes the tolerance of a layout once the migration to it has finished.
-    pub(super) fn after_migration(layout: &Layout, unavailable: &BTreeSet<NodeId>) -> Self {
-        Tolerance::of(&Knowledge::of(layout.clone()), unavailable)
+    pub(super) fn after_migration(layout: &Layout, unavailable: &BTreeSet<NodeId>, links: &[RelayedLink]) -> Self {
+        Tolerance::with_relays(&Knowledge::of(layout.clone()), unavailable, links)
     }
 
     /// `voters` is the number of nodes with replicas, of which `failed` are unavailable.

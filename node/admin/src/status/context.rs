@@ -21,7 +21,7 @@ use trellis_config::membership::Membership;
 use trellis_config::membership::joining::Invitations;
 use trellis_env::Env;
 use trellis_identity::Identity;
-use trellis_link::{Mesh, PeerId, PeerStatus, fanout};
+use trellis_link::{Mesh, PeerId, PeerStatus, RelayedLink, fanout};
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::front::Health;
 use trellis_s3api::object::hex;
@@ -426,6 +426,11 @@ impl AdminContext {
             &components.membership.own_contact(),
             &components.mesh.status(),
         ))
+    }
+
+    /// The pairs of nodes that are connected through a relay.
+    pub(crate) fn relayed_links(&self) -> Vec<RelayedLink> {
+        self.inner.components.mesh.relayed_links()
     }
 
     /// The current layout knowledge.

@@ -6,6 +6,7 @@
 
 mod copies;
 mod disks;
+mod relays;
 mod uploads;
 mod webhooks;
 mod work;
@@ -72,6 +73,7 @@ impl Status {
                 serving: json["serving"].as_bool().unwrap_or(json["health"]["state"] == "well"),
                 healing: Option::deserialize(&json["healing"])?,
                 protection: Option::deserialize(&json["protection"])?,
+                relayed_links: Option::deserialize(&json["relayed_links"])?.unwrap_or_default(),
             };
             report.status.overall = Assessment::of(&report.status);
             admin.print(&report, |report| to_text(report, &admin.options()))?;
@@ -100,7 +102,8 @@ fn to_text(report: &StatusReport, options: &str) -> String {
     let next_step = this_node
         .filter(|_| is_healthy)
         .and_then(|this_node| without_role(this_node, options));
-    let rows = status.nodes.iter().map(|node| node_row(node, uplink));
+    let route = |node: &NodeStatus| relays::route(&report.relayed_links, &status.id, &node.id, &names);
+    let rows = status.nodes.iter().map(|node| node_row(node, route(node), uplink));
     let nodes = table(
         [
             "NODE",
@@ -132,7 +135,7 @@ fn to_text(report: &StatusReport, options: &str) -> String {
     format!(
         "node     {id} {zone}, trellis {version}, up {uptime}{next_step}
 data     {directory}
-health   {health}{protection}
+health   {health}{protection}{relayed}
 layout   {number}: {partitions} partitions, {replicas} each{migration}{too_few}
 replicas {copies}{work}{moves}{limit}{healing}
 storage  log {log}, index {index}, blocks {blocks}; {free} free (excluding a reserve of {min_free}), {accepted_writes}; start {start}{reclaimable}{block_directories}
@@ -149,6 +152,7 @@ uploads  {uploads}{webhooks}{upgrade}
         directory = status.data_folder,
         health = health(&status.overall),
         protection = report.protection.as_ref().map_or_else(String::new, protection),
+        relayed = relays::lines(&report.relayed_links, &names),
         migration = migration_summary(layout, &names, options),
         copies = copies::copies(status, &names, options),
         work = work::work(&status.work, &names),
@@ -350,7 +354,7 @@ fn background_limit(bytes_per_s: u64) -> String {
     )
 }
 
-fn node_row(node: &NodeStatus, uplink: &Uplink) -> [String; 10] {
+fn node_row(node: &NodeStatus, route: Option<String>, uplink: &Uplink) -> [String; 10] {
     let link = uplink.to(&node.id);
     let dash = || "-".to_owned();
     [
@@ -360,7 +364,7 @@ fn node_row(node: &NodeStatus, uplink: &Uplink) -> [String; 10] {
             NodeRole::None => dash(),
         },
         node.host.clone().unwrap_or_else(dash),
-        node.address.clone().unwrap_or_else(dash),
+        route.or_else(|| node.address.clone()).unwrap_or_else(dash),
         state(node).to_owned(),
         node.round_trip_ms.map_or_else(dash, |time| format!("{time:.1} ms")),
         node.last_heard_ms.map_or_else(dash, |time| format!("{time} ms ago")),

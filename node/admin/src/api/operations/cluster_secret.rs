@@ -268,6 +268,11 @@ fn check(context: &AdminContext, members: &BTreeSet<NodeName>, revoke: &BTreeSet
     }
     match context.unavailable_without(&revoked) {
         Some(partitions) => Ok(partitions),
+        None if !context.relayed_only_by(&revoked).is_empty() => conflict(
+            "the remaining nodes would have no relay, and could not pass on the new secret, so nothing was changed. \
+             First add another node that all sites can reach (docs/deploy/relays.md)"
+                .to_owned(),
+        ),
         None => conflict(
             "the partition that stores all buckets and access keys would have no quorum among the remaining nodes, so \
              nothing was changed. Start the offline nodes. If too few nodes remain, first declare the others lost with \

@@ -21,6 +21,7 @@ import { bytes, shortId, some } from "./text.js";
  *   work: { id: string, work: { worker: string, bytes_per_s: number, seconds_left: number }[] }[],
  *   layout: { version: number, replication_factor: number, transition: Transition },
  *   protection?: { tolerance: { summary: string }, notes: string[] },
+ *   relayed_links?: { nodes: string[], relays: string[] }[],
  *   healing: import("./pages/healing.js").Report | null,
  *   uploads: { unfinished: number, bytes: number } | null }} Status
  */

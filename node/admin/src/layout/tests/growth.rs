@@ -262,7 +262,7 @@ fn summary_states_each_weakness() {
         ("aaaabbc", 5, "The failure of zone a stops requests."),
     ] {
         let layout = configured(zones, factor);
-        let summary = Tolerance::after_migration(&layout, &BTreeSet::new()).summary;
+        let summary = Tolerance::after_migration(&layout, &BTreeSet::new(), &[]).summary;
         assert!(summary.contains(expected), "{zones}: {summary}");
         assert_eq!(avoidable_zone_risk(&layout).is_some(), factor == 5, "{zones}");
     }

@@ -15,6 +15,7 @@ use crate::plan::{Draft, DraftError, PartitionSizes, draft_forced};
 mod capacity;
 mod growth;
 mod joins;
+mod relays;
 
 const TIB: u64 = 1 << 40;
 const STORAGE: Role = Role::Storage { capacity_bytes: TIB };

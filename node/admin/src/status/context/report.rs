@@ -12,7 +12,7 @@ use trellis_cluster::{self as cluster, Coordinator, LayoutSnapshot, Reason, Redu
 use trellis_config::membership::Contact;
 use trellis_config::partitions;
 use trellis_env::boxed;
-use trellis_link::PeerId;
+use trellis_link::{PeerId, RelayedLink};
 use trellis_s3api::front::{Health, WallTime};
 use trellis_s3api::object::hex;
 use trellis_spec::layout::Knowledge;
@@ -86,7 +86,8 @@ impl AdminContext {
     /// The failures that the cluster survives, for a status that was just assembled.
     pub(crate) fn protection(&self, status: &Status, votes: &Votes) -> Protection {
         let has_no_backup = self.inner.backups.lock().as_ref().is_some_and(Vec::is_empty);
-        Protection::of(&self.layouts().peer.knowledge, status, votes, has_no_backup)
+        let links = self.relayed_links();
+        Protection::of(&self.layouts().peer.knowledge, status, votes, &links, has_no_backup)
     }
 
     /// The inodes of this node's directories.
@@ -217,7 +218,7 @@ impl AdminContext {
 
 /// Surveys and evaluates the cluster from a simulated node, which has no [`AdminContext`]. The problems of the node's own
 /// process are omitted. Returns `None` if the node has never been in a layout.
-pub async fn evaluate_simulated(coordinator: &Coordinator) -> Option<(Assessment, Protection)> {
+pub async fn evaluate_simulated(coordinator: &Coordinator, links: &[RelayedLink]) -> Option<(Assessment, Protection)> {
     let survey = Survey {
         started: coordinator.env.clock.monotonic(),
         started_ms: coordinator.env.clock.wall_us() / 1000,
@@ -245,7 +246,7 @@ pub async fn evaluate_simulated(coordinator: &Coordinator) -> Option<(Assessment
     let mut status = surveyed_status(coordinator, &snapshot, &survey.redundancy, nodes);
     let facts = surveyed_facts(&status, &snapshot, &Quorums::of(knowledge), &survey.redundancy, &votes);
     status.overall = Assessment::evaluate(&status, facts);
-    let protection = Protection::of(knowledge, &status, &votes, false);
+    let protection = Protection::of(knowledge, &status, &votes, links, false);
     Some((status.overall, protection))
 }
 

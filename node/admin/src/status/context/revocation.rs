@@ -50,12 +50,21 @@ impl AdminContext {
             self.layouts(),
             self.connected_nodes(&self.inner.components.mesh.status()),
         );
-        connected.retain(|peer| !excluded.contains(&peer.0));
+        let cut_off = self.relayed_only_by(excluded);
+        connected.retain(|peer| !excluded.contains(&peer.0) && !cut_off.contains(peer));
         let unavailable = self.unavailable_partitions(&snapshot, &connected);
         let partitions = unavailable.map_or(0, |unavailable| unavailable.partitions as u64);
         missing_system_replicas(&snapshot, &connected)
             .is_empty()
             .then_some(partitions)
+    }
+
+    /// The other peers that this node reaches only through these relays.
+    pub(crate) fn relayed_only_by(&self, relays: &BTreeSet<NodeKey>) -> BTreeSet<PeerId> {
+        let mut links = self.relayed_links();
+        links.retain(|link| link.relays().all(|relay| relays.contains(&relay.0)));
+        let peers = links.iter().filter_map(|link| link.other_end(self.name().key));
+        peers.filter(|peer| !relays.contains(&peer.0)).collect()
     }
 
     /// The quorums that are impossible without these nodes, even if all other nodes are online.

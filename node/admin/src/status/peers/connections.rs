@@ -39,7 +39,8 @@ fn describe(missing: MissingConnection, own_key: PeerId, nodes: &[NodeStatus]) -
     Some(match older_peer {
         None => format!(
             "{from} and {to} are both running, but neither can connect to the other. Forward the peer port to one of \
-             them and allow it in the firewall, or connect their sites with a VPN"
+             them and allow it in the firewall, add a node that both can dial as a relay, or connect their sites \
+             with a VPN. A relay needs a current version on all three nodes"
         ),
         Some(older_peer) => {
             let older_peer = node_label(nodes, &find(older_peer)?.id);

@@ -9,6 +9,7 @@ use trellis_cluster::folder::NodeName;
 use trellis_spec::quorum::NodeId;
 
 use crate::status::context::AdminContext;
+use crate::status::peers::relays::{RelayedLinkStatus, relayed_links};
 use crate::status::peers::votes::Votes;
 use crate::status::redundancy::healing::HealingReport;
 use crate::status::verdict::protection::Protection;
@@ -34,6 +35,8 @@ pub struct StatusReport {
     pub healing: Option<HealingReport>,
     /// The failures that the cluster survives. Null if the node runs an older version.
     pub protection: Option<Protection>,
+    /// The pairs of nodes that are connected through a relay.
+    pub relayed_links: Vec<RelayedLinkStatus>,
 }
 
 /// The links of a node.
@@ -88,6 +91,7 @@ impl AdminContext {
         let serving = self.serving_with(&votes).await.serving;
         StatusReport {
             protection: Some(self.protection(&status, &votes)),
+            relayed_links: relayed_links(&self.relayed_links(), &status.nodes),
             status,
             uplink,
             serving,

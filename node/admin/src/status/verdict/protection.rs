@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::in_use;
-use trellis_link::PeerId;
+use trellis_link::{PeerId, RelayedLink};
 use trellis_spec::layout::Knowledge;
 
 use super::problem::{Problem, ProblemCode};
@@ -27,11 +27,17 @@ pub struct Protection {
 }
 
 impl Protection {
-    pub(crate) fn of(knowledge: &Knowledge, status: &Status, votes: &Votes, has_no_backup: bool) -> Self {
+    pub(crate) fn of(
+        knowledge: &Knowledge,
+        status: &Status,
+        votes: &Votes,
+        links: &[RelayedLink],
+        has_no_backup: bool,
+    ) -> Self {
         let members = in_use(knowledge).flat_map(|layout| &layout.members);
         let failed = members.filter(|member| !votes.writers.contains(&PeerId(member.key)));
         Protection {
-            tolerance: Tolerance::of(knowledge, &failed.map(|member| member.id).collect()),
+            tolerance: Tolerance::with_relays(knowledge, &failed.map(|member| member.id).collect(), links),
             notes: notes(status, has_no_backup),
         }
     }

@@ -277,7 +277,9 @@ impl Cluster {
         })
         .await;
         self.request("metrics", async |store| {
-            trellis_admin::evaluate_simulated(&store.coordinator).await.unwrap();
+            trellis_admin::evaluate_simulated(&store.coordinator, &[])
+                .await
+                .unwrap();
             let buckets = store.all_buckets().await.unwrap();
             assert_eq!(store.usage(&buckets).await.len(), buckets.len());
         })

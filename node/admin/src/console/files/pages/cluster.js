@@ -66,6 +66,14 @@ function Nodes({ layout, status, open }) {
   const disks = new Map((status?.disks ?? []).map((node) => [node.id, node.disks]));
   const staged = new Set(layout.staged.nodes.map(({ id }) => id));
   const replace = (/** @type {Node} */ node) => location.assign(`#/cluster/replace/${shortId(node.id)}`);
+  const nameOf = (/** @type {string} */ id) => layout.nodes.find((node) => node.id === id)?.name || shortId(id);
+  const relayedLinks = (/** @type {Node} */ { id }) =>
+    (status?.relayed_links ?? [])
+      .filter(({ nodes }) => nodes.includes(id))
+      .map(({ nodes, relays }) => {
+        const peers = nodes.filter((other) => other !== id);
+        return `to ${peers.map(nameOf).join()} via ${relays.map(nameOf).join(", ")}`;
+      });
   const nodes = [...layout.nodes].sort(
     (a, b) => (a.zone || "~").localeCompare(b.zone || "~") || a.id.localeCompare(b.id),
   );
@@ -87,6 +95,7 @@ function Nodes({ layout, status, open }) {
           <td data-label="State" title=${node.problem ?? ""}>
             <span class=${isUp(node) ? "good" : "bad"}>${LINK[node.state] ?? node.state}</span>
             ${node.round_trip_ms !== null && html` <span class="hint">${node.round_trip_ms.toFixed(1)} ms</span>`}
+            ${relayedLinks(node).map((text) => html`<div class="hint" key=${text}><${Name} text=${text} /></div>`)}
           </td>
           <td data-label="Capacity">${offers(node)}${staged.has(node.id) && html` <span class="tag warning">change staged</span>`}</td>
           <td data-label="Disks" class="disks">${(disks.get(node.id) ?? []).map((disk) => html`<${DiskLine} key=${disk.folder} disk=${disk} />`)}</td>
