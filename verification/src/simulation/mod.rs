@@ -36,6 +36,7 @@ mod lasting;
 mod lifecycle;
 mod reads;
 mod records;
+mod relays;
 mod sabotage;
 pub mod scenario;
 mod shards;
@@ -195,6 +196,7 @@ async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run
         Box::pin(lasting::run(&world, plan)).await;
         return conclude(setup, &simulation, &world, &workloads);
     }
+    relays::install_routers(&world);
     if world.params.pace == Pace::Uplinks {
         Box::pin(uplinks::transfer_before_faults(&world)).await;
     }
@@ -222,6 +224,7 @@ async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run
         );
         if is_intact {
             Box::pin(workloads.verify()).await;
+            relays::count_events(&world);
             Box::pin(tolerance::verify(&world, setup.seed)).await;
         }
     }

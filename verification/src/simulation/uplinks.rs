@@ -19,7 +19,7 @@ use super::config::forced::Choice;
 use super::config::params::Params;
 use super::config::sim::SimHandle;
 use super::faults::relayout;
-use super::{FaultClass, Feature, World};
+use super::{FaultClass, Feature, World, relays};
 use crate::history::{Condition, Outcome};
 
 /// The seeded bug that this profile must detect.
@@ -103,6 +103,9 @@ fn limit_links(world: &World) {
 /// Makes a node miss some objects, and waits until it has fetched them.
 async fn repair(world: &World, clients: &[Session]) {
     let offline = world.sim.below(world.cluster.len());
+    if relays::is_only_relay(world, offline) {
+        return;
+    }
     world.journal.log_fault(format!("crash of {offline}"));
     world.cluster.node(offline).crash();
     transfer_without_failure(clients, "missed").await;

@@ -15,6 +15,7 @@ mod healing;
 mod k2v;
 mod lasting;
 mod reads;
+mod relays;
 mod rotation;
 mod runs;
 mod scenarios;

@@ -14,7 +14,7 @@ use crate::simulation::faults::replacement::VICTIM;
 use crate::simulation::faults::{inject, relayout};
 use crate::simulation::records::outages::has_majorities;
 use crate::simulation::workloads::Workloads;
-use crate::simulation::{FaultClass, Feature, World, dates, shards};
+use crate::simulation::{FaultClass, Feature, World, dates, relays, shards};
 
 /// The percentage of the runs that have this check.
 const PERCENT: u32 = 50;
@@ -64,7 +64,7 @@ pub(crate) async fn verify(world: &World, workloads: &Workloads) {
         },
         fault: sim.pick(&faults).0,
     };
-    if check.is_minority() {
+    if check.is_minority() && !relays::is_only_relay(world, check.faulty) {
         check.inject();
         check.require_progress(workloads).await;
     }

@@ -25,7 +25,7 @@ const ATTEMPTS_MAX: usize = 5;
 const SAMPLE_PERIOD: u64 = 4;
 
 pub(crate) async fn verify(world: &World, seed: u64) {
-    let is_selected = world.params.inspects_disks || seed.is_multiple_of(SAMPLE_PERIOD);
+    let is_selected = world.params.inspects_disks || world.params.relays > 0 || seed.is_multiple_of(SAMPLE_PERIOD);
     if is_selected
         && world.params.workloads.ordinary
         && let Some((stated, layout)) = await_healthy(world).await
@@ -37,7 +37,8 @@ pub(crate) async fn verify(world: &World, seed: u64) {
 
 async fn evaluate(world: &World, index: usize) -> Option<(Verdict, Tolerance)> {
     let (node, coordinator) = world.cluster.coordinator(index)?;
-    let evaluation = node.run(async move { evaluate_simulated(&coordinator).await });
+    let links = world.cluster.network().relayed_links();
+    let evaluation = node.run(async move { evaluate_simulated(&coordinator, &links).await });
     let (assessment, protection) = evaluation.await.ok()??;
     Some((assessment.state, protection.tolerance))
 }
@@ -81,19 +82,24 @@ fn check_disks(world: &World, stated: &Tolerance, layout: &Layout) {
     }
 }
 
-/// Crashes as many replicas of the main bucket as may fail, or their entire zones. Requests must still succeed, and the
-/// verdict must change.
+/// Crashes as many relays and replicas of the main bucket as may fail, or their entire zones. Requests must still
+/// succeed, and the verdict must change.
 async fn check_service(world: &World, stated: &Tolerance, layout: &Layout) -> Option<()> {
     let (tolerated, all) = (stated.without_stopping, 0..world.cluster.len());
-    let replicas = nodes_of(world, layout, partition_of(world, layout)?);
+    let (relays, mut replicas) = (
+        0..world.params.relays,
+        nodes_of(world, layout, partition_of(world, layout)?),
+    );
+    replicas.retain(|node| !relays.contains(node));
+    let needed = Vec::from_iter(relays.chain(replicas));
     let zones = Vec::from_iter(
-        replicas
+        needed
             .iter()
             .take(tolerated.zones)
             .map(|node| zone(world, layout, *node)),
     );
     let by_zone = Vec::from_iter(all.clone().filter(|node| zones.contains(&zone(world, layout, *node))));
-    let by_node = Vec::from_iter(replicas.into_iter().take(tolerated.nodes));
+    let by_node = Vec::from_iter(needed.into_iter().take(tolerated.nodes));
     let victims = std::cmp::max_by_key(by_node, by_zone, Vec::len);
     let survivors = all.filter(|node| !victims.contains(node));
     let survivor = survivors.max_by_key(|node| zone(world, layout, *node).is_some())?;

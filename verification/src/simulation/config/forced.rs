@@ -152,6 +152,8 @@ pub(crate) enum Choice {
     UplinkRepair,
     /// Whether the layout changes over slow uplinks, before the faults.
     UplinkRebalance,
+    /// The number of nodes that accept connections in the profile relays.
+    Relays,
     /// The number of nodes with small disks in the profile lasting, at most two.
     SmallDisks,
     /// The operator's remedy for full disks: delete, grow, add-nodes or replace.
@@ -210,6 +212,7 @@ impl Choice {
             | Choice::MaxStaleS
             | Choice::OfflineS
             | Choice::WrongDates
+            | Choice::Relays
             | Choice::SabotageOneIn => parse::<NonZeroU8>(text).map(drop),
             Choice::KeyPeriodMs
             | Choice::ThinkTimeMs

@@ -19,7 +19,7 @@ use super::setup::{FaultClass, Setup};
 use super::sim::SimHandle;
 use crate::simulation::faults::older_peers::OlderPeers;
 use crate::simulation::sabotage::Sabotage;
-use crate::simulation::{busy, healing, lasting, uplinks};
+use crate::simulation::{busy, healing, lasting, relays, uplinks};
 
 /// The maximum duration of a flush on fast, ordinary and slow disks.
 const FLUSHES_MAX: [Duration; 3] = [
@@ -86,6 +86,8 @@ pub(crate) struct Params {
     pub(crate) rotates_secret: bool,
     /// The uplink of each node in bytes per second. Empty if bandwidth is unlimited.
     pub(crate) uplinks: Vec<u64>,
+    /// The number of [relays], which are the first nodes. It is 0 if all nodes accept connections.
+    pub(crate) relays: usize,
     /// Whether the nodes run the worker for [automatic re-replication](healing).
     pub(crate) heals: bool,
     /// The [faults that do not end](lasting), if the run has those instead of random ones.
@@ -180,6 +182,9 @@ impl Params {
         if params.pace == Pace::Uplinks {
             uplinks::adjust(sim, &mut params);
         }
+        if setup.profile == FaultProfile::Relays {
+            relays::adjust(sim, &mut params);
+        }
         if setup.profile == FaultProfile::Busy {
             busy::adjust(&mut params);
         }
@@ -237,6 +242,7 @@ impl Params {
             older_peers: None,
             rotates_secret: false,
             uplinks: Vec::new(),
+            relays: 0,
             heals: false,
             lasting: None,
             restores_memory: false,

@@ -59,6 +59,8 @@ pub enum FaultProfile {
     Lasting,
     /// Like `snapshots`, but the snapshot includes the node's memory, so the node continues without a restart.
     Rollbacks,
+    /// Like `uplinks`, but only one or two nodes accept connections, and relay those between the others.
+    Relays,
 }
 
 /// The sizes and timings of a run. Each is described at the [`FaultProfile`] of the same name.
@@ -147,7 +149,7 @@ impl FaultProfile {
                 bounds: (9, 5_000, 10),
                 ..ORDINARY
             },
-            FaultProfile::Uplinks => Filter {
+            FaultProfile::Uplinks | FaultProfile::Relays => Filter {
                 paces: &[(Pace::Uplinks, 1)],
                 nodes: FEATURE.nodes,
                 bounds: (4, 3, 30),
