@@ -7,7 +7,7 @@ import time
 from bench import Bench
 from clusters import Node
 from common import MIB, succeeds
-from network import A, B, C
+from network import WIRE, A, B, C, D, Meter
 
 
 def measure_service(bench: Bench, nodes: list[Node]) -> None:
@@ -49,6 +49,27 @@ def nat(bench: Bench) -> None:
     bench.count("of A and C, sites that cannot write without B", failed, 0, at_most=0)
 
 
+def relay(bench: Bench) -> None:
+    """One PUT of 32 MiB, while the three sites can only dial out, and connect through a gateway with a fast link."""
+    nodes, network, size = bench.cluster.start(), bench.network, 32 * MIB
+    bench.cluster.assign(bench.cluster.add(D))
+    network.mbit[D] = 10 * network.mbit[A]
+    network.cut(A, [B, C])
+    network.cut(B, [C])
+    for site in A, B, C:
+        network.dials_out_only[site] = True
+    time.sleep(15)
+    bench.cluster.wait_until_serving(nodes)
+    least_s, meter, body = network.transfer_s(size, A), Meter(network), os.urandom(size)
+    with bench.probes(nodes[A]):
+        seconds = bench.seconds_for(lambda: nodes[A].put("large", body), 30 + 6 * least_s)
+    bench.timing("goodput, % of the uplink", 100 * least_s / WIRE / seconds, 100 / WIRE, at_least=70)
+    copies_s = bench.seconds_until(lambda: all(node.stored() >= size for node in nodes), 90)
+    bench.timing("then seconds until three copies exist", copies_s, 0, at_most=30)
+    bench.count("bytes per byte, uploader's site", meter.sent(A) / size, WIRE, at_most=1.25)
+    bench.count("bytes per byte, relay", meter.sent(D) / size, 2 * WIRE, at_most=2.5)
+
+
 def partial_cut(bench: Bench) -> None:
     """Sites A and C cannot reach each other, but both reach B."""
     nodes = bench.cluster.start()
@@ -70,4 +91,4 @@ def outage(bench: Bench) -> None:
         time.sleep(5)
 
 
-SCENARIOS = (new_address, nat, partial_cut, outage)
+SCENARIOS = (new_address, nat, relay, partial_cut, outage)

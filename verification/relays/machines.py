@@ -1,0 +1,112 @@
+"""The node, the commands and the S3 client of one machine."""
+
+import json
+import re
+import subprocess
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+MANUAL = Path(__file__).parents[2] / "docs/deploy/relays.md"
+# This limit only ends a step that hangs.
+TIMEOUT_S = 300
+
+
+class Failure(Exception):
+    """The cluster did not behave as the manual states."""
+
+
+def require(condition: object, problem: str) -> None:
+    if not condition:
+        raise Failure(problem)
+
+
+def wait_until(description: str, condition: Callable[[], object]) -> None:
+    start = time.monotonic()
+    while not condition():
+        require(time.monotonic() - start < TIMEOUT_S, f"timed out before {description}")
+        time.sleep(0.5)
+    print(f"{description} (after {time.monotonic() - start:.1f} s)", flush=True)
+
+
+def find(pattern: str, text: str) -> str:
+    match = re.search(pattern, text)
+    if not match:
+        raise Failure(f"{pattern!r} is not in: {text}")
+    return match[1]
+
+
+def from_manual(command: str, values: dict[str, str] | None = None) -> list[str]:
+    """The arguments of a command that the manual must contain, with values for its placeholders."""
+    pattern = rf"^ *sudo trellis {re.escape(command)} *(#.*)?$"
+    require(re.search(pattern, MANUAL.read_text(), re.MULTILINE), f"{MANUAL.name} has no `trellis {command}`")
+    return [(values or {}).get(word, word) for word in command.split()]
+
+
+class Machine:
+    """A network namespace in which a node can run."""
+
+    def __init__(self, binary: Path, directory: Path) -> None:
+        self.name, self.directory, self.log = directory.name, directory, directory / "log"
+        self._binary = binary
+        self._process: subprocess.Popen[bytes] | None = None
+        directory.mkdir()
+
+    def start(self, arguments: list[str]) -> str:
+        """Runs `up` or `join` without systemd, and returns its output. The node keeps running."""
+        options = ["--foreground", "--config", str(self.directory / "trellis.toml")]
+        with self.log.open("wb") as log:
+            command = self._trellis([*arguments, *options])
+            process = self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        wait_until(f"{self.name} started", lambda: "Ctrl-C" in self.log.read_text() or process.poll() is not None)
+        require("Press Ctrl-C" in self.log.read_text(), f"`trellis {arguments[0]}` failed on {self.name}")
+        return self.log.read_text()
+
+    def kill(self) -> None:
+        if self._process:
+            self._process.kill()
+            self._process.wait()
+
+    def attempt(self, arguments: list[str]) -> subprocess.CompletedProcess[str]:
+        return capture(self._trellis(arguments))
+
+    def run(self, arguments: list[str]) -> str:
+        done = self.attempt(arguments)
+        require(done.returncode == 0, f"`trellis {' '.join(arguments)}` failed on {self.name}: {done.stderr}")
+        return done.stdout
+
+    def status(self) -> Any:
+        return json.loads(self.run(["status", "--json"]))
+
+    def relayed_links(self) -> dict[str, tuple[set[str], set[str]]]:
+        """The relays in use and on standby for each pair of nodes, such as `home-office`. Nodes are named by zone."""
+        status = self.status()
+        zones = {node["id"]: node["zone"] for node in status["nodes"]}
+        return {
+            "-".join(sorted(zones[node] for node in link["nodes"])): (
+                {zones[node] for node in link["relays"]},
+                {zones[node] for node in link["standby_relays"]},
+            )
+            for link in status["relayed_links"]
+        }
+
+    def request(self, key: str, path: str, *options: str | Path) -> bool:
+        """Sends one S3 request to this machine's node, and returns whether it succeeded."""
+        curl = ["curl", "--disable", "--silent", "--show-error", "--fail", "--noproxy", "*", "--user", key]
+        signing = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--header", "x-amz-content-sha256:UNSIGNED-PAYLOAD"]
+        done = capture(self._inside([*curl, *signing, *map(str, options), f"http://127.0.0.1:3900/{path}"]))
+        print(done.stderr, end="", flush=True)
+        return done.returncode == 0
+
+    def _trellis(self, arguments: list[str]) -> list[str]:
+        return self._inside([str(self._binary), *arguments, "--data", str(self.directory / "data")])
+
+    def _inside(self, command: list[str]) -> list[str]:
+        return ["ip", "netns", "exec", self.name, *command]
+
+
+def capture(command: list[str]) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
+    )
