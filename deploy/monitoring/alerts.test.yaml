@@ -41,7 +41,7 @@ tests:
           - exp_labels: { severity: warning, node: "2", zone: office }
             exp_annotations:
               summary: Node 2 in zone office is unreachable from at least one other node
-              runbook: "Start the node or check its network; if it has failed permanently, replace it: docs/operate/add-and-remove-nodes.md"
+              runbook: "Start the node or check its network; if it has failed permanently, replace it: docs/operate/replace-a-node.md"
 
   - name: a change of the layout that goes on, and one that does not
     interval: 1m

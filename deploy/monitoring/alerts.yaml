@@ -65,7 +65,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Node {{ $labels.node }} in zone {{ $labels.zone }} is unreachable from at least one other node"
-          runbook: "Start the node or check its network; if it has failed permanently, replace it: docs/operate/add-and-remove-nodes.md"
+          runbook: "Start the node or check its network; if it has failed permanently, replace it: docs/operate/replace-a-node.md"
 
       - alert: TrellisLinkUnstable
         expr: increase(trellis_node_connections_lost_total[1h]) > 10
@@ -87,7 +87,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "No replica remains of {{ $value }} referenced blocks"
-          runbook: "`trellis status` lists the affected objects; offline nodes and disks may still have the blocks: docs/operate/recovery.md"
+          runbook: "`trellis status` lists the affected objects; offline nodes and disks may still have the blocks: docs/operate/repair-and-scrub.md"
 
       - alert: TrellisDiskFull
         expr: trellis_takes_new_data == 0 unless on (instance) max by (instance) (trellis_disk_full) == 0
@@ -135,7 +135,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
-          runbook: "Check for clients that leak connections, or raise `LimitNOFILE=`: docs/deploy/requirements.md"
+          runbook: "Check for clients that leak connections, or raise `LimitNOFILE=`: docs/reference/deployment.md"
 
       - alert: TrellisDiskAway
         expr: trellis_disk_in_use == 0

@@ -66,6 +66,16 @@ fn sharing() {
                 recipe.separates(&recipe.key("anna"), &Anonymous, "GET /photos/inbox/a");
             }),
             ("Block public access", block_public_access),
+            ("Give a friend a bucket", |recipe| {
+                let first = recipe.create_key("first");
+                recipe.run(4);
+                recipe.take("export AWS_ACCESS_KEY_ID=");
+                recipe.take("aws --endpoint-url");
+                let friend = recipe.key("friend");
+                recipe.separates(&friend, &recipe.key("anna"), "PUT /friend-files/notes.txt");
+                recipe.separates(&first, &friend, "PUT /another");
+                recipe.separates(&first, &friend, "DELETE /friend-files?policy");
+            }),
         ],
         &[],
     );

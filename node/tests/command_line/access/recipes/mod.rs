@@ -75,7 +75,7 @@ fn sections(page: &str) -> BTreeMap<String, Blocks> {
     sections
 }
 
-/// The shell commands, without comments. A command continues after a backslash, and within single quotes.
+/// The shell commands, without comments and `sudo`. A command continues after a backslash, and within single quotes.
 fn commands(blocks: &Blocks) -> VecDeque<String> {
     let scripts = blocks.iter().filter(|(language, _)| language == "sh");
     let (mut commands, mut command) = (VecDeque::new(), String::new());
@@ -84,6 +84,7 @@ fn commands(blocks: &Blocks) -> VecDeque<String> {
         .filter(|line| !line.starts_with('#'))
     {
         let line = line.split(" #").next().unwrap().trim();
+        let line = line.strip_prefix("sudo ").unwrap_or(line);
         command += line.trim_end_matches('\\');
         if !line.ends_with('\\') && !command.is_empty() && command.matches('\'').count().is_multiple_of(2) {
             commands.push_back(std::mem::take(&mut command));
