@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from machines import Failure, Machine, find, from_manual, require, wait_until
-from network import UPLINK_MBIT, Internet
+from network import UPLINK_MBIT, Internet, enter_isolation
 
 LARGE_BYTES = 48 << 20
 PAIRS = ("garden-home", "garden-office", "home-office")
@@ -194,11 +194,7 @@ def main() -> int:
     binary = parser.parse_args().binary.resolve()
     if os.geteuid() != 0 or not binary.is_file():
         parser.error("run this as root, with the path of the binary, such as target/debug/trellis")
-    # The nodes dial the addresses that their peers announce, so they must have no route to a real network.
-    if not os.environ.get("RELAYS_ISOLATED"):
-        namespaces = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
-        environment = {"PATH": os.environ["PATH"], "RELAYS_ISOLATED": "1"}
-        os.execvpe(namespaces[0], [*namespaces, sys.executable, "-B", *sys.argv], environment)
+    enter_isolation()
     with tempfile.TemporaryDirectory(prefix="trellis-relays-") as directory:
         return run_steps(Scenario(binary, Path(directory)))
 

@@ -3,7 +3,9 @@
 The process must be in new network and mount namespaces. Its own network namespace holds the bridge between the sites.
 """
 
+import os
 import subprocess
+import sys
 
 UPLINK_MBIT = 20
 # All homes use the same private addresses, as real ones often do.
@@ -15,6 +17,14 @@ table ip router {
     chain input { type filter hook input priority filter; iifname "wan" drop; }
 }
 """
+
+
+def enter_isolation() -> None:
+    """Restarts this script in new namespaces. Nodes dial the addresses of their peers, so no real network may be reachable."""
+    if not os.environ.get("NETWORK_ISOLATED"):
+        namespaces = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
+        inherited = {name: os.environ[name] for name in ("PATH", "PYTHONPATH") if name in os.environ}
+        os.execvpe(namespaces[0], [*namespaces, sys.executable, "-B", *sys.argv], inherited | {"NETWORK_ISOLATED": "1"})
 
 
 def run(command: str, namespace: str | None = None, stdin: str | None = None) -> None:

@@ -1,0 +1,253 @@
+"""Follows the main pages of the guide as a new user would, and runs their commands as they are written.
+
+    PYTHONPATH=verification/relays python3 verification/guide TRELLIS AWS
+
+The machines are isolated namespaces, with stand-ins for sudo, systemctl and the notification service. Requires Linux, root,
+overlayfs, `ip`, `curl` and `openssl`. The exit status is 1 if a step fails.
+"""
+
+import argparse
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from hosts import Host
+from machines import Failure, find, require, wait_until
+from network import Internet, enter_isolation, run
+from pages import REPOSITORY, Section, fill
+
+CLUSTER, BACKUP = "deploy/cluster.md", "operate/backup.md"
+NAME = "s3.example.org"
+TRUST = "export CURL_CA_BUNDLE=fullchain.pem AWS_CA_BUNDLE=fullchain.pem\n"
+INVITATION = r"trellis join (\S+) --"
+
+
+def created_key(output: str) -> dict[str, str]:
+    return {"KEY": find(r"access key +(\S+)\nsecret", output), "SECRET": find(r"\nsecret +(\S+)", output)}
+
+
+def status(host: Host) -> Any:
+    return json.loads(host.attempt("trellis status --json").stdout)
+
+
+def labels(output: str) -> list[str]:
+    """The first word of each line of a status, before its table of nodes."""
+    return [line.split()[0] for line in output.partition("\nNODE")[0].splitlines() if line[:1].isalpha()]
+
+
+class Journey:
+    """The life of one cluster. Each step builds on the previous ones."""
+
+    def __init__(self, binary: Path, aws: Path, directory: Path) -> None:
+        self.aws, self.directory, self.internet = aws, directory, Internet()
+        self.hosts: list[Host] = []
+        self.first_key: dict[str, str] = {}
+        self.friends_key: dict[str, str] = {}
+        self.archive = directory / "trellis-0-linux-test.tar.gz"
+        (directory / "usb").mkdir()
+        self.pack(binary)
+        self.laptop = self.add_host("laptop")
+        self.home, self.office, self.garden = (self.install(name) for name in ("home", "office", "garden"))
+
+    def pack(self, binary: Path) -> None:
+        """Writes the parts of a release that the installation uses. A link saves compressing the binary."""
+        mounted, link = self.directory / "binary", self.directory / "link"
+        mounted.touch()
+        run(f"mount --bind -o ro {binary} {mounted}")
+        link.symlink_to(mounted)
+        with tarfile.open(self.archive, "w:gz") as archive:
+            archive.add(link, "trellis/bin/trellis")
+            for unit in (REPOSITORY / "deploy").glob("trellis*"):
+                archive.add(unit, f"trellis/share/doc/trellis/deploy/{unit.name}")
+
+    def add_host(self, name: str) -> Host:
+        self.hosts.append(Host(self.internet, self.directory / name, self.directory / "usb", self.aws))
+        return self.hosts[-1]
+
+    def install(self, name: str) -> Host:
+        host = self.add_host(name)
+        shutil.copy(self.archive, host.home)
+        (commands,) = Section("deploy/install.md", "Other Linux distributions").blocks()
+        host.run(commands)
+        return host
+
+    def follow(self, section: Section, hosts: dict[str, Host], values: dict[str, str]) -> str:
+        """Runs each command on its machine, confirms its prompt, and returns the last output."""
+        output = ""
+        for command, machine in section.steps():
+            output = hosts[machine].run(fill(command, values), typed="y")
+            if " invite" in command:
+                values["LINE"] = find(INVITATION, output)
+        return output
+
+    def require_tolerance(self, host: Host, without_stopping: int, without_data_loss: int) -> None:
+        tolerance = status(host)["protection"]["tolerance"]
+        actual = tolerance["without_stopping"]["nodes"], tolerance["without_data_loss"]["nodes"]
+        require(actual == (without_stopping, without_data_loss), tolerance["summary"])
+
+    def read(self, host: Host, key: dict[str, str], path: str) -> str:
+        signing = "--aws-sigv4 aws:amz:us-east-1:s3 --header x-amz-content-sha256:UNSIGNED-PAYLOAD"
+        return host.attempt(fill(f"curl --silent --user KEY:SECRET {signing} http://127.0.0.1:3900/{path}", key)).stdout
+
+    def require_objects(self, host: Host) -> None:
+        require(self.read(host, self.first_key, "photos/hello.txt") == "hello\n", f"{host.name} lacks the first object")
+        require(self.read(host, self.friends_key, "friend-files/notes.txt") == "notes", "the friend's file is missing")
+        require("AccessDenied" in self.read(host, self.friends_key, "photos/hello.txt"), "the friend can read photos")
+
+    def start_one_machine(self) -> None:
+        for block in Section(CLUSTER, "Start the first machine").blocks():
+            self.home.run(block)
+        credentials = self.home.path("/etc/trellis/credentials.env").read_text()
+        self.first_key = {"KEY": find(r"KEY_ID=(\S+)", credentials), "SECRET": find(r"ACCESS_KEY=(\S+)", credentials)}
+
+    def grow_to_three_machines(self) -> None:
+        hosts = {"the first machine": self.home, "the second machine": self.office, "the third machine": self.garden}
+        self.follow(Section(CLUSTER, "Grow to three machines"), hosts, {})
+        self.require_tolerance(self.home, 1, 1)
+        page = Section("operate/monitoring.md")
+        (command,), (sample,) = page.blocks(), page.blocks("text")
+        require(set(labels(sample)) <= set(labels(self.home.run(command))), "the sample of the status is outdated")
+
+    def enable_https(self) -> None:
+        self.home.run(
+            f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90 -subj /CN={NAME} "
+            f"-addext subjectAltName=DNS:{NAME} -out fullchain.pem -keyout privkey.pem"
+        )
+        shutil.copy(self.home.home / "fullchain.pem", self.laptop.home)
+        self.laptop.append("/etc/hosts", f"{self.home.address} {NAME}")
+        page = Section("deploy/tls.md", "Configure a certificate")
+        (copy, check), (lines,) = page.blocks(), page.blocks("toml")
+        self.home.run(copy)
+        self.home.append("/etc/trellis/trellis.toml", lines)
+        self.home.run(page.inline("sudo -u trellis"))
+        self.home.run(page.inline("sudo systemctl"))
+        wait_until("HTTPS is served", lambda: self.laptop.attempt(TRUST + check).returncode == 0)
+
+    def add_notifications(self) -> None:
+        command = self.laptop.command(os.path.realpath(sys.executable), str(Path(__file__).with_name("receiver.py")))
+        log = self.directory / "notifications"
+        with log.open("wb") as output:
+            subprocess.Popen(command, stdout=output, stderr=output)
+        wait_until("the notification service listens", lambda: "listening" in log.read_text())
+        blocks = Section("operate/notifications.md").blocks()
+        for block, request in zip(blocks, ["POST /topic", "GET /ping"], strict=True):
+            self.home.run(block, typed=f"http://{self.laptop.address}{request.split()[1]}")
+            require(request in log.read_text(), f"the service received no {request}")
+
+    def share_a_bucket(self) -> None:
+        on_node, on_laptop = Section("use/sharing.md", "Give a friend a bucket").blocks()
+        self.friends_key = created_key(self.home.run(on_node))
+        (self.laptop.home / "notes.txt").write_text("notes")
+        self.laptop.run(TRUST + fill(on_laptop, self.friends_key))
+        self.require_objects(self.garden)
+
+    def back_up(self) -> None:
+        page = Section(BACKUP, "Create the backup key")
+        (commands,), (profile,) = page.blocks(), page.blocks("ini")
+        (self.home.home / "backup.conf").write_text(fill(profile, created_key(self.home.run(commands))))
+        for heading in "Create a snapshot", "Back up every night":
+            for block in Section(BACKUP, heading).blocks():
+                self.home.run(block)
+        (record,) = json.loads(self.home.run("trellis backup list --json"))
+        require(record["complete_as_of_ms"], "the scheduled backup is incomplete")
+
+    def lose_a_node(self) -> None:
+        old_id = status(self.garden)["id"][:16]
+        self.garden.destroy()
+        wait_until("the status reports the loss", lambda: status(self.home)["overall"]["state"] == "degraded")
+        self.require_objects(self.office)
+        page = Section("operate/replace-a-node.md", "Replace with one command")
+        require(old_id in self.home.run(page.inline("sudo trellis status"), status=3), "the status omits the node's ID")
+        self.garden = self.install("garden2")
+        self.follow(page, {"a healthy node": self.home, "the new machine": self.garden}, {"OLD_ID": old_id})
+        self.require_tolerance(self.garden, 1, 1)
+        self.require_objects(self.garden)
+
+    def restore_the_cluster(self) -> None:
+        for host in self.home, self.office, self.garden:
+            host.destroy()
+        old, self.home = self.home, self.install("new-home")
+        for name in "backup.conf", "backup.key":
+            shutil.copy(old.home / name, self.home.home)
+        page = Section(BACKUP, "Restore a cluster")
+        (create_key, *blocks), (profile,) = page.blocks(), page.blocks("ini")
+        self.home.run(page.inline("sudo trellis up"))
+        self.home.append(f"{self.home.home}/backup.conf", fill(profile, created_key(self.home.run(create_key))))
+        for block in blocks:
+            self.home.run(block)
+        self.require_objects(self.home)
+
+    def grow_to_two_machines(self) -> None:
+        self.office = self.install("new-office")
+        hosts = {"the first machine": self.home, "the second machine": self.office}
+        self.follow(Section(CLUSTER, "Two machines"), hosts, {})
+        self.require_tolerance(self.home, 0, 1)
+
+    def lose_one_of_two(self) -> None:
+        lost = status(self.home)["id"][:8]
+        self.home.destroy()
+        wait_until("requests stop", lambda: status(self.office)["overall"]["state"] == "unavailable")
+        (block,) = Section("operate/disaster-recovery.md", "Force a layout").blocks()
+        # The option saves waiting for a minute.
+        preview = self.office.run(block.replace("0123abcd --lost 4567cdef", f"{lost} --allow-recently-seen"))
+        self.office.run(find(r"(trellis layout force .*--yes-lose-data[^`\n]*)", preview))
+        wait_until("requests resume", lambda: self.read(self.office, self.first_key, "photos/hello.txt") == "hello\n")
+        self.require_objects(self.office)
+
+
+STEPS = (
+    Journey.start_one_machine,
+    Journey.grow_to_three_machines,
+    Journey.enable_https,
+    Journey.add_notifications,
+    Journey.share_a_bucket,
+    Journey.back_up,
+    Journey.lose_a_node,
+    Journey.restore_the_cluster,
+    Journey.grow_to_two_machines,
+    Journey.lose_one_of_two,
+)
+
+
+def run_steps(journey: Journey) -> int:
+    try:
+        for step in STEPS:
+            print(f"--- {step.__name__.replace('_', ' ')}", flush=True)
+            step(journey)
+    except (Failure, subprocess.TimeoutExpired) as failure:
+        for host in journey.hosts:
+            if (log := host.path("/var/log/trellis.service")).exists():
+                print(f"--- {host.name}\n{log.read_text()[-1500:]}")
+        print(f"FAIL {step.__name__}: {failure}")
+        return 1
+    for host in journey.hosts:
+        host.destroy()
+    print("All checks passed.")
+    return 0
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser("guide", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("binary", type=Path, help="the trellis binary")
+    parser.add_argument("aws", type=Path, help="the AWS CLI, version 1.29 or later")
+    arguments = parser.parse_args()
+    if os.geteuid() != 0 or not arguments.binary.is_file() or not arguments.aws.is_file():
+        parser.error("run this as root, with the paths of both programs")
+    enter_isolation()
+    with tempfile.TemporaryDirectory(prefix="trellis-guide-") as directory:
+        run(f"mount -t tmpfs -o mode=755 tmpfs {directory}")
+        try:
+            return run_steps(Journey(arguments.binary.resolve(), arguments.aws.absolute(), Path(directory)))
+        finally:
+            # Processes can still use it. They end with the namespaces.
+            run(f"umount --lazy {directory}")
+
+
+if __name__ == "__main__":
+    sys.exit(main())
