@@ -17,7 +17,7 @@ import garage
 from cases import CASES, JSON, Case
 from client import TOKEN, Client, Request, Response
 
-MANUAL = pathlib.Path(__file__).resolve().parents[3] / "docs/use/k2v.md"
+MANUAL = pathlib.Path(__file__).resolve().parents[3] / "docs/reference/k2v-api.md"
 LAG_TIMEOUT_S = 10
 # Tokens and markers are opaque, and error messages are free text.
 OPAQUE_FIELDS = {"ct", "seenMarker", "message"}
