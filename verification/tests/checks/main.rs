@@ -6,5 +6,6 @@ mod blocking;
 mod dependencies;
 mod fuzz;
 mod histories;
+mod pages;
 mod properties;
 mod tidy;

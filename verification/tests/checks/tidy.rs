@@ -140,7 +140,7 @@ fn dead_links(path: &str, text: &str, root: &Path) -> Vec<String> {
 }
 
 /// The anchors that GitHub generates for the headings of a page. A repeated heading gets a numeric suffix.
-fn anchors(page: &str) -> Vec<String> {
+pub(crate) fn anchors(page: &str) -> Vec<String> {
     let (mut slugs, mut anchors, mut is_code) = (Vec::new(), Vec::new(), false);
     for line in page.lines() {
         is_code ^= line.trim_start().starts_with("```");
