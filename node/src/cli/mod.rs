@@ -14,6 +14,7 @@ mod config;
 mod container;
 mod credentials;
 mod find;
+mod help;
 mod joining;
 mod layout;
 mod mirror;
@@ -52,7 +53,7 @@ Examples:
   trellis server --config /etc/trellis/trellis.toml  run one node of a production cluster
   trellis status --data /var/lib/trellis             show the health of the cluster
 
-Run `trellis COMMAND --help` for details of a command.")]
+Run `trellis help COMMAND` or `trellis COMMAND --help` for details of a command.")]
 pub(crate) struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -133,7 +134,8 @@ pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
         }
     }
     let long_version: &'static str = version::long_version(commit).leak();
-    let arguments = Cli::command().long_version(long_version).get_matches_from(arguments);
+    let command = help::with_groups(Cli::command()).long_version(long_version);
+    let arguments = command.get_matches_from(arguments);
     let cli = Cli::from_arg_matches(&arguments).unwrap_or_else(|error| error.format(&mut Cli::command()).exit());
     let result = match cli.command {
         Command::Dev(dev) => dev.run(),

@@ -19,6 +19,8 @@ struct Help {
     about: String,
     usage: String,
     commands: Vec<Entry>,
+    /// The heading and the commands of each group. Only `trellis --help` has groups.
+    groups: Vec<(String, Vec<Entry>)>,
     options: Vec<Entry>,
     /// Examples and anything else after the options.
     epilogue: String,
@@ -42,10 +44,14 @@ impl Help {
         for line in rest.lines() {
             if !line.is_empty() && !line.starts_with(' ') {
                 section = line;
+                if line.ends_with(" commands:") && help.options.is_empty() {
+                    help.groups.push((line.trim_end_matches(':').to_owned(), Vec::new()));
+                }
             }
-            match section {
-                "Commands:" => read_entry(line, &mut help.commands),
-                "Arguments:" | "Options:" => read_entry(line, &mut help.options),
+            match (section, help.groups.last_mut()) {
+                ("Commands:", _) => read_entry(line, &mut help.commands),
+                ("Arguments:" | "Options:", _) => read_entry(line, &mut help.options),
+                (_, Some((_, commands))) if help.options.is_empty() => read_entry(line, commands),
                 _ => help.epilogue += &format!("{}\n", line.trim_end()),
             }
         }
@@ -124,8 +130,11 @@ fn pages() -> BTreeMap<String, String> {
     let mut common = Help::of(&["status"]).options;
     common.retain(|(name, _)| COMMON.contains(&name.as_str()));
     assert_eq!(common.len(), COMMON.len());
-    let commands = Help::of(&[]).commands;
+    let groups = Help::of(&[]).groups;
     let link = |(name, about): &Entry| (format!("[`trellis {name}`](cli/{name}.md)"), about.clone());
+    let section = |(heading, commands): &(String, Vec<Entry>)| {
+        ["\n## ", heading, "\n", &table("Command", commands.iter().map(link))].concat()
+    };
     let index = format!(
         "# CLI reference\n\n{NOTICE}\n\n\
          `trellis COMMAND --help` and `man trellis-COMMAND` show the same information.\n{}\n\
@@ -136,15 +145,16 @@ fn pages() -> BTreeMap<String, String> {
          Results go to standard output, and errors and logs to standard error. The exit code is 0 on success, 1 on\n\
          failure and 2 for an invalid command line. `trellis status` and `trellis wait` have\n\
          [additional codes](status-and-health.md#exit-codes), and `trellis apply --diff` exits with 2 if there are changes.\n",
-        table("Command", commands.iter().map(link)),
+        groups.iter().map(section).collect::<String>(),
         option_table(&common),
     );
     let page = |(name, _): &Entry| {
         let text = format!("{NOTICE}\n\n{}", describe(&[name], &common));
         (format!("cli/{name}.md"), text)
     };
-    commands
+    groups
         .iter()
+        .flat_map(|(_, commands)| commands)
         .map(page)
         .chain([("cli.md".to_owned(), index)])
         .collect()
