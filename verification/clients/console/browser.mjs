@@ -10,7 +10,7 @@ import { chromium } from "playwright-core";
 
 // Without these Chromium looks for its maker's servers at every start.
 const FLAGS = ["--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync"];
-const SIZES = { wide: { width: 1280, height: 800 }, narrow: { width: 390, height: 780 } };
+const SIZES = { wide: { width: 1280, height: 800 }, narrow: { width: 360, height: 780 } };
 /** Beside the packages, below `target`. */
 const PICTURES = process.env.PICTURES ?? fileURLToPath(new URL("pictures", import.meta.url));
 /** Rules that WCAG 2.2 AA has. */

@@ -39,7 +39,7 @@ export function identityChecks(browser, page, address, run) {
       const before = Date.now;
       Date.now = () => before() + minutes * 60_000;
     }, minutes);
-  /** Holds back the user's requests that match, until the returned function is called. Resolves once `count` have arrived. */
+  /** Holds back the user's uploads that match, until the returned function is called. Resolves once `count` have arrived. */
   const hold = async (pattern, count, start) => {
     let [missing, arrive, release] = [count];
     const arrival = new Promise((resolve) => {
@@ -49,6 +49,7 @@ export function identityChecks(browser, page, address, run) {
       release = resolve;
     });
     await user.page.route(pattern, async (route) => {
+      if (route.request().method() !== "PUT") return route.continue();
       if (--missing === 0) arrive();
       await permission;
       await route.continue();
@@ -68,7 +69,8 @@ export function identityChecks(browser, page, address, run) {
       await field("Name").fill(POLICY);
       await dialog.getByLabel("Start from an example").selectOption("A folder for each key or user");
       const editor = dialog.locator("textarea");
-      const home = (await editor.inputValue()).replaceAll(":::home", `:::${BUCKET}`);
+      await dialog.getByRole("combobox", { name: "Bucket" }).selectOption(BUCKET);
+      const home = await editor.inputValue();
       await editor.fill(home.replace("StringLike", "String<b>Like"));
       await button("Save", dialog).click();
       await dialog

@@ -5,6 +5,7 @@ import { randomBytes } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 
 import { open, portray, signedIn } from "./browser.mjs";
+import { bulkChecks } from "./bulk.mjs";
 import { consistencyChecks } from "./consistency.mjs";
 import { identityChecks } from "./identity.mjs";
 import { incidentChecks } from "./incident.mjs";
@@ -14,6 +15,7 @@ import { objectChecks } from "./objects.mjs";
 import { loseAndReplace } from "./replace.mjs";
 import { searchChecks } from "./search.mjs";
 import { settingChecks } from "./settings.mjs";
+import { sharingChecks } from "./sharing.mjs";
 import { checkSources } from "./sources.mjs";
 import { versionChecks } from "./versions.mjs";
 
@@ -231,6 +233,10 @@ const checks = {
 
   ...searchChecks(page, CONSOLE, RUN),
 
+  ...bulkChecks(page, CONSOLE, RUN),
+
+  ...sharingChecks(browser, page, CONSOLE, RUN),
+
   ...itemChecks(browser, page, CONSOLE, RUN),
 
   ...consistencyChecks(page, CONSOLE, RUN),
@@ -256,6 +262,24 @@ const checks = {
       await page.getByText(text).first().waitFor();
       await portray(page, name);
     }
+  },
+
+  "the tabs fit a width of 360 px": async () => {
+    const viewport = page.viewportSize();
+    await page.setViewportSize({ width: 360, height: 780 });
+    for (const [place, name] of [
+      [`/buckets/${BUCKET}/sharing`, "Bucket"],
+      ["/identity/check", "Identity"],
+    ]) {
+      await go(place);
+      const tabs = page.getByRole("navigation", { name, exact: true });
+      await tabs.waitFor();
+      const boxes = (nav) => [...nav.children].map((link) => link.getBoundingClientRect().toJSON());
+      const [own, top] = [await tabs.evaluate(boxes), await page.locator(".top nav").evaluate(boxes)];
+      assert.equal(new Set(own.map(({ y }) => y)).size, 1, `${name}: one row`);
+      for (const { left, right } of [...own, ...top]) assert.ok(left >= 0 && right <= 360, `${name}: ${right}`);
+    }
+    await page.setViewportSize(viewport);
   },
 
   "forget the key at sign-out": async () => {

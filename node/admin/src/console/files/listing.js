@@ -10,7 +10,7 @@ import { listWithDeleted } from "./versions.js";
  * @typedef {{ key: string, item?: import("./s3.js").Item, isDeleted: boolean }} Entry A folder has no `item`.
  * @typedef {"folder" | "subfolders" | "prefix" | "query"} Scope
  * @typedef {{ bucket: string, prefix: string, text: string, scope: Scope, showsDeleted: boolean }} Query
- * @typedef {{ entries: Entry[], scanned: number, next: string | null }} Listing
+ * @typedef {{ entries: Entry[], scanned: number, pages: number, next: string | null }} Listing
  * @typedef {{ column: "name" | "size" | "modified", isDescending: boolean }} Order
  */
 
@@ -18,6 +18,8 @@ import { listWithDeleted } from "./versions.js";
 const ROUND_ENTRIES = 3000;
 const ROUND_PAGES = 20;
 const PAGE_KEYS = 1000;
+/** Sorting starts no further round after this many pages, which bounds its time and memory. */
+const SORT_PAGES = 50;
 
 /** macOS stores accents as separate characters. @param {string} text */
 const fold = (text) => text.normalize("NFC").toLowerCase();
@@ -47,26 +49,34 @@ async function scan(query, from, stop) {
     ];
     listing.entries.push(...found.filter(({ key }) => fold(key.slice(query.prefix.length)).includes(wanted)));
     listing.scanned += found.length;
+    listing.pages++;
     listing.next = next;
     if (!next || listing.entries.length - from.entries.length >= ROUND_ENTRIES) break;
   }
   return listing;
 }
 
-/** Loads the first round whenever the query changes; `loadMore` adds another. @param {Query} query @param {boolean} canList */
-export function useListing(query, canList) {
+/** Loads the first round whenever the query changes; `loadMore` adds another. If `isReordered`, the first entry can be anywhere in
+ * the listing, so further rounds follow automatically.
+ * @param {Query} query @param {boolean} canList @param {boolean} isReordered
+ */
+export function useListing(query, canList, isReordered) {
   const about = [...Object.values(query), canList];
   const stop = useMemo(() => new AbortController(), about);
   useEffect(() => () => stop.abort(), [stop]);
   /** @type {Listing} */
-  const empty = { entries: [], scanned: 0, next: null };
+  const empty = { entries: [], scanned: 0, pages: 0, next: null };
   const first = useLoad(async () => (canList ? scan(query, empty, stop.signal) : empty), about);
   const [longer, setLonger] = useState(/** @type {{ first: Listing | null, listing: Listing } | null} */ (null));
   const { isBusy, error, act } = useAction();
   const listing = longer && longer.first === first.value ? longer.listing : first.value;
   const loadMore = () =>
     act(async () => listing && setLonger({ first: first.value, listing: await scan(query, listing, stop.signal) }));
-  return { listing, error: first.error ?? error, isLoadingMore: isBusy, reload: first.reload, loadMore };
+  const continues = Boolean(isReordered && listing?.next && listing.pages < SORT_PAGES && !error);
+  useEffect(() => {
+    if (continues && !isBusy) void loadMore();
+  }, [continues, isBusy, listing]);
+  return { listing, error: first.error ?? error, isLoadingMore: isBusy || continues, reload: first.reload, loadMore };
 }
 
 const collator = new Intl.Collator("en", { numeric: true });

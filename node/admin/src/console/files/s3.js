@@ -164,7 +164,7 @@ export function local(bucket, key, query = {}) {
   return `${path}?${presign(who(), { host: location.host, path, query, seconds: 3600 })}`;
 }
 
-const LOOPBACK = /^(localhost|127\..*|0\.0\.0\.0|\[::1?\])$/;
+const LOOPBACK = /^((.*\.)?localhost\.?|127(\.\d+){3}|0\.0\.0\.0|\[::1?\])$/;
 
 /** Is it an address that others cannot reach? @param {string} address */
 export const isHere = (address) => LOOPBACK.test(new URL(address).hostname);

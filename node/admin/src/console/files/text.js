@@ -28,6 +28,12 @@ export const percent = (done, all) => `${all ? Math.floor((done * 100) / all) : 
 /** A message of the server as a sentence. @param {string} text */
 export const sentence = (text) => `${text.charAt(0).toUpperCase()}${text.slice(1)}${text.endsWith(".") ? "" : "."}`;
 
+/** One word of a shell command. @param {string} text */
+export const shellQuoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
+
+/** Escapes the characters that would be wildcards or variables in a policy. @param {string} text */
+export const literalPattern = (text) => text.replace(/[*?$]/g, (sign) => `\${${sign}}`);
+
 /** A size such as `2 TB` or `500 GiB` in bytes; nothing if it is none, or is ambiguous. @param {string} text */
 export function parseBytes(text) {
   const [, digits, unit = "", binary] = SIZE.exec(text) ?? [];

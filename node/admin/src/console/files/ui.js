@@ -165,7 +165,7 @@ export function useDialog() {
 }
 
 /** A window in front of the page. Escape closes it, and the focus goes back to where it was.
- * @param {{ title: any, onClose: () => void, children?: any, isWide?: boolean, isPane?: boolean }} props
+ * @param {{ title: any, onClose: (event: Event) => void, children?: any, isWide?: boolean, isPane?: boolean }} props
  */
 export function Dialog({ title, onClose, children, isWide, isPane }) {
   const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
@@ -185,26 +185,31 @@ export function Dialog({ title, onClose, children, isWide, isPane }) {
   </dialog>`;
 }
 
-/** A dialog with a form: `save` gets what was filled in, and closes it unless it fails.
- * @param {{ title: any, button: string, isDanger?: boolean, isWide?: boolean, save: (form: FormData) => Promise<unknown>,
- *   onClose: () => void, children?: any }} props
+/** A dialog with a form: `save` gets what was filled in, and closes it unless it fails. With `staysOpen`, the caller
+ * shows a result instead, and the user cannot close the dialog while `save` runs.
+ * @param {{ title: any, button: string, isDanger?: boolean, isWide?: boolean, staysOpen?: boolean,
+ *   save: (form: FormData) => Promise<unknown>, onClose: () => void, children?: any }} props
  */
-export function FormDialog({ title, button, isDanger, isWide, save, onClose, children }) {
+export function FormDialog({ title, button, isDanger, isWide, staysOpen, save, onClose, children }) {
   const { isBusy, error, act } = useAction();
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
     void act(async () => {
       await save(form);
-      onClose();
+      if (!staysOpen) onClose();
     });
   };
-  return html`<${Dialog} title=${title} isWide=${isWide} onClose=${onClose}>
+  const close = (/** @type {Event} */ { target }) => {
+    if (!(staysOpen && isBusy)) onClose();
+    else if (target instanceof HTMLDialogElement) target.showModal();
+  };
+  return html`<${Dialog} title=${title} isWide=${isWide} onClose=${close}>
     <form onSubmit=${submit}>
       ${children}
       <${Problem} error=${error} />
       <footer>
-        <button type="button" onClick=${onClose}>Cancel</button>
+        <button type="button" onClick=${close}>Cancel</button>
         <button class=${isDanger ? "danger" : "primary"} disabled=${isBusy}>${button}</button>
       </footer>
     </form>

@@ -2,6 +2,7 @@
 // also in another tab when the same file is chosen again.
 
 import { addressedKey, isContentAddressed } from "./addressing.js";
+import { compare, headersOf } from "./compare.js";
 import { contentType } from "./filetypes.js";
 import { call, inXml, isError, parse, pathOf, read } from "./s3.js";
 import { Refused, refusal, who, withCredentials } from "./session.js";
@@ -9,8 +10,9 @@ import { authorize, encodeQuery } from "./sign.js";
 
 /**
  * @typedef {import("./sign.js").Texts} Texts
- * @typedef {"waiting" | "running" | "exists" | "stopped" | "done"} State `exists`: there is an object of this name, and nobody said
- *   that it may be replaced. `stopped`: after an error; it can go on.
+ * @typedef {"checking" | "waiting" | "running" | "exists" | "stopped" | "done" | "unchanged" | "skipped"} State `exists`: the user
+ *   must choose whether to replace an object. `stopped`: after an error; it can resume. `unchanged`: the object has the file's
+ *   content. `skipped`: the user kept the object.
  * @typedef {{ bucket: string, key: string, file: File, state: State, sent: number, error: string, replaces: boolean,
  *   isAddressed: Promise<boolean>, stop: AbortController }} Upload
  */
@@ -25,17 +27,28 @@ const REQUESTS_MAX = 4;
 const TRIES = 4;
 const TOLD_EVERY_MS = 150;
 const REMEMBERED = "trellis-upload:";
+const CONFLICTS = {
+  different: "An object with this key already exists. Its content is different.",
+  unknown: "An object with this key already exists. Its content may be different.",
+};
 
 /** @type {Upload[]} */
 let uploads = [];
 /** @type {Set<() => void>} */
 const listeners = new Set();
 /** @type {(() => void)[]} */
-const queue = [];
+const comparisons = [];
+/** @type {(() => void)[]} */
+const transfers = [];
+/** The queues alternate, so that neither a large folder nor a large file delays everything else. */
+const queues = [comparisons, transfers];
 let requests = 0;
 let isTelling = false;
 
 export const all = () => uploads;
+
+/** @param {Upload} upload */
+export const isFinished = ({ state }) => state === "done" || state === "unchanged" || state === "skipped";
 
 /** Calls `listener` when something changed, and a few times a second at most. @param {() => void} listener */
 export function watch(listener) {
@@ -59,7 +72,7 @@ export function add(bucket, files) {
     ...{ bucket, key, file, sent: 0, error: "", replaces: false, isAddressed },
     ...{ state: /** @type {State} */ ("waiting"), stop: new AbortController() },
   }));
-  uploads = [...uploads.filter((upload) => upload.state !== "done"), ...added];
+  uploads = [...uploads.filter((upload) => !isFinished(upload)), ...added];
   for (const upload of added) void run(upload);
   changed();
 }
@@ -75,11 +88,23 @@ export function replace(upload) {
   resume(upload);
 }
 
+/** Keeps the object that is there. @param {Upload} upload */
+export function skip(upload) {
+  upload.state = "skipped";
+  discardParts(upload);
+  changed();
+}
+
 /** Forgets a file, and what was sent of it. @param {Upload} upload */
 export function cancel(upload) {
   upload.stop.abort();
   uploads = uploads.filter((other) => other !== upload);
+  discardParts(upload);
   changed();
+}
+
+/** @param {Upload} upload */
+function discardParts(upload) {
   const id = recall(upload);
   if (!id) return;
   forget(upload);
@@ -90,12 +115,12 @@ export function cancel(upload) {
 /** Takes what is done off the list. */
 export function tidy() {
   if (!uploads.length) return;
-  uploads = uploads.filter((upload) => upload.state !== "done");
+  uploads = uploads.filter((upload) => !isFinished(upload));
   changed();
 }
 
 addEventListener("beforeunload", (event) => {
-  if (uploads.some(({ state }) => state === "running" || state === "waiting")) event.preventDefault();
+  if (uploads.some(({ state }) => ["checking", "waiting", "running"].includes(state))) event.preventDefault();
 });
 
 // The network is back.
@@ -114,13 +139,27 @@ async function run(upload) {
   upload.stop = stop;
   set("waiting");
   try {
-    if (await upload.isAddressed) await underHash(upload, stop.signal);
+    const isAddressed = await upload.isAddressed;
+    if (!isAddressed && !upload.replaces) {
+      set("checking");
+      const path = pathOf(upload.bucket, upload.key);
+      const result = await persist(stop.signal, () =>
+        inTurn(() => compare(upload.file, path, stop.signal), comparisons),
+      );
+      if (result === "equal") {
+        discardParts(upload);
+        return set("unchanged");
+      }
+      if (result !== "absent") return set("exists", CONFLICTS[result]);
+      set("waiting");
+    }
+    if (isAddressed) await underHash(upload, stop.signal);
     else await (upload.file.size > WHOLE_MAX_BYTES ? inParts(upload, stop.signal) : whole(upload, stop.signal));
     upload.sent = upload.file.size;
     set("done");
   } catch (error) {
-    const isThere = error instanceof Refused && error.status === 412;
-    set(isThere ? "exists" : "stopped", error instanceof Error ? error.message : String(error));
+    if (error instanceof Refused && error.status === 412) set("exists", CONFLICTS.unknown);
+    else set("stopped", error instanceof Error ? error.message : String(error));
     // Other parts may still be on their way.
     stop.abort();
   }
@@ -136,12 +175,8 @@ async function whole(upload, stop) {
 
 /** Uploads to a content-addressed bucket, which has no multipart uploads. @param {Upload} upload @param {AbortSignal} stop */
 async function underHash(upload, stop) {
-  await turn();
-  try {
-    upload.key = await addressedKey(upload.key, upload.file, stop);
-  } finally {
-    endTurn();
-  }
+  upload.key = await inTurn(() => addressedKey(upload.key, upload.file, stop));
+  if (await persist(stop, () => inTurn(() => headersOf(pathOf(upload.bucket, upload.key), stop)))) return;
   try {
     await whole(upload, stop);
   } catch (error) {
@@ -158,9 +193,6 @@ async function inParts(upload, stop) {
   const numbers = Array.from({ length: Math.ceil(file.size / size) }, (_, index) => index + 1);
   const slice = (/** @type {number} */ number) => file.slice((number - 1) * size, number * size);
   const interrupted = await begun(upload, path, (number) => slice(number).size);
-  if (!interrupted && !upload.replaces && (await exists(path))) {
-    throw new Refused(412, "", "An object with this key already exists.");
-  }
   const { id, tags } = interrupted ?? (await begin(upload, path));
 
   /** @type {Map<number, number>} */
@@ -227,18 +259,6 @@ async function begun(upload, path, sizeOf) {
   }
 }
 
-/** @param {string} path */
-async function exists(path) {
-  try {
-    await call("HEAD", path);
-    return true;
-  } catch (error) {
-    // Who may write but not read learns it at the end.
-    if (error instanceof Refused && (error.status === 404 || error.status === 403)) return false;
-    throw error;
-  }
-}
-
 /** Does something again where that may help. @template T @param {AbortSignal} stop @param {() => Promise<T>} work */
 async function persist(stop, work) {
   for (let tried = 1; ; tried++) {
@@ -257,29 +277,28 @@ async function persist(stop, work) {
  * @param {(sent: number) => void} tell
  */
 const send = (upload, stop, query, headers, body, tell) =>
-  persist(stop, async () => {
-    await turn();
-    try {
-      return await withCredentials(() => {
+  persist(stop, () =>
+    inTurn(() =>
+      withCredentials(() => {
         stop.throwIfAborted();
         upload.state = "running";
         tell(0);
         return sendOnce(upload, stop, query, headers, body, tell);
-      });
-    } finally {
-      endTurn();
-    }
-  });
+      }),
+    ),
+  );
 
-/** Waits until another request may begin. */
-async function turn() {
+/** Runs `work` once another request may begin. @template T @param {() => Promise<T>} work */
+async function inTurn(work, queue = transfers) {
   while (requests >= REQUESTS_MAX) await new Promise((wake) => queue.push(() => wake(null)));
   requests++;
-}
-
-function endTurn() {
-  requests--;
-  queue.shift()?.();
+  try {
+    return await work();
+  } finally {
+    requests--;
+    queues.reverse();
+    queues.find(({ length }) => length)?.shift()?.();
+  }
 }
 
 /** `fetch` does not tell how much was sent.
@@ -316,13 +335,8 @@ function sendOnce({ bucket, key }, stop, query, headers, body, tell) {
 /** @param {Upload} upload @returns {Promise<Texts>} */
 async function typeOf({ file }) {
   // A dropped directory can have thousands of files, whose samples must not all be in memory at once.
-  await turn();
-  try {
-    const type = await contentType(file);
-    return type ? { "content-type": type } : {};
-  } finally {
-    endTurn();
-  }
+  const type = await inTurn(() => contentType(file));
+  return type ? { "content-type": type } : {};
 }
 
 /** @param {Upload} upload @returns {Texts} */

@@ -9,6 +9,7 @@ import { Checkbox, FormDialog, html, Name, Problem, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { setVersioning } from "../versions.js";
 import { accessOf, FolderLinks } from "./folders.js";
+import { ShareDialog } from "./share.js";
 import { LockWarning } from "./versioning.js";
 
 /**
@@ -36,8 +37,9 @@ export const exposures = (bucket) => bucket.public_through ?? (bucket.is_public 
 export const loadBucket = (name) => admin("GET", `/v1/buckets/${name}`);
 
 /** @param {PageProps} props */
-export function AllBuckets({ me, refreshMe }) {
+export function AllBuckets({ me, refreshMe, status }) {
   const [isMaking, setMaking] = useState(false);
+  const [isSharing, setSharing] = useState(false);
   const { value, error, reload } = useLoad(async () => (me.restricted ? [] : admin("GET", "/v1/buckets")), [me]);
   // Operators see all buckets, and others those that are their own.
   const shared = me.operator ? [] : me.buckets.filter(({ owns }) => !owns || me.restricted);
@@ -64,7 +66,8 @@ export function AllBuckets({ me, refreshMe }) {
   };
   return html`
     <header class="page">
-      <h1>Buckets</h1>
+      <h1 class="push">Buckets</h1>
+      ${me.operator && html`<button type="button" onClick=${() => setSharing(true)}>Share with someone</button>`}
       ${me.creates_buckets && html`<button type="button" class="primary" onClick=${() => setMaking(true)}>New bucket</button>`}
     </header>
     <${Problem} error=${error} />
@@ -72,8 +75,18 @@ export function AllBuckets({ me, refreshMe }) {
     ${shared.length > 0 && html`<${Shared} buckets=${shared} me=${me} />`}
     ${value?.length === 0 && !shared.length && html`<p class="empty">${me.operator || me.creates_buckets ? "There are no buckets yet." : "You have no access to any bucket. Ask an operator for permissions."}</p>`}
     ${isMaking && html`<${NewBucket} make=${made} onClose=${() => setMaking(false)} />`}
+    ${isSharing && html`<${ShareDialog} me=${me} status=${status.value} onChanged=${refreshMe} onClose=${() => setSharing(false)} />`}
   `;
 }
+
+/** @param {{ label: string, field: string, autofocus?: boolean, readonly?: boolean }} props */
+export const BucketNameField = ({ label, field, ...input }) => html`
+  <label>
+    ${label}
+    <input name=${field} required pattern="[a-z0-9][a-z0-9.\\-]{1,61}[a-z0-9]" spellcheck="false" autocapitalize="off" ...${input} />
+  </label>
+  <p class="hint">Use 3 to 63 lowercase letters, digits, dots and hyphens.</p>
+`;
 
 /** @param {{ make: (name: string, options: Options) => Promise<void>, onClose: () => void }} props */
 function NewBucket({ make, onClose }) {
@@ -89,11 +102,7 @@ function NewBucket({ make, onClose }) {
     save=${(/** @type {FormData} */ form) => make(String(form.get("name")).trim(), { hasVersioning, hasLock, addressing })}
     onClose=${onClose}
   >
-    <label>
-      Name
-      <input name="name" required autofocus pattern="[a-z0-9][a-z0-9.\\-]{1,61}[a-z0-9]" spellcheck="false" autocapitalize="off" />
-    </label>
-    <p class="hint">Use 3 to 63 lowercase letters, digits, dots and hyphens.</p>
+    <${BucketNameField} label="Name" field="name" autofocus />
     <${Checkbox} label="Versioning: keep overwritten and deleted objects" checked=${hasVersioning} disabled=${hasLock || isAddressed} onChange=${setWantsVersioning} />
     <${Checkbox} label="Object Lock: allow retention and legal holds" checked=${hasLock} disabled=${isAddressed} onChange=${setHasLock} />
     ${hasLock && html`<${LockWarning} />`}

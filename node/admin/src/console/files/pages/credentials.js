@@ -2,11 +2,8 @@
 
 import { endpointOf } from "../s3.js";
 import { secondsLeft, who } from "../session.js";
-import { duration } from "../text.js";
+import { duration, shellQuoted } from "../text.js";
 import { Copyable, CopyButton, Dialog, html } from "../ui.js";
-
-/** @param {string} text */
-const shellQuoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 
 /** @param {{ me: import("../main.js").Me, onClose: () => void }} props */
 export function CredentialsDialog({ me, onClose }) {

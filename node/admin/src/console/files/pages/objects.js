@@ -79,9 +79,11 @@ function Folder({ me, bucket, mine, manages, prefix, versioning, showsDeleted, s
   const [chosenKeys, setChosenKeys] = useState(/** @type {Set<string>} */ (new Set()));
   const { dialog, open, close } = useDialog();
   const undeletion = useAction();
+  const isReordered = order.column !== "name" || order.isDescending;
   const { listing, error, isLoadingMore, reload, loadMore } = useListing(
     { bucket, prefix, ...search, showsDeleted },
     mine.reads,
+    isReordered,
   );
   const changed = async () => {
     setChosenKeys(new Set());
@@ -121,6 +123,13 @@ function Folder({ me, bucket, mine, manages, prefix, versioning, showsDeleted, s
     chosen.length === 1 && chosen[0]?.item ? save(bucket, chosen[0].key) : open({ download: chosen });
   const actions = (/** @type {Entry[]} */ targets, /** @type {string} */ deleteLabel) =>
     html`<${Actions} me=${me} mine=${mine} entries=${targets} deleteLabel=${deleteLabel} open=${open} />`;
+  const pager = (/** @type {string} */ label) =>
+    pages > 1 &&
+    html`<nav class="pages" aria-label=${label}>
+      <button type="button" disabled=${page === 0} onClick=${() => turn(page - 1)}>Previous</button>
+      <span>Page ${page + 1} of ${pages}${listing?.next && "+"}</span>
+      <button type="button" disabled=${page === pages - 1} onClick=${() => turn(page + 1)}>Next</button>
+    </nav>`;
 
   return html`<${DropZone} onFiles=${mine.writes && upload}>
     <div class="bar">
@@ -151,15 +160,16 @@ function Folder({ me, bucket, mine, manages, prefix, versioning, showsDeleted, s
     ${isUnlistable && html`<p class="empty">You may not list this folder. That requires the permission <code>s3:ListBucket</code>.</p>`}
     ${
       listing?.next &&
-      html`<p class="notice row">
-        <span class="push">${
+      html`<p class="notice row ${isReordered ? "warning" : ""}">
+        <span class="push" role="status">${
           isQuery
-            ? "The search has not covered all objects yet."
+            ? "The search and its order do not cover all objects yet."
             : `${search.text ? "The search" : "This list"} and its order cover only the first ${count(listing.scanned)} keys.`
-        }</span>
+        }${isLoadingMore && " Loading more…"}</span>
         <button type="button" disabled=${isLoadingMore} onClick=${loadMore}>${search.text ? "Search further" : "Load more"}</button>
       </p>`
     }
+    ${pager("Pages of this folder")}
     ${
       entries.length > 0 &&
       html`<${Entries}
@@ -171,14 +181,7 @@ function Folder({ me, bucket, mine, manages, prefix, versioning, showsDeleted, s
     }
     ${listing && !entries.length && html`<${Nothing} text=${search.text} mine=${mine} />`}
     ${!listing && !error && html`<p class="hint" role="status">${search.text ? "Searching…" : "Loading…"}</p>`}
-    ${
-      pages > 1 &&
-      html`<nav class="pages" aria-label="Pages of this folder">
-        <button type="button" disabled=${page === 0} onClick=${() => turn(page - 1)}>Previous</button>
-        <span>Page ${page + 1} of ${pages}</span>
-        <button type="button" disabled=${page === pages - 1} onClick=${() => turn(page + 1)}>Next</button>
-      </nav>`
-    }
+    ${pager("Pages of this folder, below the list")}
     ${dialog.show && html`<${ObjectPane} ...${{ me, bucket, isVersioned, open }} item=${dialog.show.item} actions=${actions([dialog.show], "Delete")} onClose=${close} />`}
     ${dialog.history && html`<${HistoryDialog} bucket=${bucket} objectKey=${dialog.history} versioning=${versioning} canWrite=${mine.writes} onChanged=${changed} onClose=${close} />`}
     ${dialog.restore && html`<${RestoreFolderDialog} bucket=${bucket} prefix=${prefix} onChanged=${changed} onClose=${close} />`}

@@ -1,11 +1,15 @@
 // Identity policies, which apply to the keys, roles and groups that they are attached to.
 
-import { formatJson, sentence } from "../text.js";
-import { FormDialog, html, Name, useDialog } from "../ui.js";
+import { admin } from "../session.js";
+import { formatJson, literalPattern, sentence } from "../text.js";
+import { FormDialog, html, Name, Problem, useDialog, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { EntityTable, editTitle, keyNames, NameField, NameList, pathOf, RemoveDialog, unusedName } from "./entities.js";
 
-/** @typedef {import("./identity.js").Policy} Policy */
+/**
+ * @typedef {import("./identity.js").Policy} Policy
+ * @typedef {object[] | ((bucket: string, prefix: string) => object[])} Example Statements, which can depend on the user's choice.
+ */
 
 const READ = ["s3:GetObject", "s3:GetObjectTagging"];
 const WRITE = ["s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"];
@@ -19,15 +23,21 @@ const allow = (Action, resource, Condition) => ({
   Condition,
 });
 
-/** @type {Record<string, object[]>} */
+/** Access to the keys that match `pattern`. @param {string[]} actions @param {string} bucket @param {string} pattern */
+const access = (actions, bucket, pattern) => [
+  allow(["s3:ListBucket"], bucket, pattern === "*" ? undefined : { StringLike: { "s3:prefix": pattern } }),
+  allow(actions, `${bucket}/${pattern}`),
+];
+
+/** @type {Record<string, Example>} */
 const EXAMPLES = {
-  "Read one bucket": [allow(["s3:ListBucket"], "BUCKET"), allow(READ, "BUCKET/*")],
-  "Read and write one bucket": [allow(["s3:ListBucket"], "BUCKET"), allow([...READ, ...WRITE], "BUCKET/*")],
-  "A folder for each key or user": [
-    allow(["s3:ListBucket"], "home", { StringLike: { "s3:prefix": HOME } }),
-    allow([...READ, ...WRITE], `home/${HOME}`),
-  ],
+  "Read one bucket": (bucket, prefix) => access(READ, bucket, `${prefix}*`),
+  "Read and write one bucket": (bucket, prefix) => access([...READ, ...WRITE], bucket, `${prefix}*`),
+  "A folder for each key or user": (bucket, prefix) => access([...READ, ...WRITE], bucket, prefix + HOME),
 };
+
+/** Without the slash, `photos` would also match `photos-private/`. @param {string} folder */
+const prefixOf = (folder) => literalPattern(folder && !folder.endsWith("/") ? `${folder}/` : folder);
 
 /** Indents a policy. The editor shows other text as it is, so that it can be repaired. @param {string} text */
 export function indented(text) {
@@ -41,31 +51,60 @@ export function indented(text) {
 /** @param {object[]} Statement */
 export const policyText = (Statement) => JSON.stringify({ Version: "2012-10-17", Statement }, null, 2);
 
-/** A text area for a policy, with examples that replace its content.
- * @param {{ label: string, initial: string, examples: Record<string, object[]>, rows: number }} props
+/** A text area for a policy, with examples that replace its content until the user edits it.
+ * @param {{ label: string, initial: string, examples: Record<string, Example>, rows: number }} props
  */
 export function PolicyField({ label, initial, examples, rows }) {
   const [text, setText] = useState(() => indented(initial));
-  const choose = (/** @type {any} */ { target }) => {
-    const statements = examples[target.value];
-    if (statements) setText(policyText(statements));
+  const [choice, setChoice] = useState({ title: "", bucket: "", folder: "" });
+  const choose = (/** @type {Partial<typeof choice>} */ change) => {
+    const { title, bucket, folder } = { ...choice, ...change };
+    setChoice({ title, bucket, folder });
+    const example = examples[title];
+    if (typeof example === "function") setText(bucket ? policyText(example(bucket, prefixOf(folder))) : "");
+    else if (example) setText(policyText(example));
+  };
+  const edit = (/** @type {any} */ { target }) => {
+    setText(target.value);
+    setChoice({ ...choice, title: "" });
   };
   return html`
     ${
       !initial &&
       html`<label>
         Start from an example
-        <select onChange=${choose}>
+        <select value=${choice.title} onChange=${(/** @type {any} */ { target }) => choose({ title: target.value })}>
           <option value="">none</option>
           ${Object.keys(examples).map((title) => html`<option key=${title} value=${title}>${title}</option>`)}
         </select>
       </label>`
     }
+    ${typeof examples[choice.title] === "function" && html`<${ScopeFields} ...${choice} onChange=${choose} />`}
     <label>
       ${label}
-      <textarea name="document" required rows=${rows} spellcheck="false" value=${text} onInput=${(/** @type {any} */ { target }) => setText(target.value)}></textarea>
+      <textarea name="document" required rows=${rows} spellcheck="false" value=${text} onInput=${edit}></textarea>
     </label>
   `;
+}
+
+/** @param {{ bucket: string, folder: string, onChange: (change: { bucket?: string, folder?: string }) => void }} props */
+function ScopeFields({ bucket, folder, onChange }) {
+  /** @type {import("../ui.js").Loaded<{ name: string }[]>} */
+  const { value: buckets, error } = useLoad(() => admin("GET", "/v1/buckets"), []);
+  return html`<div class="columns">
+      <label>
+        Bucket
+        <select required value=${bucket} onChange=${(/** @type {any} */ { target }) => onChange({ bucket: target.value })}>
+          <option value="">${buckets?.length === 0 ? "create a bucket first" : "choose a bucket"}</option>
+          ${buckets?.map(({ name }) => html`<option key=${name} value=${name}>${name}</option>`)}
+        </select>
+      </label>
+      <label>
+        Prefix, such as photos/2026/
+        <input value=${folder} placeholder="the whole bucket" spellcheck="false" autocapitalize="off" onInput=${(/** @type {any} */ { target }) => onChange({ folder: target.value })} />
+      </label>
+    </div>
+    <${Problem} error=${error} />`;
 }
 
 /** @param {import("./identity.js").TabProps} props */

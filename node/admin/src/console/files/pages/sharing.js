@@ -4,6 +4,7 @@ import { endpointOf } from "../s3.js";
 import { admin, who } from "../session.js";
 import { Copyable, CopyButton, Dialog, FormDialog, html, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
 import { exposures, loadBucket } from "./buckets.js";
+import { ShareDialog } from "./share.js";
 
 /**
  * @typedef {import("./buckets.js").BucketSummary} BucketSummary
@@ -15,7 +16,7 @@ import { exposures, loadBucket } from "./buckets.js";
  */
 
 /** @param {import("./bucket.js").BucketProps} props */
-export function Sharing({ me, bucket }) {
+export function Sharing({ me, bucket, status }) {
   const { dialog, open, close } = useDialog();
   const { isBusy, error: failed, act } = useAction();
   const { value, error, reload } = useLoad(() => loadBucket(bucket), [bucket]);
@@ -45,7 +46,8 @@ export function Sharing({ me, bucket }) {
       <h2>Permissions</h2>
       <span class="push"></span>
       ${me.operator && html`<button type="button" onClick=${() => open({ key: true })}>Add existing key</button>`}
-      <button type="button" class="primary" onClick=${() => open({ friend: true })}>New key for this bucket</button>
+      <button type="button" onClick=${() => open({ friend: true })}>New key for this bucket</button>
+      <button type="button" class="primary" onClick=${() => open({ share: true })}>Share with someone</button>
     </div>
     <${Problem} error=${failed ?? error} />
     <div class="scroll"><table>
@@ -84,6 +86,7 @@ export function Sharing({ me, bucket }) {
     ${me.operator ? html`<${EffectiveAccess} bucket=${value} />` : html`<p class="hint">Policies and roles can give further access, which operators can see.</p>`}
     <${PublicAccess} bucket=${value} change=${change} reload=${reload} />
 
+    ${dialog.share && html`<${ShareDialog} me=${me} status=${status.value} bucket=${value} onChanged=${reload} onClose=${close} />`}
     ${dialog.friend && html`<${FriendDialog} invite=${invite} onClose=${close} />`}
     ${dialog.disable && html`<${DisableDialog} name=${dialog.name} save=${() => setState(dialog.disable, "disable")} onClose=${close} />`}
     ${dialog.key && html`<${KeyDialog} bucket=${value} allow=${change} onClose=${close} />`}

@@ -1,0 +1,217 @@
+// Sharing a bucket with another person: a quota, a key for only that bucket, and the settings for their S3 client.
+
+import { isHere } from "../s3.js";
+import { admin, Refused, who } from "../session.js";
+import { bytes, parseBytes, sentence, shellQuoted } from "../text.js";
+import { Copyable, CopyButton, Dialog, FormDialog, html, Name } from "../ui.js";
+import { useState } from "../vendor/hooks.mjs";
+import { BucketNameField, loadBucket } from "./buckets.js";
+
+/**
+ * @typedef {import("../main.js").Me} Me
+ * @typedef {import("../health.js").Status | null} Status
+ * @typedef {{ key: import("./sharing.js").KeySecret, bucket: string, writes: boolean, quota: number | null }} Share
+ */
+
+const WILDCARDS = ["0.0.0.0", "[::]"];
+/** Addresses and names that the Internet does not route or resolve. */
+const PRIVATE_HOST =
+  /^((10\.\d+|192\.168|169\.254|172\.(1[6-9]|2\d|3[01])|100\.(6[4-9]|[7-9]\d|1[01]\d|12[0-7]))\.\d+\.\d+|\[f[c-e][\da-f]{2}:.*|[^.:]+|.*\.(local|lan|internal|home\.arpa))$/;
+
+/** Whether the S3 server accepts connections only from its own machine. @param {Me} me */
+const isLocalOnly = ({ s3 }) => Boolean(s3 && isHere(s3) && !WILDCARDS.includes(new URL(s3).hostname));
+
+/** The S3 endpoint for other machines, or an empty text if none is known. @param {Me} me @param {Status} status */
+function remoteEndpoint(me, status) {
+  if (!me.s3 || isLocalOnly(me)) return "";
+  const { protocol, hostname, port } = new URL(me.s3);
+  if (!WILDCARDS.includes(hostname)) return me.s3;
+  // Through an SSH tunnel, the console is on localhost. The address at which other nodes reach this node may work instead.
+  const peerHost = status?.nodes.find(({ state }) => state === "this-node")?.address?.replace(/:\d+$/, "");
+  const urls = [location.hostname, peerHost].map((host) => host && parseEndpoint(`${protocol}//${host}:${port}`));
+  return urls.find(Boolean) ?? "";
+}
+
+/** The normalised URL, or an empty text if another machine cannot use it as an endpoint. @param {string} text */
+function parseEndpoint(text) {
+  if (!/^\s*https?:\/\/[^\s@?#]+\s*$/i.test(text) || !URL.canParse(text) || isHere(text)) return "";
+  return new URL(text).href.replace(/\/$/, "");
+}
+
+const LocalOnlyWarning = () => html`<p class="notice warning">
+  <strong>Other machines cannot reach this node</strong>, because its S3 endpoint is on localhost. Set${" "}
+  <code>s3.listen = "0.0.0.0:3900"</code> in its configuration, or <code>s3.public_url</code> if it is behind a reverse proxy, and
+  restart it.
+</p>`;
+
+/** Fails if the bucket exists, whose objects must not be shared by accident. @param {string} name @param {string} owner */
+async function createBucket(name, owner) {
+  try {
+    await admin("POST", "/v1/buckets", { name, owner });
+  } catch (error) {
+    if (!(error instanceof Refused && error.status === 409)) throw error;
+    throw new Error(`The bucket ${name} already exists. Choose another name, or share it from its Sharing tab.`);
+  }
+}
+
+/** Without `bucket`, the dialog creates one, which requires an operator. `onChanged` is also called after a failure.
+ * @param {{ me: Me, status: Status, bucket?: import("./buckets.js").BucketDetails, onChanged: () => unknown,
+ *   onClose: () => void }} props
+ */
+export function ShareDialog({ me, status, bucket, onChanged, onClose }) {
+  const [writes, setWrites] = useState(!bucket);
+  const [created, setCreated] = useState("");
+  const [share, setShare] = useState(/** @type {Share | null} */ (null));
+  // The field shows a rounded size, which must not replace the exact one.
+  const [initialQuota] = useState(/** @type {number | null} */ (bucket?.quota.bytes ?? null));
+  const shownQuota = initialQuota === null ? "" : bytes(initialQuota);
+  const setsQuota = me.operator && writes;
+
+  /** @param {FormData} form */
+  const quotaOf = (form) => {
+    const text = String(form.get("quota")).trim();
+    const quota = text === shownQuota ? initialQuota : /[a-z]/i.test(text) ? parseBytes(text) : null;
+    if (!quota) throw new Error("Enter the quota as a size with a unit, such as 100 GiB.");
+    return quota;
+  };
+
+  // The key comes last, so that it never exists without its quota. After a failure, the same form continues.
+  const save = async (/** @type {FormData} */ form) => {
+    const [name, person] = [bucket?.name ?? String(form.get("bucket")).trim(), String(form.get("name")).trim()];
+    if (!person) throw new Error("Enter a name for the key.");
+    const wanted = setsQuota ? quotaOf(form) : null;
+    const done = created ? [`The bucket ${name} was created.`] : [];
+    let ifUnknown = `The bucket ${name} may have been created. If so, continue in its Sharing tab.`;
+    let isKeyRequested = false;
+    try {
+      if (!bucket && !created) {
+        await createBucket(name, me.id);
+        setCreated(name);
+        done.push(`The bucket ${name} was created.`);
+      }
+      ifUnknown = "";
+      const { quota, usage } = await loadBucket(name);
+      if (wanted !== null && wanted !== quota.bytes) {
+        if (usage && wanted <= usage.bytes) {
+          throw new Error(`The bucket already holds ${bytes(usage.bytes)}, so this quota would block all uploads.`);
+        }
+        ifUnknown = "The quota may have been set.";
+        await admin("POST", `/v1/buckets/${name}/quota`, { ...quota, bytes: wanted });
+      }
+      if (wanted !== null) done.push(`The bucket's quota is ${bytes(wanted)}.`);
+      ifUnknown = "A key may have been created, but its secret is lost. If the Sharing tab lists it, revoke it.";
+      isKeyRequested = true;
+      const key = await admin("POST", `/v1/buckets/${name}/keys`, { name: person, writes });
+      setShare({ key, bucket: name, writes, quota: wanted ?? quota.bytes ?? null });
+    } catch (error) {
+      const isUnknown = error instanceof Refused && (error.status === 0 || error.status >= 500);
+      const outcome = [...done, isUnknown && ifUnknown, !(isUnknown && isKeyRequested) && "No key was created."];
+      throw new Error([sentence(/** @type {Error} */ (error).message), ...outcome].filter(Boolean).join(" "));
+    } finally {
+      void onChanged();
+    }
+  };
+
+  if (share) return html`<${ClientSettings} me=${me} status=${status} share=${share} onClose=${onClose} />`;
+  return html`<${FormDialog} title="Share with someone" button="Share" save=${save} staysOpen=${true} onClose=${onClose}>
+    ${isLocalOnly(me) && html`<${LocalOnlyWarning} />`}
+    <label>Name of the person <input name="name" required autofocus maxlength="200" placeholder="Anna" /></label>
+    ${
+      bucket
+        ? html`<fieldset>
+            <legend>Permissions in ${bucket.name}</legend>
+            <label><input type="radio" name="right" checked=${!writes} onChange=${() => setWrites(false)} /> read</label>
+            <label><input type="radio" name="right" checked=${writes} onChange=${() => setWrites(true)} /> read, write and delete</label>
+          </fieldset>`
+        : html`<${BucketNameField} label="New bucket" field="bucket" readonly=${Boolean(created)} />`
+    }
+    ${
+      setsQuota &&
+      html`<label>Quota <input name="quota" required placeholder="100 GiB" defaultValue=${shownQuota} /></label>
+        <p class="hint">The quota limits the whole bucket, including your own uploads.</p>`
+    }
+    ${
+      writes &&
+      !me.operator &&
+      html`<p class="notice ${shownQuota ? "" : "warning"}">
+        ${shownQuota ? `The bucket's quota is ${shownQuota}.` : "The bucket has no size limit."} Only an operator can set a quota.
+      </p>`
+    }
+    ${!bucket && html`<p class="hint">You own the new bucket and can read its objects. To share an existing bucket, open its Sharing tab.</p>`}
+  <//>`;
+}
+
+/** @param {{ me: Me, status: Status, share: Share, onClose: () => void }} props */
+function ClientSettings({ me, status, share: { key, bucket, writes, quota }, onClose }) {
+  const [text, setText] = useState(() => remoteEndpoint(me, status));
+  const endpoint = parseEndpoint(text);
+  const { region } = who();
+  /** @type {[string, string][]} */
+  const fields = [
+    ["Bucket", bucket],
+    ["Region", region],
+    ["Access key", key.id],
+    ["Secret key", key.secret],
+  ];
+  const all = [["S3 endpoint", endpoint], ...fields, ["Addressing", "path-style"]].map((field) => field.join(": "));
+  const clients = {
+    "AWS CLI": [
+      `export AWS_ACCESS_KEY_ID=${shellQuoted(key.id)}`,
+      `export AWS_SECRET_ACCESS_KEY=${shellQuoted(key.secret)}`,
+      `export AWS_DEFAULT_REGION=${shellQuoted(region)}`,
+      `aws --endpoint-url ${shellQuoted(endpoint)} s3 ls s3://${bucket}`,
+    ],
+    "rclone.conf": [
+      `[${bucket}]`,
+      "type = s3",
+      "provider = Other",
+      `endpoint = ${endpoint}`,
+      `region = ${region}`,
+      `access_key_id = ${key.id}`,
+      `secret_access_key = ${key.secret}`,
+    ],
+  };
+  return html`<${Dialog} title=${html`Settings for <${Name} text=${key.name} />`} onClose=${onClose}>
+    <p>
+      This key can ${writes ? "read, write and delete" : "read"} objects in <strong>${bucket}</strong>${writes && (quota === null ? ", with no size limit" : `, up to ${bytes(quota)}`)}.
+    </p>
+    <p class="notice warning">Copy the secret key now, and send it over a secure channel. It will not be shown again.</p>
+    <label>
+      S3 endpoint
+      <input name="endpoint" value=${text} placeholder="https://s3.example.org" spellcheck="false" autocapitalize="off" onInput=${(/** @type {any} */ { target }) => setText(target.value)} />
+    </label>
+    <div role="status">
+      ${isLocalOnly(me) && html`<${LocalOnlyWarning} />`}
+      <${EndpointNotes} endpoint=${endpoint} />
+    </div>
+    ${fields.map(([label, value]) => html`<${Copyable} key=${label} label=${label} text=${value} />`)}
+    ${
+      endpoint &&
+      Object.entries(clients).map(
+        ([title, lines]) => html`<details key=${title} class="snippet">
+          <summary>${title}</summary>
+          <pre>${lines.join("\n")}</pre>
+          <${CopyButton} label="Copy for ${title}" text=${`${lines.join("\n")}\n`} />
+        </details>`,
+      )
+    }
+    <footer>
+      ${endpoint && html`<${CopyButton} label="Copy all" text=${all.join("\n")} />`}
+      <button type="button" class="primary" onClick=${onClose}>Done</button>
+    </footer>
+  <//>`;
+}
+
+/** @param {{ endpoint: string }} props */
+function EndpointNotes({ endpoint }) {
+  if (!endpoint) {
+    return html`<p class="problem">Enter the URL at which other machines reach S3. An address on localhost does not work for them.</p>`;
+  }
+  const { hostname, protocol } = new URL(endpoint);
+  const notes = [
+    PRIVATE_HOST.test(hostname) && "This address works only within your network or VPN.",
+    protocol === "http:" && "Without HTTPS, objects are sent unencrypted.",
+    "The console cannot test whether a firewall or router blocks this address.",
+  ];
+  return html`<p class="hint">${notes.filter(Boolean).join(" ")}</p>`;
+}
