@@ -838,6 +838,54 @@ flaws! {
     NewBackupFilesPruned,
     /// A condition that fails behind a closed gate is not reported, because the bucket may have been deleted.
     ClosedGateConditionTrusted,
+    /// An owner confirms its share only for references that it stores.
+    CutWithoutReference,
+    /// An owner confirms its share only if it has just verified the share, or the copy from which it computes it.
+    CutUnverified,
+    /// An owner confirms its share only once that is durable.
+    CutUnsynced,
+    /// Copies are trimmed only after all owners have confirmed their shares.
+    TrimOnMajority,
+    /// Copies are trimmed only if all owners have computed the same fragments.
+    TrimIgnoresHashes,
+    /// A block is coded only if all its references are in coded buckets.
+    TrimIgnoresBucket,
+    /// Blocks are cut and trimmed only while a single layout is active.
+    TrimInTransition,
+    /// An owner trims a block only under the view in which it was cut.
+    TrimIgnoresView,
+    /// An owner does not trim a block that has a reference for which it was not cut.
+    TrimIgnoresNewReference,
+    /// An owner trims a block only if its share still exists.
+    TrimWithoutShare,
+    /// A trim holds the block's lock from its checks to its last deletion.
+    TrimUnlocked,
+    /// A node deletes a fragment in favour of its copy only if it has just verified that copy.
+    UnverifiedCopyReplacesShare,
+    /// A share does not count towards the majority of copies that a write needs.
+    ShareVotesAsCopy,
+    /// The shares of all owners acknowledge a reference only in a coded bucket.
+    SharesForCopiesBucket,
+    /// The shares of all owners acknowledge a reference only while a single layout is active.
+    SharesInTransition,
+    /// A read that has found too few pieces repeats its requests once.
+    ReadRacesWithTrim,
+    /// A source with a fragment reports that it has the block's data.
+    SyncIgnoresFragments,
+    /// A new owner is synced only with a copy or with exactly the share that it needs.
+    SyncAcceptsAnyFragment,
+    /// A sync checks its data under the block's lock.
+    SyncUnlocked,
+    /// A sync finishes without a coded block only after every remaining owner has replied.
+    FragmentsNotAwaited,
+    /// An owner whose share has changed checks every block, even if its digests match those of its sources.
+    DigestsHideChangedShare,
+    /// A layout with shares replaces its predecessors only when all owners of the block partition are synced.
+    RetireOnMajority,
+    /// An announcement counts for an earlier layout only if neither layout has shares.
+    RetireOnLaterSync,
+    /// The garbage collector deletes the fragments of a block with its copy.
+    DeleteKeepsFragments,
 }
 
 /// Selects the guards that are removed from the protocols.

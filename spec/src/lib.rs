@@ -26,6 +26,7 @@
 //! | [`recovery`] | Reconciling buckets after a forced layout | C13 |
 //! | [`tombstone`] | Purging deleted rows | C9 |
 //! | [`block`] | Storage and garbage collection of blocks | C10, `grace` |
+//! | [`share`] | Erasure coding and witnesses | E1 to E4 |
 //! | [`hold`] | Priority for reads of a key that is overwritten continuously | `holds` |
 //! | [`listing`] | Range reads | C11 |
 //! | [`search`] | Range reads with a filter | Q1 |
@@ -104,6 +105,7 @@ pub mod row;
 pub mod search;
 pub mod secret;
 pub mod shard;
+pub mod share;
 pub mod stamp;
 pub mod tombstone;
 pub mod trace;

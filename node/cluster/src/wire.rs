@@ -44,6 +44,8 @@ pub const SINCE_CONTENT_ADDRESSING: u32 = 11;
 pub const SINCE_SECRET_ROTATION: u32 = 12;
 /// The format in which access keys may have policies, and roles and sessions may exist.
 pub const SINCE_IDENTITY: u32 = 13;
+/// The format in which layouts may have an erasure code or a witness.
+pub const SINCE_SHARES: u32 = 14;
 
 /// The newest format that every node with this link version can read.
 pub(crate) const fn readable_format(link_version: u16) -> u32 {
@@ -117,6 +119,14 @@ pub const ITEMS_FIELD: u16 = 5;
 /// The extended field that holds the [confirmation](trellis_spec::recovery::LifecycleConfirmation) of a bucket's
 /// lifecycle rules.
 pub const LIFECYCLE_FIELD: u16 = 8;
+
+/// The extended field whose presence marks a coded bucket. It is empty, and has no effect unless the layout has a code.
+pub const CODED_FIELD: u16 = 9;
+
+/// Whether this is the row of a coded bucket.
+pub fn is_coded(row: &Row) -> bool {
+    row.bucket().is_some() && row.extended().is_some_and(|extended| extended.fields.contains_key(&CODED_FIELD))
+}
 
 /// The versioning state in the row of a bucket; `None` for other rows, and if the settings are missing or cannot be
 /// parsed.

@@ -48,6 +48,8 @@ pub mod message {
         STORE_FROM = b's';
         /// An exchange of the settings that must agree between nodes. The reply starts with the same tag.
         SETTINGS = b'S';
+        /// A request about the [shares](trellis_spec::share) of a block.
+        SHARES = b'f';
         /// A query for bucket usage.
         USAGE = b'u';
         /// A request for the K2V polls whose items have changed on the receiver.
@@ -64,6 +66,9 @@ pub mod table {
         CORRUPT_KEYS = b'!';
         /// The counts and the digest of the K2V items of each bucket.
         BUCKET_ITEM_SUMS = b'B';
+        /// The blocks whose [shares](trellis_spec::share) must be checked, by partition. A row whose key ends at the
+        /// partition records the settings for which all its blocks were queued.
+        CONVERSIONS = b'C';
         /// K2V items, without the content of their values.
         ITEMS = b'K';
         /// The counts and the digest of the K2V items of each partition key.

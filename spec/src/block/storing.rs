@@ -142,12 +142,16 @@ impl<R: Rules> Machine<StoreEvent> for Storing<R> {
     }
 }
 
-/// Proof that a block and its reference are durable on a majority of every active replica set. A row may refer to a
-/// block only with this proof.
+/// Proof that a block and its reference are durable on a majority of every active replica set, or as
+/// [shares](crate::share::ShareVotes) on all owners. A row may refer to a block only with this proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored(Block);
 
 impl Stored {
+    pub(crate) fn new(block: Block) -> Self {
+        Stored(block)
+    }
+
     /// The block.
     pub fn block(self) -> Block {
         self.0

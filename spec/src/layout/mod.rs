@@ -22,6 +22,7 @@ mod elect;
 mod fencing;
 mod force;
 mod retire;
+mod shares;
 mod sync;
 mod sync_digests;
 mod sync_pages;

@@ -7,6 +7,9 @@
 //! active layout needs neither consensus nor ordering, because a coordinator that does not know of it merely uses more
 //! majorities than necessary until a replica informs it.
 //!
+//! If the layout has [shares](crate::share), a block partition needs the announcements of all its replicas, for exactly
+//! that layout. A failed new owner then stalls the transition until a later layout replaces it.
+//!
 //! An old owner drops its rows ([`Droppable`]) only when *every* replica of the newest layout is synced. A majority
 //! would suffice for reads, but would leave fewer replicas than the layout specifies (model-checked as claim C7r). A
 //! failed node can therefore delay the drop until a later layout replaces it.
@@ -62,7 +65,19 @@ impl Certificate {
         if survivor_level != SurvivorLevel::Enough && !R::lacks(Flaw::ForcedRetiresOnFew) {
             return None;
         }
-        let is_synced = |node| synced(node) >= lo;
+        let has_shares = |layout: &Layout| layout.is_block_partition(partition) && layout.has_shares();
+        // A sync for a later layout obtains the share of that layout, which may be useless in this one.
+        let counts_for_lo = |later: LayoutVersion| {
+            !has_shares(layout) && !knowledge.layout(later).is_some_and(has_shares) || R::lacks(Flaw::RetireOnLaterSync)
+        };
+        let is_synced = |node| synced(node) == lo || synced(node) > lo && counts_for_lo(synced(node));
+        // Every majority must be able to decode, so every owner needs its share. If one is lost, only a later layout
+        // can replace the older ones.
+        let has_share = |node: &NodeId| replicas.nodes().contains(node) && is_synced(*node);
+        if has_shares(layout) && !layout.replicas(partition).iter().all(has_share) && !R::lacks(Flaw::RetireOnMajority)
+        {
+            return None;
+        }
         let is_fully_synced = replicas.nodes().iter().all(|node| is_synced(*node));
         let counts_itself_alone = R::lacks(Flaw::RetiresAlone) && replicas.nodes().contains(&me) && is_synced(me);
         let quorum_reduction = usize::from(R::lacks(Flaw::RetiresEarly));

@@ -58,7 +58,7 @@ pub struct Member {
     pub zone: String,
     /// The node's role and capacity.
     pub role: Role,
-    /// Labels for operators. They do not affect the placement or the protocols.
+    /// The [labels](Self::labels) for operators, and reserved tags that start with a NUL character.
     pub tags: Vec<String>,
 }
 
@@ -75,8 +75,8 @@ pub struct Layout {
     pub redundancy: ZoneRedundancy,
     /// The nodes, in order of ID.
     pub members: Vec<Member>,
-    /// The replicas of each pair of row and block partitions, as ascending indices into `members`. The number of
-    /// entries is a power of two.
+    /// The replicas of each pair of row and block partitions, as indices into `members`. They are in the order of their
+    /// slots if there is an [erasure code](Self::code), and otherwise ascending. The number of entries is a power of two.
     pub assignment: Vec<Vec<u16>>,
     /// For each row partition, the nodes that were not eligible for it or its block partition when the layout was
     /// created.
@@ -165,7 +165,7 @@ impl Layout {
         u16::try_from(self.assignment.len()).map_or(ENTRIES_MAX, |entry_count| entry_count.min(ENTRIES_MAX))
     }
 
-    fn member_indices(&self, partition: Partition) -> &[u16] {
+    pub(super) fn member_indices(&self, partition: Partition) -> &[u16] {
         let entry = usize::from(partition.0) % self.assignment.len().max(1);
         self.assignment.get(entry).map_or(&[], Vec::as_slice)
     }
@@ -174,7 +174,11 @@ impl Layout {
     pub fn replicas(&self, partition: Partition) -> Vec<NodeId> {
         let members = self.member_indices(partition).iter();
         let members = members.filter_map(|index| self.members.get(usize::from(*index)));
-        members.map(|member| member.id).collect()
+        let mut replicas: Vec<NodeId> = members.map(|member| member.id).collect();
+        if self.code().is_some() {
+            replicas.sort_unstable();
+        }
+        replicas
     }
 
     /// Whether the node is a replica of the partition.

@@ -1,0 +1,39 @@
+//! The additional rules for the [sync](crate::block::Pulling) of a partition that has, or has had, shares.
+
+use super::pieces::{Pieces, Share};
+use crate::flaw::{Flaw, Rules};
+use crate::layout::{Knowledge, LayoutVersion, Partition};
+use crate::quorum::NodeId;
+
+/// Whether a node with these pieces reports that it has the block's data, so that a new owner must obtain the block.
+pub fn is_source<R: Rules>(stored: Pieces) -> bool {
+    stored.has_copy() || !stored.is_empty() && !R::lacks(Flaw::SyncIgnoresFragments)
+}
+
+/// Whether a new owner has the data that it [needs](Share::needed) for a reference. It checks this under the block's
+/// lock, because a trim under the previous layout may be about to delete its copy.
+pub fn is_synced_with<R: Rules>(stored: Pieces, needed: Share) -> bool {
+    stored.covers(needed) || !stored.is_empty() && R::lacks(Flaw::SyncAcceptsAnyFragment)
+}
+
+/// Whether a sync may finish without a block of which some fragments remain. `found` are the pieces that a read has
+/// received, and `have_all_replied` is whether every owner that has not been declared lost has replied to it.
+pub fn is_lost<R: Rules>(found: Pieces, have_all_replied: bool) -> bool {
+    !found.decodes() && (have_all_replied || R::lacks(Flaw::FragmentsNotAwaited))
+}
+
+/// Whether `me`, which is synced for the layout `synced`, may skip the references whose digests match those of its
+/// sources. A digest shows only that the node had its share or a copy at some time, so its share must be unchanged.
+pub fn may_compare_digests<R: Rules>(
+    knowledge: &Knowledge,
+    me: NodeId,
+    partition: Partition,
+    synced: LayoutVersion,
+) -> bool {
+    let newest = knowledge.newest().and_then(|layout| layout.share(me, partition));
+    knowledge.since(synced).all(|layout| !layout.has_shares())
+        || knowledge
+            .since(synced)
+            .all(|layout| layout.share(me, partition) == newest)
+        || R::lacks(Flaw::DigestsHideChangedShare)
+}
