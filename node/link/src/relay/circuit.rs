@@ -65,10 +65,15 @@ pub(crate) async fn read_leg(stream: &mut Stream) -> Option<Leg> {
 pub(crate) async fn serve(shared: &Shared, from: PeerId, leg: Leg, session: Session) -> Result<(), TooManyCircuits> {
     match leg {
         Leg::First { to } => {
+            let Some((source, destination)) = shared.roster.get(from).zip(shared.roster.get(to)) else {
+                return Ok(());
+            };
             let _slot = shared.circuits.slots.try_acquire().map_err(|_| TooManyCircuits)?;
             tokio::select! {
                 biased;
-                () = shared.stop.cancelled() => {}
+                // These tokens are cancelled when the peer is removed, and when this node stops.
+                () = source.stop.cancelled() => {}
+                () = destination.stop.cancelled() => {}
                 // A revocation starts a new generation of the secret, so both ends have to prove their membership again.
                 () = shared.handshaker.keychain.superseded(session.generation) => {}
                 _ = forward(shared, from, to, session) => {}

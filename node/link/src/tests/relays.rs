@@ -163,11 +163,12 @@ async fn revoked_node_loses_its_circuits_and_gets_no_new_ones() {
 }
 
 #[tokio::test]
-async fn relay_rejects_circuits_from_and_to_a_node_that_is_not_its_peer() {
+async fn relay_closes_and_rejects_the_circuits_of_a_node_that_is_no_longer_its_peer() {
     with_timeout(async {
         let cluster = Cluster::start(1).await;
         while cluster.open_circuit(0, 1).await.is_err() {}
         cluster.meshes[2].set_peers(cluster.peers().split_off(1));
+        eventually(|| cluster.relays() == [None; 4]).await;
         assert!(cluster.open_circuit(0, 1).await.is_err());
         assert!(cluster.open_circuit(1, 0).await.is_err());
     })
