@@ -270,7 +270,8 @@ fn check(context: &AdminContext, members: &BTreeSet<NodeName>, revoke: &BTreeSet
         Some(partitions) => Ok(partitions),
         None if !context.relayed_only_by(&revoked).is_empty() => conflict(
             "the remaining nodes would have no relay, and could not pass on the new secret, so nothing was changed. \
-             First add another node that all sites can reach (docs/deploy/relays.md)"
+             First forward the peer port at one site, or add another node that all sites can reach \
+             (docs/deploy/relays.md)"
                 .to_owned(),
         ),
         None => conflict(
