@@ -147,6 +147,22 @@ impl ClusterStore {
         self.buckets.set_quota(bucket, quota)
     }
 
+    /// Sets whether a bucket uses the layout's erasure code. Its blocks are converted in the background. This checks
+    /// neither that the layout has a code, nor that full copies would fit on the disks.
+    pub async fn set_bucket_coded(&self, bucket_name: &str, is_coded: bool) -> Result<(), StoreError> {
+        self.buckets.set_coded(bucket_name, is_coded).await
+    }
+
+    /// Reads from a quorum whether a bucket is coded.
+    pub async fn is_bucket_coded(&self, bucket: &BucketInfo) -> Result<bool, StoreError> {
+        self.buckets.is_coded(bucket).await
+    }
+
+    /// Lists the coded buckets, ordered by name.
+    pub async fn coded_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
+        self.buckets.coded_buckets().await
+    }
+
     /// Queries the usage of buckets in one round trip. A bucket is omitted if no replica reports it.
     pub fn usage(&self, buckets: &[BucketInfo]) -> impl Future<Output = BTreeMap<BucketId, Usage>> {
         self.buckets.usage(buckets)

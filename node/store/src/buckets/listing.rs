@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use trellis_cluster::Span;
+use trellis_cluster::wire::is_coded;
 use trellis_env::boxed;
 use trellis_s3api::bucket::{AccessKey, BucketInfo};
 use trellis_s3api::error::StoreError;
@@ -34,6 +35,7 @@ const EXTRA_NAMES: usize = 128;
 pub(super) struct ListedBucket {
     pub(super) info: BucketInfo,
     pub(super) has_settings: bool,
+    pub(super) is_coded: bool,
 }
 
 impl Buckets {
@@ -61,7 +63,7 @@ impl Buckets {
         buckets.retain(|bucket| filter(&bucket.info));
         let reads = buckets
             .into_iter()
-            .map(|ListedBucket { info, has_settings }| async move {
+            .map(|ListedBucket { info, has_settings, .. }| async move {
                 let settings = match has_settings {
                     true => self.settings_uncached(&info).await?,
                     false => Arc::default(),
@@ -99,6 +101,7 @@ impl Buckets {
             Some(ListedBucket {
                 info: row.bucket().filter(|_| is_in_use).and_then(info)?,
                 has_settings: row.extended().is_some_and(|extended| extended.document.is_some()),
+                is_coded: is_coded(&row),
             })
         });
         let mut buckets: Vec<ListedBucket> = buckets.collect();

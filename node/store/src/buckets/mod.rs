@@ -18,6 +18,7 @@ mod pending;
 pub(crate) mod permissions;
 pub(crate) mod quota;
 mod reconcile;
+pub mod redundancy;
 pub mod row;
 mod settings;
 pub mod shards;

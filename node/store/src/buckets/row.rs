@@ -3,12 +3,14 @@
 //! A bucket without settings or fields uses the base format, so that older nodes can serve it. Any other bucket has an
 //! extended row, which they cannot read: a node that cannot enforce a bucket's policy must not serve the bucket.
 //!
-//! The fields hold the bucket's [shard](trellis_spec::shard) map, whether it has K2V items, and whether its lifecycle
-//! rules were confirmed after a [forced layout](trellis_spec::layout::Forced), which can roll the row back.
+//! The fields hold the bucket's [shard](trellis_spec::shard) map, whether it has K2V items, whether it is coded, and
+//! whether its lifecycle rules were confirmed after a [forced layout](trellis_spec::layout::Forced), which can roll the
+//! row back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use trellis_cluster::wire::CODED_FIELD;
 use trellis_cluster::{
     CONTENT_ADDRESSING_FIELD, ITEMS_FIELD, LIFECYCLE_FIELD, SHARDS_FIELD, decode, decode_settings, encode,
     encode_settings,
@@ -75,6 +77,18 @@ impl BucketRow {
     pub(super) fn with_items(mut self) -> Self {
         self.fields.insert(ITEMS_FIELD, Blob::from(&[][..]));
         self
+    }
+
+    /// Whether the bucket is [coded](super::redundancy).
+    pub(super) fn is_coded(&self) -> bool {
+        self.fields.contains_key(&CODED_FIELD)
+    }
+
+    pub(super) fn set_coded(&mut self, is_coded: bool) {
+        match is_coded {
+            true => self.fields.insert(CODED_FIELD, Blob::from(&[][..])),
+            false => self.fields.remove(&CODED_FIELD),
+        };
     }
 
     /// The shard map; `None` if it cannot be decoded.

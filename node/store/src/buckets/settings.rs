@@ -11,6 +11,7 @@ use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::settings::{Setting, Settings, SettingsChange, compatibility};
 use trellis_spec::row::BucketId;
 
+use super::redundancy::check_codable;
 use super::versioning::open_gate;
 use super::{Buckets, CachedBucket};
 use crate::common::ids::bucket_id;
@@ -89,6 +90,9 @@ impl Buckets {
                 return Ok(());
             }
             row.settings.check_transition(&new_settings)?;
+            if row.is_coded() {
+                check_codable(&new_settings)?;
+            }
             if row.settings.dialect().is_none() && new_settings.dialect().is_some() {
                 self.require_compatibility_support().await?;
             }
