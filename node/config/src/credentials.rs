@@ -1,5 +1,6 @@
 //! `credentials.env`: an access key in the environment variables that S3 clients read.
 
+use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 
 use trellis_env::secret_file::{self, SecretFileError};
@@ -64,6 +65,24 @@ pub fn read(path: &Path) -> Result<Option<NewKey>, SecretFileError> {
             "lines AWS_ACCESS_KEY_ID=… and AWS_SECRET_ACCESS_KEY=…",
         )),
     }
+}
+
+/// A warning if a node with a certificate rejects the endpoint in this file. Such a node accepts plain HTTP only at
+/// `localhost` and at its own IP addresses, because any other host may be that of a proxy.
+pub fn plain_endpoint_warning(path: &Path) -> Option<String> {
+    let endpoint = variable(&secret_file::read_text(path).ok()??, "AWS_ENDPOINT_URL")?;
+    let (host, port) = endpoint.strip_prefix("http://")?.rsplit_once(':')?;
+    let is_local = match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(address) => address.is_loopback() || UdpSocket::bind((address, 0)).is_ok(),
+        Err(_) => host == "localhost",
+    };
+    (!is_local).then(|| {
+        format!(
+            "{} has the endpoint {endpoint}, but with a certificate, that host requires TLS. Change it to \
+             http://127.0.0.1:{port}, or to https:// with the certificate's name",
+            path.display()
+        )
+    })
 }
 
 /// The last value of a variable in an environment file, with or without `export` and quotes.

@@ -10,7 +10,7 @@ use trellis_cluster::first_layout::{FirstLayoutState, first_layout_state};
 use trellis_cluster::folder::disk_size::{excess, total_bytes};
 use trellis_cluster::folder::{FolderError, NodeName, check_rows, read_name, rows_of};
 use trellis_config::variables::Variables;
-use trellis_config::{Config, partitions, stored_layout, web};
+use trellis_config::{Config, credentials, partitions, stored_layout, web};
 use trellis_link::ClusterSecret;
 use trellis_s3api::front::WallTime;
 use trellis_s3api::tls::Certificates;
@@ -171,6 +171,11 @@ fn warnings(config: &Config, name: NodeName, layout_state: FirstLayoutState) -> 
         let total = total_bytes(config.disks());
         let subject = "capacity_bytes of this node in [initial_layout]";
         warnings.extend(total.and_then(|total| excess(subject, this_node.capacity_bytes, total)));
+    }
+    if let Some(file) = &config.first_access_key_file
+        && !config.certificate.is_empty()
+    {
+        warnings.extend(credentials::plain_endpoint_warning(file));
     }
     warnings.extend(ownership_warning(config));
     warnings.extend(memory_limit::warning());

@@ -114,6 +114,21 @@ fn backup_keeps_its_endpoints_while_both_s3_ports_serve_tls() {
 }
 
 #[test]
+fn config_check_warns_if_the_endpoint_in_the_credentials_requires_tls() {
+    let node = Node::start();
+    let [config, credentials] = ["trellis.toml", "credentials.env"].map(|name| node.home.path().join(name));
+    let original = fs::read_to_string(&credentials).unwrap();
+    for (host, is_rejected) in [("127.0.0.1", false), ("localhost", false), ("nas.example.org", true)] {
+        fs::write(&credentials, original.replace("127.0.0.1", host)).unwrap();
+        let output = trellis(&["config", "check", text(&config)]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        let advice = format!("Change it to http://127.0.0.1:{}", node.s3);
+        assert_eq!(printed.contains(&advice), is_rejected, "{host}: {printed}");
+    }
+}
+
+#[test]
 fn plain_http_is_rejected_if_the_request_may_come_through_a_proxy() {
     let node = Node::start();
     let is_rejected = |port, head: &str| {
