@@ -58,7 +58,8 @@ pub(crate) const fn readable_format(link_version: u16) -> u32 {
         14 => SINCE_SHARDS,
         15 => SINCE_CONTENT_ADDRESSING,
         16 => SINCE_SECRET_ROTATION,
-        17.. => SINCE_IDENTITY,
+        17..=19 => SINCE_IDENTITY,
+        20.. => SINCE_SHARES,
     }
 }
 
@@ -125,7 +126,10 @@ pub const CODED_FIELD: u16 = 9;
 
 /// Whether this is the row of a coded bucket.
 pub fn is_coded(row: &Row) -> bool {
-    row.bucket().is_some() && row.extended().is_some_and(|extended| extended.fields.contains_key(&CODED_FIELD))
+    row.bucket().is_some()
+        && row
+            .extended()
+            .is_some_and(|extended| extended.fields.contains_key(&CODED_FIELD))
 }
 
 /// The versioning state in the row of a bucket; `None` for other rows, and if the settings are missing or cannot be

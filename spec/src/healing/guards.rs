@@ -211,7 +211,8 @@ impl<'a, R: Rules> Guards<'a, R> {
         };
         let is_narrower = |partition| zone_count(next, partition) < zone_count(self.newest, partition);
         let blocker = next.row_partitions().any(is_narrower).then_some(Blocker::FewerZones);
-        Self::guard(Flaw::HealingNarrowsZones, blocker)
+        let zone_loss = (!next.zones_beyond_parity().is_empty()).then_some(Blocker::ZoneLoss);
+        Self::guard(Flaw::HealingNarrowsZones, blocker.or(zone_loss))
     }
 
     fn check_receivers(&self, next: &Layout) -> Result<(), Blocker> {
@@ -298,7 +299,9 @@ fn is_below_limit(used_bytes: u64, total_bytes: u64) -> bool {
 mod tests {
     use super::*;
     use crate::flaw::Sound;
-    use crate::layout::{Announcement, Knowledge, View};
+    use crate::layout::assign::ZoneRedundancy;
+    use crate::layout::{Announcement, Knowledge, LayoutRequirements, View, first};
+    use crate::share::Code;
 
     /// Four nodes with disks of 1,000 bytes, of which the first three store 10 bytes of each partition.
     fn evidence(layout: &Layout, free_bytes: u64) -> Evidence {
@@ -325,6 +328,27 @@ mod tests {
             let evidence = evidence(&layout, free_bytes);
             let guards = Guards::<Sound>::new(&evidence).unwrap();
             assert_eq!(guards.check_receivers(&layout.followed_by(&[1, 2, 3])), expected);
+        }
+    }
+
+    #[test]
+    fn node_is_left_out_only_if_every_zone_stays_within_the_parity() {
+        let members = (1..)
+            .zip(["a", "a", "a", "b", "b"])
+            .map(|(id, zone)| Member::test(id, zone));
+        let mut requirements = LayoutRequirements {
+            members: members.collect(),
+            replication_factor: 4,
+            redundancy: ZoneRedundancy::Maximum,
+        };
+        requirements.set_code(Some(Code::TwoTwo));
+        let evidence = evidence(&first(requirements, 1).unwrap(), 500);
+        let guards = Guards::<Sound>::new(&evidence).unwrap();
+        for (node, expected) in [(1, Ok(())), (5, Err(Blocker::ZoneLoss))] {
+            let next = guards
+                .successor(RoleChange::LeaveOut, &BTreeSet::from([NodeId(node)]))
+                .unwrap();
+            assert_eq!((next.code(), guards.check_zones(&next)), (Some(Code::TwoTwo), expected));
         }
     }
 

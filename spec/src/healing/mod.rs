@@ -74,6 +74,8 @@ pub enum Blocker {
     Capacity(NodeId),
     /// This node would reach [`USED_PERCENT_MAX`] percent of its disk space.
     DiskSpace(NodeId),
+    /// A zone would hold more fragments of a block than the erasure code can lose.
+    ZoneLoss,
 }
 
 /// A change that healing will make, unless a guard prevents it.
@@ -110,10 +112,11 @@ pub struct Decision {
 }
 
 impl RoleChange {
-    /// The change that a member is heading for while it stays online, or stays offline.
+    /// The change that a member is heading for while it stays online, or stays offline. A witness is never left out,
+    /// because no storage node can take its place.
     pub fn of(member: &Member, is_online: bool) -> Option<Self> {
         match (member.role, is_online) {
-            (Role::Storage { .. }, false) => Some(RoleChange::LeaveOut),
+            (Role::Storage { .. }, false) => (!member.is_witness()).then_some(RoleChange::LeaveOut),
             (Role::Absent { .. }, true) => Some(RoleChange::Readmit),
             (Role::Storage { .. }, true) | (Role::Absent { .. }, false) | (Role::Gateway, _) => None,
         }

@@ -7,7 +7,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::assign::{self, AssignError, History, NodeSpec, Placement, Requirements, Violation, ZoneRedundancy, assign};
+use super::assign::{self, AssignError, History, NodeSpec, Placement, Requirements, Violation, ZoneRedundancy};
 use super::table::{Layout, LayoutVersion, Member, Partition};
 use super::view::{Knowledge, View};
 use crate::quorum::NodeId;
@@ -36,12 +36,10 @@ pub fn initial(members: Vec<Member>, replication_factor: u8, partitions: u32) ->
 /// Creates layout 1.
 ///
 /// Its hash identifies the cluster, and every release derives it from the configuration at each start. The result must
-/// therefore never change, and has no [zone limit](assign::zone_limit).
+/// therefore never change, and has no [zone limit](assign::zone_limit) unless it has an erasure code.
 pub fn first(requirements: LayoutRequirements, partitions: u32) -> Result<Layout, AssignError> {
     let draft = requirements.draft(BTreeMap::new());
-    let problem = draft.requirements_for(partitions);
-    let placement = assign::assign_within(&problem, &History::default(), None)?;
-    Ok(draft.with_placement(placement))
+    draft.place(partitions, None)
 }
 
 /// Creates a candidate for the successor of `newest`, which moves as few replicas as possible. `barred` is the result
@@ -56,9 +54,7 @@ pub fn successor(
         previous: newest.hash(),
         ..requirements.draft(barred)
     };
-    let problem = draft.requirements_for(u32::try_from(newest.assignment.len()).unwrap_or(u32::MAX));
-    let placement = assign(&problem, &draft.placement_history(Some(newest)))?;
-    Ok(draft.with_placement(placement))
+    draft.place(u32::try_from(newest.assignment.len()).unwrap_or(u32::MAX), Some(newest))
 }
 
 /// Returns, for each row partition, the nodes to which the next layout must not assign it.
@@ -83,10 +79,10 @@ pub fn barred(knowledge: &Knowledge, lo: impl Fn(Partition) -> LayoutVersion) ->
 
 impl LayoutRequirements {
     /// Marks the storage nodes that are offline as absent, so that their replicas move to other nodes. Absent nodes
-    /// that are online again become storage nodes.
+    /// that are online again become storage nodes. A witness stays, because no storage node can take its place.
     pub fn without_offline(mut self, is_offline: impl Fn(NodeId) -> bool) -> Self {
         for member in &mut self.members {
-            member.role = member.role.absent_if(is_offline(member.id));
+            member.role = member.role.absent_if(is_offline(member.id) && !member.is_witness());
         }
         self
     }
@@ -97,7 +93,8 @@ impl LayoutRequirements {
     }
 
     /// Returns layout 1 without an assignment.
-    fn draft(self, barred: BTreeMap<Partition, BTreeSet<NodeId>>) -> Layout {
+    fn draft(mut self, barred: BTreeMap<Partition, BTreeSet<NodeId>>) -> Layout {
+        self.set_code(self.code().filter(|code| code.width() == self.replication_factor));
         let LayoutRequirements {
             mut members,
             replication_factor,
@@ -173,12 +170,8 @@ impl Layout {
     /// Verifies from the proof, without a search, that the layout is valid and optimal as the successor of
     /// `before`.
     pub fn check(&self, before: Option<&Layout>) -> Result<(), Violation> {
-        assign::check(
-            &self.placement_requirements(),
-            &self.placement_history(before),
-            &self.placement(),
-        )
-        .map(|_| ())
+        self.check_placement(before)?;
+        self.check_slots(before)
     }
 
     /// The usable capacity of the cluster, in bytes before replication.
@@ -186,21 +179,12 @@ impl Layout {
         self.proof.partition_bytes.saturating_mul(self.assignment.len() as u64)
     }
 
-    fn requirements_for(&self, partitions: u32) -> Requirements {
+    pub(super) fn requirements_for(&self, partitions: u32) -> Requirements {
         Requirements {
             nodes: self.members.iter().map(NodeSpec::from).collect(),
             partitions,
             replication_factor: self.replication_factor,
             redundancy: self.redundancy,
-        }
-    }
-
-    fn with_placement(self, placement: Placement) -> Layout {
-        let assignment = placement.to_member_indices(&self.members);
-        Layout {
-            assignment: assignment.expect("the placement uses only members"),
-            proof: placement.proof,
-            ..self
         }
     }
 }

@@ -21,6 +21,7 @@ mod create;
 mod elect;
 mod fencing;
 mod force;
+mod place;
 mod retire;
 mod shares;
 mod sync;
@@ -31,6 +32,8 @@ mod table;
 mod update;
 mod view;
 
+#[cfg(test)]
+mod place_tests;
 #[cfg(test)]
 mod sync_tests;
 

@@ -4,6 +4,7 @@
 //! are *reserved tags* of the members, which start with a NUL character. With a code, each entry of the assignment is
 //! in the order of the slots. Other layouts therefore keep their bytes and their hashes.
 
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -26,6 +27,13 @@ impl Member {
     pub fn labels(&self) -> Vec<String> {
         let labels = self.tags.iter().filter(|tag| !tag.starts_with(RESERVED_PREFIX));
         labels.cloned().collect()
+    }
+
+    /// Replaces the labels. It neither adds nor removes a reserved tag.
+    pub fn set_labels(&mut self, labels: &[String]) {
+        self.tags.retain(|tag| tag.starts_with(RESERVED_PREFIX));
+        let labels = labels.iter().filter(|tag| !tag.starts_with(RESERVED_PREFIX));
+        self.tags.splice(..0, labels.cloned());
     }
 
     /// Whether the node is meant to be a witness. [`Layout::witness`] returns the node that acts as one.
@@ -78,6 +86,21 @@ impl Layout {
     /// Whether the layout has a code or a witness, so that some owners keep less than a copy.
     pub fn has_shares(&self) -> bool {
         self.code().is_some() || self.witness().is_some()
+    }
+
+    /// The zones whose loss would destroy coded data, because they hold more than m slots of some partition.
+    pub fn zones_beyond_parity(&self) -> BTreeSet<&str> {
+        let Some(code) = self.code() else {
+            return BTreeSet::new();
+        };
+        let mut crowded = BTreeSet::new();
+        for entry in &self.assignment {
+            let owners = entry.iter().filter_map(|index| self.members.get(usize::from(*index)));
+            let zones = owners.map(|owner| owner.zone.as_str());
+            let slots = |zone: &str| zones.clone().filter(|other| *other == zone).count();
+            crowded.extend(zones.clone().filter(|zone| slots(zone) > usize::from(code.parity())));
+        }
+        crowded
     }
 
     /// The owners of a partition with their shares, in the order of their slots.

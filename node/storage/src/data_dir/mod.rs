@@ -17,7 +17,7 @@ use block_dirs::BlockFolderError;
 /// The newest format of the data directory; see `docs/development/format-changes.md`. A directory is upgraded only when
 /// the first row needs the format ([`Rows::enter_format`](crate::Rows::enter_format)), so older versions can use it
 /// until then.
-pub const FOLDER_FORMAT: u32 = 13;
+pub const FOLDER_FORMAT: u32 = 14;
 /// The oldest supported format, which new directories start with.
 pub const FIRST_FORMAT: u32 = 3;
 

@@ -80,8 +80,17 @@ pub fn check<'a>(
     history: &History,
     placement: &'a Placement,
 ) -> Result<Verified<'a>, Violation> {
-    let limited =
-        zone_limit(requirements).and_then(|limit| check_within(requirements, history, placement, Some(limit)).ok());
+    check_preferring(requirements, history, placement, zone_limit(requirements))
+}
+
+/// Verifies that a placement is optimal, either within `limit` replicas per zone or without a limit.
+pub(in crate::layout) fn check_preferring<'a>(
+    requirements: &Requirements,
+    history: &History,
+    placement: &'a Placement,
+    limit: Option<usize>,
+) -> Result<Verified<'a>, Violation> {
+    let limited = limit.and_then(|limit| check_within(requirements, history, placement, Some(limit)).ok());
     limited.map_or_else(|| check_within(requirements, history, placement, None), Ok)
 }
 

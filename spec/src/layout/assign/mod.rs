@@ -35,6 +35,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+pub(super) use check::check_preferring;
 pub use check::{Verified, Violation, check};
 pub use plan::{Change, NodeChange, Plan};
 pub use requirements::{
@@ -108,8 +109,17 @@ impl Placement {
 /// It keeps to the [`zone_limit`], unless no complete placement does. That can happen while a transition forbids some
 /// nodes, and must not prevent the removal of a failed one.
 pub fn assign(requirements: &Requirements, history: &History) -> Result<Placement, AssignError> {
+    assign_preferring(requirements, history, zone_limit(requirements))
+}
+
+/// Computes the optimal placement within `limit` replicas per zone if there is one, and otherwise without a limit.
+pub(super) fn assign_preferring(
+    requirements: &Requirements,
+    history: &History,
+    limit: Option<usize>,
+) -> Result<Placement, AssignError> {
     let replicas = usize::from(requirements.replication_factor);
-    let limited = zone_limit(requirements).and_then(|limit| assign_within(requirements, history, Some(limit)).ok());
+    let limited = limit.and_then(|limit| assign_within(requirements, history, Some(limit)).ok());
     let limited = limited.filter(|placement| placement.replicas.iter().all(|set| set.len() == replicas));
     limited.map_or_else(|| assign_within(requirements, history, None), Ok)
 }
@@ -119,7 +129,7 @@ pub fn assign(requirements: &Requirements, history: &History) -> Result<Placemen
 /// Each iteration tries the largest size that the known bottleneck can hold; the first bottleneck is the set of all
 /// nodes. Either all replicas fit, or the iteration finds a tighter bottleneck, which lowers the size (Dinkelbach's
 /// method). The last bottleneck therefore proves that the final size is maximal.
-pub(super) fn assign_within(
+fn assign_within(
     requirements: &Requirements,
     history: &History,
     limit: Option<usize>,

@@ -8,6 +8,8 @@
 //! A [zone limit](super::zone_limit) applies only if k is the number of all zones, so each zone then holds between one
 //! replica and the limit. This is still a matroid. If T has a node outside S in the zone of a, that node replaces a.
 //! Otherwise S has more nodes there than T, so at least two, and fewer than T in another zone, which can take one more.
+//! The limit of an erasure code applies for any k. The legal sets are then those that a flow of r units can reach, if k
+//! units must pass through distinct zones and no zone passes more than the limit. Such sets also form a matroid.
 //!
 //! The solver relies on two consequences (Edmonds 1971): the greedy algorithm finds a legal set of minimum weight
 //! ([`Problem::cheapest`]), and a set that no single exchange improves is optimal.

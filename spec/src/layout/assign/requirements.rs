@@ -195,13 +195,26 @@ pub fn barred(active: &[Vec<NodeId>]) -> BTreeSet<NodeId> {
 pub fn zone_limit(requirements: &Requirements) -> Option<usize> {
     let replicas = usize::from(requirements.replication_factor);
     let limit = replicas.saturating_sub(majority(replicas));
-    let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
-    for spec in requirements.nodes.iter().filter(|spec| spec.role.stores()) {
-        *zones.entry(spec.zone.as_str()).or_default() += 1;
-    }
-    let is_possible = zones.values().map(|nodes| limit.min(*nodes)).sum::<usize>() >= replicas;
-    let is_implied = zones.len() + limit > replicas;
+    let is_possible = requirements.can_limit_zones_to(limit);
+    let is_implied = requirements.zone_sizes().len() + limit > replicas;
     (requirements.redundancy == ZoneRedundancy::Maximum && is_possible && !is_implied).then_some(limit)
+}
+
+impl Requirements {
+    /// Whether the nodes can hold a partition with at most `limit` replicas in each zone.
+    pub(in crate::layout) fn can_limit_zones_to(&self, limit: usize) -> bool {
+        let usable = self.zone_sizes().into_values().map(|nodes| limit.min(nodes));
+        usable.sum::<usize>() >= usize::from(self.replication_factor)
+    }
+
+    /// The number of storage nodes in each zone.
+    fn zone_sizes(&self) -> BTreeMap<&str, usize> {
+        let mut zones = BTreeMap::new();
+        for spec in self.nodes.iter().filter(|spec| spec.role.stores()) {
+            *zones.entry(spec.zone.as_str()).or_default() += 1;
+        }
+        zones
+    }
 }
 
 impl From<&Member> for NodeSpec {

@@ -43,7 +43,9 @@ pub enum Plan {
 
 /// Whether all partitions have the same replicas, so that no move can change what a node stores.
 pub fn is_fully_replicated(layout: &Layout) -> bool {
-    layout.assignment.windows(2).all(|pair| pair[0] == pair[1])
+    // With an erasure code, the same replicas appear in different orders.
+    let mut pairs = layout.assignment.windows(2);
+    pairs.all(|pair| pair[0].iter().all(|node| pair[1].contains(node)))
 }
 
 /// The next move, if any is worthwhile. `random` chooses among partitions with the same replicas.
