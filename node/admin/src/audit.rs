@@ -26,7 +26,7 @@ pub(crate) const SUDO_USER_HEADER: &str = "x-trellis-sudo-user";
 const PUBLIC_FIELDS: &[&str] = &[
     "address", "alias", "at", "away", "bucket", "change", "date", "from", "hash", "id", "key", "kind", "lost", "members",
     "mode", "name", "new", "node", "old", "owner", "prefix", "revoke", "scope", "tags", "to", "utc_offset",
-    "version_id", "versioning", "zone", "zone_redundancy",
+    "version_id", "versioning", "zone", "zone_redundancy", "redundancy",
     "action", "attach", "detach", "groups", "inherits_from", "join", "leave", "policies", "resource",
     "audiences", "claims", "client_id", "default_role", "groups_claim", "issuer", "provider", "redirect_uris",
 ];
@@ -187,6 +187,7 @@ fn is_read(method: &Method, path: &str) -> bool {
     let is_query = matches!(
         segments[..],
         ["v1", "buckets", _, "search"]
+            | ["v1", "buckets", _, "redundancy", "preview"]
             | ["v1", "keys", "import", "check"]
             | ["v1", "providers", _, "check"]
             | ["v1", "cluster-secret", "preview"]

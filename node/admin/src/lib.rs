@@ -57,6 +57,7 @@ pub use api::buckets::exposure::Exposure;
 pub use api::buckets::exposure::public_access_blocked_message;
 pub use api::buckets::items::{DeleteItems, DeletedItems, ItemCursor};
 pub use api::buckets::purge::{PurgePage, PurgeRequest, not_purgeable_message};
+pub use api::buckets::redundancy::{BucketRedundancy, NewRedundancy, RedundancyPreview};
 pub use api::buckets::search::{SearchMatch, SearchRequest, SearchResults};
 pub use api::buckets::shards::{MergeShards, SplitShard};
 pub use api::buckets::versioning::{

@@ -37,7 +37,9 @@ use access::import::{KeyExpiry, check_import, import, import_for_bucket, import_
 use access::key_state::KeyState;
 use access::{bucket_keys, export, key_names, key_policies, key_state, permissions, policies, tokens};
 use actor::Actor;
-use buckets::{configuration, consistency, discard, documents, exposure, items, purge, search, shards, versioning};
+use buckets::{
+    configuration, consistency, discard, documents, exposure, items, purge, redundancy, search, shards, versioning,
+};
 use operations::forget::forget;
 use operations::{backups, bandwidth, clock, cluster_secret, healing, secrets, traffic, webhooks};
 
@@ -270,6 +272,10 @@ pub(crate) async fn route(
         }
         (Method::POST, ["v1", "buckets", name, "consistency"]) => {
             consistency::set(context, &bucket(name).await?, parse_body(body)?).await
+        }
+        (Method::POST, ["v1", "buckets", name, "redundancy"]) => redundancy::set(context, actor, name, body).await,
+        (Method::POST, ["v1", "buckets", name, "redundancy", "preview"]) => {
+            Ok(to_json(&redundancy::preview(context, actor, name, body).await?))
         }
         (Method::POST, ["v1", "buckets", name, "purge"]) => {
             purge::purge(context, actor, &bucket(name).await?, body).await

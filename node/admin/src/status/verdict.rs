@@ -185,7 +185,7 @@ fn label(status: &Status, id: &str) -> String {
     node_label(&status.nodes, id)
 }
 
-pub(super) fn node_label(nodes: &[NodeStatus], id: &str) -> String {
+pub(crate) fn node_label(nodes: &[NodeStatus], id: &str) -> String {
     match nodes.iter().find(|node| node.id == id && !node.name.is_empty()) {
         Some(node) => format!("node {} ({})", node.name, short_id(id)),
         None => format!("node {}", short_id(id)),

@@ -290,9 +290,16 @@ pub fn estimate_missing(
             uncounted: 0,
         };
     }
-    let others = || nodes.iter().filter(|(other, _)| **other != node);
+    let layout = snapshot.peer.knowledge.newest();
+    let with_shares = layout.filter(|layout| layout.is_block_partition(partition) && layout.has_shares());
+    let witness = with_shares.and_then(Layout::witness);
+    let others = || {
+        nodes
+            .iter()
+            .filter(|(other, _)| **other != node && Some(**other) != witness)
+    };
     let other_counts = || others().filter_map(|(_, report)| report.held.get(&partition));
-    let Some(at_most) = other_counts().map(|count| count.amount).reduce(Amount::max) else {
+    let Some(mut at_most) = other_counts().map(|count| count.amount).reduce(Amount::max) else {
         return Missing {
             uncounted: 1,
             ..Missing::default()
@@ -308,7 +315,7 @@ pub fn estimate_missing(
     };
     let own_count = nodes.get(&node).and_then(|report| report.held.get(&partition));
     let newest = snapshot.newest();
-    let at_least = match (reason, own_count.filter(|own_count| own_count.layout == newest)) {
+    let mut at_least = match (reason, own_count.filter(|own_count| own_count.layout == newest)) {
         (Reason::Syncing, Some(own_count)) => largest_until(own_count.at_us).saturating_sub(own_count.amount),
         // The node has just entered the partition, and has copied nothing yet.
         (Reason::Syncing, None) if snapshot.peer.knowledge.entered(node, partition) == Some(newest) => at_most,
@@ -324,6 +331,13 @@ pub fn estimate_missing(
         (Reason::Away | Reason::OldCopy | Reason::Lost | Reason::Behind | Reason::DiskAway, _) => Amount::default(),
         (Reason::Starting | Reason::Outdated | Reason::DiskStalled, _) => Amount::default(),
     };
+    if witness == Some(node) {
+        // A witness needs only the references.
+        (at_least.bytes, at_most.bytes) = (0, 0);
+    } else if with_shares.is_some() {
+        // One replica can have fragments while another still has copies, so only the numbers of blocks are comparable.
+        at_least.bytes = at_most.bytes.checked_div(at_most.blocks).unwrap_or(0) * at_least.blocks;
+    }
     Missing {
         at_least,
         at_most,

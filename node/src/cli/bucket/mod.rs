@@ -8,6 +8,7 @@ mod delete;
 mod items;
 mod lifecycle;
 pub(super) mod quota;
+mod redundancy;
 mod restore;
 mod split;
 mod usage;
@@ -40,6 +41,7 @@ pub(super) enum Bucket {
     Alias(Alias),
     Quota(quota::Quota),
     Consistency(consistency::ReadModes),
+    Redundancy(redundancy::Redundancy),
     Versioning(versioning::Versioning),
     Lock(versioning::Lock),
     Restore(restore::Restore),
@@ -174,6 +176,7 @@ impl Bucket {
             Bucket::Alias(command) => command.run(),
             Bucket::Quota(command) => command.run(),
             Bucket::Consistency(command) => command.run(),
+            Bucket::Redundancy(command) => command.run(),
             Bucket::Versioning(command) => command.run(),
             Bucket::Lock(command) => command.run(),
             Bucket::Restore(command) => command.run(),
@@ -197,6 +200,7 @@ impl List {
                     let row = |ListedBucket {
                                    summary: bucket,
                                    counts,
+                                   ..
                                }: &ListedBucket| {
                         let created = utc_time(bucket.created_ms);
                         let names = [std::slice::from_ref(&bucket.name), &bucket.aliases]
@@ -330,6 +334,7 @@ fn details(bucket: &BucketReport) -> String {
         ("website", website.to_owned()),
         ("objects", usage::objects(summary, bucket.counts)),
         ("size", usage::size(summary)),
+        ("stored", redundancy::summary(bucket)),
         ("uploads", usage::uploads(summary)),
         ("quota", quota::format_quota(&summary.quota)),
         ("keys", addressing.unwrap_or_default().to_owned()),

@@ -168,6 +168,8 @@ pub(super) const ADMIN_ROUTES: &[Rule] = &[
         "POST /v1/buckets/{bucket}/delete-items",
         "POST /v1/buckets/{bucket}/shards/split",
         "POST /v1/buckets/{bucket}/shards/merge",
+        "POST /v1/buckets/{bucket}/redundancy",
+        "POST /v1/buckets/{bucket}/redundancy/preview",
         "POST /v1/keys",
         "POST /v1/keys/import",
         "POST /v1/keys/import/check",

@@ -7,18 +7,19 @@ pub(crate) mod documents;
 pub(crate) mod exposure;
 pub(crate) mod items;
 pub(crate) mod purge;
+pub(crate) mod redundancy;
 pub(crate) mod search;
 pub(crate) mod shards;
 pub(crate) mod versioning;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hyper::StatusCode;
 use hyper::body::Bytes;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::ObjectCounts;
-use trellis_s3api::bucket::{Access, AccessKey, BucketInfo, BucketName, EVERYONE, Grant};
+use trellis_s3api::bucket::{Access, AccessKey, BucketId, BucketInfo, BucketName, EVERYONE, Grant};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
 use trellis_s3api::settings::access::{keys_in_policy, policy_warnings, unmatchable_denials};
@@ -30,6 +31,7 @@ use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_store::{KeyReport, KeySummary, RightsError};
 
 use super::access::{callers, key_names};
+use super::buckets::redundancy::BucketRedundancy;
 use super::buckets::versioning::BucketVersioning;
 use super::to_json;
 use crate::error::{AdminError, admin_error};
@@ -58,12 +60,20 @@ pub struct ListedBucket {
     /// The objects of `usage`, by kind. Null while the replicas cannot report them.
     #[serde(default)]
     pub counts: Option<ObjectCounts>,
+    /// Whether the bucket uses full copies or the erasure code of the layout.
+    #[serde(default)]
+    pub redundancy: BucketRedundancy,
 }
 
 /// Lists the buckets that match the filter.
 pub(super) async fn list(context: &AdminContext, filter: impl Fn(&BucketInfo) -> bool) -> Result<Bytes, AdminError> {
-    let buckets = context.store().buckets_with_settings(filter).await?;
-    Ok(to_json(&describe_all(context, buckets).await?.0))
+    let store = context.store();
+    let (buckets, coded) = tokio::try_join!(store.buckets_with_settings(filter), store.coded_buckets())?;
+    Ok(to_json(
+        &describe_all(context, buckets, coded.iter().map(|bucket| bucket.id).collect())
+            .await?
+            .0,
+    ))
 }
 
 /// One bucket with its current settings and usage.
@@ -75,6 +85,7 @@ pub(super) async fn describe(context: &AdminContext, bucket: &BucketInfo) -> Res
 async fn describe_all(
     context: &AdminContext,
     buckets: Vec<(BucketInfo, Arc<Settings>)>,
+    coded: BTreeSet<BucketId>,
 ) -> Result<(Vec<ListedBucket>, Vec<KeyReport>), AdminError> {
     let store = context.store();
     let (keys, names, usage) = tokio::join!(
@@ -89,6 +100,7 @@ async fn describe_all(
         aliases.retain(|name| name != bucket.name.as_str());
         let (usage, counts) = usage.get(&bucket.id).copied().unzip();
         ListedBucket {
+            redundancy: BucketRedundancy::of(coded.contains(&bucket.id)),
             summary: BucketSummary {
                 aliases,
                 usage,
@@ -143,6 +155,12 @@ pub struct BucketReport {
     /// The IDs of the disabled access keys among the owner and the keys in `rights`.
     #[serde(default)]
     pub disabled_keys: Vec<String>,
+    /// Whether the bucket uses full copies or the erasure code of the layout.
+    #[serde(default)]
+    pub redundancy: BucketRedundancy,
+    /// The erasure code of the layout, such as `2+1`. If it is null, coded buckets are stored as full copies too.
+    #[serde(default)]
+    pub erasure_code: Option<String>,
 }
 
 /// The ID and name of an access key.
@@ -160,14 +178,20 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<
 }
 
 async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketReport, AdminError> {
-    let settings = context.store().settings_uncached(bucket).await?;
+    let store = context.store();
+    let (settings, is_coded) = tokio::try_join!(store.settings_uncached(bucket), store.is_bucket_coded(bucket))?;
     let mut policy_warnings = policy_warnings(bucket, &settings);
     if settings.get(Setting::Policy).is_some() {
         let directory = callers::directory(context).await?;
         policy_warnings.extend(unmatchable_denials(bucket, &settings, &directory));
     }
-    let (mut listed, keys) = describe_all(context, vec![(bucket.clone(), settings.clone())]).await?;
-    let ListedBucket { summary, counts } = listed.pop().ok_or(StoreError::NoSuchBucket)?;
+    let coded = BTreeSet::from_iter(is_coded.then_some(bucket.id));
+    let (mut listed, keys) = describe_all(context, vec![(bucket.clone(), settings.clone())], coded).await?;
+    let ListedBucket {
+        summary,
+        counts,
+        redundancy,
+    } = listed.pop().ok_or(StoreError::NoSuchBucket)?;
     let key_ids = |is_match: &dyn Fn(&KeyReport) -> bool| -> Vec<String> {
         let matches = keys.iter().filter(|report| is_match(report));
         matches.map(|report| report.key.id.clone()).collect()
@@ -199,6 +223,8 @@ async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketRe
         counts,
         bucket_keys,
         disabled_keys,
+        redundancy,
+        erasure_code: redundancy::erasure_code(context),
     })
 }
 

@@ -41,7 +41,9 @@ use crate::{
     NewVersioning, NodeStatus, ObjectLock, PurgePage, PurgeRequest, SplitShard, StatusReport, TokenSecret,
     TokenSummary, VersioningReport,
 };
-use crate::{BucketConfiguration, DeleteItems, DeletedItems, KeyDetails, ListedBucket};
+use crate::{
+    BucketConfiguration, DeleteItems, DeletedItems, KeyDetails, ListedBucket, NewRedundancy, RedundancyPreview,
+};
 
 type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
 
@@ -221,6 +223,8 @@ fn buckets() -> Vec<Route> {
             "Start to merge two adjacent shards",
         )
         .body::<MergeShards>(),
+post::<RedundancyPreview>("/v1/buckets/{bucket}/redundancy", "Switch between copies and the erasure code").body::<NewRedundancy>(),
+post::<RedundancyPreview>("/v1/buckets/{bucket}/redundancy/preview", "Preview a change of redundancy").body::<NewRedundancy>(),
         post::<BucketSummary>(
             "/v1/buckets/{bucket}/rights",
             "Change the permissions of an access key, or of everyone, in a bucket",

@@ -59,6 +59,18 @@ fn writable_nodes(status: &Status, data: Data) -> BTreeSet<&str> {
     nodes
 }
 
+/// The space for new blocks on a node with these disks; `None` if it is unknown.
+pub(crate) fn free_for_blocks(disks: &[DiskReport]) -> Option<u64> {
+    let has_block_disks = disks.iter().any(|disk| disk.holds == DiskContents::Blocks);
+    let usable = disks
+        .iter()
+        .filter(|disk| (disk.holds == DiskContents::Blocks) == has_block_disks && disk.state == DiskState::InUse);
+    usable
+        .map(|disk| disk.free_bytes)
+        .sum::<Option<u64>>()
+        .filter(|_| !disks.is_empty())
+}
+
 fn can_store(disks: &[DiskReport], data: Data) -> bool {
     let is_usable = |disk: &&DiskReport| matches!(disk.state, DiskState::InUse | DiskState::Other);
     let (block_disks, data_disks): (Vec<&DiskReport>, Vec<&DiskReport>) =

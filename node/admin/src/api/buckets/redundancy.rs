@@ -1,0 +1,311 @@
+//! The routes that switch a bucket between full copies and the layout's erasure code
+//! (`docs/operate/erasure-coding.md`). Only operators may use them, so that no client can weaken a locked object.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use trellis_cluster::folder::NodeName;
+use trellis_cluster::{Redundancy, survey_redundancy};
+use trellis_env::boxed;
+use trellis_env::size::format_bytes;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_spec::layout::Layout;
+use trellis_spec::share::Code;
+use trellis_store::buckets::redundancy::check_codable;
+
+use crate::api::actor::Actor;
+use crate::api::{buckets, parse_body, to_json};
+use crate::error::{AdminError, admin_error};
+use crate::status::NodeStatus;
+use crate::status::context::AdminContext;
+use crate::status::redundancy::writes::free_for_blocks;
+use crate::status::verdict::node_label;
+
+/// How the objects of a bucket are stored. Metadata and objects of up to 64 KiB are always stored as full copies.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum BucketRedundancy {
+    /// Each replica stores a full copy.
+    #[default]
+    Copies,
+    /// Each replica stores one fragment of the layout's erasure code.
+    Coded,
+}
+
+/// A change to the redundancy of a bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewRedundancy {
+    /// The new setting.
+    pub redundancy: BucketRedundancy,
+}
+
+/// The effects of changing the redundancy of a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct RedundancyPreview {
+    /// The setting before the change.
+    pub previous: BucketRedundancy,
+    /// The setting after the change.
+    pub redundancy: BucketRedundancy,
+    /// The erasure code of the layout, such as `2+1`. Null if it has none.
+    pub erasure_code: Option<String>,
+    /// The effects on space, durability and downloads, as sentences. Empty if no data has to be converted.
+    pub effects: Vec<String>,
+}
+
+impl BucketRedundancy {
+    pub(super) fn of(is_coded: bool) -> Self {
+        match is_coded {
+            true => BucketRedundancy::Coded,
+            false => BucketRedundancy::Copies,
+        }
+    }
+}
+
+impl fmt::Display for BucketRedundancy {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            BucketRedundancy::Copies => "copies",
+            BucketRedundancy::Coded => "coded",
+        })
+    }
+}
+
+/// The erasure code of the newest layout.
+pub(super) fn erasure_code(context: &AdminContext) -> Option<String> {
+    Some(context.layouts().peer.knowledge.newest()?.code()?.to_string())
+}
+
+#[boxed]
+pub(crate) async fn set(context: &AdminContext, actor: &Actor, name: &str, body: &[u8]) -> Result<Bytes, AdminError> {
+    let preview = preview(context, actor, name, body).await?;
+    let is_coded = preview.redundancy == BucketRedundancy::Coded;
+    context.store().set_bucket_coded(name, is_coded).await?;
+    Ok(to_json(&preview))
+}
+
+/// Describes a change, or fails with the reason why it is not possible.
+#[boxed]
+pub(crate) async fn preview(
+    context: &AdminContext,
+    actor: &Actor,
+    name: &str,
+    body: &[u8],
+) -> Result<RedundancyPreview, AdminError> {
+    if !actor.is_operator() {
+        let message = "changing the redundancy of a bucket requires an operator key, or a token with the scope `all`";
+        return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
+    }
+    let NewRedundancy { redundancy } = parse_body(body)?;
+    let (store, bucket) = (context.store(), buckets::find(context, name).await?);
+    let previous = BucketRedundancy::of(store.is_bucket_coded(&bucket).await?);
+    let snapshot = context.layouts();
+    let newest = snapshot.peer.knowledge.newest();
+    let effects = match (redundancy, newest.zip(newest.and_then(Layout::code))) {
+        _ if redundancy == previous => Vec::new(),
+        (BucketRedundancy::Copies, None) => Vec::new(),
+        (BucketRedundancy::Coded, None) => {
+            let message = "the layout has no erasure code; choose one with `trellis layout config --erasure-code` and \
+                           `trellis layout apply` (see docs/operate/erasure-coding.md)";
+            return Err(admin_error(StatusCode::CONFLICT, message.to_owned()));
+        }
+        (BucketRedundancy::Coded, Some((layout, code))) => {
+            check_codable(&*store.settings_uncached(&bucket).await?)?;
+            let bytes = size_of_bucket(context, &bucket).await?;
+            Conversion { layout, code, bytes }.effects_of_coding()
+        }
+        (BucketRedundancy::Copies, Some((layout, code))) => {
+            let bytes = size_of_bucket(context, &bucket).await?;
+            let survey = survey_redundancy(context.coordinator()).await;
+            Conversion { layout, code, bytes }.effects_of_copies(&survey, &context.nodes())?
+        }
+    };
+    Ok(RedundancyPreview {
+        previous,
+        redundancy,
+        erasure_code: erasure_code(context),
+        effects,
+    })
+}
+
+async fn size_of_bucket(context: &AdminContext, bucket: &BucketInfo) -> Result<u64, AdminError> {
+    let usage = context.store().usage(std::slice::from_ref(bucket)).await;
+    usage.get(&bucket.id).map(|usage| usage.bytes).ok_or_else(|| {
+        let message = "no replica can report the size of the bucket; check `trellis status`, and retry";
+        admin_error(StatusCode::SERVICE_UNAVAILABLE, message.to_owned())
+    })
+}
+
+/// The conversion of a bucket in either direction. Its estimates ignore small objects, compression and deduplication.
+struct Conversion<'a> {
+    layout: &'a Layout,
+    code: Code,
+    /// The total size of the objects.
+    bytes: u64,
+}
+
+impl Conversion<'_> {
+    /// The space on all disks, with copies and coded.
+    fn space(&self) -> [String; 2] {
+        let (width, data) = (self.code.width(), self.code.data());
+        [1, data].map(|divisor| match self.bytes {
+            0 => format!("{:.1} times its size", f32::from(width) / f32::from(divisor)),
+            bytes => format_bytes((bytes / u64::from(divisor)).saturating_mul(width.into())),
+        })
+    }
+
+    fn effects_of_coding(&self) -> Vec<String> {
+        let ([copies, coded], code) = (self.space(), self.code);
+        let nodes = if code.parity() == 1 { "node" } else { "nodes" };
+        let mut effects = vec![
+            format!("With {code}, the bucket will use about {coded} instead of {copies}."),
+            format!(
+                "It will survive the loss of {} {nodes} instead of {}.",
+                code.parity(),
+                code.width() - 1
+            ),
+        ];
+        if code.parity() == 1 {
+            effects.push(format!(
+                "During a rebuild, one unreadable sector destroys an object: use {code} only for data that also exists elsewhere."
+            ));
+        }
+        let zones = Vec::from_iter(self.critical_zones());
+        if !zones.is_empty() {
+            effects.push(format!(
+                "The loss of zone {} will destroy its objects.",
+                zones.join(" or ")
+            ));
+        }
+        effects.push(format!(
+            "Every download will read from {} nodes, which may be at other sites.",
+            code.data()
+        ));
+        effects
+    }
+
+    /// The zones that hold more fragments of some block than the code can lose.
+    fn critical_zones(&self) -> BTreeSet<&str> {
+        let mut critical = BTreeSet::new();
+        for partition in self.layout.block_partitions() {
+            let owners = self
+                .layout
+                .replicas(partition)
+                .into_iter()
+                .filter_map(|node| self.layout.member(node));
+            let zones: Vec<&str> = owners.map(|member| member.zone.as_str()).collect();
+            let fragments_in = |zone: &str| zones.iter().filter(|other| **other == zone).count();
+            critical.extend(
+                zones
+                    .iter()
+                    .copied()
+                    .filter(|zone| fragments_in(zone) > usize::from(self.code.parity())),
+            );
+        }
+        critical
+    }
+
+    /// Fails if a node has too little free space to replace its fragments with copies.
+    fn effects_of_copies(&self, survey: &Redundancy, nodes: &[NodeStatus]) -> Result<Vec<String>, AdminError> {
+        let ([copies, coded], Conversion { layout, code, bytes }) = (self.space(), self);
+        let growth_per_replica = bytes - bytes / u64::from(code.data());
+        let mut effects = vec![
+            format!("The bucket will use about {copies} instead of {coded}."),
+            format!(
+                "Once its copies are rebuilt, it will survive the loss of {} nodes instead of {}.",
+                code.width() - 1,
+                code.parity()
+            ),
+            format!(
+                "The nodes will download about {} from each other.",
+                format_bytes(growth_per_replica.saturating_mul(code.width().into()))
+            ),
+        ];
+        for member in layout.members.iter().filter(|member| member.role.stores()) {
+            let partitions = layout
+                .block_partitions()
+                .filter(|partition| layout.holds(member.id, *partition));
+            let needed = growth_per_replica / layout.assignment.len() as u64 * partitions.count() as u64;
+            let label = node_label(nodes, &NodeName::of(member).to_string());
+            let condition = survey.conditions.get(&member.id).and_then(|reply| reply.condition());
+            match condition.and_then(|condition| free_for_blocks(&condition.disks)) {
+                Some(free) if free < needed => {
+                    let (needed, free) = (format_bytes(needed), format_bytes(free));
+                    let message = format!(
+                        "full copies would not fit: {label} needs about {needed} more, and has {free} free; add a disk or a \
+                         node, or delete data"
+                    );
+                    return Err(admin_error(StatusCode::CONFLICT, message));
+                }
+                Some(_) => {}
+                None => effects.push(format!(
+                    "The free space of {label} is unknown; it needs about {}.",
+                    format_bytes(needed)
+                )),
+            }
+        }
+        Ok(effects)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use trellis_spec::layout::{Member, initial};
+
+    use super::*;
+
+    const GB: u64 = 1_000_000_000;
+
+    fn layout(zones: [&str; 3]) -> Layout {
+        let members = (1..)
+            .zip(zones)
+            .map(|(id, zone)| Member::storage([id; 32], [id; 16], zone, 1 << 40));
+        initial(members.collect(), 3, 8).unwrap()
+    }
+
+    fn conversion(layout: &Layout) -> Conversion<'_> {
+        Conversion {
+            layout,
+            code: Code::TwoOne,
+            bytes: 2 * GB,
+        }
+    }
+
+    #[test]
+    fn preview_of_coding_states_the_space_and_the_risks() {
+        let text = |zones| conversion(&layout(zones)).effects_of_coding().join(" ");
+        let spread = text(["a", "b", "c"]);
+        for expected in ["3GB instead of 6GB", "1 node instead of 2", "also exists elsewhere"] {
+            assert!(spread.contains(expected), "{spread}");
+        }
+        assert!(!spread.contains("zone"), "{spread}");
+        assert!(text(["a", "a", "c"]).contains("loss of zone a will"));
+    }
+
+    #[test]
+    fn return_to_copies_is_rejected_if_one_node_has_too_little_space() {
+        let layout = layout(["a", "b", "c"]);
+        let with_free = |free_bytes: u64| {
+            let disks = json!([
+                {"folder": "/data", "holds": "data", "state": "in-use", "free_bytes": 9 * GB},
+                {"folder": "/blocks", "holds": "blocks", "state": "in-use", "free_bytes": free_bytes},
+            ]);
+            let reply = serde_json::from_value(json!({"condition": {"disks": disks}})).unwrap();
+            let survey = Redundancy {
+                conditions: [(layout.members[1].id, reply)].into(),
+                ..Redundancy::default()
+            };
+            conversion(&layout).effects_of_copies(&survey, &[])
+        };
+        assert_eq!(with_free(GB).unwrap().join(" ").matches("is unknown").count(), 2);
+        let error = with_free(GB / 2).unwrap_err().message;
+        assert!(error.contains("needs about 1GB more, and has 500MB free"), "{error}");
+    }
+}
