@@ -143,8 +143,11 @@ pub fn may_enter<R: Rules>(knowledge: &Knowledge, node: NodeId, partition: Parti
 mod tests {
     use super::*;
     use crate::flaw::Sound;
+    use crate::layout::{Epoch, Forced, LayoutRequirements};
+    use crate::share::Code;
 
     const P: Partition = Partition(0);
+    const BLOCKS: Partition = Partition(1);
 
     /// A transition from nodes 1, 2 and 3 to nodes 2, 3 and 4.
     fn in_transition() -> Knowledge {
@@ -169,6 +172,65 @@ mod tests {
         let certificate = certificate(&[2, 4]).unwrap();
         knowledge.retire(&certificate);
         assert_eq!(knowledge.view(P).lo, LayoutVersion(2));
+    }
+
+    fn copies(_: &mut Layout) {}
+
+    fn witnessed(layout: &mut Layout) {
+        layout.members[3].set_witness(true);
+    }
+
+    fn coded(layout: &mut Layout) {
+        let mut requirements = LayoutRequirements {
+            members: layout.members.clone(),
+            replication_factor: layout.replication_factor,
+            redundancy: layout.redundancy,
+        };
+        requirements.set_code(Some(Code::TwoOne));
+        layout.members = requirements.members;
+    }
+
+    /// Whether layout 2 can become the oldest. Each of `changes` configures one layout after the first, on nodes 2, 3
+    /// and 4. `announced` are the layouts for which these nodes are synced.
+    fn retires(changes: &[fn(&mut Layout)], partition: Partition, announced: [u64; 3]) -> bool {
+        let first = Layout::test(4, 1, &[0, 1, 2]);
+        let mut knowledge = Knowledge::of(first.clone());
+        for change in changes {
+            let mut layout = knowledge.newest().unwrap().followed_by(&[1, 2, 3]);
+            layout.members.clone_from(&first.members);
+            change(&mut layout);
+            knowledge.learn(layout).unwrap();
+        }
+        let synced = |node: NodeId| LayoutVersion(announced[node.0 as usize - 2]);
+        Certificate::of::<Sound>(&knowledge, NodeId(9), partition, LayoutVersion(2), synced).is_some()
+    }
+
+    #[test]
+    fn only_block_partitions_with_shares_wait_for_every_owner() {
+        assert!(retires(&[copies], BLOCKS, [2, 2, 1]));
+        for shares in [coded, witnessed] {
+            assert!(retires(&[shares], P, [2, 2, 1]));
+            assert!(!retires(&[shares], BLOCKS, [2, 2, 1]));
+            assert!(retires(&[shares], BLOCKS, [2, 2, 2]));
+        }
+    }
+
+    #[test]
+    fn later_announcement_counts_only_if_neither_layout_has_shares() {
+        assert!(retires(&[copies, copies], BLOCKS, [2, 3, 3]));
+        assert!(retires(&[coded, coded], P, [2, 3, 3]));
+        assert!(!retires(&[coded, copies], BLOCKS, [2, 2, 3]));
+        assert!(!retires(&[copies, coded], BLOCKS, [2, 3, 3]));
+    }
+
+    #[test]
+    fn layout_with_shares_and_a_lost_owner_retires_nothing() {
+        fn loses_node_4(layout: &mut Layout) {
+            layout.assignment = alloc::vec![alloc::vec![0, 1, 2]];
+            layout.forced = Some(Forced::assess(&in_transition(), Epoch(1), [NodeId(4)].into()));
+        }
+        assert!(retires(&[copies, loses_node_4], BLOCKS, [2, 2, 2]));
+        assert!(!retires(&[coded, loses_node_4], BLOCKS, [2, 2, 2]));
     }
 
     #[test]
