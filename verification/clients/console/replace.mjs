@@ -8,6 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 
 import { portray, signedIn } from "./browser.mjs";
+import { checkCoding } from "./coding.mjs";
 import { checkBandwidth, checkFullDisk, checkHealing, checkTrafficAndMap, checkWebsiteUrl } from "./overview.mjs";
 
 const WAIT = { timeout: 60_000 };
@@ -198,6 +199,7 @@ export async function loseAndReplace(browser, program) {
     await page.getByText("Stop the old node").waitFor();
     await cellar.kill();
     await finish();
+    await checkCoding(page, first.console);
     assert.deepEqual(errors, []);
     await page.context().close();
   } finally {

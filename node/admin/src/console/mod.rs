@@ -43,6 +43,7 @@ const FILES: &[(&str, &[u8])] = files![
     "pages/buckets.js"
     "pages/check.js"
     "pages/cluster.js"
+    "pages/coding.js"
     "pages/consistency.js"
     "pages/cors.js"
     "pages/credentials.js"

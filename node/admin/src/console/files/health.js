@@ -22,6 +22,7 @@ import { bytes, shortId, some } from "./text.js";
  *   layout: { version: number, replication_factor: number, transition: Transition },
  *   protection?: { tolerance: { summary: string }, notes: string[] },
  *   relayed_links?: { nodes: string[], relays: string[] }[],
+ *   shares?: { witness: string | null, summary: string[] } | null,
  *   healing: import("./pages/healing.js").Report | null,
  *   uploads: { unfinished: number, bytes: number } | null }} Status
  */
@@ -72,8 +73,9 @@ export const LINK = {
 
 export const isDiskFine = (/** @type {Disk} */ { state }) => state === "in-use" || state === "other";
 
-/** The capacity of a node, or the reason why it has none. @param {Node} node */
-export function offers(node) {
+/** The capacity of a node, or the reason why it has none. @param {Node} node @param {string | null} [witness] */
+export function offers(node, witness) {
+  if (node.id === witness) return "witness";
   if (node.role === "gateway") return "gateway (no storage)";
   if (node.role === "absent") return "left out while offline";
   return node.role === "none" ? "no role" : bytes(node.capacity_bytes);

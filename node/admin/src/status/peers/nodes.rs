@@ -130,7 +130,7 @@ fn node_status(listed: ListedNode<'_>, no_role: Option<NoRole>, peer: Option<&Pe
         zone: listed.member.map_or_else(String::new, |member| member.zone.clone()),
         capacity_bytes: listed.member.map_or(0, |member| member.role.capacity_bytes()),
         name: String::new(),
-        tags: listed.member.map_or_else(Vec::new, |member| member.tags.clone()),
+        tags: listed.member.map_or_else(Vec::new, Member::labels),
         host: listed.host,
         address: peer.and_then(|peer| {
             let conflicting_address = peer.taken.as_ref().map(|conflict| conflict.address.clone());

@@ -191,7 +191,7 @@ pub(crate) fn roles(context: &AdminContext, snapshot: &LayoutSnapshot, newest: &
             id: NodeName::of(member).to_string(),
             zone: member.zone.clone(),
             role: Role::of(member.role),
-            tags: member.tags.clone(),
+            tags: member.labels(),
             partitions: assigned.count(),
             shares_synced: progress.synced,
             shares: progress.shares,

@@ -21,9 +21,10 @@ import { LockWarning } from "./versioning.js";
  * @typedef {{ key: string, name: string, writes: boolean }} Right
  * @typedef {{ name: string, owner: string, owner_name: string, created_ms: number, is_public: boolean, aliases: string[], rights: Right[],
  *   usage?: Usage, counts: import("../counts.js").Counts | null, quota?: any, public_through?: Exposure[], blocks_public_access: boolean,
+ *   redundancy?: "copies" | "coded",
  *   consistency: import("./consistency.js").Consistency, content_addressing: import("./consistency.js").Addressing | null }} BucketSummary
  * @typedef {BucketSummary & { id: string, website_scope: "bucket" | "policy", website_url: string | null, policy_warnings: string[],
- *   versioning: "enabled" | "suspended" | null, bucket_keys: string[], disabled_keys: string[],
+ *   versioning: "enabled" | "suspended" | null, bucket_keys: string[], disabled_keys: string[], erasure_code?: string | null,
  *   object_lock: { default_retention: import("./versioning.js").DefaultRetention | null } | null }} BucketDetails
  */
 

@@ -5,6 +5,7 @@ import { admin } from "../session.js";
 import { bytes, duration, parseBytes, percent, shortId, some } from "../text.js";
 import { Copyable, Dialog, FormDialog, html, Live, Meter, Name, useDialog, useLoad } from "../ui.js";
 import { Bandwidth } from "./bandwidth.js";
+import { CodeDialog, CodingFacts, CodingNotes } from "./coding.js";
 import { Healing } from "./healing.js";
 import { Staged } from "./staged.js";
 import { NodeName } from "./zones.js";
@@ -15,9 +16,10 @@ import { NodeName } from "./zones.js";
  * @typedef {{ text: string, hint: string }} JoinCommand
  * @typedef {{ kind: "storage" | "absent", capacity_bytes: number } | { kind: "gateway" }} Role
  * @typedef {{ change: "assign", id: string, zone: string, role: Role, tags: string[] } | { change: "remove", id: string }} NewRole
- * @typedef {{ nodes: NewRole[], replication_factor: number | null, zone_redundancy: number | string | null, away: string | null }} StagedReport
+ * @typedef {{ nodes: NewRole[], replication_factor: number | null, zone_redundancy: number | string | null, away: string | null,
+ *   shares?: import("./coding.js").StagedShares }} StagedReport
  * @typedef {{ version: number, state: "settled" | "moving", replication_factor: number, zone_redundancy: number | string,
- *   desired_replication_factor: number, tolerance: { summary: string },
+ *   desired_replication_factor: number, tolerance: { summary: string }, coding?: import("./coding.js").Coding,
  *   partitions: number, usable_bytes: number, shares: number, shares_synced: number, staged: StagedReport, nodes: Node[],
  *   roles: { id: string, zone: string, role: Role, partitions: number, shares: number, shares_synced: number,
  *     is_connected: boolean }[],
@@ -57,6 +59,7 @@ export function Cluster({ status }) {
     ${dialog.role && html`<${RoleDialog} node=${dialog.role} layout=${layout} stage=${stage} onClose=${close} />`}
     ${dialog.remove && html`<${RemoveDialog} node=${dialog.remove} stage=${stage} onClose=${close} />`}
     ${dialog.forget && html`<${ForgetDialog} node=${dialog.forget} reload=${reload} onClose=${close} />`}
+    ${dialog.code && html`<${CodeDialog} layout=${layout} stage=${stage} onClose=${close} />`}
     ${dialog.copies && html`<${CopiesDialog} layout=${layout} stage=${stage} onClose=${close} />`}
   `;
 }
@@ -66,7 +69,7 @@ function Nodes({ layout, status, open }) {
   const disks = new Map((status?.disks ?? []).map((node) => [node.id, node.disks]));
   const staged = new Set(layout.staged.nodes.map(({ id }) => id));
   const replace = (/** @type {Node} */ node) => location.assign(`#/cluster/replace/${shortId(node.id)}`);
-  const nameOf = (/** @type {string} */ id) => layout.nodes.find((node) => node.id === id)?.name || shortId(id);
+  const nameOf = namesIn(layout);
   const relayedLinks = (/** @type {Node} */ { id }) =>
     (status?.relayed_links ?? [])
       .filter(({ nodes }) => nodes.includes(id))
@@ -97,7 +100,7 @@ function Nodes({ layout, status, open }) {
             ${node.round_trip_ms !== null && html` <span class="hint">${node.round_trip_ms.toFixed(1)} ms</span>`}
             ${relayedLinks(node).map((text) => html`<div class="hint" key=${text}><${Name} text=${text} /></div>`)}
           </td>
-          <td data-label="Capacity">${offers(node)}${staged.has(node.id) && html` <span class="tag warning">change staged</span>`}</td>
+          <td data-label="Capacity">${offers(node, layout.coding?.witness)}${staged.has(node.id) && html` <span class="tag warning">change staged</span>`}</td>
           <td data-label="Disks" class="disks">${(disks.get(node.id) ?? []).map((disk) => html`<${DiskLine} key=${disk.folder} disk=${disk} />`)}</td>
           <td class="actions">
             ${
@@ -134,16 +137,23 @@ const DiskLine = ({ disk }) => {
   </div>`;
 };
 
+/** A function that returns the name of a node. @param {Layout} layout */
+const namesIn = (layout) => (/** @type {string} */ id) =>
+  layout.nodes.find((node) => node.id === id)?.name || shortId(id);
+
 /** The current layout. @param {{ layout: Layout, open: (dialog: any) => void }} props */
 const Applied = ({ layout, open }) => html`<section class="card">
   <h2>Layout ${layout.version}</h2>
   <dl class="facts">
     <dt>Replication</dt><dd>${some(layout.replication_factor, "replica")}${desired(layout)}, ${inZones(layout.zone_redundancy)}</dd>
     <dt>Usable capacity</dt><dd>${bytes(layout.usable_bytes)}</dd>
+    <${CodingFacts} coding=${layout.coding} name=${namesIn(layout)} />
   </dl>
   <p>${layout.state === "moving" && "After the migration: "}${layout.tolerance.summary}</p>
+  <${CodingNotes} coding=${layout.coding} />
   <${Migration} layout=${layout} />
-  <button type="button" onClick=${() => open({ copies: true })}>Edit replication…</button>
+  <button type="button" onClick=${() => open({ copies: true })}>Edit replication…</button>${" "}
+  ${!layout.coding?.witness && html`<button type="button" onClick=${() => open({ code: true })}>Erasure code…</button>`}
 </section>`;
 
 /** The progress of the data migration to the current layout. @param {{ layout: Layout }} props */
@@ -223,13 +233,21 @@ export const inZones = (redundancy) =>
 /** @param {{ layout: Layout, open: (dialog: any) => void, onClose: () => void }} props */
 const InviteDialog = ({ layout, open, onClose }) => {
   const save = async (/** @type {FormData} */ form) => {
-    open({ command: await invite(`--zone ${form.get("zone")}`) });
+    open({ command: await invite(`--zone ${form.get("zone")}${form.has("witness") ? " --witness" : ""}`) });
   };
   return html`<${FormDialog} title="Add node" button="Continue" save=${save} onClose=${onClose}>
     ${layout.roles.filter((role) => !role.is_connected).map(({ id }) => html`<${Blocking} key=${id} id=${id} layout=${layout} />`)}
     <${Zone} layout=${layout} pattern="[A-Za-z0-9._\\-]+" />
+    <${Witness} layout=${layout} />
   <//>`;
 };
+
+/** A layout has at most one witness, and then no erasure code. @param {{ layout: Layout, isWitness?: boolean }} props */
+const Witness = ({ layout: { coding }, isWitness }) =>
+  (isWitness || !(coding?.witness || coding?.erasure_code)) &&
+  html`<label>
+    <input type="checkbox" name="witness" defaultChecked=${isWitness} /> Witness: votes beside two storage sites, and holds large objects only while one is offline
+  </label>`;
 
 /** Machines of one zone fail together. @param {{ layout: Layout, value?: string, pattern?: string }} props */
 const Zone = ({ layout, value = "", pattern }) => html`
@@ -257,15 +275,22 @@ const CommandDialog = ({ command, onClose }) =>
 /** @param {{ node: Node, layout: Layout, stage: Stage, onClose: () => void }} props */
 function RoleDialog({ node, layout, stage, onClose }) {
   const offered = node.capacity_bytes ? bytes(node.capacity_bytes) : "";
-  const save = async (/** @type {FormData} */ form) => {
+  const wasWitness = layout.staged.shares?.witnesses[node.id] ?? layout.coding?.witness === node.id;
+  const assign = async (/** @type {FormData} */ form) => {
     const written = String(form.get("capacity"));
     const capacity = parseBytes(written);
     const change = { change: "assign", node: node.id, zone: String(form.get("zone")).trim() };
     if (form.has("gateway")) return stage({ ...change, role: { kind: "gateway" } });
     // A size is shown rounded. What was not changed is not sent.
-    if (node.role === "storage" && written === offered) return stage(change);
-    if (!capacity) throw new Error("Enter the capacity as a size, such as 2 TiB.");
-    return stage({ ...change, role: { kind: "storage", capacity_bytes: capacity } });
+    if (node.role === "storage" && written === offered && offered) return stage(change);
+    if (!capacity && !form.has("witness")) throw new Error("Enter the capacity as a size, such as 2 TiB.");
+    return stage({ ...change, role: { kind: "storage", capacity_bytes: capacity ?? 0 } });
+  };
+  const save = async (/** @type {FormData} */ form) => {
+    const isWitness = form.has("witness");
+    if (isWitness && form.has("gateway")) throw new Error("A node cannot be both a gateway and a witness.");
+    await assign(form);
+    if (isWitness !== wasWitness) await stage({ change: "shares", witnesses: { [node.id]: isWitness } });
   };
   return html`<${FormDialog} title=${called(node)} button="Stage" save=${save} onClose=${onClose}>
     <${Zone} layout=${layout} value=${node.zone} />
@@ -276,6 +301,7 @@ function RoleDialog({ node, layout, stage, onClose }) {
     <label>
       <input type="checkbox" name="gateway" defaultChecked=${node.role === "gateway"} /> Gateway: serves clients but stores no data
     </label>
+    <${Witness} layout=${layout} isWitness=${wasWitness} />
     <p class="hint">Staged changes take effect when you apply them.</p>
   <//>`;
 }

@@ -11,7 +11,7 @@ import { ZoneMap } from "./zones.js";
 /**
  * @typedef {import("../health.js").Status} Status
  * @typedef {import("./cluster.js").Layout} Layout
- * @typedef {{ buckets: number, content: string, bytes: number }} Usage
+ * @typedef {{ buckets: number, content: string, bytes: number, codedBytes: number }} Usage
  */
 
 /** Listing all buckets costs more than the status, so their sizes are polled less often. */
@@ -25,8 +25,9 @@ async function loadUsage() {
   /** @type {import("./buckets.js").BucketSummary[]} */
   const buckets = await admin("GET", "/v1/buckets");
   if (!buckets.every(({ usage }) => usage)) return null;
-  const size = buckets.reduce((sum, { usage }) => sum + (usage?.bytes ?? 0), 0);
-  return { buckets: buckets.length, content: describeContent(buckets), bytes: size };
+  const size = (/** @type {typeof buckets} */ list) => list.reduce((sum, { usage }) => sum + (usage?.bytes ?? 0), 0);
+  const codedBytes = size(buckets.filter(({ redundancy }) => redundancy === "coded"));
+  return { buckets: buckets.length, content: describeContent(buckets), bytes: size(buckets), codedBytes };
 }
 
 /** @param {import("../main.js").PageProps} props */
@@ -47,7 +48,7 @@ export function Overview({ status }) {
           ${status.value.overall.state === "degraded" && html`<${Losses} />`}
           <div class="cards quarters">
             <${Totals} usage=${usage} />
-            ${layout.value && html`<${Capacity} status=${status.value} layout=${layout.value} used=${usage?.bytes ?? null} />`}
+            ${layout.value && html`<${Capacity} status=${status.value} layout=${layout.value} usage=${usage} />`}
             <${Replication} status=${status.value} />
             <${Nodes} status=${status.value} layout=${layout.value} />
           </div>
@@ -134,8 +135,17 @@ function Verdict({ status, shown }) {
       </ul>`
     }
     ${protection && html`<p class="hint"><strong>Tolerance:</strong> ${[protection.tolerance.summary, ...protection.notes].join(" ")}</p>`}
+    ${protection && html`<${Conversion} status=${status} />`}
   </section>`;
 }
+
+/** The progress of erasure coding, or the data on the witness. @param {{ status: Status }} props */
+const Conversion = ({ status: { shares } }) =>
+  shares &&
+  html`<p class="hint">
+    <strong>${shares.witness ? "Witness:" : "Erasure coding"}</strong>
+    ${shares.summary.map((line) => html` <${Message} text=${line} />`)}
+  </p>`;
 
 /** A message of the node, in which backticks enclose commands. @param {{ text: string }} props */
 const Message = ({ text }) =>
@@ -165,7 +175,8 @@ function Replication({ status: { copies, layout } }) {
 
 /** How many bytes of objects fit until the disks of the first node are full. @param {Status} status @param {Layout} layout */
 function diskLimit(status, layout) {
-  const limits = layout.roles.map(({ id, partitions }) => {
+  const storage = layout.roles.filter(({ id }) => id !== layout.coding?.witness);
+  const limits = storage.map(({ id, partitions }) => {
     const disks = status.disks.find((node) => node.id === id)?.disks ?? [];
     const blocks = disks.filter(({ holds }) => holds === "blocks");
     const free = (blocks.length ? blocks : disks).reduce((sum, disk) => sum + (disk.free_bytes ?? 0), 0);
@@ -175,17 +186,20 @@ function diskLimit(status, layout) {
 }
 
 /** The space for objects, each counted once however many replicas it has.
- * @param {{ status: Status, layout: Layout, used: number | null }} props
+ * @param {{ status: Status, layout: Layout, usage: Usage | null }} props
  */
-function Capacity({ status, layout, used }) {
+function Capacity({ status, layout, usage }) {
   const usable = layout.usable_bytes;
-  if (used === null) {
+  if (usage === null) {
     return html`<section class="card">
       <h3>Capacity</h3>
       <p class="figure">${bytes(usable)} usable</p>
       <p class="hint">The current usage is unknown.</p>
     </section>`;
   }
+  // The capacity is stated for full copies. With a code k+m, a replica stores 1/k of a coded object.
+  const k = Number.parseInt(layout.coding?.erasure_code ?? "1", 10);
+  const used = usage.bytes - usage.codedBytes + Math.ceil(usage.codedBytes / k);
   const [unused, limit] = [Math.max(0, usable - used), diskLimit(status, layout)];
   const available = Math.min(unused, limit);
   const { uploads } = status;
@@ -196,6 +210,7 @@ function Capacity({ status, layout, used }) {
     <p class="hint">
       Objects use ${bytes(used)} of ${bytes(usable)} usable capacity.
       ${limit < unused && " Free disk space limits the remainder."}
+      ${k > 1 && ` In coded buckets, ${bytes(available * k)} more will fit.`}
       ${uploads?.unfinished ? ` Incomplete multipart uploads use ${bytes(uploads.bytes)}.` : ""}
     </p>
   </section>`;

@@ -4,6 +4,7 @@ import { documentOf, loadConfiguration } from "../configuration.js";
 import { html, Problem, useLoad } from "../ui.js";
 import { Aliases } from "./aliases.js";
 import { loadBucket } from "./buckets.js";
+import { Redundancy } from "./coding.js";
 import { ContentAddressing, ReadMode } from "./consistency.js";
 import { Cors } from "./cors.js";
 import { Lifecycle } from "./lifecycle.js";
@@ -38,6 +39,7 @@ export function Settings({ me, bucket, mine, refreshMe }) {
         !details.content_addressing &&
         html`<${Versioning} bucket=${details} reload=${reload} /><${ObjectLock} bucket=${details} reload=${reload} />`
       }
+      <${Redundancy} bucket=${details} canEdit=${me.operator} reload=${reload} />
       <${Encryption} bucket=${mine} configuration=${configuration} />
       <${Lifecycle} bucket=${mine} stored=${stored("lifecycle")} isVersioned=${isVersioned} isPaused=${configuration.lifecycle_paused} />`,
     Access: html`

@@ -5,12 +5,13 @@ import { admin } from "../session.js";
 import { bytes, duration } from "../text.js";
 import { html, Problem, useAction, useLoad } from "../ui.js";
 import { Blocking, desired, inZones } from "./cluster.js";
+import { CodingFacts, CodingNotes, describeStagedShares } from "./coding.js";
 
 /**
  * @typedef {import("./cluster.js").Layout} Layout
  * @typedef {{ version: number, hash: string, usable_bytes_before: number, usable_bytes_after: number, moves: number,
  *   replication_factor: number, replication_factor_before: number, desired_replication_factor: number,
- *   replication_warning: string | null, tolerance: { summary: string },
+ *   replication_warning: string | null, tolerance: { summary: string }, coding?: import("./coding.js").Coding,
  *   copies: { counted: { bytes: number }, uncounted: number }, seconds_while_serving: number, not_connected: string[], left_out: string[],
  *   stays: string | null, room: { too_small: { id: string, lacking_bytes: number }[] }, stuck: { partitions: number, of: number } | null,
  *   disk_space: { low: { id: string, holds: string, needed_bytes: number, free_bytes: number }[], unknown: string[] },
@@ -36,6 +37,7 @@ export function Staged({ layout, reload }) {
     ),
     staged.replication_factor && `Replication factor ${staged.replication_factor}`,
     staged.zone_redundancy && `Replicas ${inZones(staged.zone_redundancy)}`,
+    ...describeStagedShares(staged.shares, name),
     staged.away && (staged.away === "keep" ? "Wait for offline nodes" : "Leave out offline nodes"),
   ].filter(Boolean);
   // With nothing staged there is a next layout only if it protects the data better, for example with more replicas.
@@ -91,10 +93,12 @@ function Effects({ preview, name }) {
     <dl class="facts">
       <dt>Replicas</dt><dd>${preview.replication_factor_before} → ${preview.replication_factor}${desired(preview)}</dd>
       <dt>Usable capacity</dt><dd>${bytes(preview.usable_bytes_before)} → ${bytes(preview.usable_bytes_after)}</dd>
+      <${CodingFacts} coding=${preview.coding} name=${name} />
       <dt>Data to copy</dt>
       <dd>${amount}${preview.seconds_while_serving > 0 && `, taking up to ${duration(preview.seconds_while_serving)}`}</dd>
     </dl>
     <p>${preview.tolerance.summary}</p>
+    <${CodingNotes} coding=${preview.coding} />
     <table class="small">
       <thead><tr><th>Node</th><th class="number">Current partitions</th><th class="number">New partitions</th></tr></thead>
       <tbody>

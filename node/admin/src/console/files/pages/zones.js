@@ -36,7 +36,7 @@ export function ZoneMap({ status, sources }) {
       return html`<section key=${zone} class="zone">
         <h3><${Name} text=${zone || "No zone"} /> <span class="hint">${some(nodes.length, "node")}</span></h3>
         <ul>
-          ${nodes.map((node) => html`<${Tile} key=${node.id} node=${node} health=${healthOf(node, status)} version=${versionOf(node)} />`)}
+          ${nodes.map((node) => html`<${Tile} key=${node.id} node=${node} health=${healthOf(node, status)} version=${versionOf(node)} witness=${status.shares?.witness} />`)}
         </ul>
       </section>`;
     })}
@@ -47,14 +47,14 @@ export function ZoneMap({ status, sources }) {
 export const NodeName = ({ node }) =>
   html`<${Name} text=${called(node)} />${node.name && html` <code class="hint" title=${node.id}>${shortId(node.id)}</code>`}`;
 
-/** @param {{ node: Node, health: ReturnType<typeof healthOf>, version: string | null }} props */
-function Tile({ node, health: { style, text }, version }) {
+/** @param {{ node: Node, health: ReturnType<typeof healthOf>, version: string | null, witness?: string | null }} props */
+function Tile({ node, health: { style, text }, version, witness }) {
   const roundTrip = isUp(node) && node.round_trip_ms !== null && milliseconds(node.round_trip_ms);
   return html`<li class="node">
     <span class="sign ${style}" aria-hidden="true">${SIGNS[style]}</span>
     <div class="push">
       <${NodeName} node=${node} />
-      <div class="hint"><span class=${style}>${text}</span> · ${offers(node)}${version && ` · ${version}`}</div>
+      <div class="hint"><span class=${style}>${text}</span> · ${offers(node, witness)}${version && ` · ${version}`}</div>
     </div>
     ${node.state === "this-node" ? html`<span class="tag">this node</span>` : roundTrip && html`<span class="tag" title="Round-trip time">⇄ ${roundTrip}</span>`}
   </li>`;
