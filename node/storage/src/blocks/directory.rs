@@ -3,7 +3,7 @@
 //! A file contains only the block's data and is named after its hash (its [`BlockName`]), so `b2sum -l 256` can verify
 //! it on any machine. If [compression](super::packing) saves enough space, the file is a single zstd frame instead,
 //! with the suffix `.zst`. Data is verified after decompression, so callers see no difference. Per-chunk checksums are
-//! stored in an extended attribute ([`chunks`]).
+//! stored in an extended attribute ([`chunks`]). A [fragment](super::fragment) is verified by its trailer instead.
 //!
 //! A new block is written to `incoming/`, synced and renamed, and then its directory is synced. A block file is
 //! therefore always complete, and a crash leaves partial files only in `incoming/`, which the next start empties. A
@@ -30,7 +30,7 @@ use bytes::Bytes;
 use trellis_locks::{Mutex, MutexGuard};
 
 use super::dir_syncs::DirSyncs;
-use super::hashing::hash_block;
+use super::fragment::is_intact;
 use super::packing::{Form, Packing};
 use super::{BLOCK_MAX_BYTES, Block, BlockName, BlockNames, BlocksError};
 use crate::data_dir::OpenError;
@@ -172,7 +172,8 @@ impl BlockDir {
                 return Ok(());
             }
         }
-        if self.files.free_bytes(&self.dir).map_err(read_error)? < self.min_free_bytes || self.is_out_of_inodes() {
+        let min_free_bytes = self.min_free_bytes / if block.uses_reserve { 2 } else { 1 };
+        if self.files.free_bytes(&self.dir).map_err(read_error)? < min_free_bytes || self.is_out_of_inodes() {
             return Err(self.full_error());
         }
         self.write(block)?;
@@ -291,7 +292,7 @@ impl BlockDir {
         for form in Form::ALL {
             match self.read(&self.path(name, form)) {
                 Ok(content) => match content.and_then(|content| form.unpack(content)) {
-                    Some(data) if hash_block(&data) == name => return Ok(Some(Bytes::from(data))),
+                    Some(data) if is_intact(name, &data) => return Ok(Some(Bytes::from(data))),
                     Some(_) | None => return self.quarantine(name, form),
                 },
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -5,6 +5,7 @@
 
 mod dir_syncs;
 pub(crate) mod directory;
+pub mod fragment;
 pub(crate) mod hashing;
 pub mod packing;
 
@@ -30,6 +31,7 @@ pub struct Block {
     name: BlockName,
     data: Bytes,
     hashed_by: HashedBy,
+    pub(crate) uses_reserve: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +47,7 @@ impl Block {
             name: hash_block(&data),
             data,
             hashed_by: HashedBy::ThisNode,
+            uses_reserve: false,
         }
     }
 
@@ -59,6 +62,7 @@ impl Block {
             name,
             data,
             hashed_by: HashedBy::AnotherNode,
+            uses_reserve: false,
         }
     }
 
@@ -68,6 +72,17 @@ impl Block {
             name,
             data,
             hashed_by: HashedBy::ThisNode,
+            uses_reserve: false,
+        }
+    }
+
+    /// Lets the block use half of a disk's reserve, because storing it will free more space.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn using_reserve(self) -> Self {
+        Self {
+            uses_reserve: true,
+            ..self
         }
     }
 

@@ -14,7 +14,8 @@ use trellis_locks::{Mutex, MutexGuard};
 
 use trellis_env::{Boxed, Env};
 
-use crate::blocks::{Block, BlockName, BlockNames, Blocks, BlocksError, Urgency};
+use crate::blocks::fragment::is_intact;
+use crate::blocks::{BLOCK_MAX_BYTES, Block, BlockName, BlockNames, Blocks, BlocksError, Urgency};
 
 /// The block storage that survives a simulated crash. Clones refer to the same disk.
 #[derive(Debug, Clone, Default)]
@@ -104,10 +105,7 @@ impl MemoryBlockDisk {
     /// The blocks whose data does not match their hash.
     pub fn corrupt_blocks(&self) -> Vec<BlockName> {
         let contents = self.contents();
-        let mismatched = contents
-            .blocks
-            .iter()
-            .filter(|(name, data)| BlockName::of(data) != **name);
+        let mismatched = contents.blocks.iter().filter(|(name, data)| !is_intact(**name, data));
         mismatched.map(|(name, _)| *name).collect()
     }
 
@@ -145,7 +143,11 @@ impl Contents {
     fn has_space_for(&self, block: &Block) -> bool {
         let used: u64 = self.blocks.values().map(|data| data.len() as u64).sum();
         let needed = used.saturating_add(block.data().len() as u64);
-        !self.full && self.capacity.is_none_or(|capacity| needed <= capacity)
+        let reserve = if block.uses_reserve { BLOCK_MAX_BYTES as u64 } else { 0 };
+        !self.full
+            && self
+                .capacity
+                .is_none_or(|capacity| needed <= capacity.saturating_add(reserve))
     }
 
     fn check_online(&self) -> Result<(), BlocksError> {
@@ -240,7 +242,7 @@ impl MemoryBlocks {
         let Some(data) = contents.blocks.get(&name).cloned() else {
             return Ok(None);
         };
-        if BlockName::of(&data) == name {
+        if is_intact(name, &data) {
             return Ok(Some(data));
         }
         contents.blocks.remove(&name);
