@@ -21,10 +21,11 @@ use trellis_spec::register::{Reply, Request};
 use crate::coordinator::quorum::calls::Calls;
 use crate::inventory::repair_state::ReplicaReport;
 use crate::layouts::epochs::Overruled;
+use crate::layouts::format::{candidate, needs_shares_format};
 use crate::layouts::{LayoutSnapshot, Layouts, LayoutsError};
 use crate::peers::trust::PeerTrust;
 use crate::replica::Replica;
-use crate::wire::{decode, encode};
+use crate::wire::{SINCE_SHARES, decode, encode};
 pub use rounds::gossip_layouts;
 
 /// A request between nodes about layouts.
@@ -265,9 +266,11 @@ pub(crate) struct LayoutServer<'a> {
 }
 
 impl LayoutServer<'_> {
-    /// Serves a message about layouts, given without its tag.
-    pub(crate) async fn serve(&self, encoded: &[u8]) -> Message {
+    /// Serves a message about layouts, given without its tag, of a peer that reads formats up to `readable`.
+    pub(crate) async fn serve(&self, encoded: &[u8], readable: u32) -> Message {
+        let is_too_old = || readable < SINCE_SHARES && self.replica.rows_format() >= SINCE_SHARES;
         let response = match decode::<LayoutRequest>(encoded) {
+            Ok(_) if is_too_old() => LayoutResponse::Nothing,
             Ok(request) => self.serve_request(request).await.unwrap_or_else(|error| {
                 tracing::error!(%error, "cannot apply a peer's layout message");
                 LayoutResponse::Nothing
@@ -276,6 +279,12 @@ impl LayoutServer<'_> {
                 tracing::warn!(%error, "cannot decode a peer's layout request");
                 LayoutResponse::Nothing
             }
+        };
+        // This node may have learned a layout with shares while it served the request.
+        let response = if is_too_old() {
+            LayoutResponse::Nothing
+        } else {
+            response
         };
         Message {
             head: encode(&response),
@@ -436,7 +445,13 @@ impl Calls {
             head: head.freeze(),
             body: Bytes::new(),
         };
-        let call_reply = self.send_once(node, message).await?;
+        let proposes_shares =
+            matches!(request, LayoutRequest::Elect(_, _, vote) if candidate(vote).is_some_and(needs_shares_format));
+        let since = match proposes_shares || self.replica.rows_format() >= SINCE_SHARES {
+            true => trellis_link::SINCE_SHARES,
+            false => trellis_link::FIRST_VERSION,
+        };
+        let call_reply = self.send_once_since(since, node, message).await?;
         decode(&call_reply.head).ok()
     }
 }

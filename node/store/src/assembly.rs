@@ -14,8 +14,8 @@ use trellis_cluster::peers::active_layouts::depend_on_active_layouts;
 use trellis_cluster::peers::logs::PeerLogsLock;
 use trellis_cluster::trace::Recorder;
 use trellis_cluster::{
-    CollectionCounts, Collector, Coordinator, DiskProbe, EventPeers, IncarnationState, LayoutsError, Limits, Migrator,
-    PeerTrust, PurgeCounts, Repairer, Replica, ReplicaService, Scrubber, TombstoneGc, gossip_layouts,
+    CollectionCounts, Collector, Converter, Coordinator, DiskProbe, EventPeers, IncarnationState, LayoutsError, Limits,
+    Migrator, PeerTrust, PurgeCounts, Repairer, Replica, ReplicaService, Scrubber, TombstoneGc, gossip_layouts,
 };
 use trellis_env::{Boxed, Env};
 use trellis_link::{Network, PeerId};
@@ -230,6 +230,7 @@ impl AssembledNode {
             worker("movers", migrator.run()),
             worker("repairer", repairer.run()),
             worker("scrubber", Scrubber::new(coordinator()).run()),
+            worker("converter", Converter::new(coordinator()).run()),
             worker("collector", block_gc),
             worker("forgetter", tombstone_gc),
             worker("webhooks", sender.run()),

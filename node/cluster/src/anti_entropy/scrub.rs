@@ -390,6 +390,10 @@ impl Scrubber {
                 if block_store.suspect(name) {
                     let place = self.coordinator.place(&Placement::Block(name));
                     self.repairs().repair_now([place.partition]);
+                    // The name may be that of a fragment, and then only a scan finds its block.
+                    if self.coordinator.is_any_active(&place, |layout| layout.code().is_some()) {
+                        self.coordinator.replica.report_block_loss(&[place.partition]);
+                    }
                 }
                 None
             }

@@ -9,11 +9,13 @@ mod corrupt;
 mod data;
 mod error;
 mod free_space;
+mod pieces;
+mod shares;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use trellis_env::Env;
+use trellis_env::seeded::NodeRules;
 use trellis_spec::block::{
     Data, Dead, DropOutcome, ReferenceState, StoreEvent, StorePayload, StoreReply, StoreStep, drop_if_dead,
     drop_reference, removable,
@@ -22,20 +24,24 @@ use trellis_spec::digest::leaves::Extent;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
 use trellis_spec::row::{BlockName, BlockReference, VersionId};
+use trellis_spec::share::collected;
 use trellis_spec::trace::{DeleteStep, Record, Release, ReleaseStep};
-use trellis_storage::{Block, Blocks, BlocksError, Rows, SpaceClass};
+use trellis_storage::{Block, Blocks, BlocksError, Rows, SpaceClass, fragment};
 
-use super::presence::{LocalCopy, LocalReference};
+use super::conversions::ConversionQueue;
+use super::presence::LocalReference;
 use super::references::{MarkedBlock, References};
 use super::suspects::SuspectBlocks;
 use super::traced;
 use crate::common::key_locks::KeyLocks;
 use crate::common::keyspace::CellsError;
 use crate::common::reader::read;
+use crate::layouts::Layouts;
 use crate::trace::Recorder;
 use free_space::SpaceTracker;
 
 pub(crate) use error::BlockStoreError;
+pub(crate) use shares::BlockState;
 
 /// The result of an attempt to delete a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,16 +62,10 @@ pub struct BlockStore {
 /// The number of block sizes in one disk lookup. Client reads can be queued behind one such lookup.
 const LOOKUP_BLOCKS: usize = 32;
 
-fn local_copy(size: &Result<Option<u64>, BlocksError>) -> LocalCopy {
-    match size {
-        Ok(Some(bytes)) => LocalCopy::Here(*bytes),
-        Ok(None) => LocalCopy::Absent,
-        Err(_) => LocalCopy::Unknown,
-    }
-}
-
 struct Inner {
     references: References,
+    conversions: ConversionQueue,
+    layouts: Arc<Layouts>,
     rows: Arc<dyn Rows>,
     blocks: Arc<dyn Blocks>,
     locks: KeyLocks,
@@ -77,9 +77,11 @@ struct Inner {
 }
 
 impl BlockStore {
-    pub fn new(env: Env, rows: Arc<dyn Rows>, blocks: Arc<dyn Blocks>) -> Self {
+    pub fn new(env: Env, layouts: Arc<Layouts>, rows: Arc<dyn Rows>, blocks: Arc<dyn Blocks>) -> Self {
         let inner = Inner {
             references: References::new(rows.clone()),
+            conversions: ConversionQueue::new(rows.clone()),
+            layouts,
             rows,
             blocks,
             locks: KeyLocks::new(),
@@ -160,7 +162,7 @@ impl BlockStore {
         let mut missing = Vec::new();
         for chunk in names.chunks(LOOKUP_BLOCKS) {
             for (name, copy) in self.inner.look_up(chunk.to_vec()).await {
-                let is_missing = !matches!(copy, LocalCopy::Here(_));
+                let is_missing = copy.bytes().is_none();
                 if is_missing && self.inner.references.state_of(partition, name)?.value == ReferenceState::Referenced {
                     missing.push(name);
                 }
@@ -181,7 +183,7 @@ impl BlockStore {
         }
         let inner = self.inner.clone();
         self.run_to_completion("rebalance a block", async move {
-            let _lock = inner.locks.lock(&name.0).await;
+            let _lock = inner.lock(name).await;
             Ok(inner.blocks.rebalance(name).await?)
         })
         .await
@@ -281,6 +283,11 @@ impl BlockStore {
 }
 
 impl Inner {
+    /// Locks a block, given the name of its copy or of one of its fragments.
+    async fn lock(&self, name: BlockName) -> tokio::sync::MutexGuard<'_, ()> {
+        self.locks.lock(fragment::common_prefix(&name)).await
+    }
+
     async fn lock_and_store(
         &self,
         partition: Partition,
@@ -288,7 +295,7 @@ impl Inner {
         block: Option<Block>,
         class: SpaceClass,
     ) -> Result<CallReply, BlockStoreError> {
-        let _lock = self.locks.lock(&reference.block.0).await;
+        let _lock = self.lock(reference.block).await;
         self.suspects.storing(reference.block);
         let result = self.store(partition, reference, block, class).await;
         match &result {
@@ -315,6 +322,7 @@ impl Inner {
             let event = match step {
                 StoreStep::Refer => {
                     self.rows.ready().await.map_err(CellsError::from)?;
+                    self.queue_change(reference.block, block.is_some(), class).await?;
                     let refer = || self.references.refer_within(partition, reference, class);
                     let position = read(&*self.rows, refer).await?;
                     self.durable(position).await?;
@@ -342,42 +350,6 @@ impl Inner {
         })
     }
 
-    /// Pairs references with the local state of their data.
-    async fn with_data(&self, references: Vec<BlockReference>) -> Vec<LocalReference> {
-        let mut local_references = Vec::with_capacity(references.len());
-        for chunk in references.chunks(LOOKUP_BLOCKS) {
-            let names = chunk.iter().map(|reference| reference.block).collect();
-            let copies = self.look_up(names).await;
-            local_references.extend(chunk.iter().map(|reference| LocalReference {
-                copy: copies.get(&reference.block).copied().unwrap_or(LocalCopy::Unknown),
-                reference: reference.clone(),
-            }));
-        }
-        local_references
-    }
-
-    /// Looks up the sizes of these blocks on disk.
-    async fn look_up(&self, names: Vec<BlockName>) -> BTreeMap<BlockName, LocalCopy> {
-        let sizes = self.blocks.sizes(names.clone()).await;
-        let copies: BTreeMap<BlockName, LocalCopy> = names.into_iter().zip(sizes.iter().map(local_copy)).collect();
-        let present = copies.iter().filter(|(_, copy)| matches!(copy, LocalCopy::Here(_)));
-        present.for_each(|(name, _)| self.suspects.found(*name));
-        copies
-    }
-
-    /// Reads and verifies the data instead of only checking that it exists, because a row may refer only to verified
-    /// data.
-    async fn verify(&self, name: BlockName) -> Data {
-        match self.blocks.get(name).await {
-            Ok(Some(_)) => Data::Verified,
-            Ok(None) => Data::Absent,
-            Err(error) => {
-                tracing::error!(%error, "cannot read a block; requesting its data again");
-                Data::Absent
-            }
-        }
-    }
-
     async fn drop_reference(
         &self,
         partition: Partition,
@@ -386,9 +358,13 @@ impl Inner {
         now_us: u64,
     ) -> Result<DropOutcome, BlockStoreError> {
         self.rows.ready().await.map_err(CellsError::from)?;
-        let _lock = self.locks.lock(&reference.block.0).await;
+        let _lock = self.lock(reference.block).await;
         let has_others = read(&*self.rows, || self.references.has_others(partition, reference)).await?;
         let dropped = drop_if_dead(reference, proof, has_others, now_us);
+        if dropped == DropOutcome::Gone {
+            // This may have been the only reference that needed a copy.
+            self.queue_change(reference.block, true, SpaceClass::Upkeep).await?;
+        }
         read(&*self.rows, || self.remove(partition, reference, dropped)).await?;
         self.record(&reference.block, || {
             Record::Released(ReleaseStep {
@@ -434,7 +410,7 @@ impl Inner {
         may_leave: &(impl Fn() -> bool + Sync),
     ) -> Result<bool, BlockStoreError> {
         self.rows.ready().await.map_err(CellsError::from)?;
-        let _lock = self.locks.lock(&reference.block.0).await;
+        let _lock = self.lock(reference.block).await;
         if !may_leave() {
             return Ok(false);
         }
@@ -463,7 +439,7 @@ impl Inner {
         now_us: u64,
         grace_us: u64,
     ) -> Result<DeleteOutcome, BlockStoreError> {
-        let _lock = self.locks.lock(&block.0).await;
+        let _lock = self.lock(block).await;
         let state = self.references.state_of(partition, block)?;
         let is_removable = removable(state.value, now_us, grace_us);
         self.record(&block, || {
@@ -480,7 +456,10 @@ impl Inner {
             return Ok(DeleteOutcome::Kept);
         }
         self.durable(state.written_at).await?;
-        match self.blocks.remove(block).await {
+        match self
+            .remove_pieces(block, collected::<NodeRules>(self.assignment(block).possible))
+            .await
+        {
             // An unavailable disk may also hold the data, and a read-only one keeps it, so the deletion mark stays.
             Err(BlocksError::Away { .. } | BlocksError::Closed(_)) => return Ok(DeleteOutcome::Kept),
             removed => removed?,

@@ -45,22 +45,32 @@ pub(crate) struct LocalReference {
 /// The state of a block's data on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LocalCopy {
-    /// The data is present and has this size in bytes.
+    /// The copy or this node's share is present, and has this size in bytes.
     Here(u64),
     /// The data is not present.
     Absent,
-    /// The data may be on an unavailable disk, or cannot be read.
+    /// The data is not present, because this node is a witness.
+    NotNeeded,
+    /// The data may be on an unavailable disk, cannot be read, or is a fragment for another layout.
     Unknown,
+}
+
+impl LocalCopy {
+    /// See [`LocalReference::bytes`].
+    pub(crate) fn bytes(self) -> Option<u64> {
+        match self {
+            LocalCopy::Here(bytes) => Some(bytes),
+            LocalCopy::NotNeeded => Some(0),
+            LocalCopy::Absent | LocalCopy::Unknown => None,
+        }
+    }
 }
 
 impl LocalReference {
     /// The size of the data on disk. `None` if it is unavailable for any reason, in which case this node needs a new
     /// copy.
     pub(crate) fn bytes(&self) -> Option<u64> {
-        match self.copy {
-            LocalCopy::Here(bytes) => Some(bytes),
-            LocalCopy::Absent | LocalCopy::Unknown => None,
-        }
+        self.copy.bytes()
     }
 
     /// The reference as it is reported to a node that pulls it.
@@ -71,7 +81,7 @@ impl LocalReference {
     pub(crate) fn into_pulled(self) -> PulledReference {
         let data = match self.copy {
             LocalCopy::Here(_) | LocalCopy::Unknown => Data::Verified,
-            LocalCopy::Absent => Data::Absent,
+            LocalCopy::Absent | LocalCopy::NotNeeded => Data::Absent,
         };
         PulledReference {
             reference: self.reference,

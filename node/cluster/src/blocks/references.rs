@@ -146,6 +146,18 @@ impl References {
         Ok(stored.value.as_deref().map(decode).transpose()?)
     }
 
+    /// At most `limit` references to a block.
+    pub(super) fn of_block(
+        &self,
+        partition: Partition,
+        block: BlockName,
+        limit: usize,
+    ) -> Result<Versioned<Vec<BlockReference>>, CellsError> {
+        let Versioned { value, written_at } = self.references_to(partition, block, limit)?;
+        let value = value.iter().map(|(_, row)| decode(row)).collect::<Result<_, _>>()?;
+        Ok(Versioned { value, written_at })
+    }
+
     /// Whether the block has any other reference.
     pub(crate) fn has_others(&self, partition: Partition, reference: &BlockReference) -> Result<bool, CellsError> {
         let own_key = reference_key(partition, reference);

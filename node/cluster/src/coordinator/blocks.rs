@@ -17,7 +17,7 @@ pub enum BlockError {
     /// Too many blocks are already in flight.
     #[error("too many block transfers are in progress")]
     Busy,
-    /// No replica has an intact copy of the block.
+    /// No replica has an intact copy of the block, and too few have fragments.
     #[error("a block is missing on every replica")]
     Missing,
     /// The request carried no data, and too few replicas have the block.
@@ -33,6 +33,14 @@ pub struct BlockFailure {
 }
 
 impl BlockFailure {
+    /// The fault to report of two. Overload takes precedence, because a retry can succeed.
+    pub(super) fn main_cause(first: Option<StorageFault>, second: Option<StorageFault>) -> Option<StorageFault> {
+        second
+            .filter(|fault| *fault == StorageFault::Overloaded)
+            .or(first)
+            .or(second)
+    }
+
     /// Whether a replica has rejected the request because too many are waiting for its disk.
     pub fn is_overload(&self) -> bool {
         self.error == BlockError::Unreached && self.cause == Some(StorageFault::Overloaded)

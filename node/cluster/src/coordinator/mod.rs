@@ -18,6 +18,7 @@ pub(crate) mod ranges;
 mod recovery;
 pub mod routing;
 pub(crate) mod rows;
+pub(crate) mod shares;
 pub(crate) mod versions;
 
 use std::sync::Arc;
@@ -78,6 +79,7 @@ pub struct Coordinator {
     pub uplink: Uplink,
     /// The reservations of bandwidth for background transfers.
     accounts: background::Accounts,
+    storage_cache: shares::StorageCache,
     pub replica: Arc<Replica>,
     pub calls: Calls,
     pub shard_maps: ShardMaps,
@@ -111,6 +113,7 @@ impl Coordinator {
             uplink: Uplink::default(),
             large_block_memory: Semaphore::new((limits.blocks_in_flight_bytes / 2) >> 10),
             accounts: background::Accounts::default(),
+            storage_cache: shares::StorageCache::default(),
             dots: Dots::default(),
             full_item_locks: Default::default(),
             listeners: Listeners::new(calls.clone(), limits.request_deadline_ms),

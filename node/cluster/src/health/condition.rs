@@ -15,6 +15,7 @@ use trellis_spec::row::VersionedKey;
 use trellis_storage::FOLDER_FORMAT;
 
 use crate::coordinator::quorum::calls::Calls;
+use crate::inventory::conversion::ConversionReport;
 use crate::inventory::corrupt::LostKey;
 use crate::inventory::disks::{DiskReport, DiskState};
 use crate::inventory::repair_state::assigned_partitions;
@@ -77,6 +78,8 @@ pub struct Condition {
     pub wall_ms: Option<u64>,
     /// The size of its partitions at their last counts. Older versions omit it.
     pub stored_bytes: Option<u64>,
+    /// Its backlog of conversions between copies and [shares](trellis_spec::share), if it has one.
+    pub conversion: Option<ConversionReport>,
 }
 
 impl Condition {
@@ -151,10 +154,12 @@ impl StatusServer<'_> {
         let (snapshot, copies) = (self.replica.layouts().now(), &self.replica.repairs().copies);
         let assigned = assigned_partitions(&snapshot);
         let sizes = assigned.iter().filter_map(|partition| copies.size_of(*partition));
+        let conversion = self.replica.repairs().conversion.report();
         Condition {
             is_excluded: self.replica.peer_trust().is_some_and(PeerTrust::is_refused) || snapshot.fenced().is_some(),
             wall_ms: Some(self.replica.env.clock.wall_us() / 1000),
             stored_bytes: Some(sizes.map(|count| count.amount.bytes).sum()),
+            conversion: (conversion != ConversionReport::default()).then_some(conversion),
             uncompared: copies.uncompared(&assigned),
             without_room: copies.without_space(),
             closed: self.replica.cells().check().err().map(|error| error.to_string()),

@@ -16,7 +16,8 @@ use trellis_storage::FOLDER_FORMAT;
 
 use super::condition::{ConditionReply, Inquiry};
 use crate::Coordinator;
-use crate::wire::readable_format;
+use crate::layouts::format::needs_shares_format;
+use crate::wire::{SINCE_SHARES, readable_format};
 
 /// The format of nodes that do not report one.
 const FIRST_FORMAT: u32 = 3;
@@ -117,6 +118,28 @@ pub async fn nodes_unready_for_version(coordinator: &Coordinator, version: u16) 
         (is_older || replies.get(&node) == Some(&ConditionReply::Nothing)).then_some(UnreadyNode { node, is_older })
     };
     peers.into_iter().filter_map(describe).collect()
+}
+
+/// The nodes that prevent the proposed layout `next`, if it is the first one with an erasure code or a witness:
+/// connected nodes that run an older version, and its members that do not respond. For a later one, these are only its
+/// older members.
+pub async fn nodes_unready_for_shares(coordinator: &Coordinator, next: &Layout) -> Vec<UnreadyNode> {
+    if !needs_shares_format(next) {
+        return Vec::new();
+    }
+    let members = members([next].into_iter());
+    let is_first = coordinator.calls.replica.rows_format() < SINCE_SHARES;
+    let older = older_nodes(coordinator)
+        .into_iter()
+        .filter(|older| older.readable < SINCE_SHARES);
+    let older = older
+        .map(|older| older.node)
+        .filter(|node| is_first || members.values().any(|member| member == node));
+    let older: Vec<UnreadyNode> = older.map(|node| UnreadyNode { node, is_older: true }).collect();
+    match is_first && older.is_empty() {
+        true => unready(&query_all(coordinator, members).await, SINCE_SHARES),
+        false => older,
+    }
 }
 
 /// Whether some member may store data of this format.

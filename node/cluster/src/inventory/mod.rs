@@ -5,6 +5,7 @@
 
 pub mod bulletin;
 pub mod contact;
+pub mod conversion;
 pub(crate) mod copies;
 pub(crate) mod copy_counter;
 pub(crate) mod corrupt;

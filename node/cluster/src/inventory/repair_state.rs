@@ -16,6 +16,7 @@ use trellis_spec::quorum::NodeId;
 
 use super::bulletin::BulletinBoard;
 use super::contact::{COMPARE_DELAY, Contact};
+use super::conversion::ConversionState;
 use super::copies::Copies;
 use super::copy_counter::CopyCounter;
 use super::corrupt::Unrepaired;
@@ -83,6 +84,8 @@ pub struct ReplicaReport {
 pub struct RepairState {
     /// The results of checks of the local replicas.
     pub copies: Copies,
+    /// The conversion of blocks between copies and shares.
+    pub conversion: ConversionState,
     /// The peers that this node has failed to reach.
     pub contact: Contact,
     /// The writes that other nodes have missed.

@@ -10,15 +10,16 @@ pub(crate) mod corrupt;
 pub(crate) mod dates;
 pub mod digests;
 pub(crate) mod epochs;
+pub mod format;
 mod keys;
 pub(crate) mod losses;
 pub(crate) mod recovery;
+mod stored;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use bytes::Bytes;
 use trellis_env::Env;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::layout_record;
@@ -31,7 +32,7 @@ use trellis_spec::peer::Peer;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Cell, Reply, Request};
 use trellis_spec::trace::{ElectorStep, LayoutsKnown, LayoutsStep, Record, Replacement};
-use trellis_storage::{Batch, CORRUPT_VALUE, Change, Position, Rows, RowsError, SpaceClass};
+use trellis_storage::{Batch, Change, Position, Rows, RowsError, SpaceClass};
 
 use crate::changes::{Changes, Signal};
 use crate::sync::{Mutex, MutexGuard, RwLock};
@@ -40,7 +41,9 @@ use crate::wire::{DecodeError, decode, encode};
 use dates::{Dates, retired};
 use digests::Digests;
 use epochs::Overruled;
+use format::{candidate, enter_format_for};
 use keys::{contents_key, dates_key, election_key, oldest_key, synced_key};
+use stored::{load, store_first};
 
 /// Key prefixes in the row store.
 const CONTENTS: &[u8] = &[LAYOUTS, layout_record::CONTENTS];
@@ -353,6 +356,7 @@ impl Layouts {
         let served = serve_elector::<Layout, NodeRules>(&cell, request);
         let (position, replacement) = match &served.changed {
             Some(changed) => {
+                enter_format_for(&*self.rows, candidate(request))?;
                 let batch = vec![(key, Change::Put(encode(changed)))];
                 let position = self.rows.apply_within(batch, SpaceClass::Upkeep)?;
                 (position, Replacement::Replaced(position.0))
@@ -386,6 +390,7 @@ impl Layouts {
         if delta.is_empty() {
             return Ok(());
         }
+        enter_format_for(&*self.rows, snapshot.learned(&delta))?;
         let mut batch = snapshot.to_batch(&delta);
         for version in &delta.learned {
             let (decided_ms, retired_ms) = (decided_ms(*version), None);
@@ -414,76 +419,6 @@ impl Layouts {
         // The mutex guards no data.
         self.writing.lock()
     }
-}
-
-/// Loads the layouts from the row store. Returns `None` at the first start.
-fn load(rows: &dyn Rows, configured: &Peer) -> Result<Option<LayoutSnapshot>, LayoutsError> {
-    let (me, mut knowledge) = (configured.me, None::<Knowledge>);
-    for (key, content) in scan_table(rows, CONTENTS)? {
-        // A corrupt record of the first layout is replaced from the configuration.
-        let mut first = configured.knowledge.newest_first();
-        let first = first.find(|layout| key == contents_key(layout.version));
-        let layout: Layout = match (decode(&content), first) {
-            (Err(DecodeError::Corrupt), Some(first)) => first.clone(),
-            (decoded, _) => decoded?,
-        };
-        match &mut knowledge {
-            None => knowledge = Some(Knowledge::of(layout)),
-            Some(knowledge) => {
-                let version = layout.version;
-                knowledge.learn(layout).map_err(|_| LayoutsError::Conflict(version))?;
-            }
-        }
-    }
-    let Some(mut knowledge) = knowledge else {
-        return Ok(None);
-    };
-    for (key, lo) in scan_table(rows, OLDEST)? {
-        if let Some(partition) = number_at(&key, OLDEST.len()) {
-            let (lo, hi) = (decode(&lo)?, LayoutVersion::default());
-            knowledge.adopt_view(Partition(partition), View { lo, hi });
-        }
-    }
-    let mut stored_announcements = Vec::new();
-    for (key, version) in scan_table(rows, SYNCED)? {
-        let node = key.get(SYNCED.len() + 2..).and_then(|node| node.try_into().ok());
-        if let (Some(partition), Some(node)) = (number_at(&key, SYNCED.len()), node) {
-            stored_announcements.push(Announcement {
-                node: NodeId(u64::from_be_bytes(node)),
-                partition: Partition(partition),
-                version: decode(&version)?,
-            });
-        }
-    }
-    let mut dates = BTreeMap::new();
-    for (key, date) in scan_table(rows, DATES)? {
-        let version = key.get(DATES.len()..).and_then(|version| version.try_into().ok());
-        if let Some(version) = version.filter(|_| date != CORRUPT_VALUE) {
-            dates.insert(LayoutVersion(u64::from_be_bytes(version)), decode(&date)?);
-        }
-    }
-    Ok(Some(LayoutSnapshot {
-        announcements: stored_announcements.into_iter().collect(),
-        dates,
-        ..LayoutSnapshot::begin(Peer { me, knowledge })
-    }))
-}
-
-fn store_first(rows: &dyn Rows, peer: Peer) -> Result<LayoutSnapshot, LayoutsError> {
-    let contents = peer.knowledge.since(LayoutVersion::default());
-    let batch: Batch = contents
-        .map(|layout| (contents_key(layout.version), Change::Put(encode(layout))))
-        .collect();
-    let written_at = rows.apply_within(batch, SpaceClass::Upkeep)?;
-    Ok(LayoutSnapshot {
-        written_at,
-        ..LayoutSnapshot::begin(peer)
-    })
-}
-
-fn scan_table(rows: &dyn Rows, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, RowsError> {
-    let end = [LAYOUTS, prefix[1] + 1];
-    Ok(rows.scan(prefix, &end, usize::MAX)?.value)
 }
 
 /// Whether a node writes this key while it knows only the layout `first` and has voted in no election.

@@ -12,6 +12,7 @@ use trellis_spec::row::{BlockName, BlockReference};
 use trellis_storage::{Block, BlocksError, Position, StorageFault};
 
 use super::fencing::{ReplicaError, RequestContext};
+use super::shares::HAS_SHARE;
 use super::{Replica, ReplyWithBody};
 
 /// A hard disk takes longer than this for a seek or for 1 MiB, and an SSD does not.
@@ -27,6 +28,22 @@ impl Replica {
     ) -> Result<CallReply, ReplicaError> {
         self.admit(context)?;
         self.store_admitted(context, reference, block).await
+    }
+
+    /// Stores a reference without data. The reply also reports whether a replica without a copy has its share.
+    pub(super) async fn refer_block(
+        &self,
+        context: RequestContext,
+        reference: BlockReference,
+    ) -> Result<ReplyWithBody, ReplicaError> {
+        let name = reference.block;
+        let reply = self.store_block(context, reference, None).await?;
+        if reply == CallReply::NeedData && self.block_store.has_verified_share(name).await {
+            // The verified share must be that of the request's view.
+            self.admit(context)?;
+            return Ok((reply, Bytes::from_static(HAS_SHARE)));
+        }
+        Ok((reply, Bytes::new()))
     }
 
     /// Like [`Self::store_block`], for a request whose view has just been checked. The view is checked again
@@ -53,7 +70,9 @@ impl Replica {
         match self.admit(context) {
             Ok(admitted) => {
                 let _slot = self.block_queue.acquire(false).await?;
-                Ok(self.block_reply(admitted.partition(), name, self.fetch_timed(name).await))
+                Ok(self
+                    .block_reply(admitted.partition(), name, self.fetch_timed(name).await)
+                    .await)
             }
             // A former owner keeps its blocks until the new ones are synced, and their hashes make it a safe source.
             Err(rejection) if rejection.is_not_owner() => {
@@ -81,7 +100,9 @@ impl Replica {
             return Ok((CallReply::Block, data));
         }
         let _slot = self.block_queue.acquire(false).await?;
-        Ok(self.block_reply(partition, name, self.block_store.fetch_within(name, within).await))
+        Ok(self
+            .block_reply(partition, name, self.block_store.fetch_within(name, within).await)
+            .await)
     }
 
     /// Whether recent block reads were as slow as those of a hard disk, on which concurrent reads only add seeks.
@@ -101,7 +122,7 @@ impl Replica {
 
     /// Converts the result of reading a block to a reply, and schedules a repair if the block should have been
     /// readable.
-    fn block_reply(
+    pub(super) async fn block_reply(
         &self,
         partition: Partition,
         name: BlockName,
@@ -109,6 +130,7 @@ impl Replica {
     ) -> ReplyWithBody {
         match read_result {
             Ok(Some(data)) => return (CallReply::Block, data),
+            Ok(None) if Box::pin(self.block_store.may_lack_copy(name)).await => {}
             Ok(None) => {
                 // A referenced block that is absent was either removed from the disk or never arrived.
                 let state = self.block_store.references().state_of(partition, name);

@@ -26,6 +26,7 @@ pub(crate) mod relay;
 pub mod rows;
 mod service;
 pub mod shards;
+pub(crate) mod shares;
 mod step;
 pub(crate) mod versions;
 
@@ -139,7 +140,7 @@ impl Replica {
         let replica = Replica {
             block_queue: DiskQueue::new(env.clone(), blocks.disk_count(), block_deadline),
             change_count: AtomicU64::new(env.clock.wall_us()),
-            block_store: BlockStore::new(env.clone(), rows.clone(), blocks),
+            block_store: BlockStore::new(env.clone(), layouts.clone(), rows.clone(), blocks),
             held_keys: HeldKeys::new(env.clone(), &limits),
             reader: RowReader::new(
                 env.clone(),
@@ -246,7 +247,7 @@ impl Replica {
     }
 
     /// Whether this node may serve its own requests: it is not fenced, and its peers trust it.
-    async fn may_serve_here(&self) -> bool {
+    pub(crate) async fn may_serve_here(&self) -> bool {
         match &self.peer_trust {
             _ if self.layouts.now().fenced().is_some() => false,
             Some(peer_trust) => !peer_trust.is_refused() && peer_trust.is_accepted().await,
@@ -401,7 +402,10 @@ impl Replica {
                 let block = payload.into_block(reference.block);
                 Box::pin(self.store_block(context, reference, Some(block))).await
             }
-            Call::ReferBlock(reference) => Box::pin(self.store_block(context, reference, None)).await,
+            Call::ReferBlock(reference) => match Box::pin(self.refer_block(context, reference)).await {
+                Ok(result) => return result,
+                Err(rejection) => Err(rejection),
+            },
             Call::FetchBlock(name) => match Box::pin(self.fetch_block(context, name)).await {
                 Ok(result) => return result,
                 Err(rejection) => Err(rejection),

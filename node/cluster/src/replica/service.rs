@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use trellis_env::Boxed;
 use trellis_env::tags::message::{
-    BANDWIDTH, CHANGES, CONDITION, EVENTS, GARBAGE, GOSSIP, GREETING, HOLD, RECALL, RELEASE, SECRET, STORE_FROM, USAGE,
-    WATCHES,
+    BANDWIDTH, CHANGES, CONDITION, EVENTS, GARBAGE, GOSSIP, GREETING, HOLD, RECALL, RELEASE, SECRET, SHARES,
+    STORE_FROM, USAGE, WATCHES,
 };
 use trellis_link::{Keychain, Message, PeerId, Service, VERSION};
 use trellis_s3api::front::record_small_request;
@@ -33,7 +33,7 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
                 return reply;
             }
         }
-        Some((&GOSSIP, request)) => return Box::pin(LayoutServer { replica }.serve(request)).await,
+        Some((&GOSSIP, request)) => return Box::pin(LayoutServer { replica }.serve(request, readable)).await,
         Some((&CONDITION, request)) => return Box::pin(StatusServer { replica }.serve(request)).await,
         _ => {}
     }
@@ -66,6 +66,16 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
                 // The fetch may have taken long, so the peer's access is checked again.
                 let is_served = may_serve(replica, from, readable).await;
                 message_of(if is_served { &reply } else { &CallReply::Failed })
+            }
+            Err(error) => reject_malformed(from, &error),
+        },
+        Some((&SHARES, request)) => match decode(request) {
+            Ok(call) => {
+                let (reply, body) = replica.serve_share_call(call, message.body).await;
+                Message {
+                    body,
+                    ..message_of(&reply)
+                }
             }
             Err(error) => reject_malformed(from, &error),
         },

@@ -2,7 +2,7 @@
 //!
 //! This is a field of the bucket's row, and not one of its settings, so no S3 request can change it.
 
-use trellis_cluster::SINCE_EXTENDED_ROWS;
+use trellis_cluster::{SINCE_EXTENDED_ROWS, announce_redundancy_change};
 use trellis_env::boxed;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
@@ -33,6 +33,8 @@ impl Buckets {
         for _ in 0..ATTEMPTS {
             let mut stored = self.active_bucket(id).await?;
             if stored.row.is_coded() == is_coded {
+                // An earlier request with an unknown outcome may have changed the row without announcing it.
+                announce_redundancy_change(&self.coordinator).await;
                 return Ok(());
             }
             if is_coded {
@@ -46,6 +48,7 @@ impl Buckets {
             // Evict the bucket even after a failure, because the swap may have taken effect.
             self.evict_bucket(id);
             if swap_result?.is_some() {
+                announce_redundancy_change(&self.coordinator).await;
                 return Ok(());
             }
         }

@@ -35,6 +35,10 @@ impl BucketIndex {
         BucketIndex { bucket }
     }
 
+    pub(crate) fn id(self) -> BucketId {
+        self.bucket
+    }
+
     /// The placement, which selects the partition that stores the index.
     pub fn placement(self) -> Placement {
         Placement::Index(self.bucket, SHARD)

@@ -15,7 +15,7 @@ impl BlockStore {
         partition: Partition,
         reference: &BlockReference,
     ) -> Result<(), CellsError> {
-        let _lock = self.inner.locks.lock(&reference.block.0).await;
+        let _lock = self.inner.lock(reference.block).await;
         let references = &self.inner.references;
         let restore = || match references.is_corrupt(partition, reference) {
             true => references

@@ -5,7 +5,8 @@ use std::time::Duration;
 use trellis_spec::peer::CallReply;
 use trellis_storage::{BlockName, WriteAdmission};
 
-use super::{BlockStore, LOOKUP_BLOCKS, LocalCopy};
+use super::{BlockStore, LOOKUP_BLOCKS};
+use crate::blocks::presence::LocalCopy;
 use crate::sync::{Mutex, MutexGuard};
 
 impl BlockStore {
@@ -21,13 +22,7 @@ impl BlockStore {
     pub(crate) async fn average_block_bytes(&self, mut names: Vec<BlockName>) -> Option<u64> {
         names.truncate(LOOKUP_BLOCKS);
         let copies = self.inner.look_up(names).await;
-        let sizes: Vec<u64> = copies
-            .into_values()
-            .filter_map(|copy| match copy {
-                LocalCopy::Here(bytes) => Some(bytes),
-                LocalCopy::Absent | LocalCopy::Unknown => None,
-            })
-            .collect();
+        let sizes: Vec<u64> = copies.into_values().filter_map(LocalCopy::bytes).collect();
         sizes.iter().sum::<u64>().checked_div(sizes.len() as u64)
     }
 }

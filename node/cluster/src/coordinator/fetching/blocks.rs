@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use trellis_env::{Boxed, boxed};
 use trellis_link::Lane;
 use trellis_locks::Mutex;
+use trellis_spec::layout::Layout;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{Block, Placement};
@@ -39,11 +40,11 @@ pub enum Verifier {
 }
 
 /// A range of a block that a client needs.
-struct BlockRead {
-    block: Block,
-    within: Range<u32>,
-    verifier: Verifier,
-    demand: Demand,
+pub(super) struct BlockRead {
+    pub(super) block: Block,
+    pub(super) within: Range<u32>,
+    pub(super) verifier: Verifier,
+    pub(super) demand: Demand,
     /// Whether the response has started, so that a failure would abort it.
     is_continuation: bool,
     /// The position among the reads of its download, which the first request to this node takes.
@@ -65,6 +66,21 @@ impl BlockRead {
             is_continuation: position > 1,
             queued: Mutex::default(),
         }
+    }
+
+    /// The same read, extended to the whole block.
+    pub(super) fn of_whole_block(&self) -> Self {
+        BlockRead {
+            within: 0..self.block.length,
+            demand: self.demand.resized(self.block.length.into()),
+            queued: Mutex::default(),
+            ..*self
+        }
+    }
+
+    /// Lets the next read of the download use this node's disk.
+    pub(super) fn leave_disk_queue(&self) {
+        self.queued.lock().take();
     }
 
     /// A read that is not part of a longer download.
@@ -134,9 +150,13 @@ impl Coordinator {
         Box::pin(async move { receiver.await.unwrap_or(Err(BlockError::Unreached.into())) })
     }
 
-    /// Whether some replica has a block. It is missing only if all of them have replied.
+    /// Whether a block can be read. It is missing only if all its replicas have replied.
     #[boxed]
     pub async fn has_block(&self, block: Block) -> Result<bool, BlockError> {
+        let place = self.place(&Placement::Block(block.name));
+        if self.is_any_active(&place, |layout| layout.code().is_some()) {
+            return self.has_enough_pieces(&place, block.name).await;
+        }
         let first_byte = BlockRead::single(block, 0..block.length.min(1), Verifier::Replica);
         match self.read_block(first_byte).await {
             Err(failure) if failure.error == BlockError::Missing => Ok(false),
@@ -149,7 +169,11 @@ impl Coordinator {
     async fn read_block(&self, read: BlockRead) -> Result<Bytes, BlockFailure> {
         let (mut place, mut retries) = (self.place(&Placement::Block(read.block.name)), 0);
         loop {
-            match (self.read_block_at(&place, &read).await, self.changed_place(&place)) {
+            let fetched = match self.is_any_active(&place, Layout::has_shares) {
+                true => self.read_with_shares(&place, &read).await,
+                false => self.read_copy(&place, self.block_sources(&place), &read).await,
+            };
+            match (fetched, self.changed_place(&place)) {
                 (Err(failure), Some(new_place))
                     if matches!(failure.error, BlockError::Missing | BlockError::Unreached) =>
                 {
@@ -164,10 +188,16 @@ impl Coordinator {
         }
     }
 
-    async fn read_block_at(&self, place: &Place, read: &BlockRead) -> Result<Bytes, BlockFailure> {
+    /// Reads from a full copy on one of these sources.
+    pub(super) async fn read_copy(
+        &self,
+        place: &Place,
+        sources: Vec<Source>,
+        read: &BlockRead,
+    ) -> Result<Bytes, BlockFailure> {
         let (block, within) = (read.block, read.within.start as usize..read.within.end as usize);
 
-        let mut fetch = Fetch::new(self, self.block_sources(place), read.demand.clone(), |node| {
+        let mut fetch = Fetch::new(self, sources, read.demand.clone(), |node| {
             self.request_block(place, node, read)
         });
         let mut failure = BlockFailure::from(BlockError::Missing);
@@ -186,10 +216,7 @@ impl Coordinator {
                 // A replica that fails may still have the block.
                 (_, body) => {
                     failure.error = BlockError::Unreached;
-                    // Overload takes precedence, because a retry can succeed.
-                    let fault = StorageFault::decode(&body);
-                    let overload = fault.filter(|fault| *fault == StorageFault::Overloaded);
-                    failure.cause = overload.or(failure.cause).or(fault);
+                    failure.cause = BlockFailure::main_cause(failure.cause, StorageFault::decode(&body));
                 }
             }
         }
@@ -199,12 +226,13 @@ impl Coordinator {
         Err(failure)
     }
 
-    /// The replicas of a block. One that is still syncing probably does not have it yet.
+    /// The replicas of a block. A witness, or one that is still syncing, probably does not have it.
     pub(super) fn block_sources(&self, place: &Place) -> Vec<Source> {
         let snapshot = self.layouts().now();
         let oldest = snapshot.peer.knowledge.layout(place.view.lo);
         self.rank_sources(place.sets.members(), |node| {
-            let was_replica = oldest.is_some_and(|oldest| oldest.holds(node, place.partition));
+            let was_replica =
+                oldest.is_some_and(|oldest| oldest.holds(node, place.partition) && oldest.witness() != Some(node));
             was_replica && snapshot.synced(place.partition, node) >= place.view.lo
         })
     }

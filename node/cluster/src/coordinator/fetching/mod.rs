@@ -5,6 +5,8 @@
 //! fails only after `limits.block_deadline_ms` in which no source has made progress.
 
 mod blocks;
+mod coded;
+mod fragments;
 mod read_ahead;
 mod scheduler;
 mod sources;
@@ -106,6 +108,30 @@ impl Coordinator {
         let mut fetch = Fetch::new(self, sources, self.scheduler.background(bytes), request);
         fetch.prepaid = prepaid;
         fetch
+    }
+
+    /// The shortest time for which a source may deliver nothing before another one is tried.
+    fn hedge_delay(&self, source: &Source) -> Duration {
+        let hedge = Duration::from_millis(self.limits.hedge_ms);
+        let records_us = (self.scheduler.bytes_per_s(source.node)).map_or(0, |rate| RECORDS_BYTES * 1_000_000 / rate);
+        match source.is_local() {
+            true => hedge * LOCAL_HEDGE_FACTOR,
+            false => hedge.max(source.round_trip.unwrap_or_default() * 3) + Duration::from_micros(records_us),
+        }
+    }
+
+    /// Completes when a node has made no progress for `factor` times its hedge delay.
+    fn until_stalled(&self, node: NodeId, factor: u32) -> Boxed<'_, ()> {
+        Box::pin(async move {
+            let source = self.rank_sources(vec![node], |_| true)[0];
+            let mut watch = ProgressWatch::new(&self.calls, node, Lane::Bulk);
+            loop {
+                self.env.clock.sleep(self.hedge_delay(&source) * factor).await;
+                if !watch.check_request(&self.calls) {
+                    return;
+                }
+            }
+        })
     }
 }
 
@@ -250,16 +276,7 @@ impl<'a, T> Fetch<'a, T> {
 
     /// How long a source may deliver nothing before another one is tried.
     fn hedge_delay(&self, source: &Source) -> Duration {
-        let (limits, scheduler) = (&self.coordinator.limits, &self.coordinator.scheduler);
-        let (hedge, timeout) = (
-            Duration::from_millis(limits.hedge_ms),
-            Duration::from_millis(limits.block_deadline_ms),
-        );
-        let records_us = (scheduler.bytes_per_s(source.node)).map_or(0, |rate| RECORDS_BYTES * 1_000_000 / rate);
-        let delay = match source.is_local() {
-            true => hedge * LOCAL_HEDGE_FACTOR,
-            false => hedge.max(source.round_trip.unwrap_or_default() * 3) + Duration::from_micros(records_us),
-        };
+        let (delay, timeout) = (self.coordinator.hedge_delay(source), self.coordinator.block_timeout());
         let longest = delay.max(timeout / BACKGROUND_HEDGE_FRACTION);
         match self.demand.is_background {
             true => longest,

@@ -57,6 +57,13 @@ pub(super) struct Demand {
     position: u64,
 }
 
+impl Demand {
+    /// The same demand for another amount of data.
+    pub(super) fn resized(&self, bytes: u64) -> Demand {
+        Demand { bytes, ..self.clone() }
+    }
+}
+
 /// The requests of one node to all sources. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Scheduler(Arc<Shared>);

@@ -4,11 +4,14 @@
 //! slow links get a request to fetch it from there, and reply to this node. If the source stalls or a fetch fails, they
 //! get the data directly.
 //!
+//! A *witness* gets the data only if another replica fails or stalls. Otherwise, it gets the reference afterwards.
+//!
 //! A *place* is a partition with its replicas in the active layouts.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;
@@ -17,6 +20,7 @@ use trellis_spec::block::{Placing, StoreReply};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{Block, BlockReference};
+use trellis_spec::share::ShareVotes;
 use trellis_storage::Block as NamedBlock;
 
 use super::chain::{Chain, Loads, Route};
@@ -25,6 +29,7 @@ use crate::coordinator::quorum::calls::Calls;
 use crate::coordinator::quorum::transfer::ProgressWatch;
 use crate::coordinator::routing::place::Place;
 use crate::replica::relay::StoreFrom;
+use crate::replica::shares::HAS_SHARE;
 use crate::replica::{Payload, ReplyWithBody};
 use crate::wire::decode;
 
@@ -66,6 +71,10 @@ pub(super) struct Delivery {
     /// One for each direct request that has no reply yet.
     watches: Vec<ProgressWatch>,
     waiting: Option<WaitingChain>,
+    /// The witness, until it is sent a request.
+    witness: Option<NodeId>,
+    /// Each yields a replica when it stalls. They are kept only while the witness could take its place.
+    stalls: FuturesUnordered<Boxed<'static, NodeId>>,
 }
 
 impl Delivery {
@@ -87,11 +96,15 @@ impl Delivery {
             events: FuturesUnordered::new(),
             watches: Vec::new(),
             waiting: None,
+            witness: None,
+            stalls: FuturesUnordered::new(),
         }
     }
 
     /// Sends the requests that need not wait for a source.
-    pub(super) fn start(&mut self, mut replicas: Vec<NodeId>, route: Route) {
+    pub(super) fn start(&mut self, mut replicas: Vec<NodeId>, route: Route, witness: Option<NodeId>) {
+        self.witness = witness.filter(|witness| self.data.is_some() && replicas.contains(witness));
+        replicas.retain(|node| Some(*node) != self.witness);
         if route == Route::Chained
             && let Some(chain) = self.loads.choose(&self.calls, &replicas)
         {
@@ -100,6 +113,21 @@ impl Delivery {
             self.waiting = Some(WaitingChain { chain, stalled });
         }
         replicas.into_iter().for_each(|node| self.send_directly(node));
+    }
+
+    /// Sends the witness only the reference, because a majority has the block.
+    pub(super) fn release_witness(&mut self) {
+        if let Some(witness) = self.witness.take() {
+            self.stalls.clear();
+            self.send(witness, None);
+        }
+    }
+
+    fn send_to_witness(&mut self) {
+        if let Some(witness) = self.witness.take() {
+            self.stalls.clear();
+            self.send_directly(witness);
+        }
     }
 
     /// Completes when the source stalls or is disconnected.
@@ -111,7 +139,7 @@ impl Delivery {
         let timeout = (SOURCE_STALL_TIMEOUT + Duration::from_millis(buffered_ms)).min(self.block_timeout);
         let mut stalled = calls.stalled(timeout, move |calls| calls.progress(source, Lane::Bulk).total_bytes());
         Box::pin(async move {
-            while calls.round_trip_to(source).is_some() {
+            while source == calls.me || calls.round_trip_to(source).is_some() {
                 if calls.env.timeout(CONNECTION_CHECK_INTERVAL, &mut stalled).await.is_ok() {
                     return;
                 }
@@ -139,12 +167,22 @@ impl Delivery {
             let event = tokio::select! {
                 biased;
                 event = self.events.next() => event?,
+                Some(node) = self.stalls.next() => {
+                    if self.watches.iter().any(|watch| watch.node == node) {
+                        self.send_to_witness();
+                    }
+                    continue;
+                }
                 () = source_stalled(&mut self.waiting) => {
                     self.continue_chain();
                     continue;
                 }
                 () = self.calls.env.clock.sleep(timeout) => match self.is_progressing() {
                     true => continue,
+                    false if self.witness.is_some() => {
+                        self.send_to_witness();
+                        continue;
+                    }
                     false => return None,
                 },
             };
@@ -156,7 +194,10 @@ impl Delivery {
                 }
             };
             self.watches.retain(|watch| watch.node != node);
-            self.placing.on_reply(node, store_reply(&reply.0));
+            self.placing.on_reply(node, store_reply(&reply));
+            if reply.0 != CallReply::Stored {
+                self.send_to_witness();
+            }
             if self
                 .waiting
                 .as_ref()
@@ -191,9 +232,16 @@ impl Delivery {
     }
 
     fn send_directly(&mut self, node: NodeId) {
+        if self.witness.is_some() {
+            self.stalls.push(Box::pin(self.watch_source(node).map(move |()| node)));
+        }
+        self.send(node, self.data.clone());
+    }
+
+    fn send(&mut self, node: NodeId, data: Option<NamedBlock>) {
         let reference = self.reference.clone();
-        let (call, payload) = match &self.data {
-            Some(block) => (Call::StoreBlock(reference), Payload::Named(block.clone())),
+        let (call, payload) = match data {
+            Some(block) => (Call::StoreBlock(reference), Payload::Named(block)),
             None => (Call::ReferBlock(reference), Payload::Nothing),
         };
         let load = self.loads.add(node);
@@ -245,11 +293,18 @@ async fn source_stalled(waiting: &mut Option<WaitingChain>) {
     }
 }
 
+/// Whether the replica has stored the reference, and has its share instead of a copy.
+pub(super) fn has_share((reply, body): &ReplyWithBody) -> bool {
+    *reply == CallReply::NeedData && body == HAS_SHARE
+}
+
 /// Converts a reply to the input of the state machine: whether the replica has stored the block and its reference.
-pub(super) fn store_reply(reply: &CallReply) -> StoreReply {
-    if *reply == CallReply::Stored {
+pub(super) fn store_reply(reply: &ReplyWithBody) -> StoreReply {
+    if reply.0 == CallReply::Stored {
         StoreReply::Both
-    } else if *reply == CallReply::NeedData {
+    } else if has_share(reply) {
+        ShareVotes::reply_of_share::<NodeRules>()
+    } else if reply.0 == CallReply::NeedData {
         StoreReply::NeedData
     } else {
         StoreReply::Neither

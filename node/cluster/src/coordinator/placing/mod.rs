@@ -16,12 +16,13 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 use trellis_env::boxed;
-use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_link::{Lane, SINCE_LARGE_BLOCKS};
 use trellis_spec::block::Stored;
 use trellis_spec::peer::CallReply;
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict};
 use trellis_spec::row::{Block, BlockReference, Placement};
+use trellis_spec::share::{Share, ShareVotes};
 use trellis_storage::{Block as NamedBlock, StorageFault};
 
 use super::Coordinator;
@@ -31,9 +32,10 @@ use super::quorum::misses::{PendingAcks, ack_of};
 use super::quorum::recorded;
 use super::routing::place::Place;
 use crate::inventory::misses::Miss;
+use crate::replica::ReplyWithBody;
 use chain::Loads;
 pub use chain::Route;
-use delivery::{Delivery, store_reply};
+use delivery::{Delivery, has_share, store_reply};
 pub use pacing::Admission;
 use pacing::Pacer;
 
@@ -85,6 +87,11 @@ enum PlacingResult {
     Moved(Place),
 }
 
+/// Whether a replica has the reference with its copy or its share, so that it needs no repair.
+fn block_ack(reply: &ReplyWithBody) -> Result<(), Miss> {
+    if has_share(reply) { Ok(()) } else { ack_of(&reply.0) }
+}
+
 impl Coordinator {
     /// Reserves memory for one more block. Fails if the blocks that hold the memory make no progress.
     pub async fn reserve_block_memory(&self, bytes: usize) -> Result<OwnedSemaphorePermit, BlockError> {
@@ -123,6 +130,23 @@ impl Coordinator {
         }
         let kib = u32::try_from(extra_bytes >> 10).ok()?;
         self.large_block_memory.try_acquire_many(kib).ok()
+    }
+
+    /// The number of replicas to which a source passes a block on, or 1 on fast links. They share its uplink, so an
+    /// upload needs that many times more blocks in flight to keep all sources busy.
+    pub fn chain_targets(&self) -> usize {
+        let replicas = self
+            .layouts()
+            .now()
+            .peer
+            .knowledge
+            .newest()
+            .map_or(0, |layout| usize::from(layout.replication_factor));
+        if replicas > 3 && self.calls.slowest_rate().is_some() {
+            replicas - 2
+        } else {
+            1
+        }
     }
 
     /// Whether all memory for blocks is in use, or reserved for waiting uploads.
@@ -184,7 +208,7 @@ impl Coordinator {
         result.map_err(|failure| failure.error)
     }
 
-    fn block_timeout(&self) -> Duration {
+    pub(crate) fn block_timeout(&self) -> Duration {
         Duration::from_millis(self.limits.block_deadline_ms)
     }
 
@@ -205,8 +229,16 @@ impl Coordinator {
         }
         loop {
             let mut delivery = Delivery::new(self, place.clone(), reference.clone(), block, data.clone());
-            delivery.start(self.nearest_first(place.sets.members()), route);
-            match self.await_majority(&mut delivery, &place, block, admission).await {
+            let mut share_votes = None;
+            if data.is_none() && self.is_any_active(&place, |layout| layout.code().is_some()) {
+                let is_coded = self.is_in_coded_bucket(&reference).await;
+                share_votes = ShareVotes::new::<NodeRules>(block, place.sets.members(), place.view, is_coded);
+            }
+            delivery.start(self.nearest_first(place.sets.members()), route, self.witness_at(&place));
+            match self
+                .await_majority(&mut delivery, &place, block, share_votes, admission)
+                .await
+            {
                 PlacingResult::Stored(stored, acks) => {
                     let mut pending_acks = PendingAcks::new(&self.calls, &place);
                     acks.into_iter().for_each(|(node, ack)| pending_acks.record(node, ack));
@@ -220,30 +252,46 @@ impl Coordinator {
         }
     }
 
+    /// The replica that is the witness of the newest layout, unless another active layout needs its copy.
+    fn witness_at(&self, place: &Place) -> Option<NodeId> {
+        let witness = self.layouts().now().peer.knowledge.layout(place.view.hi)?.witness()?;
+        let needs_data = |share| share != Share::Nothing;
+        let is_needed = self.is_any_active(place, |layout| {
+            layout.share(witness, place.partition).is_some_and(needs_data)
+        });
+        (!is_needed).then_some(witness)
+    }
+
     async fn await_majority(
         &self,
         delivery: &mut Delivery,
         place: &Place,
         block: Block,
+        mut share_votes: Option<ShareVotes>,
         admission: &mut Admission,
     ) -> PlacingResult {
         let mut trace = recorded::placing(self.replica.recorder(), block, place);
         let (mut acks, mut cause, mut is_full) = (Vec::new(), None, false);
         let mut timeout = self.block_timeout();
-        while let Some((from, (reply, body))) = delivery.next(timeout).await {
+        while let Some((from, received)) = delivery.next(timeout).await {
+            let (reply, body) = &received;
             if matches!(reply, CallReply::Refused(_))
                 && let Some(new_place) = self.changed_place(place)
             {
                 return PlacingResult::Moved(new_place);
             }
-            cause = cause.or(StorageFault::decode(&body));
-            is_full |= reply == CallReply::Full;
-            acks.push((from, ack_of(&reply)));
-            trace.on((from, store_reply(&reply)));
-            if let Some(stored) = delivery.placing.stored() {
+            cause = cause.or(StorageFault::decode(body));
+            is_full |= *reply == CallReply::Full;
+            acks.push((from, block_ack(&received)));
+            trace.on((from, store_reply(&received)));
+            match (&mut share_votes, block_ack(&received)) {
+                (Some(votes), Ok(())) => votes.on_covered(from),
+                (None, _) | (_, Err(_)) => share_votes = None,
+            }
+            if let Some(stored) = delivery.placing.stored().or_else(|| share_votes.as_ref()?.stored()) {
                 return PlacingResult::Stored(stored, acks);
             }
-            if delivery.placing.verdict() == Verdict::Impossible {
+            if delivery.placing.verdict() == Verdict::Impossible && share_votes.is_none() {
                 break;
             }
             if delivery.is_only_relaying() {
@@ -265,6 +313,7 @@ impl Coordinator {
     /// Delivers the copies that the majority did not need, in the background. The memory for lingering messages bounds
     /// their backlog. A replica that does not get its copy is recorded as having missed the write, and repairs it.
     fn deliver_remaining(&self, mut delivery: Delivery, mut pending_acks: PendingAcks) {
+        delivery.release_witness();
         let reserve = self.limits.linger_bytes / ROW_RESERVE_DIVISOR;
         if delivery.is_finished() || self.linger_memory.available_permits() < reserve >> 10 {
             return;
@@ -274,8 +323,8 @@ impl Coordinator {
         };
         let timeout = Duration::from_millis(self.limits.linger_ms);
         let task = async move {
-            while let Some((node, (reply, _))) = delivery.next(timeout).await {
-                pending_acks.record(node, ack_of(&reply));
+            while let Some((node, reply)) = delivery.next(timeout).await {
+                pending_acks.record(node, block_ack(&reply));
             }
             drop(permit);
         };

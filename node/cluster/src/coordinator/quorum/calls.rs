@@ -85,10 +85,7 @@ impl Calls {
         payload: Payload,
         holder: Option<HoldId>,
     ) -> Boxed<'static, ReplyWithBody> {
-        let is_refused = self.replica.peer_trust().is_some_and(PeerTrust::is_refused);
-        if is_refused || self.layouts().now().fenced().is_some() {
-            // This node must not serve. Coordinating with only the other replicas would be safe, but a visible failure
-            // moves clients to a healthy node.
+        if self.is_excluded() {
             return Box::pin(std::future::ready((CallReply::Failed, Bytes::new())));
         }
         let partition = envelope.partition;
@@ -106,7 +103,6 @@ impl Calls {
                 reply
             });
         }
-        let calls = self.clone();
         let message = Message {
             head: encode(&envelope),
             body: payload.into_bytes(),
@@ -118,6 +114,25 @@ impl Calls {
                 ..tagged(HOLD, &(id, &envelope))
             })
         });
+        self.call_remote(node, lane, partition, message, holding)
+    }
+
+    /// Whether this node must not serve. Coordinating with only the other replicas would be safe, but a visible failure
+    /// moves clients to a healthy node.
+    pub(in crate::coordinator) fn is_excluded(&self) -> bool {
+        self.replica.peer_trust().is_some_and(PeerTrust::is_refused) || self.layouts().now().fenced().is_some()
+    }
+
+    /// Sends an encoded call about `partition` to another node, and reconciles their views.
+    pub(in crate::coordinator) fn call_remote(
+        &self,
+        node: NodeId,
+        lane: Lane,
+        partition: Partition,
+        message: Message,
+        holding: Option<Box<Message>>,
+    ) -> Boxed<'static, ReplyWithBody> {
+        let calls = self.clone();
         Box::pin(async move {
             // The request's view may depend on this node's own announcements that it has synced a partition. The peer
             // adopts that view, so the announcements must be durable first.
@@ -215,7 +230,12 @@ impl Calls {
 
     /// Sends a message once, and waits at most for the request deadline.
     pub(crate) async fn send_once(&self, node: NodeId, message: Message) -> Option<Message> {
-        let call = self.network.call(self.peer_of(node)?, Lane::Control, message);
+        self.send_once_since(0, node, message).await
+    }
+
+    /// Like [`Self::send_once`], but only over a connection with at least this link version.
+    pub(crate) async fn send_once_since(&self, since: u16, node: NodeId, message: Message) -> Option<Message> {
+        let call = self.call_peer(since, self.peer_of(node)?, message);
         let reply = self.env.timeout(self.deadline, call).await.ok().and_then(Result::ok);
         self.record_contact(node, reply.is_some());
         reply

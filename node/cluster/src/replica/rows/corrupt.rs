@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{
-    BLOCK_MARKS, BLOCK_SCANS, CEILINGS, CLOCK, CORRUPT_KEYS, COUNTED_AT, DISAGREEMENTS, FLOORS, GARBAGE, HEADS,
-    INLINE_BODIES, LAYOUTS, SCRUB, TALLIES,
+    BLOCK_MARKS, BLOCK_SCANS, CEILINGS, CLOCK, CONVERSIONS, CORRUPT_KEYS, COUNTED_AT, DISAGREEMENTS, FLOORS, GARBAGE,
+    HEADS, INLINE_BODIES, LAYOUTS, SCRUB, TALLIES,
 };
 use trellis_spec::derived;
 use trellis_spec::layout::Partition;
@@ -205,6 +205,7 @@ impl RowRepair<'_> {
             Some(&LAYOUTS) if self.replica.layouts.rewrite(physical_key)? => return Ok(Corrupt::Resolved),
             // A block's deletion mark can be rewritten safely, because it has no effect while the block has a
             // reference.
+            Some(&CONVERSIONS) => Change::Put(Bytes::new()),
             Some(&BLOCK_MARKS) => Change::Put(encode(&derived::mark(self.replica.dates().creation_us))),
             // Most hints of the garbage collector have no value, and it replaces the others with a default.
             Some(&GARBAGE) => Change::Put(encode(&())),

@@ -8,12 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use trellis_env::blocking;
+use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::block::{Data, PulledReference};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{BlockName, BlockReference, VersionId};
-use trellis_storage::{Block, BlocksError, SpaceClass};
+use trellis_spec::share::{Pieces, Share, is_lost, is_synced_with};
+use trellis_storage::{Block, BlocksError, SpaceClass, Urgency, fragment};
 
 use super::unavailable::UnavailableBlock;
 use super::{Interrupted, PartitionSync, Purpose, Scope};
@@ -167,13 +170,18 @@ impl<S: Scope> PartitionSync<'_, S> {
         // checks.
         let permit = self.coordinator.replica.disk_permit().await;
         let refers = block_store.refers(partition, &reference)?;
-        let is_here = block_store.data(name).await == Data::Verified;
+        let pieces = block_store.pieces(name).await;
         drop(permit);
+        let needed = self.needed(&reference, pieces).await;
+        let is_here = is_synced_with::<NodeRules>(pieces, needed);
         if refers && is_here || !refers && self.is_dead_in_repair(&reference).await {
             return Ok(None);
         }
         // Data from an earlier layout may be deleted before the reference is stored, and is then fetched.
-        if is_here && self.store_reference(&reference, None).await? == CallReply::Stored {
+        if is_here
+            && (self.store_reference(&reference, None).await? == CallReply::Stored
+                || needed != Share::Copy && block_store.has_verified_share(name).await)
+        {
             return Ok(None);
         }
         // Avoids fetching data that cannot be stored. A reference without data, such as that of an upload that full
@@ -193,7 +201,19 @@ impl<S: Scope> PartitionSync<'_, S> {
             .contact
             .unreachable(|node| others.contains(&node));
         others.retain(|node| !unreachable.contains(node));
-        let (coordinator, has_holders, mut failing) = (self.coordinator, !holders.is_empty(), Vec::new());
+        let (coordinator, mut has_holders, mut failing) = (self.coordinator, !holders.is_empty(), Vec::new());
+        let may_be_coded = coordinator
+            .layouts()
+            .now()
+            .peer
+            .knowledge
+            .newest_first()
+            .any(|layout| layout.code().is_some());
+        if may_be_coded {
+            // A converted block has no copy, so the search for one would wait for each of these nodes.
+            unreachable.extend(others.extract_if(.., |node| !coordinator.is_connected(*node)));
+        }
+        let mut found = Pieces::NONE;
         let is_likely = |node| holders.contains(&node) || !reporters.contains(&node);
         let former_owners = self.former_owners();
         let sources = coordinator.rank_sources([holders.as_slice(), &others, &former_owners].concat(), is_likely);
@@ -216,30 +236,14 @@ impl<S: Scope> PartitionSync<'_, S> {
                 failing.extend((reply != CallReply::NoBlock && !former_owners.contains(&holder)).then_some(holder));
                 continue;
             }
-            let bytes = data.len();
-            let permit = coordinator.replica.disk_permit().await;
-            let result = self
-                .store_reference(&reference, Some(Block::received(name, data)))
-                .await;
-            drop(permit);
-            match result {
-                Ok(CallReply::Stored) => {
-                    drop((fetch, memory));
-                    coordinator.scheduler.record_block_bytes(bytes as u64);
-                    self.rate_limiter
-                        .record_read(coordinator, holder, ReadKind::Block)
-                        .await;
-                    self.record_copy_and_wait(Amount::block(bytes as u64)).await;
-                    return Ok(None);
-                }
-                Ok(CallReply::Full) => return Err(Interrupted::Full),
-                Err(error) if error.is_full() => return Err(Interrupted::Full),
-                Ok(_) => {}
-                // The local disks are unavailable, so another holder's copy could not be stored either.
-                Err(error @ BlockStoreError::Blocks(BlocksError::Away { .. } | BlocksError::Closed(_))) => {
-                    return Err(Interrupted::BlockStore(error));
-                }
-                Err(error) => tracing::warn!(%error, ?holder, "cannot store a block fetched from a peer"),
+            found = Pieces::COPY;
+            if let Some(bytes) = self
+                .store_needed(&reference, Block::received(name, data), needed)
+                .await?
+            {
+                drop((fetch, memory));
+                self.record_fetch(&[holder], bytes).await;
+                return Ok(None);
             }
         }
         unreachable.extend(
@@ -248,7 +252,32 @@ impl<S: Scope> PartitionSync<'_, S> {
                 .into_iter()
                 .filter(|node| !former_owners.contains(node)),
         );
-        drop((fetch, memory));
+        drop(fetch);
+        // Fragments are requested after copies, so a concurrent conversion cannot hide the block.
+        if may_be_coded {
+            match coordinator.rebuild_block(&self.place, name, Vec::new()).await {
+                Ok((block, suppliers)) => {
+                    let bytes = self
+                        .store_needed(&reference, block, needed)
+                        .await?
+                        .ok_or(Interrupted::Unreached)?;
+                    drop(memory);
+                    self.record_fetch(&suppliers, bytes).await;
+                    return Ok(None);
+                }
+                Err(shortfall) => {
+                    found = found | shortfall.found;
+                    for (nodes, more) in [(&mut unreachable, shortfall.silent), (&mut failing, shortfall.failing)] {
+                        nodes.extend(more);
+                        nodes.sort();
+                        nodes.dedup();
+                    }
+                }
+            }
+            // The holders keep their fragments, and the repair reports the block as lost.
+            has_holders &= !is_lost::<NodeRules>(found, unreachable.is_empty() && failing.is_empty());
+        }
+        drop(memory);
         // The holders may have deleted the data since they reported their references.
         if is_dead(self.coordinator, &reference).await {
             return Ok(None);
@@ -278,6 +307,65 @@ impl<S: Scope> PartitionSync<'_, S> {
             unreachable,
             failing,
         }))
+    }
+
+    /// The data that this node needs for a reference, given the pieces that it has.
+    async fn needed(&self, reference: &BlockReference, pieces: Pieces) -> Share {
+        let (coordinator, snapshot) = (self.coordinator, self.coordinator.layouts().now());
+        let layout = snapshot.peer.knowledge.layout(self.place.view.hi);
+        let share = layout.and_then(|layout| layout.share(coordinator.me(), self.place.partition));
+        // A copy satisfies any bucket, which saves the lookup.
+        let depends_on_bucket = matches!(share, Some(Share::Fragment(_))) && !pieces.has_copy();
+        let is_coded = depends_on_bucket && coordinator.is_in_coded_bucket(reference).await;
+        share.map_or(Share::Copy, |share| share.needed(is_coded))
+    }
+
+    /// Stores a reference with the needed part of its block. Returns the size of that part, or `None` if the data of
+    /// another source should be tried.
+    async fn store_needed(
+        &self,
+        reference: &BlockReference,
+        mut block: Block,
+        needed: Share,
+    ) -> Result<Option<u64>, Interrupted> {
+        let (coordinator, block_bytes) = (self.coordinator, block.data().len() as u64);
+        if let Share::Fragment(piece) = needed {
+            match coordinator.hash_block(block.into_data(), Urgency::Now).await {
+                Ok(hashed) if hashed.name() == reference.block => {
+                    block = blocking::run(|| fragment::cut(&hashed, piece))
+                }
+                Ok(_) | Err(_) => return Ok(None),
+            }
+        }
+        let stored_bytes = block.data().len() as u64;
+        let _permit = coordinator.replica.disk_permit().await;
+        match self.store_reference(reference, Some(block)).await {
+            Ok(CallReply::Stored) => {
+                coordinator.scheduler.record_block_bytes(block_bytes);
+                Ok(Some(stored_bytes))
+            }
+            Ok(CallReply::Full) => Err(Interrupted::Full),
+            Err(error) if error.is_full() => Err(Interrupted::Full),
+            Ok(_) => Ok(None),
+            // The local disks are unavailable, so another holder's copy could not be stored either.
+            Err(error @ BlockStoreError::Blocks(BlocksError::Away { .. } | BlocksError::Closed(_))) => {
+                Err(Interrupted::BlockStore(error))
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot store a block fetched from a peer");
+                Ok(None)
+            }
+        }
+    }
+
+    /// Counts a stored block, and waits until the limits allow the next one.
+    async fn record_fetch(&self, sources: &[NodeId], bytes: u64) {
+        for source in sources.iter().filter(|source| **source != self.coordinator.me()) {
+            self.rate_limiter
+                .record_read(self.coordinator, *source, ReadKind::Block)
+                .await;
+        }
+        self.record_copy_and_wait(Amount::block(bytes)).await;
     }
 
     /// Stores a reference, and its data if it is supplied. Only a transition may use the reserve of the row store.

@@ -40,6 +40,7 @@ use trellis_spec::digest::leaves::LeafSet;
 use trellis_spec::layout::{Announcement, DigestComparison, GatedRow, Health, LayoutVersion, Partition, Sources};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::row::BucketId;
+use trellis_spec::share::may_compare_digests;
 
 use crate::common::amount::Amount;
 use crate::comparison::{compare_now, compare_to_sync};
@@ -357,6 +358,15 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
     /// the comparison fails or this node has no data yet.
     async fn compare(&self) -> Result<Option<DigestComparison>, Interrupted> {
         let (coordinator, place) = (self.coordinator, &self.place);
+        let (snapshot, me) = (coordinator.layouts().now(), coordinator.me());
+        let (knowledge, synced) = (&snapshot.peer.knowledge, snapshot.synced(place.partition, me));
+        if coordinator.replica.is_block_partition(place.partition)
+            && !may_compare_digests::<NodeRules>(knowledge, me, place.partition, synced)
+        {
+            // The last scan has looked for the previous share, so later comparisons must not rely on it either.
+            coordinator.replica.repairs().disk_scans.invalidate(&[place.partition]);
+            return Ok(None);
+        }
         let size = coordinator.replica.repairs().copies.size_of(place.partition);
         if size.is_none_or(|size| size.amount == Amount::default()) {
             return Ok(None);

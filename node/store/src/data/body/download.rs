@@ -140,13 +140,18 @@ fn read_segments(
     key: Option<BodyKey>,
 ) -> ByteStream {
     let limits = &coordinator.limits;
-    let range_bytes = match reads {
+    let (range_bytes, window) = match reads {
         // Each range would fetch the whole block.
-        PageReads::Verified => limits.block_bytes,
-        PageReads::Quorum | PageReads::Nearest => limits.small_block_bytes(),
+        PageReads::Verified => (limits.block_bytes, limits.download_window_blocks),
+        PageReads::Quorum | PageReads::Nearest
+            if length > limits.small_block_bytes() as u64 && coordinator.prefers_whole_blocks() =>
+        {
+            (limits.block_bytes, limits.download_window_blocks.div_ceil(2))
+        }
+        PageReads::Quorum | PageReads::Nearest => (limits.small_block_bytes(), limits.download_window_blocks),
     };
     let range_count = usize::try_from(length.div_ceil(range_bytes as u64)).unwrap_or(usize::MAX);
-    let window = limits.download_window_blocks.min(range_count).max(1);
+    let window = window.min(range_count).max(1);
     let kib = u32::try_from(window * (range_bytes >> 10)).unwrap_or(u32::MAX);
     // The permit covers the prefetched blocks for the entire download. A window of one range needs none.
     let permit = match window {

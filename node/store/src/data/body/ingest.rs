@@ -84,7 +84,10 @@ pub(crate) async fn ingest(
     let large_blocks = reserve_large_blocks(coordinator, &incoming);
     let (block_bytes, window) = match large_blocks {
         Some(_) => (limits.block_bytes, limits.upload_window_blocks.div_ceil(2)),
-        None => (limits.small_block_bytes(), limits.upload_window_blocks),
+        None => (
+            limits.small_block_bytes(),
+            limits.upload_window_blocks * coordinator.chain_targets(),
+        ),
     };
     let mut block = incoming.block(block_bytes).await?;
     let inline_max_bytes = incoming.stored_size(limits.inline_max_bytes as u64);

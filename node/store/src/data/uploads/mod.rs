@@ -194,6 +194,8 @@ impl Uploads {
             .and_then(|key| EnvelopeParams::new(key, stream));
         let row = Address::part(upload.id, part.number, op);
         let until_us = deadline_for(&self.coordinator, &row, body.declared_size()).await?;
+        self.coordinator
+            .record_bucket_of_part(&row, BucketIndex::of(bucket).id());
         let owner = BlockOwner { row, version, until_us };
         let source = source.filter(|_| !is_encrypted(&upload.row.headers));
         let store_body = ingest_or_share(&self.coordinator, &owner, body, source);

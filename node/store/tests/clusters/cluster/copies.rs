@@ -42,8 +42,8 @@ impl Cluster {
     }
 
     /// The bytes that all nodes send for an action.
-    async fn bytes_sent_during(&self, simulation: &Simulation, action: impl Future<Output = ()>) -> usize {
-        let sent = || (0..3).map(|node| self.total_sent(node)).sum::<usize>();
+    pub(super) async fn bytes_sent_during(&self, simulation: &Simulation, action: impl Future<Output = ()>) -> usize {
+        let sent = || (0..self.nodes.len()).map(|node| self.total_sent(node)).sum::<usize>();
         simulation.sleep(SECOND).await;
         let before = sent();
         action.await;
@@ -51,7 +51,7 @@ impl Cluster {
         sent() - before
     }
 
-    async fn copy_entire_object(&self, from: &str, to: &str) -> ObjectInfo {
+    pub(super) async fn copy_entire_object(&self, from: &str, to: &str) -> ObjectInfo {
         let (store, origin, to) = (&self.nodes[0].store, origin(), key(to));
         let source = store.get_object(&self.bucket, &key(from)).await.unwrap();
         let copy = CopyObject {
@@ -68,7 +68,7 @@ impl Cluster {
     }
 
     /// Creates a multipart object whose parts `store_part` stores.
-    async fn assemble(&self, name: &str, parts: u16, store_part: impl AsyncFn(PartTarget) -> PartInfo) {
+    pub(super) async fn assemble(&self, name: &str, parts: u16, store_part: impl AsyncFn(PartTarget) -> PartInfo) {
         let (store, origin, key) = (&self.nodes[0].store, origin(), key(name));
         let upload = store.create_upload(&origin, &self.bucket, &key, NewUpload::default());
         let (upload, mut completion) = (upload.await.unwrap(), Completion::default());
@@ -82,7 +82,7 @@ impl Cluster {
     }
 
     /// Deletes an object, and waits until everything that only it needed has been collected.
-    async fn delete_and_collect(&self, simulation: &Simulation, name: &str) {
+    pub(super) async fn delete_and_collect(&self, simulation: &Simulation, name: &str) {
         self.delete(0, name).await.unwrap();
         for node in &self.nodes {
             let collector = Collector::new(Arc::clone(&node.coordinator)).run_reporting(|_| {});

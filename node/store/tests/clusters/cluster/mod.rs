@@ -11,6 +11,7 @@ mod block_syncs;
 mod bucket_deletions;
 mod catching_up;
 mod clocks;
+mod coding;
 mod content_addressing;
 mod contention;
 mod copies;

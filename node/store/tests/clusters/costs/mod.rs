@@ -54,12 +54,13 @@ const TABLE: &[(&str, [Growth; 3])] = &[
     // Each open upload may be due. Each round lists the buckets once, to find those with rules.
     ("lifecycle", [ROWS, ROWS, SENT]),
     (meter::OTHER, [FLAT; 3]),
-    // These only check for work, because there is no webhook, imbalance, lost node or new layout.
+    // These only check for work, because there is no webhook, imbalance, lost node, new layout or erasure code.
     ("webhooks", [FLAT; 3]),
     ("events", [FLAT; 3]),
     ("sharding", [FLAT; 3]),
     ("healing", [FLAT; 3]),
     ("reconciliation", [FLAT; 3]),
+    ("converter", [FLAT; 3]),
     // It reads one key per table of each partition in use. The buckets of the small cluster use only some partitions.
     ("movers", [FLAT, Growth { rows: 2, ..FLAT }, Growth { rows: 2, ..FLAT }]),
     // Rows are stored by key but compared by hash, so a partition that differs is read once, sequentially and without

@@ -1,0 +1,36 @@
+//! Keeps layouts with an erasure code or a witness away from older versions.
+//!
+//! An older version can decode such a layout, but would take every replica for a full copy, and retire the preceding
+//! layout too early. A node therefore raises its data format before it stores the layout, even as a vote. From then on,
+//! it exchanges no [layout messages](crate::gossip) with older peers.
+
+use trellis_spec::layout::{Layout, Member};
+use trellis_spec::register::Request;
+use trellis_storage::{Rows, RowsError};
+
+use crate::wire::SINCE_SHARES;
+
+/// Whether only versions with [`SINCE_SHARES`] may know this layout. That includes a witness that holds no partition
+/// yet, because an older version would assign copies to it.
+pub fn needs_shares_format(layout: &Layout) -> bool {
+    layout.has_shares() || layout.members.iter().any(Member::is_witness)
+}
+
+/// The layout that a request to an elector carries.
+pub(crate) fn candidate(request: &Request<Layout>) -> Option<&Layout> {
+    match request {
+        Request::Accept(accepted) | Request::Write(accepted) | Request::WriteBack(accepted) => accepted.content.live(),
+        Request::Read(_) | Request::Prepare { .. } => None,
+    }
+}
+
+/// Durably raises the data format, if one of these layouts requires that.
+pub(super) fn enter_format_for<'l>(
+    rows: &dyn Rows,
+    layouts: impl IntoIterator<Item = &'l Layout>,
+) -> Result<(), RowsError> {
+    match layouts.into_iter().any(needs_shares_format) {
+        true => rows.enter_format(SINCE_SHARES),
+        false => Ok(()),
+    }
+}

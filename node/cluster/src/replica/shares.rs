@@ -1,0 +1,137 @@
+//! Requests that convert a block between copies and [shares](trellis_spec::share), and that read its fragments.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use trellis_env::boxed;
+use trellis_spec::layout::{LayoutMark, Partition, View};
+use trellis_spec::peer::CallReply;
+use trellis_spec::row::{BlockName, BlockReference};
+use trellis_spec::share::Fragment;
+use trellis_storage::{Block, BlocksError, Position};
+
+use super::fencing::{ReplicaError, RequestContext};
+use super::{Replica, ReplyWithBody};
+use crate::blocks::block_store::BlockStoreError;
+use crate::blocks::conversions::SettingsHash;
+use crate::wire::encode;
+
+/// The body of [`CallReply::NeedData`] from a replica that has no copy, but has verified its share.
+pub(crate) const HAS_SHARE: &[u8] = b"share";
+
+/// A [`ShareRequest`] about one block, with the fields that epoch fencing checks.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ShareCall {
+    pub(crate) partition: Partition,
+    pub(crate) view: View,
+    pub(crate) newest: LayoutMark,
+    pub(crate) block: BlockName,
+    pub(crate) request: ShareRequest,
+}
+
+/// The reply to a fetch is [`CallReply::Block`] or [`CallReply::NoBlock`]. Other requests succeed with
+/// [`CallReply::Stored`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum ShareRequest {
+    /// Returns the file of a fragment.
+    FetchFile(Fragment),
+    /// Returns a range of a fragment.
+    FetchRange {
+        block_bytes: u32,
+        fragment: Fragment,
+        within: Range<u32>,
+    },
+    /// Returns the [`BlockState`](crate::blocks::block_store::BlockState).
+    Inspect,
+    /// Persists the share for these references, and returns the hashes of all fragments.
+    Cut(Vec<BlockReference>),
+    /// Deletes everything but the share.
+    Trim(Vec<BlockReference>, SettingsHash),
+    /// Deletes the fragments of a conversion that has failed.
+    Undo,
+    /// Stores the copy in the body of the message, if the block is referenced.
+    Restore,
+    /// Reports that the redundancy of a bucket has changed. The block and the view are ignored.
+    SettingsChanged,
+}
+
+impl Replica {
+    #[boxed]
+    pub(crate) async fn serve_share_call(&self, call: ShareCall, body: Bytes) -> ReplyWithBody {
+        let (partition, name) = (call.partition, call.block);
+        match self.try_share_call(call, body).await {
+            Ok(reply) => reply,
+            Err(ReplicaError::BlockStore(BlockStoreError::Blocks(error @ BlocksError::Damaged { .. }))) => {
+                self.block_reply(partition, name, Err(error)).await
+            }
+            Err(rejection) => self.reject(rejection).await,
+        }
+    }
+
+    async fn try_share_call(&self, call: ShareCall, body: Bytes) -> Result<ReplyWithBody, ReplicaError> {
+        let (store, name) = (&self.block_store, call.block);
+        let admit = || self.admit(RequestContext::of_sync(call.partition, call.view, call.newest));
+        let admit_read = || match admit() {
+            // A former owner is a safe source, because the hashes identify the data.
+            Err(rejection) if !rejection.is_not_owner() => Err(rejection),
+            Ok(_) | Err(_) => Ok(()),
+        };
+        // The layout must be durable before a file depends on it.
+        let admit_change = async {
+            admit()?;
+            self.durable(Position::default()).await?;
+            Ok::<_, ReplicaError>(self.disk_permit().await)
+        };
+        let result = match call.request {
+            ShareRequest::FetchFile(fragment) => {
+                admit_read()?;
+                let _slot = self.block_queue.acquire(false).await?;
+                let _read = self.repairs.disk_share.time_read(&self.env);
+                let file = store.fetch_fragment(name, fragment).await;
+                return Ok(self.block_reply(call.partition, name, file).await);
+            }
+            ShareRequest::FetchRange {
+                block_bytes,
+                fragment,
+                within,
+            } => {
+                admit_read()?;
+                let _slot = self.block_queue.acquire(false).await?;
+                let range = store.fetch_fragment_range(name, block_bytes, fragment, within).await;
+                return Ok(self.block_reply(call.partition, name, range).await);
+            }
+            ShareRequest::Inspect => {
+                admit()?;
+                let _permit = self.repairs.disk_share.immediate_permit(&self.env);
+                Some(encode(&store.state(name).await?))
+            }
+            ShareRequest::Cut(listed) => {
+                let _permit = admit_change.await?;
+                store.cut(name, call.view, listed).await?
+            }
+            ShareRequest::Trim(listed, settings) => {
+                let _permit = admit_change.await?;
+                store.trim(name, call.view, listed, settings).await?.then(Bytes::new)
+            }
+            ShareRequest::Undo => {
+                let _permit = admit_change.await?;
+                store.discard_fragments(name).await?;
+                Some(Bytes::new())
+            }
+            ShareRequest::Restore => {
+                admit()?;
+                let is_stored = store.restore(Block::received(name, body)).await?;
+                self.repairs.repair_now([call.partition]);
+                is_stored.then(Bytes::new)
+            }
+            ShareRequest::SettingsChanged => {
+                self.repairs.conversion.settings_changed.notify_one();
+                Some(Bytes::new())
+            }
+        };
+        result
+            .map(|body| (CallReply::Stored, body))
+            .ok_or(ReplicaError::Declined)
+    }
+}

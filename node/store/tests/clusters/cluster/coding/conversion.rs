@@ -1,0 +1,154 @@
+//! The conversion of buckets in both directions, and its costs.
+
+use trellis_cluster::{ConversionPause, Limits};
+use trellis_s3api::body::Body;
+use trellis_s3api::bucket::BucketName;
+use trellis_s3api::store::ObjectStore;
+use trellis_spec::share::Code;
+
+use super::super::slow_fetches::{MIB, SECOND, distinct_body, min_transfer_time};
+use super::{Cluster, Simulation, content, limits};
+use crate::fixtures::origin;
+
+#[test]
+fn multipart_object_is_converted_without_sending_data_and_returns_to_copies() {
+    Simulation::run(1, |simulation| async move {
+        let (cluster, body) = (
+            Cluster::with_code(&simulation, Code::TwoOne, 1, limits()).await,
+            content(1),
+        );
+        let (store, origin) = (&cluster.nodes[3].store, origin());
+        let upload = async |part| {
+            store
+                .put_part(&origin, &cluster.bucket, &part, Body::from_bytes(body.clone()))
+                .await
+                .unwrap()
+        };
+        cluster.assemble("object", 1, upload).await;
+        simulation.sleep(10 * SECOND).await;
+        cluster.await_files(&simulation, &body, false).await;
+        cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+        let convert = async {
+            cluster.set_coded(true).await;
+            cluster.await_files(&simulation, &body, true).await;
+        };
+        let sent = cluster.bytes_sent_during(&simulation, convert).await;
+        assert!(sent < body.len() / 4, "{sent}");
+        cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+        cluster.set_coded(false).await;
+        cluster.await_files(&simulation, &body, false).await;
+    });
+}
+
+#[test]
+fn copy_shares_the_fragments_which_are_collected_with_the_last_reference() {
+    Simulation::run(2, |simulation| async move {
+        let (cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoOne, 0).await;
+        let copy = async { drop(cluster.copy_entire_object("object", "copy").await) };
+        let sent = cluster.bytes_sent_during(&simulation, copy).await;
+        assert!(sent < body.len() / 4, "{sent}");
+        cluster.delete_and_collect(&simulation, "object").await;
+        cluster.assert_readable_everywhere(&simulation, "copy", &body).await;
+        cluster.delete(0, "copy").await.unwrap();
+        cluster.await_files(&simulation, &body.slice(..0), true).await;
+    });
+}
+
+#[test]
+fn reference_from_a_bucket_with_copies_keeps_a_block_whole_until_it_is_dropped() {
+    Simulation::run(3, |simulation| async move {
+        let (mut cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoOne, 0).await;
+        let name = BucketName::parse("copies").unwrap();
+        cluster.bucket = cluster.nodes[0].store.create_bucket(&origin(), &name).await.unwrap();
+        cluster.put(1, "same", &body).await.unwrap();
+        simulation.sleep(20 * SECOND).await;
+        cluster.await_files(&simulation, &body, false).await;
+        cluster.delete_and_collect(&simulation, "same").await;
+        cluster.await_files(&simulation, &body, true).await;
+    });
+}
+
+#[test]
+fn conversion_pauses_without_an_owner_and_resumes_after_restarts() {
+    Simulation::run(4, |simulation| async move {
+        let (mut cluster, body) = (
+            Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await,
+            content(1),
+        );
+        cluster.nodes[2].process.crash();
+        cluster.set_coded(true).await;
+        cluster.put(0, "object", &body).await.unwrap();
+        simulation.sleep(60 * SECOND).await;
+        let (report, offline) = (cluster.conversion(0), cluster.nodes[2].member.id);
+        assert_eq!(
+            (report.waiting_blocks, report.paused),
+            (3, Some(ConversionPause::Offline(offline)))
+        );
+        assert!(report.waiting_bytes.abs_diff(body.len() as u64) < 3);
+        for node in 0..3 {
+            cluster.restart(node, cluster.nodes[node].durable.rows.clone());
+        }
+        cluster.await_files(&simulation, &body, true).await;
+    });
+}
+
+#[test]
+fn full_disks_convert_with_their_reserve_and_keep_fragments_if_copies_do_not_fit() {
+    Simulation::run(5, |simulation| async move {
+        let (cluster, body) = (
+            Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await,
+            content(1),
+        );
+        cluster.put(0, "object", &body).await.unwrap();
+        cluster.await_files(&simulation, &body, false).await;
+        cluster
+            .nodes
+            .iter()
+            .for_each(|node| node.durable.blocks.set_capacity(0));
+        cluster.set_coded(true).await;
+        cluster.await_files(&simulation, &body, true).await;
+        cluster.set_coded(false).await;
+        simulation.sleep(20 * SECOND).await;
+        assert_eq!(
+            cluster.conversion(1).paused,
+            Some(ConversionPause::Full(cluster.nodes[1].member.id))
+        );
+        cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+    });
+}
+
+#[test]
+fn code_and_nodes_change_together_and_the_code_can_be_removed() {
+    Simulation::run(6, |simulation| async move {
+        let (cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoOne, 3).await;
+        for (owners, code) in [(&[1, 2, 3, 4, 5][..], Some(Code::ThreeTwo)), (&[0, 4, 5], None)] {
+            cluster.change_code(&simulation, owners, code).await;
+            cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+            cluster.await_files(&simulation, &body, true).await;
+        }
+    });
+}
+
+#[test]
+fn upload_to_six_sites_uses_most_of_a_slow_uplink_and_a_download_uses_the_local_fragment() {
+    Simulation::run(7, |simulation| async move {
+        let limits = Limits {
+            block_bytes: MIB,
+            ..Limits::default()
+        };
+        let (cluster, body) = (
+            Cluster::with_code(&simulation, Code::FourTwo, 0, limits).await,
+            distinct_body(1, 24 * MIB),
+        );
+        cluster.set_coded(true).await;
+        cluster.slow_down_uplinks();
+        let started = simulation.now();
+        cluster.put(0, "object", &body).await.unwrap();
+        let (elapsed, least) = (simulation.now() - started, min_transfer_time(body.len(), 1));
+        assert!(elapsed < least * 4 / 3, "{elapsed:?} instead of {least:?}");
+        cluster.await_files(&simulation, &body, true).await;
+        let download = async { assert!(cluster.get(0, "object").await.unwrap() == body) };
+        let sent = cluster.bytes_sent_during(&simulation, download).await;
+        assert!(sent < body.len() * 85 / 100, "{sent}");
+    });
+}

@@ -1,0 +1,121 @@
+//! Coded data after the loss of nodes and files.
+
+use std::time::Duration;
+
+use trellis_cluster::{Imported, import_block};
+use trellis_spec::row::Block;
+use trellis_spec::share::Code;
+use trellis_storage::{BlockName, Blocks, MemoryBlocks};
+
+use super::super::slow_fetches::SECOND;
+use super::{BLOCK_BYTES, Cluster, Simulation, content, limits};
+
+#[test]
+fn every_code_survives_the_loss_of_m_nodes_and_rebuilds_their_shares() {
+    for code in Code::ALL {
+        Simulation::run(1, move |simulation| async move {
+            let (cluster, body) = Cluster::with_coded_object(&simulation, code, code.parity()).await;
+            let lost = usize::from(code.parity());
+            cluster.nodes[..lost].iter().for_each(|node| node.process.crash());
+            let owners = Vec::from_iter(lost..cluster.nodes.len());
+            if code == Code::TwoTwo {
+                cluster.force_code(&simulation, &owners, code).await;
+            } else {
+                cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+                cluster.change_code(&simulation, &owners, Some(code)).await;
+            }
+            cluster.await_files(&simulation, &body, true).await;
+            cluster.nodes[lost].process.crash();
+            cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+        });
+    }
+}
+
+#[test]
+fn corrupt_and_missing_fragments_are_bypassed_and_rebuilt() {
+    Simulation::run(2, |simulation| async move {
+        let (cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoTwo, 0).await;
+        let [first, second] = [0, 1].map(|node| &cluster.nodes[node].durable.blocks);
+        assert!(first.names().into_iter().all(|name| first.corrupt(name)));
+        assert!(second.names().into_iter().all(|name| second.lose(name)));
+        cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+        cluster.nodes[0].coordinator.repairs().scrub_now();
+        simulation.sleep(10 * SECOND).await;
+        cluster.await_files(&simulation, &body, true).await;
+        assert_eq!(first.corrupt_blocks(), []);
+    });
+}
+
+#[test]
+fn last_intact_copy_is_not_trimmed() {
+    Simulation::run(3, |simulation| async move {
+        let (cluster, body) = (
+            Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await,
+            content(1),
+        );
+        cluster.put(0, "object", &body).await.unwrap();
+        cluster.await_files(&simulation, &body, false).await;
+        for disk in cluster.nodes[1..].iter().map(|node| &node.durable.blocks) {
+            assert!(disk.names().into_iter().all(|name| disk.corrupt(name)));
+        }
+        cluster.set_coded(true).await;
+        cluster.await_files(&simulation, &body, true).await;
+        cluster.nodes[0].process.crash();
+        cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+    });
+}
+
+#[test]
+fn one_copy_suffices_for_a_block_that_has_not_been_converted() {
+    Simulation::run(4, |simulation| async move {
+        let (cluster, body) = (
+            Cluster::with_code(&simulation, Code::TwoOne, 1, limits()).await,
+            content(1),
+        );
+        cluster.set_coded(true).await;
+        cluster.nodes[2].durable.blocks.set_full(true);
+        cluster.put(0, "object", &body).await.unwrap();
+        simulation.sleep(10 * SECOND).await;
+        cluster.nodes[0].process.crash();
+        cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+    });
+}
+
+#[test]
+fn forced_layout_finishes_with_too_few_fragments_and_a_dead_disk_restores_them() {
+    Simulation::run(5, |simulation| async move {
+        let (cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoOne, 2).await;
+        cluster.nodes[..2].iter().for_each(|node| node.process.crash());
+        let remaining = cluster.nodes[2].durable.blocks.names();
+        cluster.force_code(&simulation, &[2, 3, 4], Code::TwoOne).await;
+        simulation.sleep(30 * SECOND).await;
+        let coordinator = &cluster.nodes[3].coordinator;
+        let block = Block {
+            name: BlockName::of(&body[..BLOCK_BYTES]),
+            length: BLOCK_BYTES as u32,
+        };
+        assert_eq!(coordinator.has_block(block).await, Ok(false));
+        assert!(cluster.get(3, "object").await.is_err());
+        assert_eq!(cluster.nodes[2].durable.blocks.names(), remaining);
+
+        for (node, expected) in [
+            (2, Imported::TooFewFragments),
+            (0, Imported::Restored),
+            (1, Imported::NotNeeded),
+        ] {
+            let disk = cluster.nodes[node].durable.blocks.copy();
+            let files = MemoryBlocks::open(&disk, coordinator.env.clone(), Duration::ZERO);
+            for name in disk.names() {
+                let file = files.get(name).await.unwrap().unwrap();
+                assert_eq!(
+                    import_block(coordinator, name, vec![file.slice(1..)]).await,
+                    Ok(Imported::Corrupt)
+                );
+                assert_eq!(import_block(coordinator, name, vec![file]).await, Ok(expected));
+            }
+        }
+        cluster.await_files(&simulation, &body, true).await;
+        assert_eq!(coordinator.has_block(block).await, Ok(true));
+        cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+    });
+}

@@ -1,0 +1,75 @@
+//! Two storage nodes and a witness.
+
+use super::super::slow_fetches::SECOND;
+use super::{Cluster, Simulation, content, limits};
+
+impl Cluster {
+    /// The last of `owners` becomes the witness.
+    async fn elect_witness(&self, simulation: &Simulation, owners: [usize; 3]) {
+        let layout = self.layout_on(&owners, |requirements| requirements.members[2].set_witness(true));
+        self.elect_and_await(simulation, layout).await;
+    }
+
+    async fn with_witness(simulation: &Simulation) -> Self {
+        let cluster = Cluster::start_with_limits(simulation, 4, 3, limits()).await;
+        cluster.elect_witness(simulation, [0, 1, 2]).await;
+        cluster
+    }
+}
+
+#[test]
+fn witness_receives_no_data_while_both_sites_respond() {
+    Simulation::run(1, |simulation| async move {
+        let (cluster, body) = (Cluster::with_witness(&simulation).await, content(1));
+        let upload = async { cluster.put(0, "object", &body).await.unwrap() };
+        let sent = cluster.bytes_sent_during(&simulation, upload).await;
+        assert!(sent < body.len() * 5 / 4, "{sent}");
+        simulation.sleep(70 * SECOND).await;
+        assert_eq!(cluster.nodes[2].durable.blocks.names(), []);
+        cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+    });
+}
+
+#[test]
+fn writes_are_on_two_machines_while_any_one_is_off_and_the_witness_empties_afterwards() {
+    for off in 0..3 {
+        Simulation::run(2, move |simulation| async move {
+            let (mut cluster, body) = (Cluster::with_witness(&simulation).await, content(1));
+            cluster.nodes[off].process.crash();
+            cluster.put((off + 1) % 3, "object", &body).await.unwrap();
+            simulation.sleep(20 * SECOND).await;
+            for node in (0..3).filter(|node| *node != off) {
+                assert_eq!(cluster.nodes[node].durable.blocks.names().len(), 3);
+            }
+            cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+            cluster.restart(off, cluster.nodes[off].durable.rows.clone());
+            cluster.await_files(&simulation, &body, false).await;
+        });
+    }
+}
+
+#[test]
+fn full_witness_rejects_uploads_only_while_a_site_is_off() {
+    Simulation::run(3, |simulation| async move {
+        let (cluster, body) = (Cluster::with_witness(&simulation).await, content(1));
+        cluster.nodes[2].durable.blocks.set_full(true);
+        cluster.put(0, "object", &body).await.unwrap();
+        cluster.nodes[1].process.crash();
+        assert!(cluster.put(0, "rejected", &content(2)).await.is_err());
+        cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+    });
+}
+
+#[test]
+fn dead_site_is_replaced_and_a_witness_can_become_a_storage_node() {
+    Simulation::run(4, |simulation| async move {
+        let (cluster, body) = (Cluster::with_witness(&simulation).await, content(1));
+        cluster.nodes[0].process.crash();
+        cluster.put(1, "object", &body).await.unwrap();
+        for owners in [[1, 3, 2], [2, 3, 1]] {
+            cluster.elect_witness(&simulation, owners).await;
+            cluster.await_files(&simulation, &body, false).await;
+        }
+        cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+    });
+}
