@@ -37,6 +37,13 @@ pub mod network {
     pub use trellis_link::simulated::{Faults, SimulatedNetwork};
 }
 
+/// The stored forms of coded buckets and their fragments.
+#[doc(hidden)]
+pub mod shares {
+    pub use trellis_cluster::wire::is_coded;
+    pub use trellis_storage::fragment;
+}
+
 /// Clocks, randomness and tasks that a seed determines.
 pub mod simulation {
     pub use trellis_env::simulation::{Crashed, SimulatedNode, Simulation};

@@ -67,7 +67,7 @@ pub(super) async fn apply_rules(world: &World, until: Duration) {
 /// Gives a bucket's rule the time to expire everything that is due, after the faults.
 pub(super) async fn expire(session: &Session, bucket: &BucketInfo, actions: &str, is_done: impl AsyncFn() -> bool) {
     let world = &session.world;
-    if world.params.has(Feature::ForcedLayouts) {
+    if world.params.has(Feature::ForcedLayouts) || world.params.has_shares() && world.params.has_victim() {
         set_rule(session, bucket, actions).await;
     }
     let until = world.sim.now() + EXPIRY_TIME + EXPIRY_FLUSHES * world.params.flush;

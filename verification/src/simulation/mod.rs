@@ -40,6 +40,7 @@ mod relays;
 mod sabotage;
 pub mod scenario;
 mod shards;
+mod shares;
 mod slot;
 mod snapshots;
 mod uplinks;

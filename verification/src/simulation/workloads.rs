@@ -19,6 +19,7 @@ use super::items::Items;
 use super::lifecycle::{self, ExpiringObjects};
 use super::records::journal::MAIN_BUCKET;
 use super::records::reporter::Reporter;
+use super::shares::Shares;
 use super::{Feature, World, reads, shards, versions};
 use crate::history::reads::History;
 
@@ -27,6 +28,7 @@ pub(super) struct Workloads {
     simulation: Simulation,
     versions: Option<versions::Workload>,
     pub(super) reads: Option<reads::Workload>,
+    shares: Option<Shares>,
     items: Option<Items>,
     expiring: Option<ExpiringObjects>,
     pub(super) dates: Option<Dates>,
@@ -55,6 +57,7 @@ impl Workloads {
             .or_else(|| reads.as_ref().map(reads::Workload::shared_bucket))
             .or_else(|| world.journal.main_bucket())
             .expect("every run has a bucket");
+        let shares = if_any(params.has_shares().then(|| Shares::create(world))).await;
         let items = (params.has(Feature::K2v)).then(|| Items::create(world, shared_bucket.clone()));
         let has_expiring = params.has(Feature::Lifecycle) && !selected.versions;
         let expiring = has_expiring.then(|| ExpiringObjects::create(world, shared_bucket.clone()));
@@ -63,6 +66,7 @@ impl Workloads {
             simulation: simulation.clone(),
             versions,
             reads,
+            shares: shares.flatten(),
             items: if_any(items).await,
             expiring: if_any(expiring).await,
             dates: if_any(params.has(Feature::WrongClocks).then(|| Dates::create(world))).await,
@@ -80,7 +84,7 @@ impl Workloads {
             let results = join_all(clients).await;
             assert!(results.iter().all(Result::is_ok), "clients do not crash");
         };
-        let tasks: [Option<LocalBoxFuture<'_, ()>>; 8] = [
+        let tasks: [Option<LocalBoxFuture<'_, ()>>; 9] = [
             params.workloads.ordinary.then(|| ordinary.boxed_local()),
             (self.versions.as_ref()).map(|versions| versions.run(&client_host, until).boxed_local()),
             (self.reads.as_ref()).map(|reads| reads.run(&client_host, until).boxed_local()),
@@ -89,12 +93,17 @@ impl Workloads {
             self.dates.as_ref().map(|dates| dates.run(until).boxed_local()),
             (params.has(Feature::Lifecycle)).then(|| lifecycle::apply_rules(world, until).boxed_local()),
             (params.has(Feature::Shards)).then(|| shards::operate(world, self, until).boxed_local()),
+            self.shares.as_ref().map(|shares| shares.run(until).boxed_local()),
         ];
         join_all(tasks.into_iter().flatten()).await;
     }
 
-    /// Runs `faults` while the requests that must outlast them are waiting.
+    /// Runs `faults` while the requests that must outlast them are waiting, and while shares are watched.
     pub(super) async fn with_waiting_requests<T>(&self, faults: LocalBoxFuture<'_, T>) -> T {
+        let faults = match &self.shares {
+            Some(shares) => shares.watch_during(faults).boxed_local(),
+            None => faults,
+        };
         let faults = match &self.dates {
             Some(dates) => dates.with_slow_put(faults).boxed_local(),
             None => faults,
@@ -139,6 +148,7 @@ impl Workloads {
         redundancy::verify(world).await;
         if_any(self.items.as_ref().map(Items::verify)).await;
         Box::pin(shards::verify(world)).await;
+        if_any(self.shares.as_ref().map(Shares::verify)).await;
         if_any(is_ordinary.then(|| recovery::verify_writes(world))).await;
 
         if self.items.is_some() || self.expiring.is_some() {
@@ -146,6 +156,7 @@ impl Workloads {
         }
         if_any(self.items.as_ref().map(Items::verify_purge)).await;
         if_any(self.expiring.as_ref().map(ExpiringObjects::verify)).await;
+        if_any(self.shares.as_ref().map(Shares::verify_deletion)).await;
         if_any(self.versions.as_ref().map(versions::Workload::verify_deletion)).await;
     }
 

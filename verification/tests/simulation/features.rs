@@ -73,8 +73,9 @@ mod deep {
 
     #[test]
     fn runs_without_a_filter_detect_the_seeded_bugs() {
+        let options = "--safety-max-s 6 --clients-max 4 --keys-max 3 --without coding,witness";
         for (bug, feature, violation, first_seed) in BUGS {
-            Runs::search_from(first_seed, &["--safety-max-s 6 --clients-max 4 --keys-max 3"], SEEDS)
+            Runs::search_from(first_seed, &[options], SEEDS)
                 .filter(|setup| setup.features().contains(&feature))
                 .assert_bug_detected(bug, &[violation]);
         }

@@ -3,8 +3,8 @@
 use crate::runs::Runs;
 
 /// Three nodes without any fault. Later assignments replace these.
-const BASE: &str = "--profile lasting --nodes 3 --force small-disks=0 dead-node=false lagging-node=false lost-rows=0 \
-    lasting-restart=false lasting-writes=40";
+const BASE: &str = "--profile lasting --nodes 3 --without coding,witness --force small-disks=0 dead-node=false \
+    lagging-node=false lost-rows=0 lasting-restart=false lasting-writes=40";
 /// Clients read more than the reserve of a full node through that node.
 const READS: &str = "small-disks=1 remedy=delete lasting-writes=160 lasting-target=plain";
 /// The short timeouts save CPU time in the runs with a bug. The runs without one must meet them too.

@@ -19,6 +19,7 @@ mod relays;
 mod rotation;
 mod runs;
 mod scenarios;
+mod shares;
 mod storms;
 mod traces;
 mod uplinks;

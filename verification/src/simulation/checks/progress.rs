@@ -4,6 +4,7 @@
 //! one. Without the faulty node, the others must then complete writes, *shard moves* (transfers of a range of a
 //! bucket's keys to another partition), and a change of the *layout* (the assignment of partitions to nodes).
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use trellis_spec::layout::{Layout, LayoutVersion};
@@ -37,6 +38,8 @@ struct Check<'a> {
     world: &'a World,
     faulty: usize,
     fault: Fault,
+    /// Whether the current step depends on a transition, which can [wait for the faulty node](Self::is_awaited).
+    may_stall: Cell<bool>,
 }
 
 pub(crate) async fn verify(world: &World, workloads: &Workloads) {
@@ -63,6 +66,7 @@ pub(crate) async fn verify(world: &World, workloads: &Workloads) {
             sim.below(params.nodes)
         },
         fault: sim.pick(&faults).0,
+        may_stall: Cell::new(false),
     };
     if check.is_minority() && !relays::is_only_relay(world, check.faulty) {
         check.inject();
@@ -101,6 +105,17 @@ impl Check<'_> {
         all_layouts.all(|layouts| has_majorities(&layouts.knowledge(), is_healthy))
     }
 
+    /// Whether a transition to a layout with shares needs the faulty node. Claim C8 excludes that case.
+    fn is_awaited(&self) -> bool {
+        let (cluster, (newest, node)) = (&self.world.cluster, relayout::newest_layout(self.world));
+        let knowledge = cluster.layouts(node).expect("the node is up").knowledge();
+        let is_faulty = |id| cluster.index_of(id).is_none_or(|node| node == self.faulty);
+        let waits = |partition| {
+            knowledge.view(partition).lo < newest.version && newest.replicas(partition).into_iter().any(is_faulty)
+        };
+        newest.has_shares() && newest.block_partitions().any(waits)
+    }
+
     async fn require_progress(&self, workloads: &Workloads) -> Option<()> {
         let world = self.world;
         let write = async || workloads.write_once(self.healthy_node()).await;
@@ -121,6 +136,7 @@ impl Check<'_> {
                 relayout::change(world, self.healthy_node(), 3).await;
                 self.healthy().any(|node| self.knows_newer_layout(node, before))
             };
+            self.may_stall.set(true);
             self.require("elections", "progress: a layout was elected", elect)
                 .await?;
             let has_finished = async || self.healthy().all(|node| self.has_one_layout(node, before));
@@ -137,7 +153,7 @@ impl Check<'_> {
         while !attempt().await {
             // Consensus can choose a layout that was proposed earlier, and that has too few replicas to tolerate the
             // faulty node.
-            if !self.is_minority() {
+            if !self.is_minority() || self.may_stall.get() && self.is_awaited() {
                 return None;
             }
             if world.sim.now() > deadline {

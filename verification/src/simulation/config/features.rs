@@ -41,6 +41,10 @@ pub enum Feature {
     OlderPeers,
     /// Some reads of rows are not cached, and wait for the disk.
     ColdDisks,
+    /// Layouts have erasure codes, and buckets switch between coded and copies.
+    Coding,
+    /// Layouts have a witness.
+    Witness,
 }
 
 /// The features of a run.
@@ -64,6 +68,7 @@ impl Feature {
             Feature::Versions | Feature::Locks | Feature::ReadModes | Feature::Search => 30,
             Feature::Corruption | Feature::ForcedLayouts | Feature::OlderPeers => 30,
             Feature::Lifecycle | Feature::K2v | Feature::Shards | Feature::Encryption => 40,
+            Feature::Coding | Feature::Witness => 25,
             Feature::Layouts => 70,
         }
     }
@@ -89,6 +94,7 @@ impl Feature {
             Feature::Locks => !scale.excluded.contains(&Feature::Versions),
             Feature::Shards => setup.nodes > 1,
             Feature::Corruption | Feature::Snapshots => setup.nodes >= 3 && injects(FaultClass::Disks),
+            Feature::Coding | Feature::Witness => setup.nodes >= 3,
             Feature::ColdDisks => injects(FaultClass::Disks),
             Feature::WrongClocks => injects(FaultClass::Clocks),
             Feature::Layouts => setup.nodes > 1 && injects(FaultClass::Layouts),

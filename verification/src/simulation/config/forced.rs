@@ -11,6 +11,7 @@ use clap::ValueEnum;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use trellis_node::cluster::Limits;
+use trellis_spec::share::Code;
 
 use super::params::ClockSkew;
 use super::profile::{Damage, Pace};
@@ -19,6 +20,7 @@ use crate::simulation::faults::inject::{DiskFault, LinkFault};
 use crate::simulation::faults::moment::Moment;
 use crate::simulation::faults::storm::Burst;
 use crate::simulation::lasting::{Kind, Loss, Remedy};
+use crate::simulation::shares::scheme::Scheme;
 
 /// The prefix of a name that refers to a field of the nodes' [`Limits`].
 const LIMITS_PREFIX: &str = "limits.";
@@ -174,6 +176,12 @@ pub(crate) enum Choice {
     LastingRestart,
     /// The time allowed for each step of the recovery from lasting faults.
     LastingTimeoutMs,
+    /// The erasure code of a layout, if the cluster is large enough: 2+1, 2+2, 3+2 or 4+2.
+    Code,
+    /// How a later layout stores blocks in a run with coding or a witness: copies, witness or a code.
+    LayoutScheme,
+    /// Whether the operator sets a bucket to coded, rather than to copies.
+    BucketCoded,
 }
 
 /// The forced choices of a run, and the forced limits of its nodes.
@@ -198,6 +206,8 @@ impl Choice {
             Choice::CrashMoment | Choice::LinkFaultMoment | Choice::LayoutMoment => parse::<Moment>(text).map(drop),
             Choice::FreeBytes => parse::<Option<u64>>(text).map(drop),
             Choice::Remedy => parse::<Remedy>(text).map(drop),
+            Choice::Code => parse::<Code>(text).map(drop),
+            Choice::LayoutScheme => parse::<Scheme>(text).map(drop),
             Choice::Loss => parse::<Loss>(text).map(drop),
             Choice::LastingTarget => parse::<Kind>(text).map(drop),
             Choice::HealingScenario | Choice::Restarts | Choice::SmallDisks | Choice::LostRows => {
@@ -253,6 +263,7 @@ impl Choice {
             | Choice::EarlyThief
             | Choice::ThiefKeepsKey
             | Choice::DeadNode
+            | Choice::BucketCoded
             | Choice::LaggingNode
             | Choice::LastingRestart
             | Choice::UplinkRepair

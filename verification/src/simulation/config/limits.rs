@@ -113,6 +113,10 @@ fn adjust_to_features(sim: &SimHandle, params: &Params, limits: &mut Limits) {
         (limits.upload_least_s, limits.upload_valid_s) = (5, 20);
         (limits.collect_pause_ms, limits.collect_grace_ms) = (1_000, 1_000);
     }
+    if params.has_shares() {
+        // The conversion of blocks also polls at this interval.
+        limits.collect_pause_ms = limits.collect_pause_ms.min(2_000);
+    }
     if params.has(Feature::Shards) {
         // These intervals are short enough for several key ranges to move between shards during the faults.
         limits.shard_interval_ms = *sim.pick(&[250, 1_000]);

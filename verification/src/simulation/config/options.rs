@@ -25,7 +25,7 @@ pub struct SetupOptions {
     /// Features that no run has, separated by commas.
     #[arg(long = "without", value_enum, value_delimiter = ',')]
     excluded: Vec<Feature>,
-    /// The number of nodes. With 0, the seed selects between 1 and 5.
+    /// The number of nodes. With 0, the seed selects between 1 and 5, or up to 7 with `--profile coding`.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=7))]
     nodes: u16,
     /// Inject a bug, to verify that it is detected.

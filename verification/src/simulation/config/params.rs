@@ -401,6 +401,11 @@ impl Params {
         self.features.contains(&feature)
     }
 
+    /// Whether layouts can have an erasure code or a witness.
+    pub(crate) fn has_shares(&self) -> bool {
+        self.has(Feature::Coding) || self.has(Feature::Witness)
+    }
+
     /// The number of nodes in the first layout. The others have no role until an operator adds them.
     pub(crate) fn first_members(&self) -> usize {
         self.nodes - self.lasting.map_or(0, lasting::Plan::spare_nodes)
@@ -434,7 +439,7 @@ impl Params {
         }
     }
 
-    /// The highest replication factor of any layout. A shard can be split only if there are more nodes than replicas.
+    /// The highest replication factor without shares. A shard can be split only if there are more nodes than replicas.
     /// [`Pace::Storm`], with its rapid layout changes, has few replicas, so that consecutive layouts share few nodes.
     pub(crate) fn replicas_max(&self) -> usize {
         let nodes = self.nodes - usize::from(self.has(Feature::Shards));

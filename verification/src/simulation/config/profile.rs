@@ -61,6 +61,8 @@ pub enum FaultProfile {
     Rollbacks,
     /// Like `uplinks`, but only one or two nodes accept connections, and relay those between the others.
     Relays,
+    /// Erasure codes on up to seven nodes, with any other features.
+    Coding,
 }
 
 /// The sizes and timings of a run. Each is described at the [`FaultProfile`] of the same name.
@@ -189,8 +191,16 @@ impl FaultProfile {
             },
             FaultProfile::Lasting => Filter {
                 required: &[Shards],
+                optional: &[Feature::Coding, Feature::Witness],
                 nodes: FEATURE.nodes,
                 ..ORDINARY
+            },
+            FaultProfile::Coding => Filter {
+                required: &[Feature::Coding],
+                optional: Feature::value_variants(),
+                nodes: &[3, 4, 6, 3, 5, 4, 7],
+                bounds: (6, 5, 30),
+                ..FEATURE
             },
             FaultProfile::Decay => Filter {
                 required: &[Corruption],

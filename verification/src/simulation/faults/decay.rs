@@ -12,6 +12,7 @@ use super::relayout;
 use super::replacement::{self, VICTIM};
 use crate::simulation::backup::LAYOUTS;
 use crate::simulation::config::forced::Choice;
+use crate::simulation::inspection::pieces::count_damage;
 use crate::simulation::records::outages::Impairment;
 use crate::simulation::{Feature, World};
 
@@ -160,6 +161,7 @@ async fn damage_block(world: &World) {
     if is_damaged {
         world.journal.record_fault(Feature::Corruption);
         world.counters.count("a block file was damaged");
+        count_damage(world, VICTIM, name);
         world
             .journal
             .log_fault(format!("block {name} is damaged at node {VICTIM}"));

@@ -18,6 +18,7 @@ use super::{decay, moment, older_peers, relayout, storm};
 use crate::simulation::config::forced::Choice;
 use crate::simulation::config::params::{ClockSkew, Params};
 use crate::simulation::config::profile::{Damage, Pace};
+use crate::simulation::inspection::pieces::count_damage;
 use crate::simulation::records::outages::Impairment;
 use crate::simulation::{FaultClass, Feature, World, dates, shards};
 
@@ -331,7 +332,7 @@ fn end_disk_fault(world: &World, node: usize) {
     }
 }
 
-/// Corrupts a block, always on the same node. Every block is on a majority, so corruption on one disk loses no data.
+/// Corrupts a copy or a fragment, always on the same node. Every majority can read a block, so no data is lost.
 async fn corrupt_block(world: &World) {
     let Some(blocks) = world.cluster.blocks(VICTIM) else {
         return;
@@ -339,8 +340,9 @@ async fn corrupt_block(world: &World) {
     let Ok(names) = blocks.list(None, usize::MAX).await else {
         return;
     };
-    let names = names.found;
-    if !names.is_empty() && world.cluster.block_disk(VICTIM).corrupt(*world.sim.pick(&names)) {
+    let name = (!names.found.is_empty()).then(|| *world.sim.pick(&names.found));
+    if let Some(name) = name.filter(|name| world.cluster.block_disk(VICTIM).corrupt(*name)) {
+        count_damage(world, VICTIM, name);
         world.journal.record_fault(Feature::Corruption);
         world.counters.count("a block was corrupted");
         world

@@ -53,6 +53,8 @@ impl OlderPeers {
         };
         // A run with wrong clocks also creates versioned buckets, which need a newer format.
         let is_compatible = is_compatible && (readable >= SINCE_ITEMS || !params.has(Feature::WrongClocks));
+        // No older version can follow a layout with shares.
+        let is_compatible = is_compatible && !params.has_shares();
         let first = sim.below(params.nodes);
         let nodes = (0..params.nodes).filter(|node| *node == first || is_compatible && sim.percent(40));
         OlderPeers {

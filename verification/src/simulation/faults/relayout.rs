@@ -15,6 +15,7 @@ use super::moment;
 use crate::simulation::config::forced::Choice;
 use crate::simulation::config::params::{ClockSkew, Params};
 use crate::simulation::config::profile::Pace;
+use crate::simulation::shares::scheme::Scheme;
 use crate::simulation::{Feature, World, shards};
 
 /// The time allowed for a transition once the faults have ended.
@@ -57,7 +58,7 @@ pub(crate) async fn change(world: &World, node: usize, replicas_min: usize) {
     let Some(next) = candidate(world, node, replicas_min) else {
         return;
     };
-    let (version, replicas) = (next.version.0, next.replication_factor);
+    let (description, is_recoding) = (describe(world, &next), changes_code_and_owners(world, &next));
     let coverage_event = coverage_event(world);
     let outcome = match world.cluster.elect(node, next).await {
         Some(Ok(ElectionResult::Won)) => ELECTED,
@@ -76,13 +77,39 @@ pub(crate) async fn change(world: &World, node: usize, replicas_min: usize) {
     if outcome == ELECTED {
         world.journal.record_fault(Feature::Layouts);
         shards::count_if_moving(world, "shards: a layout was elected during a move");
+        if is_recoding {
+            world
+                .counters
+                .count("shares: the code changed together with the owners");
+        }
     }
     if let Some(coverage_event) = coverage_event.filter(|_| outcome == ELECTED) {
         world.counters.count(coverage_event);
     }
-    world.journal.log_fault(format!(
-        "layout {version} with {replicas} replicas, from node {node}: {outcome}"
-    ));
+    world
+        .journal
+        .log_fault(format!("{description}, from node {node}: {outcome}"));
+}
+
+pub(crate) fn describe(world: &World, layout: &Layout) -> String {
+    let version = layout.version.0;
+    match (
+        layout.code(),
+        layout.witness().and_then(|id| world.cluster.index_of(id)),
+    ) {
+        (Some(code), _) => format!("layout {version} with the code {code}"),
+        (None, Some(witness)) => format!("layout {version} with the witness {witness}"),
+        (None, None) => format!("layout {version} with {} replicas", layout.replication_factor),
+    }
+}
+
+/// Whether `next` replaces one erasure code with another, and gives a partition a new owner.
+fn changes_code_and_owners(world: &World, next: &Layout) -> bool {
+    next.code().is_some_and(|code| {
+        let (newest, _) = newest_layout(world);
+        let has_new_owner = |partition| next.shares(partition).any(|(node, _)| !newest.holds(node, partition));
+        newest.code().is_some_and(|before| before != code) && next.block_partitions().any(has_new_owner)
+    })
 }
 
 /// The coverage event to count if a layout is elected in the cluster's current state.
@@ -131,13 +158,15 @@ fn candidate(world: &World, node: usize, replicas_min: usize) -> Option<Layout> 
         false => replicas_min + sim.below(replicas_max - replicas_min + 1),
     };
     let replicas = (sim.choose(Choice::LayoutReplicas, replicas)).clamp(replicas_min, replicas_max);
+    let scheme = Scheme::draw_next(world, newest);
+    let replicas = scheme.width().map_or(replicas, usize::from);
     let shared_positions = sim.percent(30).then(|| draw_positions(world, members.len(), replicas));
     let assign = |before: &Vec<u16>| match (&shared_positions, is_storm) {
         (Some(shared_positions), _) => shared_positions.clone(),
         (None, false) => draw_positions(world, members.len(), replicas),
         (None, true) => draw_other_positions(world, before, members.len(), replicas),
     };
-    Some(Layout {
+    let next = Layout {
         version: newest.version.next(),
         previous: newest.hash(),
         replication_factor: u8::try_from(replicas).ok()?,
@@ -148,7 +177,8 @@ fn candidate(world: &World, node: usize, replicas_min: usize) -> Option<Layout> 
         },
         forced: None,
         ..newest.clone()
-    })
+    };
+    Some(scheme.apply(world, newest, next))
 }
 
 /// Marks the nodes without partitions as offline, so that they do not vote on the next layout.
@@ -224,7 +254,14 @@ pub(crate) fn replicas(world: &World) -> u8 {
     newest.map_or(0, |newest| newest.replication_factor)
 }
 
-/// The newest layout that any running node knows.
+/// The newest layout that any running node knows, and that node.
+pub(crate) fn newest_layout(world: &World) -> (Layout, usize) {
+    let newest = |node| Some((world.cluster.layouts(node)?.knowledge().newest()?.clone(), node));
+    let layouts = (0..world.cluster.len()).rev().filter_map(newest);
+    layouts.max_by_key(|(layout, _)| layout.version).expect("a node is up")
+}
+
+/// The version of the newest layout that any running node knows.
 pub(crate) fn newest_version(world: &World) -> LayoutVersion {
     let all_layouts = (0..world.cluster.len()).filter_map(|node| world.cluster.layouts(node));
     all_layouts

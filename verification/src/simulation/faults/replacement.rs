@@ -15,6 +15,7 @@ use trellis_node::cluster::ElectionResult;
 use trellis_spec::layout::{Epoch, Forced, Knowledge, Layout, LayoutVersion};
 use trellis_spec::quorum::NodeId;
 
+use crate::simulation::shares::scheme::inherit;
 use crate::simulation::{Feature, World};
 
 /// The node that can lose data.
@@ -90,12 +91,16 @@ fn replacing_layout(world: &World, knowledge: &Knowledge) -> Option<Layout> {
     let all_members = (knowledge.since(LayoutVersion::default())).flat_map(|layout| &layout.members);
     let is_lost = |id: &NodeId| world.cluster.index_of(*id).is_none() && !knowledge.lost().contains(id);
     let lost: BTreeSet<NodeId> = all_members.map(|member| member.id).filter(is_lost).collect();
-    let forced = (world.params.has(Feature::ForcedLayouts) && !lost.is_empty())
+    // A layout with shares waits for its lost owner. With three active layouts, only a forced one can follow.
+    let mut views = newest.block_partitions().map(|partition| knowledge.view(partition));
+    let is_stalled =
+        newest.has_shares() && newest.member(new_id).is_none() && views.any(|view| view.lo.next() < view.hi);
+    let forced = ((world.params.has(Feature::ForcedLayouts) || is_stalled) && !lost.is_empty())
         .then(|| Forced::assess(knowledge, Epoch(knowledge.epoch().0 + 1), lost));
     if newest.member(new_id).is_some() && forced.is_none() {
         return None;
     }
-    let members = world.cluster.members();
+    let members = inherit(newest, world.cluster.members());
     // An assignment refers to members by their position in the layout's list.
     let new_position = |old: &u16| {
         let id = newest.members[usize::from(*old)].id;
@@ -106,7 +111,10 @@ fn replacing_layout(world: &World, knowledge: &Knowledge) -> Option<Layout> {
     };
     let new_positions = |old: &Vec<u16>| {
         let mut positions: Vec<u16> = old.iter().filter_map(new_position).collect();
-        positions.sort_unstable();
+        // With a code, the order is that of the slots.
+        if newest.code().is_none() {
+            positions.sort_unstable();
+        }
         positions
     };
     Some(Layout {

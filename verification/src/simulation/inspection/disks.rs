@@ -68,8 +68,18 @@ pub(crate) fn purge_watermark(world: &World, node: usize, partition: Partition, 
 
 /// Whether a node has both the block's data and this version's reference to it.
 pub(crate) fn has_block(world: &World, node: usize, partition: Partition, block: &Block, version: VersionId) -> bool {
+    has_reference(world, node, partition, block, version) && has_data(world, node, block)
+}
+
+pub(crate) fn has_reference(
+    world: &World,
+    node: usize,
+    partition: Partition,
+    block: &Block,
+    version: VersionId,
+) -> bool {
     let reference = stored::reference(partition, block.name, version);
-    world.cluster.row_disk(node).durable(&reference).is_some() && has_data(world, node, block)
+    world.cluster.row_disk(node).durable(&reference).is_some()
 }
 
 pub(super) fn has_data(world: &World, node: usize, block: &Block) -> bool {

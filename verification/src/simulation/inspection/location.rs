@@ -9,10 +9,10 @@ use trellis_spec::flaw::Sound;
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::recovery::damaged_partitions;
 use trellis_spec::register::Cell;
-use trellis_spec::row::{Address, BlockName, BucketId, Placement, Row, RowKey};
+use trellis_spec::row::{Address, Block, BlockName, BucketId, Placement, Row, RowKey};
 use trellis_spec::shard::{Fence, ShardMap, object_key_of, relocate, shard_of_row};
 
-use super::disks::{cell, cells, layout_state};
+use super::disks::{ballot_of, cell, cells, layout_state};
 use crate::simulation::{Feature, World};
 use crate::stored;
 
@@ -65,6 +65,18 @@ pub(crate) fn current_map(world: &World, bucket: &BucketInfo) -> ShardMap {
         Some(state) => stored_map(world, &state, bucket),
         None => ShardMap::single(BucketId(bucket.id.0)),
     }
+}
+
+/// The blocks of the newest value on any disk of a key in an unversioned bucket.
+pub(crate) fn stored_blocks(world: &World, bucket: &BucketInfo, key: &str) -> Vec<Block> {
+    let states = (0..world.cluster.len()).filter_map(|node| layout_state(world, node));
+    let Some(state) = states.max_by_key(|state| state.newest()) else {
+        return Vec::new();
+    };
+    let row = Address::object(BucketId(bucket.id.0), 1, key.as_bytes()).key;
+    let location = Location::of(&stored_map(world, &state, bucket), world.cluster.first_layout(), row);
+    let cells = cells(world, &state, location.partition, &location.row).into_iter();
+    cells.max_by_key(ballot_of).iter().flat_map(stored::blocks_of).collect()
 }
 
 /// Whether a stored row belongs to a shard, but none of the maps routes its key there. Such a row is a leftover of a

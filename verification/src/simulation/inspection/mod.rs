@@ -7,7 +7,8 @@
 //! - An acknowledged value, or a newer one, is on a majority of the oldest layout that no node has seen retired.
 //! - A node that reported itself synced for a layout holds every value acknowledged before any node knew that layout.
 //! - When a node drops a row, every replica in the newest layout that it knows holds the row.
-//! - The blocks of a current acknowledged object, and their references, satisfy the same rules as rows.
+//! - The blocks of a current acknowledged object, and their references, satisfy the same rules as rows. In a
+//!   layout with shares, an owner needs only its share, and every majority must be able to decode the block.
 //! - A report of full redundancy is true, and is based on evidence from every node.
 //!
 //! A correct node must never fail these checks, so a check passes if it has too little information. For example, a node
@@ -21,6 +22,7 @@ mod acknowledged;
 pub(crate) mod disks;
 pub(crate) mod holders;
 pub(crate) mod location;
+pub(crate) mod pieces;
 pub(crate) mod readable;
 
 use std::cell::Cell;
@@ -32,16 +34,16 @@ use trellis_node::cluster::{LayoutSnapshot, Redundancy};
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::{NodeId, majority};
 use trellis_spec::row::{Address, Block, BucketId, Placement, RowKey, VersionId};
+use trellis_spec::share::Pieces;
 use trellis_spec::stamp::Stamp;
 
 use super::World;
 use super::records::journal::scope;
 use super::records::ledger::Acknowledged;
 use crate::stored::blocks_of;
-use disks::{
-    ballot_of, cell, cells, has_block, has_data, layout_state, name_of, nodes_of, purge_watermark, version_of,
-};
+use disks::{ballot_of, cell, cells, has_reference, layout_state, name_of, nodes_of, purge_watermark, version_of};
 use location::{Location, stored_map};
+use pieces::{has_share, holds_for_every_majority, pieces};
 
 pub(crate) use acknowledged::acknowledge;
 
@@ -172,7 +174,7 @@ impl Inspection {
     }
 
     /// Merges in the nodes' current knowledge of layouts.
-    fn learn(&mut self, world: &World) {
+    pub(crate) fn learn(&mut self, world: &World) {
         for node in 0..world.cluster.len() {
             let Some(state) = layout_state(world, node) else {
                 continue;
@@ -233,7 +235,7 @@ impl Inspection {
     }
 
     /// The oldest active layout, according to the node that has advanced furthest.
-    fn oldest(&self, partition: Partition) -> Option<&Layout> {
+    pub(crate) fn oldest(&self, partition: Partition) -> Option<&Layout> {
         let oldest = self.oldest.get(&partition)?;
         self.newest.as_ref()?.peer.knowledge.layout(*oldest)
     }
@@ -379,23 +381,30 @@ impl Inspection {
             let (version, replicas) = (oldest.version, nodes_of(world, oldest, partition));
             let holders = replicas.iter().filter(|node| {
                 let is_down = !world.cluster.is_up(**node);
-                is_down || has_block(world, **node, partition, block, current.version)
+                is_down
+                    || has_reference(world, **node, partition, block, current.version)
+                        && has_share(world, oldest, **node, block.name)
             });
             let count = holders.count();
-            if count < majority(replicas.len()) {
+            let found = Vec::from_iter(replicas.iter().map(|&node| match world.cluster.is_up(node) {
+                true => pieces(world, node, block.name),
+                false => Pieces::COPY,
+            }));
+            if count < majority(replicas.len()) || !holds_for_every_majority(&found, Pieces::decodes) {
                 self.fail(
                     world,
                     current.row,
                     &format!(
                         "block {} of {} is, with its reference, at {count} of {replicas:?}, the replicas of layout {}, \
-                         the oldest active one",
+                         the oldest active one, which have {found:?}",
                         block.name, current.acked, version.0
                     ),
                 );
             }
             for (node, version) in self.synced_nodes(world, partition) {
                 let is_due = current.acked.newest_layout < version && world.cluster.is_up(node);
-                if is_due && !has_data(world, node, block) {
+                let layout = (self.newest.as_ref()).and_then(|state| state.peer.knowledge.layout(version));
+                if is_due && !has_share(world, layout.unwrap_or(newest), node, block.name) {
                     self.fail(
                         world,
                         current.row,
@@ -431,7 +440,7 @@ impl Inspection {
             let current = self.current(world, partition, &row, std::slice::from_ref(acked));
             for block in current.iter().flat_map(|current| &current.blocks) {
                 for node in nodes_of(world, layout, layout.block_partition_of(&block.name.0)) {
-                    if !has_data(world, node, block) {
+                    if !has_share(world, layout, node, block.name) {
                         self.fail(
                             world,
                             &row,

@@ -16,8 +16,9 @@ use trellis_spec::shard::object_key_of;
 use super::keys::{Key, Write};
 use super::{Kind, Loss};
 use crate::simulation::World;
-use crate::simulation::inspection::disks::{has_block, nodes_of, object_of};
+use crate::simulation::inspection::disks::{has_reference, nodes_of, object_of};
 use crate::simulation::inspection::location::current_map;
+use crate::simulation::inspection::pieces::has_share;
 use crate::stored::{self, ItemValue};
 
 /// The first byte of the key of a version's row.
@@ -129,7 +130,10 @@ pub(super) fn check(world: &World, layout: &Layout, keys: &[Key], exempt: &[usiz
             };
             for block in blocks {
                 let (partition, owner) = (layout.block_partition_of(&block.name.0), copy.object.body_owner());
-                let missing = replicas(partition).find(|(node, _)| !has_block(world, *node, partition, block, owner));
+                let missing = replicas(partition).find(|(node, _)| {
+                    !has_reference(world, *node, partition, block, owner)
+                        || !has_share(world, layout, *node, block.name)
+                });
                 if let Some((node, _)) = missing {
                     return Err(format!("node {node} is missing a block of {key}"));
                 }

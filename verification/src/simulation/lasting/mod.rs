@@ -12,14 +12,15 @@ use std::time::Duration;
 
 use trellis_node::cluster::ElectionResult;
 use trellis_node::storage::WriteAdmission;
-use trellis_spec::layout::{Layout, Member, barred, successor};
+use trellis_spec::layout::{Member, barred, successor};
 use trellis_spec::row::{BucketId, Placement};
 
 use super::World;
 use super::checks::redundancy;
 use super::config::forced::Choice;
-use super::faults::relayout;
+use super::faults::relayout::{self, newest_layout};
 use super::inspection::disks::nodes_of;
+use super::shares::{self, convergence, scheme};
 use keys::Key;
 use plan::BLOCK_BYTES;
 use workload::Workload;
@@ -97,17 +98,10 @@ fn running_node(world: &World) -> usize {
     *world.sim.pick(&running_nodes(world))
 }
 
-/// The newest layout that any running node knows, and that node.
-fn newest_layout(world: &World) -> (Layout, usize) {
-    let newest = |node| Some((world.cluster.layouts(node)?.knowledge().newest()?.clone(), node));
-    let layouts = (0..world.cluster.len()).rev().filter_map(newest);
-    layouts.max_by_key(|(layout, _)| layout.version).expect("a node is up")
-}
-
 impl<'a> Lasting<'a> {
     /// Assigns the faults to the replicas of one bucket, so that they coincide in a cluster of any size.
     fn new(world: &'a World, plan: Plan, workload: Workload<'a>) -> Self {
-        let (layout, bucket) = (world.cluster.first_layout(), world.sim.pick(&workload.buckets));
+        let (layout, bucket) = (&newest_layout(world).0, world.sim.pick(&workload.buckets));
         let mut nodes = nodes_of(
             world,
             layout,
@@ -149,6 +143,12 @@ impl<'a> Lasting<'a> {
     async fn fill_disks(&mut self) -> Result<(), String> {
         let (world, cluster) = (self.world, &self.world.cluster);
         self.await_replicas("before the faults", &[]).await?;
+        if newest_layout(world).0.code().is_some() {
+            for bucket in &self.workload.buckets {
+                shares::set_coded(world, 0, bucket, true).await;
+            }
+        }
+        self.await_conversion().await?;
         for &node in &self.small {
             let [rows, blocks] = [HEADROOM_BYTES; 2].map(|(min, max)| world.sim.between(min, max));
             self.log(format!(
@@ -253,7 +253,9 @@ impl<'a> Lasting<'a> {
         }
         _ = self.workload.read(None, |key| key.loss.is_some()).await;
         self.workload.delete(Key::needs_operator).await?;
-        if has_space {
+        // A layout with shares waits for a full owner. Until then, blocks need a majority of the older layout too.
+        let is_stalled = self.world.params.has_shares() && self.dead.is_some() && !self.small.is_empty();
+        if has_space && !is_stalled {
             self.workload.await_writes().await?;
             if self.dead.and(self.full_node()).is_some() {
                 self.world
@@ -318,6 +320,7 @@ impl<'a> Lasting<'a> {
         let check_finished = async || relayout::unfinished_transitions(world).map_or(Ok(()), Err);
         eventually(world, "a transition does not finish", check_finished).await?;
         self.await_replicas("in the end", &[]).await?;
+        self.await_conversion().await?;
         self.await_reads(|_| true).await?;
 
         // No S3 request can delete a version whose lock is lost.
@@ -348,6 +351,14 @@ impl<'a> Lasting<'a> {
         eventually(self.world, &problem, check).await
     }
 
+    async fn await_conversion(&self) -> Result<(), String> {
+        if !self.world.params.has_shares() {
+            return Ok(());
+        }
+        let check = async || convergence::check(self.world, &self.workload.buckets);
+        eventually(self.world, "a conversion does not finish", check).await
+    }
+
     async fn replace(&self, node: usize) -> Result<(), String> {
         self.log(format!("node {node} gets a new machine"));
         self.world.cluster.replace_machine(node);
@@ -369,6 +380,7 @@ impl<'a> Lasting<'a> {
             node => (node < nodes).then_some(member),
         };
         let members: Vec<Member> = cluster.members().into_iter().filter_map(with_role).collect();
+        let members = scheme::inherit(&newest_layout(world).0, members);
         let propose = async || {
             let (newest, node) = newest_layout(world);
             if newest.members == members {

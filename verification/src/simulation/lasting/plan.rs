@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use trellis_node::cluster::Limits;
 
+use crate::simulation::Feature;
 use crate::simulation::config::forced::Choice;
 use crate::simulation::config::params::{ClockSkew, Params};
 use crate::simulation::config::sim::SimHandle;
@@ -85,7 +86,14 @@ impl Plan {
 
 /// Draws the plan, and gives the cluster three replicas, correct clocks and frequent background work.
 pub(crate) fn adjust(sim: &SimHandle, params: &mut Params) {
-    let plan = Plan::draw(sim);
+    let mut plan = Plan::draw(sim);
+    // A witness stores every row, however many nodes are added. With shares, the layout with a dead node stays active
+    // while another owner is full, so that owner cannot be discarded.
+    if plan.remedy == Remedy::AddNodes && params.has(Feature::Witness)
+        || plan.remedy == Remedy::Replace && plan.has_dead_node && params.has_shares()
+    {
+        plan.remedy = Remedy::Grow;
+    }
     params.lasting = Some(plan);
     (params.nodes, params.replicas) = (params.nodes.max(3) + plan.spare_nodes(), 3);
     params.partitions = params.partitions.min(4);
