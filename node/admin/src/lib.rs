@@ -73,6 +73,7 @@ pub use api::operations::cluster_secret::{
 };
 pub use api::operations::forget::{ForgetNode, ForgottenNode};
 pub use api::operations::healing::{NewHealingPeriod, NewHold};
+pub use api::operations::import_block::{BlockImport, IMPORT_BLOCK_PATH, ImportOutcome};
 pub use api::operations::secrets::NewSecret;
 pub use api::server::{AdminServer, serve};
 pub use client::{Client, ClientError};
@@ -91,6 +92,7 @@ pub use status::peers::mismatch::{ClusterSetting, SettingMismatch};
 pub use status::peers::nodes::{describe_address_conflict, find_nodes, names};
 pub use status::peers::relays::RelayedLinkStatus;
 pub use status::redundancy::healing::{HealingChange, HealingGuard, HealingReport, PendingHealing};
+pub use status::redundancy::shares::SharesStatus;
 pub use status::storage::disks::{DiskMonitor, Disks};
 pub use status::uploads::UploadsStatus;
 pub use status::verdict::problem::{Problem, ProblemCode, ProblemKind, Severity};

@@ -1,5 +1,7 @@
 //! `trellis repair`.
 
+mod import_blocks;
+
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
@@ -29,6 +31,7 @@ pub(super) enum Repair {
     Lost(LostList),
     Reconcile(Reconcile),
     Discard(Discard),
+    ImportBlocks(import_blocks::ImportBlocks),
     ReplaceFolder(ReplaceFolder),
 }
 
@@ -124,7 +127,8 @@ fn format_lost(lost: &LostObjects) -> String {
         ));
     }
     lines.push(
-        "\nFirst bring back any offline node or missing disk. Restore the objects from a backup, or delete them, only if \
+        "\nFirst bring back any offline node or missing disk. If the disk of a removed node is readable, run \
+         `trellis repair import-blocks`. Restore the objects from a backup, or delete them, only if \
          they are still listed then. For an incomplete multipart upload, upload the parts again, or abort it by its upload ID."
             .to_owned(),
     );
@@ -340,6 +344,7 @@ impl Repair {
         let (options, action, worker) = match self {
             Repair::ReplaceFolder(replace) => return replace.run(),
             Repair::Discard(discard) => return discard.run(),
+            Repair::ImportBlocks(import) => return import.run(),
             Repair::Lost(lost) => return lost.run(),
             Repair::Reconcile(reconcile) => return reconcile.run(),
             Repair::Compare(Compare { options }) => (options, "compare", Worker::Comparison),

@@ -8,6 +8,7 @@ mod access;
 mod admin_port;
 mod bandwidth;
 mod blocked_log;
+mod bucket_redundancy;
 mod cli_reference;
 mod clock;
 mod cluster_secret;

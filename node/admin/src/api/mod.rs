@@ -41,7 +41,7 @@ use buckets::{
     configuration, consistency, discard, documents, exposure, items, purge, redundancy, search, shards, versioning,
 };
 use operations::forget::forget;
-use operations::{backups, bandwidth, clock, cluster_secret, healing, secrets, traffic, webhooks};
+use operations::{backups, bandwidth, clock, cluster_secret, healing, import_block, secrets, traffic, webhooks};
 
 const KEY_NAME_MAX_BYTES: usize = 256;
 /// The route that describes the caller. It is handled before the router, because it depends on the kind of caller.
@@ -117,10 +117,12 @@ pub(crate) async fn route(
         (Method::POST, ["v1", "clock", "confirm"]) => Ok(to_json(&clock::confirm(context, parse_body(body)?).await?)),
         (Method::POST, ["v1", "invitations"]) => invite(context, &parse_body(body)?),
         (Method::GET, ["v1", "layout"]) => Ok(to_json(&layout::show(context).await?)),
-        (Method::POST, ["v1", "layout", "staged"]) => Ok(to_json(&layout::stage(context, parse_body(body)?)?)),
+        (Method::POST, ["v1", "layout", "staged"]) => Ok(to_json(&layout::stage_request(context, parse_body(body)?)?)),
         (Method::DELETE, ["v1", "layout", "staged"]) => Ok(to_json(&layout::revert(context)?)),
         (Method::GET, ["v1", "layout", "preview"]) => Ok(to_json(&layout::preview(context).await?)),
-        (Method::POST, ["v1", "layout", "check"]) => Ok(to_json(&layout::check(context, parse_body(body)?).await?)),
+        (Method::POST, ["v1", "layout", "check"]) => {
+            Ok(to_json(&layout::check_requests(context, parse_body(body)?).await?))
+        }
         (Method::POST, ["v1", "layout", "apply"]) => Ok(to_json(&layout::apply(context, parse_body(body)?).await?)),
         (Method::POST, ["v1", "layout", "adopt"]) => {
             Ok(to_json(&layout::adopt::adopt(context, parse_body(body)?).await?))
@@ -141,6 +143,7 @@ pub(crate) async fn route(
             Ok(to_json(&()))
         }
         (Method::POST, ["v1", "repair", "discard"]) => discard::discard(context, actor, body).await,
+        (Method::POST, ["v1", "repair", "import-block"]) => import_block::import(context, actor, body).await,
         (Method::POST, ["v1", "repair", "reconcile"]) => reconcile(context),
         (Method::POST, ["v1", "repair", "scrub"]) => {
             storage_coordinator(context)?.replica.repairs().scrub_now();

@@ -18,6 +18,7 @@ use trellis_s3api::portal::BODY_MAX_BYTES;
 
 use super::access::me::Me;
 use super::actor::Actor;
+use super::operations::import_block::{IMPORT_BLOCK_PATH, IMPORT_MAX_BYTES};
 use super::{ME_PATH, openapi, percent_decode, response, route, to_json};
 use crate::audit::{PendingRequest, SUDO_USER_HEADER};
 use crate::error::admin_error;
@@ -87,7 +88,11 @@ async fn serve_connection(stream: UnixStream, context: AdminContext) {
 /// Handles a request of the user `uid` on the admin socket, whose callers have full access.
 async fn respond(context: &AdminContext, uid: u32, request: Request<Incoming>) -> Response<Full<Bytes>> {
     let (parts, body) = request.into_parts();
-    let body = match Limited::new(body, BODY_MAX_BYTES as usize).collect().await {
+    let max_bytes = match parts.uri.path() {
+        IMPORT_BLOCK_PATH => IMPORT_MAX_BYTES,
+        _ => BODY_MAX_BYTES as usize,
+    };
+    let body = match Limited::new(body, max_bytes).collect().await {
         Ok(body) => body.to_bytes(),
         Err(error) => return response(Err(admin_error(StatusCode::BAD_REQUEST, error.to_string()))).map(Full::new),
     };

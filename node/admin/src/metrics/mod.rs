@@ -14,6 +14,7 @@ pub mod layout;
 mod nodes;
 mod process;
 mod serving;
+mod shares;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -40,7 +41,10 @@ use trellis_s3api::front::RequestMetrics;
 use trellis_storage::Inodes;
 
 use crate::layout::{self as layouts, LayoutReport};
-use crate::{AdminContext, Assessment, HealingReport, HealthReport, NodeStatus, StorageStatus, Uplink, UploadsStatus};
+use crate::{
+    AdminContext, Assessment, HealingReport, HealthReport, NodeStatus, SharesStatus, StorageStatus, Uplink,
+    UploadsStatus,
+};
 use gauges::Gauges;
 pub use serving::{MetricsPort, serve};
 
@@ -147,6 +151,9 @@ impl Metrics {
         if let Some(healing) = &snapshot.healing {
             healing::register(&mut gauges, healing);
         }
+        if let Some(shares) = &snapshot.shares {
+            shares::register(&mut gauges, shares);
+        }
         nodes::register(&mut gauges, &snapshot.nodes, &snapshot.uplink);
         workers::register(&mut gauges, &snapshot.workers);
         buckets::register(&mut gauges, &snapshot.buckets);
@@ -192,6 +199,7 @@ struct Snapshot {
     layout: Option<LayoutReport>,
     /// `None` if the node has not been able to read the settings.
     healing: Option<HealingReport>,
+    shares: Option<SharesStatus>,
     nodes: Vec<NodeStatus>,
     uplink: Uplink,
     workers: Vec<WorkerReport>,
@@ -213,10 +221,14 @@ impl Snapshot {
         let cluster = async {
             // Computing the status refreshes the cached replica reports of all nodes, which the health report and the
             // layout report then reuse.
-            let (status, _) = context.recent_status().await;
-            (status, join(context.health_report(), layouts::show(context)).await)
+            let (status, _, shares) = context.recent_status().await;
+            (
+                status,
+                shares,
+                join(context.health_report(), layouts::show(context)).await,
+            )
         };
-        let ((status, (health, layout)), (buckets, backups), inodes, (uplink, healing)) = join4(
+        let ((status, shares, (health, layout)), (buckets, backups), inodes, (uplink, healing)) = join4(
             cluster,
             join(buckets::collect_figures(context), backups::collect_figures(context)),
             context.inodes(),
@@ -239,6 +251,7 @@ impl Snapshot {
             layout_version: context.layouts().newest().0,
             layout: layout.ok(),
             healing,
+            shares,
             nodes: status.nodes,
             uplink,
             workers: cluster::worker_reports(context.coordinator()),

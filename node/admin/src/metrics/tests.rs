@@ -51,6 +51,7 @@ fn exported_metrics() -> BTreeSet<String> {
             layout_version: status.layout.version,
             layout: Some(layout(&mut choices)),
             healing: choices.any(),
+            shares: choices.any(),
             nodes: status.nodes,
             workers: choices.any(),
             buckets: choices.any(),

@@ -71,6 +71,8 @@ pub(super) struct Facts {
     pub writes: Option<String>,
     /// Whether the nodes that are rejected as older copies cannot be replaced.
     pub needs_adoption: bool,
+    /// The node ID of the witness.
+    pub witness: Option<String>,
 }
 
 /// The verdict under the names that the JSON field `verdict` has always used.
@@ -151,6 +153,9 @@ impl Assessment {
         problems.extend(status.nodes.iter().filter_map(|node| node_problem(status, node)));
         problems.extend(disks::faults(status));
         problems.extend(facts.problems);
+        if let Some(witness) = &facts.witness {
+            disks::adapt_to_witness(&mut problems, witness);
+        }
         let missing = status.copies.lacks.iter();
         let replication_problems: Vec<Problem> = missing
             .filter_map(|missing_data| replication_problem(status, missing_data, &problems))

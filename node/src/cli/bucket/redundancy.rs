@@ -53,8 +53,7 @@ impl Redundancy {
             admin.print(&change, |change| match change.effects.is_empty() {
                 true => format!("the redundancy of {name} is `{redundancy}`"),
                 false => format!(
-                    "the redundancy of {name} is now `{redundancy}`; the conversion starts within a minute, and \
-                     `trellis status{}` shows its progress",
+                    "the redundancy of {name} is now `{redundancy}`; `trellis status{}` shows the conversion",
                     admin.options()
                 ),
             })

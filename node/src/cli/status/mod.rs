@@ -18,7 +18,7 @@ use serde::Deserialize;
 use trellis_admin::layout::Transition;
 use trellis_admin::{
     self as admin, Assessment, BlockFolderStatus, HealthState, LayoutStatus, LinkState, NoRole, NodeRole, NodeStatus,
-    ProblemCode, Protection, StatusReport, StorageStatus, Uplink, Verdict, describe_address_conflict,
+    ProblemCode, Protection, SharesStatus, StatusReport, StorageStatus, Uplink, Verdict, describe_address_conflict,
 };
 use trellis_cluster::{DiskReport, DiskState};
 use trellis_storage::{FolderState, WriteAdmission};
@@ -72,6 +72,7 @@ impl Status {
                 // Older nodes report only their readiness.
                 serving: json["serving"].as_bool().unwrap_or(json["health"]["state"] == "well"),
                 healing: Option::deserialize(&json["healing"])?,
+                shares: Option::deserialize(&json["shares"])?,
                 protection: Option::deserialize(&json["protection"])?,
                 relayed_links: Option::deserialize(&json["relayed_links"])?.unwrap_or_default(),
             };
@@ -137,7 +138,7 @@ fn to_text(report: &StatusReport, options: &str) -> String {
 data     {directory}
 health   {health}{protection}{relayed}
 layout   {number}: {partitions} partitions, {replicas} each{migration}{too_few}
-replicas {copies}{work}{moves}{limit}{healing}
+replicas {copies}{shares}{work}{moves}{limit}{healing}
 storage  log {log}, index {index}, blocks {blocks}; {free} free (excluding a reserve of {min_free}), {accepted_writes}; start {start}{reclaimable}{block_directories}
 uploads  {uploads}{webhooks}{upgrade}
 
@@ -155,6 +156,7 @@ uploads  {uploads}{webhooks}{upgrade}
         relayed = relays::lines(&report.relayed_links, &names),
         migration = migration_summary(layout, &names, options),
         copies = copies::copies(status, &names, options),
+        shares = report.shares.as_ref().map_or_else(String::new, shares),
         work = work::work(&status.work, &names),
         moves = shards::moves(status.moves.as_deref().unwrap_or_default(), &names),
         healing = healing.map_or_else(String::new, |healing| status_lines(healing, &names)),
@@ -217,6 +219,11 @@ fn protection(protection: &Protection) -> String {
     let sentences = protection.tolerance.summary.split_inclusive(". ").chain(notes);
     let lines: Vec<&str> = sentences.map(str::trim_end).collect();
     format!("\nfailures {}", lines.join("\n         "))
+}
+
+fn shares(shares: &SharesStatus) -> String {
+    let title = if shares.witness.is_some() { "witness" } else { "coding" };
+    format!("\n{title:<9}{}", shares.summary.join("\n         "))
 }
 
 /// Lists the nodes that must be upgraded before newer features can be used.

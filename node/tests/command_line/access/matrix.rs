@@ -162,7 +162,7 @@ pub(super) const ADMIN_ROUTES: &[Rule] = &[
         "GET /v1/layout/join",
         "GET /v1/layout/preview",
     ]),
-    (&[], &["POST /v1/cluster-secret/export", "POST /v1/export/secrets"]),
+    (&[], &["POST /v1/cluster-secret/export", "POST /v1/export/secrets", "POST /v1/repair/import-block"]),
     (&[Operator, AllToken], &[
         "POST /v1/buckets/{bucket}/purge",
         "POST /v1/buckets/{bucket}/delete-items",

@@ -26,10 +26,11 @@ use crate::api::operations::clock::ConfirmedDate;
 use crate::api::operations::cluster_secret::{
     ClusterSecretReport, ExportedSecret, PreviewRotation, RotateSecret, RotationPreview,
 };
+use crate::api::operations::import_block::{BlockImport, IMPORT_BLOCK_PATH, ImportOutcome};
 use crate::api::operations::traffic::Traffic;
 use crate::layout::adopt::{Adopt, AdoptionReport};
 use crate::layout::join::JoinProgress;
-use crate::layout::{Applied, Apply, Change, Force, ForceReport, History, LayoutReport, Preview, StagedReport};
+use crate::layout::{Applied, Apply, ChangeRequest, Force, ForceReport, History, LayoutReport, Preview, StagedReport};
 use crate::notify::{DestinationReport, NewDestination};
 use crate::schemas::{Consistency, Quota, Rate};
 use crate::status::peers::settings::NodeListeners;
@@ -314,14 +315,14 @@ fn cluster() -> Vec<Route> {
             "/v1/layout/history",
             "List the known layouts (`trellis layout history --json`)",
         ),
-        post::<StagedReport>("/v1/layout/staged", "Stage a layout change").body::<Change>(),
+        post::<StagedReport>("/v1/layout/staged", "Stage a layout change").body::<ChangeRequest>(),
         delete::<StagedReport>("/v1/layout/staged", "Discard all staged changes"),
         get::<Preview>("/v1/layout/preview", "Preview the staged changes"),
         post::<Preview>(
             "/v1/layout/check",
             "Preview changes without staging them; fails if applying them would fail",
         )
-        .body::<Vec<Change>>(),
+        .body::<Vec<ChangeRequest>>(),
         post::<Applied>("/v1/layout/apply", "Apply the staged changes").body::<Apply>(),
         post::<AdoptionReport>("/v1/layout/adopt", "Adopt restored data directories").body::<Adopt>(),
         post::<ForceReport>("/v1/layout/force/preview", "Preview a forced layout").body::<Force>(),
@@ -345,6 +346,8 @@ fn cluster() -> Vec<Route> {
         delete::<()>("/v1/notifications/{destination}", "Remove a destination"),
         post::<()>("/v1/repair/compare", "Start anti-entropy repair on this node"),
         post::<()>("/v1/repair/discard", "Discard a version whose metadata is lost").body::<DiscardVersion>(),
+        post::<ImportOutcome>(IMPORT_BLOCK_PATH, "Rebuild a lost block; only on the admin socket")
+            .body::<BlockImport>(),
         post::<()>(
             "/v1/repair/reconcile",
             "Repeat the reconciliation after a forced layout on this node",

@@ -15,7 +15,7 @@ use trellis_env::boxed;
 use trellis_link::{PeerId, RelayedLink};
 use trellis_s3api::front::{Health, WallTime};
 use trellis_s3api::object::hex;
-use trellis_spec::layout::Knowledge;
+use trellis_spec::layout::{Knowledge, Layout};
 use trellis_storage::Inodes;
 
 use super::serving::missing_system_replicas;
@@ -28,6 +28,7 @@ use crate::status::peers::mismatch::find_mismatch;
 use crate::status::peers::nodes::nodes;
 use crate::status::peers::votes::Votes;
 use crate::status::redundancy::copies;
+use crate::status::redundancy::shares::{ShareSurvey, SharesStatus};
 use crate::status::redundancy::survey::{self, Survey};
 use crate::status::redundancy::transition::{Transition, transition};
 use crate::status::redundancy::writes::write_outage;
@@ -41,6 +42,9 @@ const LOST_OBJECTS_SHOWN: usize = 5;
 /// How long a status waits for records in the cluster, after which it uses those that it last read.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A status, with the results of the same survey that [`Status`] has no fields for.
+pub(crate) type Assembled = (Status, Votes, Option<SharesStatus>);
+
 impl AdminContext {
     /// The current status, for which all nodes are queried.
     pub async fn status(&self) -> Status {
@@ -48,7 +52,7 @@ impl AdminContext {
     }
 
     #[boxed]
-    pub(crate) async fn full_status(&self) -> (Status, Votes) {
+    pub(crate) async fn full_status(&self) -> Assembled {
         let coordinator = self.coordinator();
         let survey = async {
             Survey {
@@ -58,19 +62,33 @@ impl AdminContext {
             }
         };
         let (survey, storage, moves) = join3(survey, self.storage(), self.store().all_shard_moves()).await;
-        let (mut status, votes) = self.assemble(Some(Arc::new(survey)), storage).await;
+        let (mut status, votes, mut shares) = self.assemble(Some(Arc::new(survey)), storage).await;
         status.moves = moves;
         let older_nodes = cluster::older_nodes(coordinator);
         status.older_nodes = older_nodes.iter().map(ToString::to_string).collect();
         if status.copies.lacks.iter().any(|missing| missing.why == Reason::Lost) {
             status.lost = Some(cluster::lost_objects(coordinator, LOST_OBJECTS_SHOWN).await);
         }
-        (status, votes)
+        if let Some(shares) = shares.as_mut().filter(|shares| shares.code.is_some())
+            && let Ok(Some((count, bytes))) = coordinator.env.timeout(RECORDS_TIMEOUT, self.coded_usage()).await
+        {
+            shares.describe_buckets(count, bytes);
+        }
+        (status, votes, shares)
+    }
+
+    /// The number of coded buckets, and the size of their objects if it is known.
+    #[boxed]
+    async fn coded_usage(&self) -> Option<(usize, Option<u64>)> {
+        let buckets = self.store().coded_buckets().await.ok()?;
+        let usage = self.store().usage(&buckets).await;
+        let sizes = buckets.iter().map(|bucket| Some(usage.get(&bucket.id)?.bytes));
+        Some((buckets.len(), sizes.sum()))
     }
 
     /// The status for frequent callers. It reuses the cached replica reports of all nodes. It omits lost objects, nodes
     /// that run an older version, and transfers of key ranges between shards.
-    pub(crate) async fn recent_status(&self) -> (Status, Votes) {
+    pub(crate) async fn recent_status(&self) -> Assembled {
         let (survey, storage) = join(self.survey_within(survey::STATUS_WAIT), self.storage()).await;
         self.assemble(survey, storage).await
     }
@@ -178,7 +196,7 @@ impl AdminContext {
     }
 
     #[boxed]
-    async fn assemble(&self, survey: Option<Arc<Survey>>, storage: StorageStatus) -> (Status, Votes) {
+    async fn assemble(&self, survey: Option<Arc<Survey>>, storage: StorageStatus) -> Assembled {
         let (components, snapshot, nodes) = (&self.inner.components, self.layouts(), self.nodes());
         let votes = self.votes(survey.as_deref());
         let no_replies = Redundancy::default();
@@ -212,7 +230,14 @@ impl AdminContext {
             .iter()
             .filter(|problem| problem.kind == ProblemKind::Warning);
         status.warnings = warnings.map(Problem::message).collect();
-        (status, votes)
+        let shares = ShareSurvey {
+            snapshot: &snapshot,
+            redundancy,
+            nodes: &status.nodes,
+            readers: &votes.readers,
+        };
+        let shares = shares.status();
+        (status, votes, shares)
     }
 }
 
@@ -295,6 +320,14 @@ fn surveyed_facts(
 ) -> Facts {
     let name = |node| member(snapshot, node).map(NodeName::of);
     let mut problems = votes.problems(&status.nodes);
+    let shares = ShareSurvey {
+        snapshot,
+        redundancy,
+        nodes: &status.nodes,
+        readers: &votes.readers,
+    };
+    problems.extend(shares.stalls());
+    let witness = snapshot.peer.knowledge.newest().and_then(Layout::witness);
     for node in &status.nodes {
         if let Some(condition) = node_id(node).and_then(|id| redundancy.conditions.get(&id)?.condition()) {
             problems.extend(disks::space(status, node, condition));
@@ -307,6 +340,7 @@ fn surveyed_facts(
     let offline_replicas = missing_system_replicas(snapshot, &votes.connected).into_iter();
     Facts {
         problems,
+        witness: witness.and_then(name).map(|name| name.to_string()),
         lacks_quorum: unavailable_among(quorums, snapshot, &votes.writers).is_some(),
         system_replicas: offline_replicas.filter_map(name).map(|name| name.to_string()).collect(),
         writes: write_outage(status, |can_store| {

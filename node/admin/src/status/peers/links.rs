@@ -9,9 +9,10 @@ use trellis_cluster::folder::NodeName;
 use trellis_spec::quorum::NodeId;
 
 use crate::status::context::AdminContext;
+use crate::status::context::report::Assembled;
 use crate::status::peers::relays::{RelayedLinkStatus, relayed_links};
-use crate::status::peers::votes::Votes;
 use crate::status::redundancy::healing::HealingReport;
+use crate::status::redundancy::shares::SharesStatus;
 use crate::status::verdict::protection::Protection;
 use crate::status::{NodeStatus, Status};
 
@@ -37,6 +38,8 @@ pub struct StatusReport {
     pub protection: Option<Protection>,
     /// The pairs of nodes that are connected through a relay.
     pub relayed_links: Vec<RelayedLinkStatus>,
+    /// The state of erasure coding or of the witness. Null if the cluster uses neither.
+    pub shares: Option<SharesStatus>,
 }
 
 /// The links of a node.
@@ -81,13 +84,9 @@ impl AdminContext {
         self.report_with(self.recent_status(), BRIEF_HEALING_MAX_AGE).await
     }
 
-    async fn report_with(
-        &self,
-        status: impl Future<Output = (Status, Votes)>,
-        healing_max_age: Duration,
-    ) -> StatusReport {
+    async fn report_with(&self, status: impl Future<Output = Assembled>, healing_max_age: Duration) -> StatusReport {
         let healing = self.healing(healing_max_age);
-        let ((status, votes), uplink, healing) = join3(status, self.uplink(), healing).await;
+        let ((status, votes, shares), uplink, healing) = join3(status, self.uplink(), healing).await;
         let serving = self.serving_with(&votes).await.serving;
         StatusReport {
             protection: Some(self.protection(&status, &votes)),
@@ -96,6 +95,7 @@ impl AdminContext {
             uplink,
             serving,
             healing,
+            shares,
         }
     }
 

@@ -2,6 +2,7 @@
 
 pub mod copies;
 pub(crate) mod healing;
+pub(crate) mod shares;
 pub(crate) mod survey;
 pub(crate) mod transition;
 pub(crate) mod writes;

@@ -43,6 +43,20 @@ pub(crate) fn space(status: &Status, node: &NodeStatus, condition: &Condition) -
     problems.map(|problem| problem.on(&node.id)).collect()
 }
 
+/// Corrects the problems with the space of a witness. Its capacity does not affect placement, and more nodes would not
+/// relieve it.
+pub(super) fn adapt_to_witness(problems: &mut Vec<Problem>, witness: &str) {
+    let is_on_witness = |problem: &Problem| problem.node.as_deref() == Some(witness);
+    problems.retain(|problem| !(is_on_witness(problem) && problem.code == ProblemCode::CapacityExceeded));
+    for problem in problems {
+        if is_on_witness(problem) && matches!(problem.code, ProblemCode::DiskFull | ProblemCode::DiskFilling) {
+            let action = "the witness deletes its blocks once both storage sites are in sync; until then, or if metadata \
+                          fills the disk, give it more space";
+            problem.action = Some(action.to_owned());
+        }
+    }
+}
+
 /// The disks that do not accept all writes.
 pub(super) fn faults(status: &Status) -> Vec<Problem> {
     let reported = status.disks.iter().flat_map(|node| {

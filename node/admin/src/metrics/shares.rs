@@ -1,0 +1,15 @@
+//! Metrics for erasure coding and the witness.
+
+use super::gauges::Gauges;
+use crate::SharesStatus;
+
+pub(super) fn register(gauges: &mut Gauges<'_>, shares: &SharesStatus) {
+    let help = "Estimated number of blocks in the cluster that wait for conversion, or that the witness holds";
+    gauges.gauge("conversion_waiting_blocks", help, shares.waiting_blocks);
+    let help = "Further nodes whose permanent loss converted data survives";
+    gauges.gauge(
+        "conversion_tolerated_losses",
+        help,
+        shares.tolerated_losses.unwrap_or(0),
+    );
+}

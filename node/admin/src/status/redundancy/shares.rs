@@ -1,0 +1,283 @@
+//! The status of erasure coding and of the witness, with which replicas keep [shares](trellis_spec::share) of blocks
+//! instead of copies.
+//!
+//! A paused conversion is not a problem in itself, because the waiting data is complete. Its cause usually is one.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use trellis_cluster::folder::NodeName;
+use trellis_cluster::{Condition, ConversionPause, ConversionReport, LayoutSnapshot, Reason, Redundancy, in_use};
+use trellis_env::size::format_bytes;
+use trellis_link::PeerId;
+use trellis_spec::layout::{Layout, Partition};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::share::Share;
+
+use super::writes::free_for_blocks;
+use crate::status::NodeStatus;
+use crate::status::verdict::node_label;
+use crate::status::verdict::problem::{Problem, ProblemCode};
+
+/// The state of erasure coding, or of the witness.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SharesStatus {
+    /// The erasure code of the latest layout, such as `2+1`. Null if it has none.
+    pub code: Option<String>,
+    /// The node ID of the witness. Null if the latest layout has none.
+    pub witness: Option<String>,
+    /// The estimated number of blocks that wait for conversion in either direction, or that the witness holds.
+    pub waiting_blocks: u64,
+    /// The estimated size of those blocks, as full copies.
+    pub waiting_bytes: u64,
+    /// The reasons why conversion is paused.
+    pub paused: Vec<String>,
+    /// The number of further nodes whose permanent loss converted data survives. Offline and incomplete replicas count
+    /// as lost. Null if too few nodes are available to read that data.
+    pub tolerated_losses: Option<u64>,
+    /// A human-readable description, as lines.
+    pub summary: Vec<String>,
+}
+
+/// The inputs from which the state of the shares is derived.
+pub(crate) struct ShareSurvey<'a> {
+    pub snapshot: &'a LayoutSnapshot,
+    pub redundancy: &'a Redundancy,
+    pub nodes: &'a [NodeStatus],
+    /// The nodes that can serve reads.
+    pub readers: &'a BTreeSet<PeerId>,
+}
+
+impl SharesStatus {
+    /// Adds the number of coded buckets and the size of their objects to the summary.
+    pub(crate) fn describe_buckets(&mut self, count: usize, bytes: Option<u64>) {
+        let size = bytes.map_or_else(String::new, |bytes| {
+            format!(", with {} of objects", format_bytes(bytes))
+        });
+        let line = match count {
+            0 => "no bucket is coded; choose one with `trellis bucket redundancy`".to_owned(),
+            1 => format!("1 bucket is coded{size}"),
+            _ => format!("{count} buckets are coded{size}"),
+        };
+        self.summary.push(line);
+    }
+}
+
+impl ShareSurvey<'_> {
+    /// Returns `None` if no active layout has shares, and no conversion remains.
+    pub(crate) fn status(&self) -> Option<SharesStatus> {
+        let knowledge = &self.snapshot.peer.knowledge;
+        let newest = knowledge.newest().filter(|_| knowledge.has_had_shares())?;
+        let (waiting_blocks, waiting_bytes) = self.backlog(newest);
+        if waiting_blocks == 0 && !in_use(knowledge).any(Layout::has_shares) {
+            return None;
+        }
+        let reports = newest.members.iter().filter_map(|member| self.report(member.id));
+        let pauses = reports.filter_map(|report| Some(self.describe_pause(report.paused.as_ref()?)));
+        let losses = newest
+            .block_partitions()
+            .map(|partition| self.tolerated_losses(partition));
+        let mut status = SharesStatus {
+            code: newest.code().map(|code| code.to_string()),
+            witness: newest.witness().map(|witness| self.id(witness)),
+            waiting_blocks,
+            waiting_bytes,
+            paused: Vec::from_iter(BTreeSet::from_iter(pauses)),
+            tolerated_losses: losses.min().flatten(),
+            summary: Vec::new(),
+        };
+        status.summary = match newest.witness() {
+            Some(witness) => self.describe_witness(witness, &status),
+            None => describe_coding(&status),
+        };
+        Some(status)
+    }
+
+    /// The owners that cannot sync. A layout with shares replaces its predecessor only when all its owners have synced.
+    pub(crate) fn stalls(&self) -> Vec<Problem> {
+        let knowledge = &self.snapshot.peer.knowledge;
+        let Some(newest) = knowledge.newest().filter(|newest| newest.has_shares()) else {
+            return Vec::new();
+        };
+        let mut stalled = BTreeSet::new();
+        for partition in newest
+            .block_partitions()
+            .filter(|partition| knowledge.view(*partition).lo < newest.version)
+        {
+            let cannot_sync = |node: &NodeId| {
+                let reason = self.reason(*node, partition);
+                let is_faulty = matches!(reason, Some(Reason::DiskFull | Reason::DiskStalled));
+                self.snapshot.synced(partition, *node) < newest.version && (is_faulty || !self.is_available(*node))
+            };
+            stalled.extend(newest.replicas(partition).into_iter().filter(cannot_sync));
+        }
+        let problem = |node| {
+            let (label, version) = (self.label(node), newest.version.0);
+            let summary = format!(
+                "{label} stalls the migration to layout {version}, which needs every replica because of its {}",
+                if newest.code().is_some() {
+                    "erasure code"
+                } else {
+                    "witness"
+                }
+            );
+            let action = "restore or replace that node, and keep the nodes of the previous layout running";
+            Problem::new(ProblemCode::Migrating, summary, action)
+                .on(self.id(node))
+                .about("layout")
+        };
+        stalled.into_iter().map(problem).collect()
+    }
+
+    /// The number and the size of the waiting blocks.
+    fn backlog(&self, newest: &Layout) -> (u64, u64) {
+        if let Some(witness) = newest.witness() {
+            return self
+                .report(witness)
+                .map_or((0, 0), |report| (report.waiting_blocks, report.waiting_bytes));
+        }
+        // Every owner queues a block, so the sum is divided by the average number of owners that have replied.
+        let owners = newest
+            .block_partitions()
+            .flat_map(|partition| newest.replicas(partition));
+        let replies = owners.filter(|node| self.condition(*node).is_some()).count().max(1) as u64;
+        let estimate = |field: fn(&ConversionReport) -> u64| {
+            let reports = newest.members.iter().filter_map(|member| self.report(member.id));
+            let sum = reports.map(field).fold(0, u64::saturating_add);
+            sum.saturating_mul(newest.assignment.len() as u64).div_ceil(replies)
+        };
+        (
+            estimate(|report| report.waiting_blocks),
+            estimate(|report| report.waiting_bytes),
+        )
+    }
+
+    /// Only the owners in the oldest active layout are known to have their shares.
+    fn tolerated_losses(&self, partition: Partition) -> Option<u64> {
+        let knowledge = &self.snapshot.peer.knowledge;
+        let view = knowledge.view(partition);
+        let oldest = knowledge.layout(view.lo)?;
+        let needed = usize::from(oldest.code().map_or(1, |code| code.data()));
+        let holders = oldest
+            .shares(partition)
+            .filter(|(node, share)| *share != Share::Nothing && self.is_available(*node));
+        let reasons: Vec<Option<Reason>> = holders.map(|(node, _)| self.reason(node, partition)).collect();
+        let keeps_share = |reason: Reason| {
+            reason.is_only_unverified() || view.lo < view.hi && matches!(reason, Reason::Behind | Reason::Syncing)
+        };
+        let complete = reasons.iter().filter(|reason| reason.is_none_or(keeps_share)).count();
+        (reasons.len() >= needed).then_some(complete.saturating_sub(needed) as u64)
+    }
+
+    fn describe_witness(&self, witness: NodeId, status: &SharesStatus) -> Vec<String> {
+        let label = self.label(witness);
+        let Some(condition) = self.condition(witness) else {
+            return vec![format!("{label} does not respond, so requests need both storage sites")];
+        };
+        let held = match status.waiting_blocks {
+            0 => "no blocks".to_owned(),
+            _ => waiting_amount(status),
+        };
+        let space = match free_for_blocks(&condition.disks) {
+            Some(0) => "; it is FULL, so uploads need both storage sites".to_owned(),
+            Some(free) => format!("; {} free", format_bytes(free)),
+            None => String::new(),
+        };
+        let mut lines = vec![format!("{label} holds {held}{space}")];
+        lines.extend(
+            status
+                .paused
+                .iter()
+                .map(|cause| format!("it keeps new blocks while {cause}")),
+        );
+        match status.tolerated_losses {
+            None => lines.push("large objects are unreadable until a storage node returns".to_owned()),
+            Some(0) => lines.push("some data may be on only one storage node".to_owned()),
+            Some(_) => {}
+        }
+        lines
+    }
+
+    fn describe_pause(&self, pause: &ConversionPause) -> String {
+        match pause {
+            ConversionPause::Offline(node) => format!("{} is offline", self.label(*node)),
+            ConversionPause::Full(node) => format!("{} has no free space", self.label(*node)),
+            ConversionPause::Behind(node) => format!("{} is missing data or has a storage error", self.label(*node)),
+            ConversionPause::LayoutChange => "data is migrating to a new layout".to_owned(),
+            ConversionPause::Settings => "the settings of the buckets cannot be read".to_owned(),
+        }
+    }
+
+    fn condition(&self, node: NodeId) -> Option<&Condition> {
+        self.redundancy.conditions.get(&node)?.condition()
+    }
+
+    fn report(&self, node: NodeId) -> Option<&ConversionReport> {
+        self.condition(node)?.conversion.as_ref()
+    }
+
+    /// The reason why a replica is not known to be in sync.
+    fn reason(&self, node: NodeId, partition: Partition) -> Option<Reason> {
+        let affected = &self.redundancy.below;
+        let index = affected
+            .binary_search_by_key(&partition, |entry| entry.partition)
+            .ok()?;
+        let mut replicas = affected[index].replicas.iter();
+        replicas.find_map(|(replica, reason, _)| (*replica == node).then_some(*reason))
+    }
+
+    fn is_available(&self, node: NodeId) -> bool {
+        let is_reader = self.name(node).is_some_and(|name| self.readers.contains(&name.key));
+        is_reader && !self.snapshot.peer.knowledge.lost().contains(&node)
+    }
+
+    fn name(&self, node: NodeId) -> Option<NodeName> {
+        let mut layouts = self.snapshot.peer.knowledge.newest_first();
+        layouts.find_map(|layout| layout.member(node)).map(NodeName::of)
+    }
+
+    fn id(&self, node: NodeId) -> String {
+        self.name(node)
+            .map_or_else(|| format!("{:016x}", node.0), |name| name.to_string())
+    }
+
+    fn label(&self, node: NodeId) -> String {
+        node_label(self.nodes, &self.id(node))
+    }
+}
+
+fn waiting_amount(status: &SharesStatus) -> String {
+    let blocks = if status.waiting_blocks == 1 { "block" } else { "blocks" };
+    format!(
+        "{} {blocks} (about {})",
+        status.waiting_blocks,
+        format_bytes(status.waiting_bytes)
+    )
+}
+
+fn describe_coding(status: &SharesStatus) -> Vec<String> {
+    let Some(code) = &status.code else {
+        return vec!["off: the nodes are rebuilding full copies".to_owned()];
+    };
+    let mut lines = vec![match status.waiting_blocks {
+        0 => format!("{code}: nothing is waiting for conversion"),
+        _ => format!("{code}: {} waiting for conversion", waiting_amount(status)),
+    }];
+    if !status.paused.is_empty() {
+        lines.push(format!(
+            "paused: {}; new data stays as full copies",
+            status.paused.join(", and ")
+        ));
+    }
+    lines.push(match status.tolerated_losses {
+        None => "some coded data is unreadable until more nodes return; do not erase their disks".to_owned(),
+        Some(0) => "coded data may not survive another failure".to_owned(),
+        Some(1) => "coded data now survives the loss of 1 node".to_owned(),
+        Some(nodes) => format!("coded data now survives the loss of {nodes} nodes"),
+    });
+    lines
+}
+
+#[cfg(test)]
+mod tests;

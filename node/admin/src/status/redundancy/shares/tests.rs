@@ -1,0 +1,88 @@
+//! Tests of the status of erasure coding and of the witness.
+
+use trellis_cluster::{ConditionReply, Missing, UnderReplicated};
+use trellis_spec::layout::{Knowledge, Member, initial};
+use trellis_spec::peer::Peer;
+use trellis_spec::share::Code;
+
+use super::*;
+
+/// A layout in which the nodes 1 to `width` replicate one partition.
+fn plain(width: u8) -> Layout {
+    let member = |id: u8| Member {
+        id: NodeId(id.into()),
+        ..Member::storage([id; 32], [id; 16], format!("zone-{id}"), 1 << 40)
+    };
+    initial((1..=width).map(member).collect(), width, 1).unwrap()
+}
+
+fn coded(code: Code) -> Layout {
+    let mut layout = plain(code.width());
+    layout.members[0].tags.push(format!("\0code={code}"));
+    layout
+}
+
+/// The status if the first nodes have these faults, and every node that replies has queued 10 blocks.
+fn status(layout: &Layout, faults: &[Reason]) -> Option<SharesStatus> {
+    let replicas: Vec<_> = (1..)
+        .zip(faults)
+        .map(|(id, reason)| (NodeId(id), *reason, Missing::default()))
+        .collect();
+    let is_online = |member: &&Member| faults.get(member.id.0 as usize - 1) != Some(&Reason::Away);
+    let online = layout.members.iter().filter(is_online);
+    let reply = ConditionReply::Condition(Condition {
+        conversion: Some(ConversionReport {
+            waiting_blocks: 10,
+            waiting_bytes: 5_000,
+            paused: faults.first().map(|_| ConversionPause::Offline(NodeId(1))),
+        }),
+        ..Condition::default()
+    });
+    let survey = ShareSurvey {
+        snapshot: &LayoutSnapshot::begin(Peer {
+            me: NodeId(3),
+            knowledge: Knowledge::of(layout.clone()),
+        }),
+        redundancy: &Redundancy {
+            below: vec![UnderReplicated {
+                partition: Partition(1),
+                replicas,
+            }],
+            conditions: online.clone().map(|member| (member.id, reply.clone())).collect(),
+            ..Redundancy::default()
+        },
+        nodes: &[],
+        readers: &online.map(|member| PeerId(member.key)).collect(),
+    };
+    survey.status()
+}
+
+#[test]
+fn offline_and_incomplete_replicas_reduce_the_tolerated_losses() {
+    use Reason::{Away, Comparing, Starting};
+    let losses = |faults: &[Reason]| status(&coded(Code::FourTwo), faults).unwrap().tolerated_losses;
+    assert_eq!(losses(&[Starting]), Some(2));
+    assert_eq!(losses(&[Away]), Some(1));
+    assert_eq!(losses(&[Away, Comparing, Comparing]), Some(0));
+    assert_eq!(losses(&[Away, Away, Away]), None);
+    assert_eq!(status(&plain(3), &[]), None);
+}
+
+#[test]
+fn blocks_and_pauses_that_several_owners_report_are_counted_once() {
+    for faults in [&[][..], &[Reason::Away]] {
+        let status = status(&coded(Code::TwoOne), faults).unwrap();
+        assert_eq!((status.waiting_blocks, status.paused.len()), (10, faults.len()));
+    }
+}
+
+#[test]
+fn witness_does_not_count_as_a_copy() {
+    let mut layout = plain(3);
+    layout.members[2].set_witness(true);
+    assert_eq!(status(&layout, &[]).unwrap().tolerated_losses, Some(1));
+    let text = status(&layout, &[Reason::Away]).unwrap().summary.join("; ");
+    for expected in ["holds 10 blocks (about 5kB)", "is offline", "only one storage node"] {
+        assert!(text.contains(expected), "{text}");
+    }
+}

@@ -1,0 +1,170 @@
+//! `trellis repair import-blocks`.
+//!
+//! All files of a block are in the same subdirectory on every disk. The command lists one subdirectory at a time, and
+//! holds the files of one block in memory.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use serde::Serialize;
+use trellis_admin::{BlockImport, IMPORT_BLOCK_PATH, ImportOutcome};
+use trellis_storage::blocks::packing::Form;
+use trellis_storage::{BLOCK_MAX_BYTES, BlockName, fragment};
+
+use crate::cli::CliResult;
+use crate::cli::terminal::admin::AdminArgs;
+use crate::cli::terminal::output::{counted, note, percent};
+use crate::cli::terminal::progress::Progress;
+
+/// The number of subdirectories, `00/0` to `ff/f`.
+const SUBDIRECTORIES: u64 = 4096;
+/// The timeout for one block, which may have to cross slow links twice.
+const BLOCK_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Rebuild lost blocks with the files on the disks of nodes that are no longer in the cluster.
+///
+/// Use this if `trellis repair lost` lists objects after a forced layout. Give the disks of all failed nodes together,
+/// because a block of a coded bucket can need fragments from several of them. The command verifies every file, never
+/// changes the disks, and can be repeated. It fails if it finds a block that it cannot rebuild.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  trellis repair import-blocks /mnt/barn/trellis /mnt/office/trellis --data /var/lib/trellis"
+)]
+pub(in crate::cli) struct ImportBlocks {
+    /// The data directories or block directories of the failed nodes.
+    #[arg(required = true, value_name = "DIR")]
+    directories: Vec<PathBuf>,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+#[derive(Default, Serialize)]
+struct Summary {
+    restored: u64,
+    not_needed: u64,
+    unrecoverable: u64,
+    /// The files and directories that are corrupt or unreadable.
+    skipped_files: u64,
+}
+
+type BlockFile = (BlockName, PathBuf);
+
+impl ImportBlocks {
+    pub(super) fn run(self) -> CliResult {
+        let roots = self.directories.iter().map(|directory| block_directory(directory));
+        let roots = roots.collect::<Result<Vec<_>, _>>()?;
+        self.admin.with_node(async |mut node| {
+            let (mut summary, mut progress) = (Summary::default(), Progress::new());
+            for number in 0..SUBDIRECTORIES {
+                let files = list(&roots, number, &mut summary);
+                for files in files.chunk_by(|(a, _), (b, _)| fragment::common_prefix(a) == fragment::common_prefix(b)) {
+                    let Some(request) = read_block(files, &mut summary) else {
+                        continue;
+                    };
+                    let outcome = node.post_within(BLOCK_TIMEOUT, IMPORT_BLOCK_PATH, &request).await;
+                    match outcome.map_err(|error| {
+                        format!("the import stopped: {error}; check `trellis status`, and repeat it")
+                    })? {
+                        ImportOutcome::Restored => summary.restored += 1,
+                        ImportOutcome::NotNeeded => summary.not_needed += 1,
+                        ImportOutcome::TooFewFragments | ImportOutcome::Corrupt => summary.unrecoverable += 1,
+                    }
+                }
+                if !files.is_empty() {
+                    progress.show_text(&format!("{}: {}", percent(number, SUBDIRECTORIES), summary.describe()));
+                }
+            }
+            progress.clear();
+            self.admin.print(&summary, Summary::describe)?;
+            if summary.unrecoverable > 0 {
+                return Err(
+                    "some blocks have too few intact fragments; repeat the command with the disks of more nodes".into(),
+                );
+            }
+            Ok(())
+        })
+    }
+}
+
+impl Summary {
+    fn skip(&mut self, path: &Path, error: &io::Error) {
+        note(format!("skipping {}: {error}", path.display()));
+        self.skipped_files += 1;
+    }
+
+    fn describe(&self) -> String {
+        format!(
+            "{} restored, {} not needed, {} unrecoverable; {} skipped",
+            counted(self.restored, "block", "blocks"),
+            self.not_needed,
+            self.unrecoverable,
+            counted(self.skipped_files, "file", "files")
+        )
+    }
+}
+
+/// The block directory that an argument refers to.
+fn block_directory(directory: &Path) -> Result<PathBuf, String> {
+    fs::read_dir(directory).map_err(|error| format!("cannot read {}: {error}", directory.display()))?;
+    let has_blocks = |root: &PathBuf| (0..=u8::MAX).any(|byte| root.join(format!("{byte:02x}")).is_dir());
+    [directory.join("blocks"), directory.to_owned()]
+        .into_iter()
+        .find(has_blocks)
+        .ok_or_else(|| {
+            format!(
+                "{} contains no blocks; specify a node's data directory, or one of its block directories",
+                directory.display()
+            )
+        })
+}
+
+/// The block files in one subdirectory of all disks, ordered by name.
+fn list(roots: &[PathBuf], number: u64, summary: &mut Summary) -> Vec<BlockFile> {
+    let mut files = Vec::new();
+    for root in roots {
+        let directory = root.join(format!("{:02x}/{:x}", number / 16, number % 16));
+        let listed = fs::read_dir(&directory).and_then(|entries| {
+            for entry in entries {
+                let entry = entry?;
+                let name = entry.file_name().to_str().and_then(Form::parse);
+                files.extend(name.map(|name| (name, entry.path())));
+            }
+            Ok(())
+        });
+        if let Err(error) = listed
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            summary.skip(&directory, &error);
+        }
+    }
+    files.sort();
+    files
+}
+
+/// Reads one intact file for each name. Returns `None` if there is none.
+fn read_block(files: &[BlockFile], summary: &mut Summary) -> Option<BlockImport> {
+    let mut intact = BTreeMap::new();
+    for (name, path) in files {
+        if let Entry::Vacant(entry) = intact.entry(*name)
+            && let Ok(data) = read_file(*name, path).inspect_err(|error| summary.skip(path, error))
+        {
+            entry.insert(data);
+        }
+    }
+    Some(BlockImport::new(*intact.keys().next()?, intact.values()))
+}
+
+fn read_file(name: BlockName, path: &Path) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    File::open(path)?
+        .take(BLOCK_MAX_BYTES as u64)
+        .read_to_end(&mut content)?;
+    let form = path.extension().map_or(Form::Raw, |_| Form::Zstd);
+    let data = form.unpack(content).filter(|data| fragment::is_intact(name, data));
+    data.ok_or_else(|| io::Error::other("the file is corrupt"))
+}

@@ -1,0 +1,86 @@
+//! `trellis bucket redundancy` and `trellis repair import-blocks`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use trellis_spec::row::BlockName;
+
+use super::access::client::{Caller, Endpoint};
+use super::support::{fails, json, ok, start_dev, status, text};
+
+fn arguments<'a>(home: &'a Path, command: &'a str) -> Vec<&'a str> {
+    command.split(' ').chain(["--data", text(home)]).collect()
+}
+
+#[test]
+fn coding_needs_a_code_and_confirmation_and_excludes_offline_reads() {
+    let home = tempfile::tempdir().unwrap();
+    let _dev = start_dev(home.path(), &["--nodes", "3", "--partitions", "4"]);
+    let run = |command: &str| ok(&arguments(home.path(), command));
+    let query = |command: &str| json(&arguments(home.path(), &format!("{command} --json")));
+    let assert_fails = |command: &str, expected: &str| {
+        let error = fails(1, &arguments(home.path(), command));
+        assert!(error.contains(expected), "{command}: {error}");
+    };
+    run("wait");
+    run("key create owner");
+    run("bucket create photos --owner owner");
+    assert_fails("bucket redundancy photos coded --yes", "the layout has no erasure code");
+    assert_eq!(query("status")["shares"], Value::Null);
+
+    run("layout config --erasure-code 2+1");
+    run("layout apply --wait");
+    assert_fails("bucket redundancy photos coded", "1 node instead of 2");
+    let allow_offline_reads = "bucket consistency photos --mode bounded --offline 1h";
+    run(allow_offline_reads);
+    assert_fails("bucket redundancy photos coded --yes", "offline reads");
+    assert_eq!(query("bucket redundancy photos")["redundancy"], "copies");
+    run("bucket consistency photos --offline none");
+    run("bucket redundancy photos coded --yes");
+    assert_fails(allow_offline_reads, "cannot be coded");
+
+    // Other changes to the bucket's row keep the setting.
+    run("bucket consistency photos --mode linearizable");
+    run("bucket allow photos --everyone --read");
+    assert_eq!(query("bucket list")[0]["redundancy"], "coded");
+    assert!(run("bucket show photos").contains("with the erasure code 2+1"));
+    let output = status(&["--data", text(home.path())]);
+    assert!(output.contains("coding   2+1:"), "{output}");
+
+    run("bucket redundancy photos copies --yes");
+    run(allow_offline_reads);
+}
+
+/// The file of a block in a data directory. Its parent is created.
+fn block_file(data_dir: &Path, content: &str) -> PathBuf {
+    let name = BlockName::of(content.as_bytes()).to_string();
+    let directory = data_dir.join("blocks").join(&name[..2]).join(&name[2..3]);
+    fs::create_dir_all(&directory).unwrap();
+    directory.join(name)
+}
+
+#[test]
+fn import_restores_a_lost_block_and_skips_other_files() {
+    let [home, disk] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let _dev = start_dev(home.path(), &["--partitions", "4"]);
+    let query = |command: &str| json(&arguments(home.path(), &format!("{command} --json")));
+    let owner = Caller::of_key(&query("key create owner"));
+    let s3 = Endpoint::new(fs::read_to_string(home.path().join("endpoints.txt")).unwrap().trim());
+    // The block exceeds the size limit of other admin requests.
+    let content = "x".repeat(300_000);
+    for (request, body) in [("PUT /photos", ""), ("PUT /photos/cat", content.as_str())] {
+        assert_eq!(s3.send(&owner, request, body).status, 200);
+    }
+    let import = format!("repair import-blocks {}", text(disk.path()));
+    assert!(fails(1, &arguments(home.path(), &import)).contains("contains no blocks"));
+
+    let data_dir = PathBuf::from(query("status")["data_folder"].as_str().unwrap());
+    fs::rename(block_file(&data_dir, &content), block_file(disk.path(), &content)).unwrap();
+    fs::write(block_file(disk.path(), "unreferenced"), "unreferenced").unwrap();
+    fs::write(block_file(disk.path(), "intact"), "corrupt").unwrap();
+    let expected = json!({"restored": 1, "not_needed": 1, "unrecoverable": 0, "skipped_files": 1});
+    assert_eq!(query(&import), expected);
+    assert!(s3.send(&owner, "GET /photos/cat", "").body == content);
+    assert_eq!(query(&import)["not_needed"], 2);
+}
