@@ -140,12 +140,3 @@ fn witness_is_neither_left_out_nor_assigned_a_barred_partition() {
         Err(AssignError::Stuck(Partition(2)))
     );
 }
-
-#[test]
-fn labels_neither_set_nor_erase_reserved_tags() {
-    let (mut witness, mut storage) = (member(1, 'w'), member(2, 'a'));
-    witness.set_labels(&["small".to_string()]);
-    storage.set_labels(&witness.tags);
-    assert!(witness.is_witness() && !storage.is_witness());
-    assert_eq!([witness.labels(), storage.tags], [["small"], ["small"]]);
-}

@@ -29,13 +29,6 @@ impl Member {
         labels.cloned().collect()
     }
 
-    /// Replaces the labels. It neither adds nor removes a reserved tag.
-    pub fn set_labels(&mut self, labels: &[String]) {
-        self.tags.retain(|tag| tag.starts_with(RESERVED_PREFIX));
-        let labels = labels.iter().filter(|tag| !tag.starts_with(RESERVED_PREFIX));
-        self.tags.splice(..0, labels.cloned());
-    }
-
     /// Whether the node is meant to be a witness. [`Layout::witness`] returns the node that acts as one.
     pub fn is_witness(&self) -> bool {
         self.tags.iter().any(|tag| tag == WITNESS_TAG)

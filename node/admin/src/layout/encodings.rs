@@ -12,8 +12,9 @@ use trellis_spec::layout::assign::ZoneRedundancy;
 use trellis_strategies::{any_value, from_choices};
 
 use super::{
-    Applied, Apply, CapacityCheck, CapacityShortfall, Change, DiskCheck, Force, ForceReport, History, LayoutReport,
-    LowDisk, NewRole, Preview, PreviewNode, Role, RoleReport, Staged, StagedNode, StagedReport, Stuck, VersionReport,
+    Applied, Apply, CapacityCheck, CapacityShortfall, Change, ChangeRequest, CodeChoice, DiskCheck, Force, ForceReport,
+    History, LayoutReport, LowDisk, NewRole, Preview, PreviewNode, Role, RoleReport, ShareChanges, Staged, StagedNode,
+    StagedReport, Stuck, VersionReport,
 };
 use crate::encodings::node;
 
@@ -61,6 +62,14 @@ fn change(choices: &mut Choices) -> Change {
     })
 }
 
+fn shares(choices: &mut Choices) -> ShareChanges {
+    ShareChanges {
+        erasure_code: optional(choices, |choices| CodeChoice(choices.any())),
+        allow_zone_loss: choices.any(),
+        witnesses: choices.any(),
+    }
+}
+
 fn staged(choices: &mut Choices) -> Staged {
     let node = |choices: &mut Choices| {
         choices.one_of(|previous, choices| match previous {
@@ -75,6 +84,7 @@ fn staged(choices: &mut Choices) -> Staged {
     };
     let nodes = choices.list_of(|choices| (NodeName::arbitrary(choices), node(choices)));
     Staged {
+        shares: shares(choices),
         away: choices.any(),
         nodes: nodes.into_iter().collect(),
         replication_factor: choices.any(),
@@ -96,6 +106,7 @@ fn staged_report(choices: &mut Choices) -> StagedReport {
         })
     };
     StagedReport {
+        shares: shares(choices),
         away: choices.any(),
         nodes: choices.list_of(new_role),
         replication_factor: choices.any(),
@@ -115,6 +126,7 @@ pub(crate) fn layout(choices: &mut Choices) -> LayoutReport {
         is_connected: choices.any(),
     };
     LayoutReport {
+        coding: choices.any(),
         version: choices.any(),
         hash: choices.any(),
         epoch: choices.any(),
@@ -162,6 +174,7 @@ fn preview(choices: &mut Choices) -> Preview {
         copies: choices.any(),
     };
     Preview {
+        coding: choices.any(),
         hash: choices.any(),
         stays: choices.any(),
         version: choices.any(),
@@ -262,6 +275,8 @@ proptest! {
         prefix_len in any::<usize>(),
     ) {
         assert_json_round_trip(&change, prefix_len);
+        assert_json_round_trip(&ChangeRequest::Replicas(change), prefix_len);
+        assert_json_round_trip(&ChangeRequest::Shares(staged.shares.clone()), prefix_len);
         assert_json_round_trip(&staged, prefix_len);
         assert_json_round_trip(&apply, prefix_len);
         assert_json_round_trip(&force, prefix_len);

@@ -6,6 +6,8 @@
 //!
 //! Keeping a low factor, or raising it only partly, looks like any other layout. Such a choice is *recorded* before the
 //! election, in an entry that is named after the layout's hash, so it takes effect exactly if that layout is elected.
+//!
+//! An erasure code or a witness determines the factor, so a layout with either is a choice too.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,6 +20,7 @@ use trellis_spec::layout::{Knowledge, Layout, LayoutRequirements, LayoutVersion,
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::Blob;
 
+use super::shares::rules::{WITNESS_FACTOR, can_use_witness};
 use super::{Tolerance, newest};
 use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
@@ -60,7 +63,11 @@ pub(super) fn desired_after(desired: u8, before: u8, layout: &Layout, is_explici
         true => layout.forced.is_none() && factor < storage_nodes(&layout.members),
         false => is_explicit,
     };
-    if is_choice { factor } else { desired.max(factor) }
+    if is_choice || layout.has_shares() {
+        factor
+    } else {
+        desired.max(factor)
+    }
 }
 
 /// Whether the choice of this factor for the next layout would not be evident from the layouts.
@@ -83,14 +90,23 @@ pub(super) fn raise(
 ) -> Option<LayoutRequirements> {
     let online = requirements.clone().without_offline(|node| offline.contains(&node));
     let replication_factor = desired.min(storage_nodes(&online.members));
-    (replication_factor > requirements.replication_factor).then(|| LayoutRequirements {
-        replication_factor,
-        ..requirements.clone()
+    (replication_factor > requirements.replication_factor && requirements.code().is_none()).then(|| {
+        LayoutRequirements {
+            replication_factor,
+            ..requirements.clone()
+        }
     })
 }
 
+/// The number of nodes that can be replicas of one partition. A witness is one only together with exactly two others.
 fn storage_nodes(members: &[Member]) -> u8 {
-    u8::try_from(members.iter().filter(|member| member.role.stores()).count()).unwrap_or(u8::MAX)
+    if can_use_witness(members) {
+        return WITNESS_FACTOR;
+    }
+    let nodes = members
+        .iter()
+        .filter(|member| member.role.stores() && !member.is_witness());
+    u8::try_from(nodes.count()).unwrap_or(u8::MAX)
 }
 
 /// Reads the desired factor. A cluster that has reached it according to its layouts sends no request.

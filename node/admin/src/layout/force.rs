@@ -21,11 +21,13 @@ use trellis_spec::quorum::{NodeId, majority};
 use super::messages::{explain, join_short_ids, short_id};
 use super::preview::{build_preview, planner};
 use super::report::{Force, ForceReport, ForcedReport, Preview};
+use super::shares::rules;
 use super::{
-    Staged, bad_request, clear_applied, election_error, factor, internal_error, known_nodes, load_staged, newest,
+    Staged, bad_request, clear_applied, conflict, election_error, factor, internal_error, known_nodes, load_staged,
+    newest,
 };
 use crate::error::{AdminError, admin_error};
-use crate::plan::{Draft, DraftError, losses};
+use crate::plan::{Draft, DraftError, UnrecoverableBlocks, losses};
 use crate::status::context::AdminContext;
 use crate::status::health::Quorums;
 
@@ -120,7 +122,11 @@ async fn draft_forced_layout(context: &AdminContext, force: &Force, staged: &Sta
              N`) or more nodes (`trellis layout assign`) first. Nothing was changed"
         ))
     })?;
+    rules::check_combination(&draft.next.requirements()).map_err(conflict)?;
     require_reachable_quorums(context, knowledge, &draft.next)?;
+    rules::check_versions(context.coordinator(), &draft.next)
+        .await
+        .map_err(conflict)?;
     Ok(draft)
 }
 
@@ -237,7 +243,8 @@ async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
     let desired = desired
         .unwrap_or_else(|_| factor::upper_bound(knowledge))
         .max(draft.next.replication_factor);
-    ForceReport {
+    let unrecoverable = UnrecoverableBlocks::of(knowledge, &forced);
+    let mut report = ForceReport {
         forced: report(knowledge, &draft.next, &forced),
         partitions: draft.next.assignment.len(),
         electors,
@@ -247,7 +254,9 @@ async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
             ..build_preview(context, &planner(context).count(draft).await)
         },
         losses: Some(losses),
-    }
+    };
+    report.preview.coding.notes.extend(unrecoverable.warnings());
+    report
 }
 
 /// Describes a forced layout, with full node IDs. The rows and blocks of a partition count as one partition.
@@ -273,10 +282,6 @@ pub(crate) fn report(knowledge: &Knowledge, layout: &Layout, forced: &Forced) ->
         blocks_doubtful: may_lose_blocks,
         gone: lost_all_replicas,
     }
-}
-
-fn conflict(message: String) -> AdminError {
-    admin_error(StatusCode::CONFLICT, message)
 }
 
 #[cfg(test)]

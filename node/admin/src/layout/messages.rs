@@ -59,8 +59,8 @@ pub(super) fn explain(error: &DraftError, staged: &Staged, node_names: &BTreeSet
 pub(super) fn explain_capacity(error: &CapacityError) -> String {
     let (excess_bytes, nodes, uncounted) = match error {
         CapacityError::Uncounted => {
-            return "the layout has less capacity than the current one, and the stored data has not been counted yet. \
-                Nodes count it after they start, so apply again in a few minutes. Nothing was changed"
+            return "the layout has less capacity than the current one or needs more space, and the stored data has not \
+                been counted yet. Nodes count it after they start, so apply again in a few minutes. Nothing was changed"
                 .to_owned();
         }
         CapacityError::TooSmall {

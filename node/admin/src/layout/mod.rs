@@ -15,6 +15,7 @@ pub mod join;
 mod messages;
 pub mod preview;
 mod report;
+mod shares;
 mod staged;
 #[cfg(test)]
 mod tests;
@@ -51,6 +52,7 @@ pub use report::{
     Applied, Apply, Change, Force, ForceReport, ForcedReport, History, LayoutReport, NewRole, NodeMigration,
     OfflinePolicy, Placement, Preview, PreviewNode, PreviewZone, StagedReport, VersionReport,
 };
+pub use shares::{ChangeRequest, CodeChoice, CodingReport, ShareChanges};
 pub use staged::{Staged, StagedError, StagedNode};
 pub use tolerance::{Failures, Tolerance};
 
@@ -75,6 +77,7 @@ pub async fn show(context: &AdminContext) -> Result<LayoutReport, AdminError> {
         desired_replication_factor: desired.unwrap_or(newest.replication_factor),
         tolerance: tolerance_of(context, newest),
         zone_redundancy: Redundancy(newest.redundancy),
+        coding: CodingReport::of(newest),
         partitions: newest.assignment.len(),
         partition_bytes: newest.proof.partition_bytes,
         usable_bytes: newest.usable_bytes(),
@@ -99,21 +102,25 @@ fn verify_proof(snapshot: &LayoutSnapshot, newest: &Layout) -> Placement {
 }
 
 /// Stages one change.
-pub fn stage(context: &AdminContext, mut change: Change) -> Result<StagedReport, AdminError> {
+pub fn stage(context: &AdminContext, change: Change) -> Result<StagedReport, AdminError> {
+    stage_request(context, ChangeRequest::Replicas(change))
+}
+
+/// Stages one change of any kind.
+pub(crate) fn stage_request(context: &AdminContext, mut change: ChangeRequest) -> Result<StagedReport, AdminError> {
     let nodes = context.nodes();
-    for node in change.nodes_mut() {
-        // A name that matches no node or several nodes is rejected below.
-        if let [only] = find_nodes(&nodes, node)[..] {
-            node.clone_from(&only.id);
-        }
-    }
+    // A name that matches no node or several nodes is rejected below.
+    change.resolve_nodes(|name| match find_nodes(&nodes, name)[..] {
+        [only] => only.id.clone(),
+        _ => name.to_owned(),
+    });
     let snapshot = context.layouts();
     let newest = newest(&snapshot)?;
     let knowledge = &snapshot.peer.knowledge;
     let _staging = context.lock_staged_changes();
     let mut staged = load_staged(context)?;
     staged
-        .stage(newest, &known_nodes(context, knowledge), knowledge.lost(), change)
+        .stage_request(newest, &known_nodes(context, knowledge), knowledge.lost(), change)
         .map_err(bad_request)?;
     staged.save(&staged_file(context)).map_err(internal_error)?;
     report_staged(&staged, &snapshot)
@@ -199,6 +206,11 @@ async fn commit(context: &AdminContext, staged: &Staged, planned: &Planned) -> R
 
 /// Previews changes without staging them, and fails if applying them would fail.
 pub async fn check(context: &AdminContext, changes: Vec<Change>) -> Result<Preview, AdminError> {
+    check_requests(context, changes.into_iter().map(ChangeRequest::Replicas).collect()).await
+}
+
+/// Like [`check`], for changes of any kind.
+pub(crate) async fn check_requests(context: &AdminContext, changes: Vec<ChangeRequest>) -> Result<Preview, AdminError> {
     let staged = stage_separately(context, changes)?;
     require_election_quorum(context, newest(&context.layouts())?)?;
     let (planned, preview) = plan_staged(context, &staged).await?;
@@ -207,13 +219,13 @@ pub async fn check(context: &AdminContext, changes: Vec<Change>) -> Result<Previ
 }
 
 /// Stages changes in memory, without those that an operator has staged.
-fn stage_separately(context: &AdminContext, changes: Vec<Change>) -> Result<Staged, AdminError> {
+fn stage_separately(context: &AdminContext, changes: Vec<ChangeRequest>) -> Result<Staged, AdminError> {
     let snapshot = context.layouts();
     let (newest, knowledge) = (newest(&snapshot)?, &snapshot.peer.knowledge);
     let (mut staged, node_names) = (Staged::default(), known_nodes(context, knowledge));
     for change in changes {
         staged
-            .stage(newest, &node_names, knowledge.lost(), change)
+            .stage_request(newest, &node_names, knowledge.lost(), change)
             .map_err(bad_request)?;
     }
     Ok(staged)
@@ -233,6 +245,7 @@ async fn require_applicable(
         );
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
+    shares::rules::check_disks(draft, sizes).map_err(conflict)?;
     draft
         .fits(sizes)
         .map_err(|error| admin_error(StatusCode::CONFLICT, explain_capacity(&error)))
@@ -321,10 +334,11 @@ fn not_connected_message(nodes: &[NodeName]) -> String {
 fn require_reachable_replicas(context: &AdminContext, next: &Layout) -> Result<(), AdminError> {
     let planner = planner(context);
     let without_quorum = planner.partitions_without_quorum(next);
-    if without_quorum == 0 {
-        return Ok(());
-    }
     let offline_nodes: Vec<NodeName> = planner.unreachable_nodes(next).map(NodeName::of).collect();
+    if without_quorum == 0 {
+        return shares::rules::check_offline_owners(&planner.known.peer.knowledge, next, &offline_nodes)
+            .map_err(conflict);
+    }
     let message = format!(
         "{without_quorum} of {} partitions would have no quorum: {}. Start the offline nodes (`trellis node list`), or \
          stage their removal. Nothing was changed",
@@ -402,6 +416,10 @@ fn load_staged(context: &AdminContext) -> Result<Staged, AdminError> {
 
 fn bad_request(error: StagedError) -> AdminError {
     admin_error(StatusCode::BAD_REQUEST, error.to_string())
+}
+
+fn conflict(message: String) -> AdminError {
+    admin_error(StatusCode::CONFLICT, message)
 }
 
 fn internal_error(error: impl ToString) -> AdminError {

@@ -15,8 +15,9 @@ use trellis_spec::quorum::NodeId;
 
 use super::messages::{explain, join_short_ids, with_node_names};
 use super::report::{OfflinePolicy, Placement, Preview, PreviewNode, PreviewZone};
+use super::shares::{CodingReport, rules};
 use super::staged::Staged;
-use super::{Tolerance, factor, internal_error, known_nodes, newest};
+use super::{Tolerance, conflict, factor, internal_error, known_nodes, newest};
 use crate::error::{AdminError, admin_error};
 use crate::plan::{
     CapacityCheck, CapacityError, DiskCheck, Draft, DraftError, PartitionSizes, Planned, Planner, RetainedNode,
@@ -46,6 +47,7 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
     let planner = planner(context);
     let knowledge = &planner.known.peer.knowledge;
     let (node_names, current) = (known_nodes(context, knowledge), newest(&planner.known)?);
+    rules::check_staged(current, staged).map_err(conflict)?;
     let (requirements, before) = (staged.requirements(current), current.replication_factor);
     let (is_explicit, keeps_offline) = (
         staged.replication_factor.is_some(),
@@ -99,14 +101,19 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
     };
     let retained: Vec<String> = retained.iter().map(describe).collect();
     let retained_message = (!retained.is_empty()).then(|| retained.join("; "));
-    let planned = planned.map_err(|error| match (&error, &retained_message) {
+    let mut planned = planned.map_err(|error| match (&error, &retained_message) {
         (DraftError::Interrupted(error), _) => internal_error(error),
         (DraftError::Unchanged, Some(retained_message)) if staged.is_empty() => admin_error(
             StatusCode::CONFLICT,
             format!("nothing is staged, and the offline nodes cannot be left out. {retained_message}"),
         ),
-        (error, _) => admin_error(StatusCode::CONFLICT, explain(error, staged, &node_names)),
+        (error, _) => conflict(explain(error, staged, &node_names) + rules::stalled_migration_advice(current, error)),
     })?;
+    rules::check_zones(&planned.draft, staged).map_err(conflict)?;
+    rules::check_versions(context.coordinator(), &planned.draft.next)
+        .await
+        .map_err(conflict)?;
+    count_coded_data(context, &mut planned).await;
     let preview = Preview {
         stays: retained_message,
         desired_replication_factor: factor::desired_after(desired, before, &planned.draft.next, is_explicit),
@@ -114,6 +121,21 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
         ..build_preview(context, &planned)
     };
     Ok((planned, preview))
+}
+
+/// Adds the size of the coded buckets to a plan that changes or removes the code. If the size is unavailable, the plan
+/// keeps assuming the worst case.
+async fn count_coded_data(context: &AdminContext, Planned { draft, stock: sizes }: &mut Planned) {
+    if draft.newest.code().is_none_or(|code| draft.next.code() == Some(code)) || context.stuck().is_some() {
+        return;
+    }
+    let Ok(buckets) = context.store().coded_buckets().await else {
+        return;
+    };
+    let usage = context.store().usage(&buckets).await;
+    if usage.len() == buckets.len() {
+        sizes.set_coded_bytes(usage.values().map(|usage| usage.bytes).fold(0, u64::saturating_add));
+    }
 }
 
 fn lacks_space(Planned { draft, stock: sizes }: &Planned) -> bool {
@@ -127,12 +149,17 @@ pub(super) fn build_preview(context: &AdminContext, Planned { draft, stock: size
     let unreachable = planner
         .unreachable_nodes(&draft.next)
         .map(|member| NodeName::of(member).to_string());
-    Preview {
+    let mut preview = Preview {
         seconds_while_serving: draft.max_bytes_per_node(sizes) / bytes_per_s,
         not_connected: unreachable.collect(),
         tolerance: tolerance_of(context, &draft.next),
         ..draft.preview(sizes)
+    };
+    if draft.next.has_shares() && !preview.not_connected.is_empty() {
+        let note = "THE MIGRATION CANNOT FINISH until the nodes that are not connected return, or are replaced.";
+        preview.coding.notes.push(note.to_owned());
     }
+    preview
 }
 
 impl Draft {
@@ -158,6 +185,7 @@ impl Draft {
             desired_replication_factor: next.replication_factor,
             replication_warning: None,
             tolerance: Tolerance::after_migration(next, &BTreeSet::new(), &[]),
+            coding: CodingReport::of_change(&self.newest, next),
             zone_redundancy: Redundancy(next.redundancy),
             usable_bytes_before: plan.usable_bytes_before,
             usable_bytes_after: plan.usable_bytes_after,
@@ -188,7 +216,10 @@ impl Draft {
             id: NodeName::of(member).to_string(),
             zone: zone.clone(),
             role: next_member.map(|member| Role::of(member.role)),
-            usable_bytes: self.plan.partition_bytes_after.saturating_mul(change.after),
+            usable_bytes: match member.is_witness() {
+                true => 0,
+                false => self.plan.partition_bytes_after.saturating_mul(change.after),
+            },
             before: change.before,
             after: change.after,
             gains: change.gains,

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::{Missing, WorkerReport};
 use trellis_config::Redundancy;
 
+use super::shares::{CodingReport, ShareChanges};
 use super::tolerance::Tolerance;
 use crate::plan::{CapacityCheck, DiskCheck, Losses, MigrationSize};
 use crate::status::NodeStatus;
@@ -35,6 +36,9 @@ pub struct LayoutReport {
     pub tolerance: Tolerance,
     /// The number of zones that the replicas of each partition span.
     pub zone_redundancy: Redundancy,
+    /// The erasure code and the witness.
+    #[serde(default)]
+    pub coding: CodingReport,
     /// The number of partitions.
     pub partitions: usize,
     /// The maximum size of a partition.
@@ -176,6 +180,9 @@ pub struct StagedReport {
     pub zone_redundancy: Option<Redundancy>,
     /// How to treat nodes that have been offline for a long time, if specified.
     pub away: Option<OfflinePolicy>,
+    /// The changes of the erasure code and of the witness.
+    #[serde(default)]
+    pub shares: ShareChanges,
 }
 
 /// A staged change to the role of a node.
@@ -222,6 +229,9 @@ pub struct Preview {
     /// The failures that the new layout survives once its migration has finished, with the nodes that are connected now.
     #[serde(default)]
     pub tolerance: Tolerance,
+    /// The erasure code and the witness of the new layout.
+    #[serde(default)]
+    pub coding: CodingReport,
     /// The zone redundancy of the new layout.
     pub zone_redundancy: Redundancy,
     /// The usable capacity of the current layout, before replication.

@@ -17,6 +17,7 @@ use trellis_spec::quorum::NodeId;
 use super::factor;
 use super::messages::{join_short_ids, short_id};
 use super::report::{Change, NewRole, OfflinePolicy, StagedReport};
+use super::shares::{ChangeRequest, ShareChanges};
 use crate::status::redundancy::transition::Role;
 
 const NAME_MAX_BYTES: usize = 64;
@@ -34,6 +35,9 @@ pub struct Staged {
     pub zone_redundancy: Option<Redundancy>,
     /// How to treat nodes that have been offline for a long time. If `None`, their data is assigned to other nodes.
     pub away: Option<OfflinePolicy>,
+    /// The changes of the erasure code and of the witness. An older version can read the file if there are none.
+    #[serde(skip_serializing_if = "ShareChanges::is_empty")]
+    pub shares: ShareChanges,
 }
 
 /// The staged change for one node.
@@ -113,7 +117,7 @@ pub enum StagedError {
     #[error("a node has at most {TAGS_MAX} tags")]
     Tags,
     /// The change specifies no setting.
-    #[error("specify a change: --replication-factor N, --zone-redundancy K, or --away keep")]
+    #[error("specify a change: --replication-factor N, --zone-redundancy K, --erasure-code CODE, or --away keep")]
     Nothing,
 }
 
@@ -146,6 +150,38 @@ impl Staged {
             .is_some_and(|chosen| factor::needs_record(knowledge, chosen))
     }
 
+    /// Like [`Self::stage`], for a change of any kind.
+    pub(super) fn stage_request(
+        &mut self,
+        newest: &Layout,
+        node_names: &BTreeSet<NodeName>,
+        lost: &BTreeSet<NodeId>,
+        request: ChangeRequest,
+    ) -> Result<(), StagedError> {
+        let changes = match request {
+            ChangeRequest::Replicas(change) => return self.stage(newest, node_names, lost, change),
+            ChangeRequest::Shares(changes) if changes.is_empty() => return Err(StagedError::Nothing),
+            ChangeRequest::Shares(changes) => changes,
+        };
+        let mut witnesses = BTreeMap::new();
+        for (node, is_witness) in changes.witnesses {
+            let name = self.find(node_names, &node)?;
+            let assignment = self.current_assignment(newest, &name);
+            if assignment.is_none_or(|(_, role, _)| is_witness && role == Role::Gateway) {
+                return Err(StagedError::Incomplete(name));
+            }
+            witnesses.insert(name.to_string(), is_witness);
+        }
+        self.shares.witnesses.extend(witnesses);
+        self.shares.allow_zone_loss |= changes.allow_zone_loss;
+        if let Some(choice) = changes.erasure_code {
+            self.shares.erasure_code = Some(choice);
+            // A code determines the factor.
+            self.replication_factor.take_if(|_| choice.0.is_some());
+        }
+        Ok(())
+    }
+
     /// Stages one change. `node_names` are the nodes that it may refer to, and `lost` are those that cannot get a role.
     pub fn stage(
         &mut self,
@@ -167,6 +203,7 @@ impl Staged {
             Change::Remove { node } => {
                 let name = self.find(node_names, &node)?;
                 let is_member = newest.member(name.id()).is_some();
+                self.shares.witnesses.remove(&name.to_string());
                 match self.nodes.remove(&name) {
                     Some(StagedNode::Assign { .. }) if !is_member => {}
                     _ if is_member => drop(self.nodes.insert(name, StagedNode::Remove)),
@@ -209,7 +246,7 @@ impl Staged {
         self.stage(newest, node_names, lost, change)
     }
 
-    /// Assigns the zone, role and tags of `old` to `new`, and removes `old`.
+    /// Assigns the zone, role and tags of `old` to `new`, and removes `old`. The replacement of a witness is a witness.
     fn replace(&mut self, newest: &Layout, old: NodeName, new: NodeName) -> Result<(), StagedError> {
         let Some((zone, role, tags)) = self.current_assignment(newest, &old) else {
             return Err(StagedError::NotAMember(old));
@@ -220,6 +257,10 @@ impl Staged {
             return Err(StagedError::HasRole(new));
         }
         self.nodes.insert(new, assignment);
+        if self.shares.is_witness(newest, old) {
+            self.shares.witnesses.insert(new.to_string(), true);
+        }
+        self.shares.witnesses.remove(&old.to_string());
         match newest.member(old.id()) {
             Some(_) => _ = self.nodes.insert(old, StagedNode::Remove),
             None => _ = self.nodes.remove(&old),
@@ -235,7 +276,7 @@ impl Staged {
                 (
                     member.zone.clone(),
                     Role::of(member.role.absent_if(false)),
-                    member.tags.clone(),
+                    member.labels(),
                 )
             }),
         }
@@ -303,13 +344,18 @@ impl Staged {
             StagedNode::Remove => None,
         });
         members.extend(assigned_members);
-        LayoutRequirements {
+        let mut requirements = LayoutRequirements {
             members,
-            replication_factor: self.replication_factor.unwrap_or(newest.replication_factor),
+            replication_factor: newest.replication_factor,
             redundancy: self
                 .zone_redundancy
                 .map_or(newest.redundancy, |redundancy| redundancy.0),
+        };
+        let implied_factor = self.shares.apply(newest, &mut requirements);
+        if let Some(factor) = self.replication_factor.or(implied_factor) {
+            requirements.replication_factor = factor;
         }
+        requirements
     }
 
     /// The released name of [`Self::requirements`].
@@ -322,7 +368,7 @@ impl Staged {
     pub fn report(&self, newest: &Layout) -> StagedReport {
         let is_new = |(name, node): &(&NodeName, &StagedNode)| match node {
             StagedNode::Assign { zone, role, tags } => newest.member(name.id()).is_none_or(|member| {
-                (&member.zone, Role::of(member.role.absent_if(false)), &member.tags) != (zone, *role, tags)
+                (&member.zone, Role::of(member.role.absent_if(false)), &member.labels()) != (zone, *role, tags)
             }),
             StagedNode::Remove => true,
         };
@@ -340,6 +386,7 @@ impl Staged {
             replication_factor: self.replication_factor.filter(|new| *new != newest.replication_factor),
             zone_redundancy: self.zone_redundancy.filter(|new| new.0 != newest.redundancy),
             away: self.away,
+            shares: self.shares.differences(newest),
         }
     }
 }

@@ -82,11 +82,16 @@ impl Tolerance {
                 critical.extend(too_large.map(|(zone, _)| *zone));
             }
             // Until the oldest layout is retired, a write may be on no more than a majority of its replicas.
-            let oldest = knowledge.layout(view.lo).unwrap_or(newest).replicas(partition);
+            let layout = knowledge.layout(view.lo).unwrap_or(newest);
+            let oldest = layout.replicas(partition);
+            // Coded data survives only the loss of its parity, which is less than that for 4+2.
+            let parity = layout.code().map_or(usize::MAX, |code| code.parity().into());
             let spread = spread_of(&oldest, &zones);
             let spare = match knowledge.accepts_loss_in(partition) {
                 true => 0,
-                false => (majority(oldest.len()) - 1).saturating_sub(oldest.len() - total(&spread)),
+                false => parity
+                    .min(majority(oldest.len()) - 1)
+                    .saturating_sub(oldest.len() - total(&spread)),
             };
             durable.restrict(&spread, spare);
         }

@@ -21,7 +21,14 @@ fn count_changes(staged: &StagedReport) -> u64 {
         replication_factor,
         zone_redundancy,
         away,
+        shares,
     } = staged;
-    let settings = [replication_factor.is_some(), zone_redundancy.is_some(), away.is_some()];
-    (nodes.len() + settings.into_iter().filter(|is_staged| *is_staged).count()) as u64
+    let settings = [
+        replication_factor.is_some(),
+        zone_redundancy.is_some(),
+        away.is_some(),
+        shares.erasure_code.is_some(),
+        shares.allow_zone_loss,
+    ];
+    (nodes.len() + shares.witnesses.len() + settings.into_iter().filter(|is_staged| *is_staged).count()) as u64
 }

@@ -13,6 +13,7 @@ use trellis_spec::layout::{Layout, Member, Partition};
 use trellis_spec::quorum::NodeId;
 
 use super::draft::Draft;
+use super::footprint::Footprint;
 use super::sizes::PartitionSizes;
 
 /// Whether the stored data fits in a layout, based on the latest counts. An uncounted row or block partition is assumed
@@ -43,7 +44,7 @@ pub struct CapacityShortfall {
 /// The reason why a layout is rejected: nodes might run out of space.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CapacityError {
-    /// The layout has less capacity than the current one, and the stored data has not been counted yet.
+    /// The layout has less capacity than the current one or replaces its code, and the stored data has not been counted yet.
     Uncounted,
     /// Some nodes would exceed their capacity.
     TooSmall {
@@ -61,10 +62,10 @@ impl CapacityCheck {
     pub fn of(newest: &Layout, next: &Layout, sizes: &PartitionSizes) -> Self {
         let rows = sizes.average(next.row_partitions());
         let blocks = sizes.average(next.block_partitions());
-        let size = sizes.estimator(next);
+        let (size, footprint) = (sizes.estimator(next), Footprint::new(newest, next, sizes));
         let uncounted = next.partitions().filter(|partition| sizes.bytes(*partition).is_none());
         CapacityCheck {
-            too_small: shortfalls(next, &size),
+            too_small: shortfalls(next, |partition| footprint.stored(partition, size(partition))),
             lacking_bytes_now: total_shortfall(&shortfalls(newest, &size)),
             uncounted: uncounted.count() as u64,
             is_known: rows.is_some() && blocks.is_some(),
@@ -90,7 +91,9 @@ fn shortfalls(layout: &Layout, size: impl Fn(Partition) -> u64) -> Vec<CapacityS
             lacking_bytes: excess_bytes,
         })
     };
-    layout.members.iter().filter_map(shortfall).collect()
+    // A witness has no capacity: only its free disk space is checked.
+    let members = layout.members.iter().filter(|member| !member.is_witness());
+    members.filter_map(shortfall).collect()
 }
 
 fn total_shortfall(nodes: &[CapacityShortfall]) -> u64 {
@@ -105,6 +108,10 @@ impl Draft {
     pub fn fits(&self, sizes: &PartitionSizes) -> Result<(), CapacityError> {
         let check = CapacityCheck::of(&self.newest, &self.next, sizes);
         if !check.is_known && self.plan.usable_bytes_after < self.plan.usable_bytes_before {
+            return Err(CapacityError::Uncounted);
+        }
+        let replaces_fragments = self.newest.code().is_some_and(|code| self.next.code() != Some(code));
+        if replaces_fragments && sizes.average(self.next.block_partitions()).is_none() {
             return Err(CapacityError::Uncounted);
         }
         let excess_bytes = total_shortfall(&check.too_small);

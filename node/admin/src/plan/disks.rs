@@ -9,6 +9,7 @@ use trellis_cluster::{DiskContents, DiskReport, DiskState};
 use trellis_spec::healing::USED_PERCENT_MAX;
 
 use super::draft::Draft;
+use super::footprint::Footprint;
 use super::sizes::PartitionSizes;
 
 /// Whether the data to copy fits in the free disk space of the nodes that receive it.
@@ -46,6 +47,7 @@ impl DiskCheck {
     /// Checks the disks of every node that gains partitions in the draft.
     pub(crate) fn of(draft: &Draft, sizes: &PartitionSizes) -> Self {
         let (mut check, size) = (DiskCheck::default(), sizes.estimator(&draft.next));
+        let footprint = Footprint::new(&draft.newest, &draft.next, sizes);
         for member in draft.receivers() {
             let (id, disks) = (NodeName::of(member), sizes.disks(member.id));
             let is_unmeasured = |disk: &DiskReport| disk.state == DiskState::InUse && disk.free_bytes.is_none();
@@ -62,7 +64,8 @@ impl DiskCheck {
                 let gained = draft
                     .gained(member.id)
                     .filter(|partition| destination(*partition) == holds);
-                let needed_bytes = total(gained.map(&size));
+                let needed_bytes =
+                    total(gained.map(|partition| footprint.added(member.id, partition, size(partition))));
                 let usable = disks
                     .iter()
                     .filter(|disk| disk.holds == holds && disk.state == DiskState::InUse);

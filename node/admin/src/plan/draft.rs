@@ -9,6 +9,8 @@ use trellis_spec::layout::{
 };
 use trellis_spec::quorum::NodeId;
 
+use super::footprint::downloads;
+
 /// A candidate for the next layout, and the changes that it makes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Draft {
@@ -82,12 +84,25 @@ impl Draft {
         next.check(Some(newest)).map_err(DraftError::NotProven)?;
         let oldest_active = |partition| knowledge.view(partition).lo;
         check_candidate::<NodeRules>(knowledge, &next, oldest_active).map_err(DraftError::Unfit)?;
-        let plan = Plan::new(
-            &newest.placement_requirements().nodes,
+        let (mut nodes_before, witness) = (newest.placement_requirements().nodes, newest.witness());
+        // The capacity of a witness does not limit the size of partitions.
+        if let Some(spec) = nodes_before.iter_mut().find(|spec| Some(spec.node) == witness) {
+            spec.role = assign::Role::Storage {
+                capacity_bytes: u64::MAX,
+            };
+        }
+        let mut plan = Plan::new(
+            &nodes_before,
             &next.placement_history(Some(newest)),
             &next.placement_requirements(),
             &next.placement(),
         );
+        // An owner that stays, but has to rebuild its share, counts as a move too.
+        for partition in next.block_partitions() {
+            let owners = newest.replicas(partition).into_iter();
+            plan.moves += owners.filter(|node| downloads(newest, &next, *node, partition)).count() as u64;
+        }
+        plan.bytes_to_move_at_most = plan.partition_bytes_before.saturating_mul(plan.moves);
         Ok(Draft {
             newest: newest.clone(),
             next,

@@ -20,7 +20,7 @@ use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::coordinator::Coordinator;
 use trellis_cluster::transition::surviving_rows::{holders, scan_surviving_rows};
-use trellis_cluster::wire::{has_items, shard_map_in};
+use trellis_cluster::wire::{has_items, is_coded, shard_map_in};
 use trellis_env::Boxed;
 use trellis_spec::layout::{Forced, Layout, Partition};
 use trellis_spec::quorum::NodeId;
@@ -28,6 +28,8 @@ use trellis_spec::row::{
     Body, BucketId, BucketState, ITEM_SHARDS, Object, Placement, Row, RowKey, bucket_of, successor,
 };
 use trellis_spec::shard::{ShardId, ShardMap};
+
+use super::UnrecoverableBlocks;
 
 /// The time limit for all scans. The outcome for data that was not scanned in time is unknown.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -93,7 +95,10 @@ struct LossEstimator<'a> {
     forced: &'a Forced,
     connected: &'a BTreeSet<NodeId>,
     block_partitions: u64,
-    lost_block_partitions: u64,
+    /// The block partitions whose full copies are lost.
+    lost_copies: BTreeSet<Partition>,
+    /// The block partitions whose coded blocks are lost.
+    lost_coded: BTreeSet<Partition>,
 }
 
 /// Estimates the effect of a forced layout on each bucket from the data on the surviving nodes. Only the nodes in
@@ -105,13 +110,20 @@ pub async fn losses(
     connected: &BTreeSet<NodeId>,
 ) -> Losses {
     let is_lost = |partition: &Partition| forced.gone.contains(partition);
+    let unrecoverable = UnrecoverableBlocks::of(&coordinator.layouts().now().peer.knowledge, forced);
+    let lost_copies: BTreeSet<Partition> = newest
+        .block_partitions()
+        .filter(is_lost)
+        .chain(unrecoverable.only_witness)
+        .collect();
     let estimator = LossEstimator {
         coordinator,
         newest,
         forced,
         connected,
         block_partitions: newest.block_partitions().count() as u64,
-        lost_block_partitions: newest.block_partitions().filter(is_lost).count() as u64,
+        lost_coded: &lost_copies | &unrecoverable.too_few_fragments,
+        lost_copies,
     };
     let system_partition = Placement::System.partition(newest);
     let clock = &coordinator.env.clock;
@@ -138,7 +150,7 @@ pub async fn losses(
         .await;
     let indexes = indexes_by_name.values().flatten();
     let named_ids: BTreeSet<BucketId> = indexes
-        .flat_map(|(id, shards, _)| shards.iter().chain([id]))
+        .flat_map(|index| index.shards.iter().chain([&index.id]))
         .copied()
         .collect();
     let nameless_buckets = match names_and_keys {
@@ -152,8 +164,14 @@ pub async fn losses(
     }
 }
 
-/// A bucket, the shards of its index, and whether it has K2V items.
-type BucketIndex = (BucketId, Vec<ShardId>, bool);
+/// The properties of a bucket that determine where its data is.
+#[derive(Clone)]
+struct BucketIndex {
+    id: BucketId,
+    shards: Vec<ShardId>,
+    has_items: bool,
+    is_coded: bool,
+}
 
 impl LossEstimator<'_> {
     /// The outcome for the rows of a partition.
@@ -225,7 +243,12 @@ impl LossEstimator<'_> {
             if let Some(bucket) = row.bucket() {
                 let map = shard_map_in(row).unwrap_or_else(|| ShardMap::single(bucket.id));
                 let shards = map.shards().iter().map(|shard| shard.id).collect();
-                let index: BucketIndex = (bucket.id, shards, has_items(row));
+                let index = BucketIndex {
+                    id: bucket.id,
+                    shards,
+                    has_items: has_items(row),
+                    is_coded: is_coded(row),
+                };
                 buckets.insert(bucket.id, (index, bucket.state == BucketState::Deleted));
             }
             ScanStep::NextRow
@@ -251,7 +274,7 @@ impl LossEstimator<'_> {
                 name,
                 objects,
                 lost_percent,
-                items: index.and_then(|(id, _, has_items)| has_items.then(|| self.items_outcome(id))),
+                items: index.and_then(|index| index.has_items.then(|| self.items_outcome(index.id))),
             }
         })
     }
@@ -268,9 +291,10 @@ impl LossEstimator<'_> {
 
     /// The outcome for the objects of a bucket, and the percentage that is lost if it can be estimated.
     async fn objects_outcome(&self, index: Option<&BucketIndex>) -> (LossOutcome, Option<u8>) {
-        let Some((_, shards, _)) = index else {
+        let Some(BucketIndex { shards, is_coded, .. }) = index else {
             return (LossOutcome::Lost, Some(100));
         };
+        let lost = if *is_coded { &self.lost_coded } else { &self.lost_copies };
         let (mut worst, mut lost_ppm, mut is_known) = (LossOutcome::Kept, 0, true);
         for &shard in shards {
             let partition = Placement::Index(shard, 0).partition(self.newest);
@@ -279,11 +303,13 @@ impl LossEstimator<'_> {
             match outcome {
                 LossOutcome::Lost => lost_ppm += PPM_SCALE,
                 LossOutcome::SomeLost | LossOutcome::Unknown => is_known = false,
-                LossOutcome::Kept | LossOutcome::NewestInDoubt if self.lost_block_partitions == 0 => {}
-                LossOutcome::Kept | LossOutcome::NewestInDoubt => match self.lost_fraction(partition, shard).await {
-                    Some(shard_lost_ppm) => lost_ppm += shard_lost_ppm,
-                    None => return (LossOutcome::Unknown, None),
-                },
+                LossOutcome::Kept | LossOutcome::NewestInDoubt if lost.is_empty() => {}
+                LossOutcome::Kept | LossOutcome::NewestInDoubt => {
+                    match self.lost_fraction(partition, shard, lost).await {
+                        Some(shard_lost_ppm) => lost_ppm += shard_lost_ppm,
+                        None => return (LossOutcome::Unknown, None),
+                    }
+                }
             }
         }
         if !is_known {
@@ -307,14 +333,14 @@ impl LossEstimator<'_> {
 
     /// Estimates the fraction of a shard's objects and versions that have lost a block, in parts per million. In a
     /// versioned bucket, the row of a key's current version is a copy of that version's row, and is not counted.
-    async fn lost_fraction(&self, partition: Partition, bucket: BucketId) -> Option<u64> {
+    async fn lost_fraction(&self, partition: Partition, bucket: BucketId, lost: &BTreeSet<Partition>) -> Option<u64> {
         let (mut sampled, mut lost_ppm) = (0, 0);
         for table in [bucket.objects_from(b""), bucket.versions_from(b"")] {
             let limit = sampled + SAMPLE_ROWS;
             self.scan_rows(partition, &table, |_, row| {
                 if let Some(object) = row.object() {
                     sampled += 1;
-                    lost_ppm += self.loss_probability(object);
+                    lost_ppm += self.loss_probability(object, lost);
                 }
                 match sampled < limit {
                     true => ScanStep::NextRow,
@@ -329,9 +355,9 @@ impl LossEstimator<'_> {
         })
     }
 
-    /// The probability that an object is lost, in parts per million.
-    fn loss_probability(&self, object: &Object) -> u64 {
-        let is_lost = |partition| self.forced.gone.contains(&partition);
+    /// The probability that an object is lost with the block partitions in `lost`, in parts per million.
+    fn loss_probability(&self, object: &Object, lost: &BTreeSet<Partition>) -> u64 {
+        let is_lost = |partition| self.forced.gone.contains(&partition) || lost.contains(&partition);
         match &object.body {
             Body::Inline(_) => 0,
             Body::Blocks(blocks) => {
@@ -341,7 +367,7 @@ impl LossEstimator<'_> {
             Body::Paged(pages) if is_lost(Placement::Manifest(pages.manifest).partition(self.newest)) => PPM_SCALE,
             // The block list is in other rows, so assume that the blocks are spread evenly over all partitions.
             Body::Paged(_) => {
-                let (total, lost) = (self.block_partitions, self.lost_block_partitions);
+                let (total, lost) = (self.block_partitions, lost.len() as u64);
                 let survive_block = |survival_ppm: u64, _| survival_ppm * total.saturating_sub(lost) / total.max(1);
                 PPM_SCALE - (0..object.size.div_ceil(BLOCK_BYTES).min(BLOCKS_MAX)).fold(PPM_SCALE, survive_block)
             }

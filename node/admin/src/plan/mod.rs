@@ -7,8 +7,10 @@
 mod capacity;
 mod disks;
 pub mod draft;
+mod footprint;
 pub mod losses;
 mod sizes;
+mod unrecoverable;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,6 +29,7 @@ pub use disks::{DiskCheck, LowDisk};
 pub use draft::{Draft, DraftError, draft, draft_forced};
 pub use losses::{BucketLoss, LossOutcome, Losses, losses};
 pub use sizes::{MigrationSize, PartitionSizes};
+pub(crate) use unrecoverable::UnrecoverableBlocks;
 
 /// Plans layouts from a snapshot of the node's layout knowledge. `IsReachable` reports whether a node is currently
 /// reachable.
@@ -191,7 +194,7 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
         let (newest, long_offline) = (self.known.peer.knowledge.newest(), long_absent_nodes(self.coordinator));
         let old_member = |member: &Member| newest.and_then(|newest| newest.member(member.id));
         let stores_data = |member: &Member| old_member(member).is_some_and(|old_member| old_member.role.stores());
-        let members = requirements.members.iter();
+        let members = requirements.members.iter().filter(|member| !member.is_witness());
         let candidates =
             members.filter(|member| member.role.stores() && stores_data(member) && long_offline.contains(&member.id));
         candidates

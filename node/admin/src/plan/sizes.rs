@@ -17,6 +17,7 @@ use trellis_spec::layout::{Layout, Member, Partition};
 use trellis_spec::quorum::NodeId;
 
 use super::draft::Draft;
+use super::footprint::{Footprint, downloads};
 
 /// How long a preview waits for a node to report its disks.
 const DISKS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -27,6 +28,7 @@ pub struct PartitionSizes {
     counts: BTreeMap<Partition, Count>,
     now_us: u64,
     disks: BTreeMap<NodeId, Vec<DiskReport>>,
+    coded_bytes: Option<u64>,
 }
 
 /// The amount of data that a migration has to copy, based on recent counts of rows and blocks.
@@ -70,12 +72,23 @@ impl PartitionSizes {
             counts,
             now_us,
             disks: BTreeMap::new(),
+            coded_bytes: None,
         }
     }
 
     /// Adds the disks that nodes have reported.
     pub(crate) fn with_disks(self, disks: BTreeMap<NodeId, Vec<DiskReport>>) -> Self {
         PartitionSizes { disks, ..self }
+    }
+
+    /// Sets [`Self::coded_bytes`].
+    pub(crate) fn set_coded_bytes(&mut self, bytes: u64) {
+        self.coded_bytes = Some(bytes);
+    }
+
+    /// The total size of the objects in coded buckets, if it is known.
+    pub(super) fn coded_bytes(&self) -> Option<u64> {
+        self.coded_bytes
     }
 
     /// The disks of a node. Empty if it has not reported them.
@@ -136,15 +149,21 @@ impl Draft {
             .filter(|member| self.gained(member.id).next().is_some())
     }
 
-    /// The row and block partitions that the draft adds to a node.
+    /// The row and block partitions of which a node has to download data: new ones, and those whose share changes.
     pub(super) fn gained(&self, node: NodeId) -> impl Iterator<Item = Partition> {
         let partitions = self.next.partitions();
-        partitions.filter(move |partition| self.next.holds(node, *partition) && !self.newest.holds(node, *partition))
+        partitions.filter(move |partition| downloads(&self.newest, &self.next, node, *partition))
     }
 
     /// The amount of data that a node has to copy.
     pub fn migration_size(&self, node: NodeId, sizes: &PartitionSizes) -> MigrationSize {
-        sizes.migration_size(self.gained(node))
+        let footprint = Footprint::new(&self.newest, &self.next, sizes);
+        let size_of = |partition| {
+            let mut size = sizes.migration_size(std::iter::once(partition));
+            size.counted.bytes = footprint.added(node, partition, size.counted.bytes);
+            size
+        };
+        self.gained(node).map(size_of).sum()
     }
 
     /// The largest number of bytes that any node has to copy. It determines the duration of the migration, because
@@ -152,7 +171,9 @@ impl Draft {
     pub(crate) fn max_bytes_per_node(&self, sizes: &PartitionSizes) -> u64 {
         let members = self.next.members.iter();
         let bytes = members.map(|member| self.migration_size(member.id, sizes).counted.bytes);
-        bytes.max().unwrap_or(0)
+        // Rebuilding a fragment downloads its entire block.
+        let amplification = self.newest.code().and(self.next.code()).map_or(1, |code| code.data());
+        bytes.max().unwrap_or(0).saturating_mul(amplification.into())
     }
 }
 

@@ -39,6 +39,8 @@ pub const REGION: &str = "TRELLIS_S3_REGION";
 pub const JOIN: &str = "TRELLIS_JOIN";
 /// The zone of a container's new node.
 pub const ZONE: &str = "TRELLIS_ZONE";
+/// Whether a container's new node joins as a witness.
+pub const WITNESS: &str = "TRELLIS_WITNESS";
 /// The address of a container's node, if its configuration has none.
 pub const ADDRESS: &str = "TRELLIS_ADDRESS";
 /// The fingerprint of a cluster secret that the node accepts although its data was written with another one.
@@ -61,7 +63,7 @@ const OTHER_VALUES: [&str; 8] = [
     JOIN,
 ];
 /// Variables of the commands and of the container's entry point.
-const OTHER_NAMES: [&str; 5] = [ACCEPT_SECRET, "TRELLIS_CONFIG", "TRELLIS_DATA", ZONE, ADDRESS];
+const OTHER_NAMES: [&str; 6] = [ACCEPT_SECRET, "TRELLIS_CONFIG", "TRELLIS_DATA", ZONE, WITNESS, ADDRESS];
 
 /// The non-empty `TRELLIS_` variables of a process, without the quotes that cannot be part of their values.
 /// Not `Debug`, because they include secrets.

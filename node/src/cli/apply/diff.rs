@@ -14,6 +14,7 @@ use crate::cli::bucket::consistency::summary;
 use crate::cli::bucket::create::content_addressing;
 use crate::cli::bucket::quota::format_quota;
 use crate::cli::bucket::versioning::retention;
+use crate::cli::layout::share_changes;
 
 /// One line of the diff: `+` adds, `~` changes and `-` removes.
 impl fmt::Display for Edit {
@@ -80,11 +81,13 @@ impl fmt::Display for Edit {
                 write!(f, "~ node {node:.16}")?;
                 zone.iter().try_for_each(|zone| write!(f, ", zone {zone}"))?;
                 match role {
-                    Some(Role::Storage { capacity_bytes }) => {
+                    Some(Role::Storage {
+                        capacity_bytes: capacity_bytes @ 1..,
+                    }) => {
                         write!(f, ", capacity {}", trellis_env::size::format_bytes(*capacity_bytes))?;
                     }
                     Some(Role::Gateway) => write!(f, ", gateway")?,
-                    Some(Role::Absent { .. }) | None => {}
+                    Some(Role::Storage { .. } | Role::Absent { .. }) | None => {}
                 }
                 tags.iter().try_for_each(|tags| write!(f, ", tags {}", tags.join(" ")))
             }
@@ -100,6 +103,8 @@ impl fmt::Display for Edit {
                     .iter()
                     .try_for_each(|zones| write!(f, ", zone redundancy {zones}"))
             }
+            Edit::SetRedundancy(bucket, redundancy) => write!(f, "~ bucket {bucket}: redundancy {redundancy}"),
+            Edit::StageShares(changes) => write!(f, "~ layout, {}", share_changes(changes).join(", ")),
             Edit::Stage(Change::Remove { node }) => write!(f, "- node {node:.16}"),
             Edit::Stage(Change::Replace { old, new }) => write!(f, "~ node {new:.16} in place of {old:.16}"),
         }

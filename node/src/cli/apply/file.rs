@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Deserializer, de};
-use trellis_admin::RetentionMode;
+use trellis_admin::layout::CodeChoice;
+use trellis_admin::{BucketRedundancy, RetentionMode};
 use trellis_config::Redundancy;
 use trellis_env::size::parse_bytes;
 use trellis_env::text;
@@ -162,6 +163,7 @@ pub(super) struct DeclaredBucket {
     pub(super) content_addressed: Option<bool>,
     pub(super) allow_delete: Option<bool>,
     pub(super) consistency: Option<DeclaredConsistency>,
+    pub(super) redundancy: Option<BucketRedundancy>,
     pub(super) policy: Option<DocumentSource>,
     pub(super) cors: Option<DocumentSource>,
     pub(super) lifecycle: Option<DocumentSource>,
@@ -242,6 +244,8 @@ pub(super) struct DeclaredQuota {
 pub(super) struct DeclaredLayout {
     pub(super) replication_factor: Option<u8>,
     pub(super) zone_redundancy: Option<Redundancy>,
+    pub(super) erasure_code: Option<CodeChoice>,
+    pub(super) allow_zone_loss: bool,
 }
 
 /// The role of a node in the layout.
@@ -255,6 +259,7 @@ pub(super) struct DeclaredNode {
     pub(super) capacity: Option<u64>,
     #[serde(default)]
     pub(super) gateway: bool,
+    pub(super) witness: Option<bool>,
     pub(super) tags: Option<Vec<String>>,
 }
 

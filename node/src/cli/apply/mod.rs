@@ -14,6 +14,7 @@ mod literals;
 mod plan;
 mod policies;
 pub(super) mod restore;
+mod shares;
 #[cfg(test)]
 mod tests;
 mod versioning;
@@ -29,8 +30,11 @@ use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::fs::{Access, access};
 use serde_json::{Value, json};
-use trellis_admin::layout::{self, Applied, Change, Preview, StagedReport};
-use trellis_admin::{Client, ClientError, ImportCheck, ImportedSecret, KeySecret, NewImportedKey};
+use trellis_admin::layout::{self, Applied, Change, ChangeRequest, Preview, StagedReport};
+use trellis_admin::{
+    BucketRedundancy, Client, ClientError, ImportCheck, ImportedSecret, KeySecret, ListedBucket, NewImportedKey,
+    NewRedundancy,
+};
 
 use super::CliResult;
 use super::bucket::versioning::{set_lock, set_versioning};
@@ -103,22 +107,20 @@ impl Apply {
                 print_steps(&admin, &steps, json!({}))?;
                 return if steps.is_empty() { Ok(()) } else { Err(Exit(2).into()) };
             }
-            let changes_layout = steps.iter().any(|step| matches!(step, Edit::Stage(_)));
+            let changes_layout = steps.iter().any(|step| step.layout_change().is_some());
+            let needs_layout = |step: &&Edit| matches!(step, Edit::SetRedundancy(_, BucketRedundancy::Coded));
             let mut executor = Executor {
                 node: &mut node,
                 secrets: &secrets,
                 new_keys: Vec::new(),
             };
-            for step in &steps {
-                executor
-                    .execute(step)
-                    .await
-                    .map_err(|error| format!("{step}: {error}"))?;
-            }
-            let new_keys = executor.new_keys;
-            warnings::print_after(&mut node, &steps).await?;
+            executor
+                .execute_all(steps.iter().filter(|step| !needs_layout(step)))
+                .await?;
+            let node = &mut *executor.node;
+            warnings::print_after(node, &steps).await?;
             let layout = if changes_layout {
-                let mut preview = apply_layout(&mut node).await?;
+                let mut preview = apply_layout(node).await?;
                 // Lowering the factor to the number of nodes is temporary until it is repeated, but a declaration is not.
                 let factor = declared.layout.replication_factor;
                 if factor.is_some_and(|factor| factor < preview.desired_replication_factor) {
@@ -128,12 +130,14 @@ impl Apply {
                         away: None,
                     };
                     let _: StagedReport = node.post("/v1/layout/staged", &change).await?;
-                    preview = apply_layout(&mut node).await?;
+                    preview = apply_layout(node).await?;
                 }
                 Some(preview.version)
             } else {
                 None
             };
+            executor.execute_all(steps.iter().filter(needs_layout)).await?;
+            let new_keys = executor.new_keys;
             let secrets = (!new_keys.is_empty()).then(|| secrets.to_string_lossy().into_owned());
             print_steps(
                 &admin,
@@ -155,9 +159,14 @@ async fn read_current_state(
     declared: &DeclaredState,
     inputs: &Inputs,
 ) -> Result<CurrentState, ClientError> {
+    let buckets: Vec<ListedBucket> = node.get("/v1/buckets").await?;
+    let coded = buckets
+        .iter()
+        .filter(|bucket| bucket.redundancy == BucketRedundancy::Coded);
     let mut current = CurrentState {
         keys: node.get("/v1/keys").await?,
-        buckets: node.get("/v1/buckets").await?,
+        coded_buckets: coded.map(|bucket| bucket.summary.name.clone()).collect(),
+        buckets: buckets.into_iter().map(|bucket| bucket.summary).collect(),
         layout: node.get("/v1/layout").await?,
         exposure: BTreeMap::new(),
         versioning: BTreeMap::new(),
@@ -204,7 +213,7 @@ async fn check(
     {
         check_writable(secrets).map_err(secrets_error(secrets))?;
     }
-    let changes: Vec<&Change> = steps.iter().filter_map(Edit::layout_change).collect();
+    let changes: Vec<ChangeRequest> = steps.iter().filter_map(Edit::layout_change).collect();
     if changes.is_empty() {
         return Ok(());
     }
@@ -241,6 +250,13 @@ impl Executor<'_> {
         let text = format!("[{profile}]\naws_access_key_id = {id}\naws_secret_access_key = {secret}\n\n");
         append(self.secrets, &text).map_err(secrets_error(self.secrets))?;
         self.new_keys.push(profile);
+        Ok(())
+    }
+
+    async fn execute_all(&mut self, steps: impl Iterator<Item = &Edit>) -> CliResult {
+        for step in steps {
+            self.execute(step).await.map_err(|error| format!("{step}: {error}"))?;
+        }
         Ok(())
     }
 
@@ -304,8 +320,15 @@ impl Executor<'_> {
             Edit::Versioning(bucket, VersioningEdit::EnableLock(lock) | VersioningEdit::Retention(lock)) => {
                 set_lock(node, bucket, *lock).await?;
             }
-            Edit::Stage(change) => {
-                let staged: Result<StagedReport, ClientError> = node.post("/v1/layout/staged", change).await;
+            Edit::SetRedundancy(bucket, redundancy) => {
+                let request = NewRedundancy {
+                    redundancy: *redundancy,
+                };
+                let _: Value = node.post(&format!("/v1/buckets/{bucket}/redundancy"), &request).await?;
+            }
+            Edit::Stage(_) | Edit::StageShares(_) => {
+                let staged: Result<StagedReport, ClientError> =
+                    node.post("/v1/layout/staged", &step.layout_change()).await;
                 if let Err(error) = staged {
                     return Err(revert(node, error).await.into());
                 }

@@ -2,12 +2,12 @@
 //!
 //! The *documents* of a bucket are its policy and its CORS, lifecycle and website configurations.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use trellis_admin::layout::{Change, LayoutReport, Role};
+use trellis_admin::layout::{Change, ChangeRequest, LayoutReport, Role, ShareChanges};
 use trellis_admin::{
-    BucketDocuments, BucketSummary, BucketVersioning, Documents, Exposure, ImportState, NewAlias, NewBucket,
-    NewKeyName, NewKeyRights, NewRight, RightSummary, bucket_name, find_nodes, matching_keys,
+    BucketDocuments, BucketRedundancy, BucketSummary, BucketVersioning, Documents, Exposure, ImportState, NewAlias,
+    NewBucket, NewKeyName, NewKeyRights, NewRight, RightSummary, bucket_name, find_nodes, matching_keys,
     public_access_blocked_message,
 };
 use trellis_s3api::bucket::{EVERYONE, Secret};
@@ -22,13 +22,15 @@ use super::inputs::Inputs;
 use super::key_state::{self, CurrentKeys, KeyEdit};
 use super::policies::{self, CurrentPolicies, PolicyEdit};
 use super::versioning::{self, VersioningEdit};
-use super::{consistency, documents, keys};
+use super::{consistency, documents, keys, shares};
 
 /// The current state of a cluster.
 #[derive(Debug, Clone)]
 pub(super) struct CurrentState {
     pub(super) keys: Vec<KeySummary>,
     pub(super) buckets: Vec<BucketSummary>,
+    /// The names of the coded buckets.
+    pub(super) coded_buckets: BTreeSet<String>,
     pub(super) layout: LayoutReport,
     /// The causes of public access in each existing bucket that is to be private, by name.
     pub(super) exposure: BTreeMap<String, Exposure>,
@@ -63,7 +65,9 @@ pub(super) enum Edit {
     AddAlias(String, NewAlias),
     Versioning(String, VersioningEdit),
     SetDocuments(String, Documents),
+    SetRedundancy(String, BucketRedundancy),
     Stage(Change),
+    StageShares(ShareChanges),
 }
 
 /// Why planning failed. Nothing was changed.
@@ -154,6 +158,7 @@ pub(super) fn plan(declared: &DeclaredState, inputs: &Inputs, current: &CurrentS
         steps.extend(node_step(node, layout)?);
     }
     check_unique("node", nodes.into_iter())?;
+    shares::plan(declared, current, &mut steps)?;
     Ok(steps)
 }
 
@@ -397,11 +402,12 @@ fn node_step(declared: &DeclaredNode, layout: &LayoutReport) -> Result<Option<Ed
         [node] => *node,
         _ => return Err(PlanError::SeveralNodes(name.clone())),
     };
+    let becomes_witness = declared.witness == Some(true) && layout.coding.witness.as_ref() != Some(&node.id);
     let role = match (declared.capacity, declared.gateway) {
         (Some(_), true) => return Err(PlanError::Gateway(name.clone())),
         (Some(capacity_bytes), false) => Some(Role::Storage { capacity_bytes }),
         (None, true) => Some(Role::Gateway),
-        (None, false) => None,
+        (None, false) => becomes_witness.then_some(Role::Storage { capacity_bytes: 0 }),
     };
     let Some(existing) = layout.roles.iter().find(|role| role.id == node.id) else {
         if declared.zone.is_none() || role.is_none() {
@@ -436,9 +442,12 @@ fn node_step(declared: &DeclaredNode, layout: &LayoutReport) -> Result<Option<Ed
 }
 
 impl Edit {
-    pub(super) fn layout_change(&self) -> Option<&Change> {
+    pub(super) fn layout_change(&self) -> Option<ChangeRequest> {
+        if let Edit::StageShares(changes) = self {
+            return Some(ChangeRequest::Shares(changes.clone()));
+        }
         let Edit::Stage(change) = self else { return None };
-        Some(change)
+        Some(ChangeRequest::Replicas(change.clone()))
     }
 
     fn bucket(&self) -> Option<&String> {
@@ -446,6 +455,7 @@ impl Edit {
             Edit::ChangePermission(bucket, _)
             | Edit::BlockPublicAccess(bucket, _)
             | Edit::SetQuota(bucket, _)
+            | Edit::SetRedundancy(bucket, _)
             | Edit::SetConsistency(bucket, _)
             | Edit::AddAlias(bucket, _)
             | Edit::SetDocuments(bucket, _)
@@ -459,7 +469,8 @@ impl Edit {
             | Edit::Key(_)
             | Edit::Policy(_)
             | Edit::Federation(_)
-            | Edit::Stage(_) => None,
+            | Edit::Stage(_)
+            | Edit::StageShares(_) => None,
         }
     }
 }

@@ -6,7 +6,7 @@ use trellis_admin::Client;
 
 use super::file::DeclaredState;
 use super::inputs::Inputs;
-use super::plan::plan;
+use super::plan::{CurrentState, Edit, PlanError, plan};
 use super::{Executor, read_current_state, read_file};
 use crate::cli::CliResult;
 use crate::cli::terminal::output::note;
@@ -37,6 +37,15 @@ impl Declaration {
         Ok(Declaration { declared, inputs })
     }
 
+    /// Plans the edits. The absence of an erasure code must not prevent a restore, so the buckets then keep full copies.
+    fn plan(&self, current: &CurrentState) -> Result<Vec<Edit>, PlanError> {
+        let mut declared = self.declared.clone();
+        if current.layout.coding.erasure_code.is_none() {
+            declared.bucket.iter_mut().for_each(|bucket| bucket.redundancy = None);
+        }
+        plan(&declared, &self.inputs, current)
+    }
+
     /// Fails if the cluster already has some of these keys or buckets, and differs from the export. A change could then
     /// undo a later restriction.
     pub(in crate::cli) async fn check_conflicts(&self, node: &mut Client) -> CliResult {
@@ -44,7 +53,7 @@ impl Declaration {
         let is_declared = |name: &str| self.declared.bucket.iter().any(|bucket| bucket.name == name);
         let overlaps = current.keys.iter().any(|key| self.declared.find_key(&key.id).is_some())
             || current.buckets.iter().any(|bucket| is_declared(&bucket.name));
-        if overlaps && !plan(&self.declared, &self.inputs, &current)?.is_empty() {
+        if overlaps && !self.plan(&current)?.is_empty() {
             return Err(
                 "the cluster has some of them in another state; review the changes with --dry-run, and add --overwrite"
                     .into(),
@@ -61,7 +70,11 @@ impl Declaration {
             secrets: Path::new(SECRETS_FILE),
             new_keys: Vec::new(),
         };
-        for step in plan(&self.declared, &self.inputs, &current)? {
+        let has_coded_buckets = self.declared.bucket.iter().any(|bucket| bucket.redundancy.is_some());
+        if has_coded_buckets && current.layout.coding.erasure_code.is_none() {
+            note("warning: this cluster has no erasure code, so coded buckets are restored with full copies");
+        }
+        for step in self.plan(&current)? {
             if !is_dry_run {
                 executor
                     .execute(&step)

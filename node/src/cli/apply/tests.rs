@@ -68,6 +68,7 @@ fn empty_cluster() -> CurrentState {
         "connections_lost": 0, "problem": null,
     });
     let layout = LayoutReport {
+        coding: Default::default(),
         version: 1,
         hash: String::new(),
         epoch: 0,
@@ -94,6 +95,7 @@ fn empty_cluster() -> CurrentState {
         key_state: Default::default(),
         keys: Vec::new(),
         buckets: Vec::new(),
+        coded_buckets: Default::default(),
         layout,
         exposure: BTreeMap::new(),
         versioning: BTreeMap::new(),
@@ -180,6 +182,8 @@ fn execute(current: &mut CurrentState, step: Edit) {
             current_role.role = role.unwrap_or(current_role.role);
         }
         other @ (Edit::Stage(_)
+        | Edit::StageShares(_)
+        | Edit::SetRedundancy(..)
         | Edit::SetConsistency(..)
         | Edit::ImportKey(..)
         | Edit::ImportSecret(..)
@@ -445,4 +449,28 @@ fn impossible_versioning_settings_are_rejected_before_any_change() {
 fn inline_secret_is_rejected_without_being_quoted() {
     let error = DeclaredState::parse(b"[[key]]\nname = 'app'\nsecret = 'hidden'\n").unwrap_err();
     assert!(error.contains("secret_file") && !error.contains("hidden"), "{error}");
+}
+
+#[test]
+fn bucket_becomes_coded_after_the_layout_and_returns_to_copies_before_it() {
+    let mut current = empty_cluster();
+    let bucket = "[[key]]\nname = 'k'\n[[bucket]]\nname = 'photos'\nowner = 'k'\n";
+    apply(bucket, &mut current);
+    let diff = |settings: &str, current: &CurrentState| match plan(&parse(&format!("{bucket}{settings}")), current) {
+        Ok(steps) => steps.iter().map(|step| format!("{step};")).collect(),
+        Err(error) => error.to_string(),
+    };
+    assert!(diff("redundancy = 'coded'", &current).contains("has no erasure code"));
+    let coded = "redundancy = 'coded'\n[layout]\nerasure_code = '2+1'";
+    assert_eq!(
+        diff(coded, &current),
+        "~ layout, erasure code 2+1;~ bucket photos: redundancy coded;"
+    );
+    current.layout.coding.erasure_code = "2+1".parse().ok();
+    current.coded_buckets.insert("photos".to_owned());
+    assert_eq!(diff(&format!("{coded}\nallow_zone_loss = true"), &current), "");
+    assert_eq!(
+        diff("redundancy = 'copies'\n[layout]\nerasure_code = 'none'", &current),
+        "~ bucket photos: redundancy copies;~ layout, erasure code none;"
+    );
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use trellis_cluster::folder::has_run;
 use trellis_config::SECRET_VARIABLE;
 use trellis_config::membership::joining::CREDENTIALS_FILE;
-use trellis_config::variables::{ADDRESS, DATA_DIR, JOIN, Variables, ZONE};
+use trellis_config::variables::{ADDRESS, DATA_DIR, JOIN, Variables, WITNESS, ZONE, invalid};
 use trellis_env::advice::advice;
 use trellis_env::ownership::create_dirs;
 
@@ -87,6 +87,7 @@ impl Volume {
         let mut options = self.options(variables)?;
         // If the data has survived, `up` only writes its configuration again. An invitation never replaces data.
         if !has_run(&self.data) {
+            options.extend(joins_as_witness(variables)?.then(|| "--witness".into()));
             self.set_aside_unused_secrets(messages).map_err(unusable)?;
             if variables.is_set(JOIN) {
                 options.push("--yes".into());
@@ -177,4 +178,17 @@ fn mount_point(path: &Path) -> Option<PathBuf> {
     let points = table.lines().filter_map(|line| line.split(' ').nth(1));
     let points = points.map(|point| PathBuf::from(point.replace("\\040", " ")));
     points.filter(|point| path.starts_with(point)).max()
+}
+
+fn joins_as_witness(variables: &Variables) -> Result<bool, Failure> {
+    match variables.text(WITNESS)?.map(str::to_ascii_lowercase).as_deref() {
+        None | Some("false" | "0" | "no" | "off") => Ok(false),
+        Some("true" | "1" | "yes" | "on") if variables.is_set(JOIN) => Ok(true),
+        Some("true" | "1" | "yes" | "on") => Err(invalid(
+            WITNESS,
+            format!("a witness cannot create a cluster; set {JOIN} to an invitation"),
+        )
+        .into()),
+        Some(_) => Err(invalid(WITNESS, "expected true or false").into()),
+    }
 }

@@ -48,6 +48,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 Examples:
   trellis join LINE --zone office
   trellis join LINE --zone garden --capacity 2TB --yes
+  trellis join LINE --zone cloud --witness          a small third machine for two storage sites
   trellis join LINE --replace garden --yes          replace the failed node in zone garden")]
 pub(in crate::cli) struct Join {
     /// The invitation that `trellis up` or `trellis invite` printed. The default is TRELLIS_JOIN, or the content of the
@@ -63,6 +64,12 @@ pub(in crate::cli) struct Join {
     /// limited to the size of this machine's disk. The old node does not have to be running.
     #[arg(long, value_name = "NODE", conflicts_with = "prepare", value_parser = NonEmptyStringValueParser::new())]
     replace: Option<String>,
+    /// Join as the witness of two storage sites, so that the cluster survives the failure of either.
+    ///
+    /// A witness votes, and stores metadata and small objects. It holds other data only while a storage node is
+    /// unavailable. A node that replaces a witness becomes one without this option.
+    #[arg(long, conflicts_with = "replace")]
+    witness: bool,
     /// Apply the layout without confirmation.
     #[arg(long)]
     yes: bool,
@@ -90,6 +97,7 @@ impl Join {
             invitation,
             zone,
             replace,
+            witness,
             yes,
             machine,
         } = self;
@@ -99,8 +107,11 @@ impl Join {
             .map_or_else(|| invitation_from(&setup.variables), Ok)?;
         FirstStart::from_variables(&setup.variables)?.require_owner()?;
         let announced_zone = zone.clone().filter(|_| replace.is_none()).unwrap_or_default();
-        let newcomer = machine.newcomer(&env, &installation, announced_zone)?;
+        let mut newcomer = machine.newcomer(&env, &installation, announced_zone)?;
         let secret = installation.check_variables(&setup, &newcomer)?;
+        if *witness {
+            newcomer.set_witness();
+        }
         let identity = open_or_create_node(&env, &installation)?.identity;
         let join_request = JoinRequest {
             secret: trellis_s3api::object::hex(&invitation.secret),

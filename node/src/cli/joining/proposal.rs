@@ -48,7 +48,7 @@ impl Proposal<'_> {
                 }
                 if !self.request.is_confirmed {
                     if !confirmed("Apply this layout?")? {
-                        self.stage(node, &progress.changes).await?;
+                        self.stage(node, &progress).await?;
                         print_line(format!(
                             "The layout was not applied. To apply it later, run: {sudo}trellis layout apply{options}"
                         ));
@@ -79,8 +79,8 @@ impl Proposal<'_> {
     }
 
     /// Turns an unconfirmed request into staged changes, which the operator can apply later.
-    async fn stage(&self, node: &mut Client, changes: &[Change]) -> CliResult {
-        for change in changes {
+    async fn stage(&self, node: &mut Client, progress: &JoinProgress) -> CliResult {
+        for change in &progress.requests() {
             let _: StagedReport = node.post("/v1/layout/staged", change).await?;
         }
         Ok(PendingJoin::remove(self.data_dir)?)
@@ -95,11 +95,13 @@ impl Proposal<'_> {
                 .without_role("the join was cancelled; the node's log has the reason")
                 .into());
         }
+        let replicas = match (&layout.coding.witness, layout.replication_factor) {
+            (Some(_), 3) => "2 copies and a witness".to_owned(),
+            (_, factor) => counted(factor.into(), "replica", "replicas"),
+        };
         print_line(format!(
-            "Layout {} was applied. Every object will have {} once the data has been copied.\n{}",
-            layout.version,
-            counted(layout.replication_factor.into(), "replica", "replicas"),
-            layout.tolerance.summary
+            "Layout {} was applied. Every object will have {replicas} once the data has been copied.\n{}",
+            layout.version, layout.tolerance.summary
         ));
         if let Some(old) = replaced.filter(|old| !has_role(old)) {
             let (id, options, sudo) = (short_id(&old), options(self.data_dir), sudo());
@@ -114,12 +116,12 @@ impl Proposal<'_> {
     fn without_role(&self, reason: &str) -> String {
         format!(
             "{reason}. This node has joined without a role; to finish, run:{}",
-            self.commands(&[])
+            self.commands(&JoinProgress::default())
         )
     }
 
     /// The commands that make these changes. If there are none, the commands have placeholders.
-    fn commands(&self, changes: &[Change]) -> String {
+    fn commands(&self, JoinProgress { changes, shares, .. }: &JoinProgress) -> String {
         let (id, options, sudo) = (short_id(&self.id), options(self.data_dir), sudo());
         let command = |change: &Change| match change {
             Change::Assign {
@@ -128,9 +130,14 @@ impl Proposal<'_> {
                 role: Some(Role::Storage { capacity_bytes }),
                 ..
             } => Some(format!(
-                "\n  {sudo}trellis layout assign {} --zone {} --capacity {capacity_bytes}{options}",
+                "\n  {sudo}trellis layout assign {} --zone {} --capacity {capacity_bytes}{}{options}",
                 short_id(node),
-                quoted(Path::new(zone))
+                quoted(Path::new(zone)),
+                if shares.witnesses.contains_key(node) {
+                    " --witness"
+                } else {
+                    ""
+                }
             )),
             Change::Replace { old, .. } => Some(format!(
                 "\n  {sudo}trellis node replace {} {id}{options}",
@@ -138,7 +145,7 @@ impl Proposal<'_> {
             )),
             Change::Assign { .. } | Change::Remove { .. } | Change::Config { .. } => None,
         };
-        let staging: String = match (changes, &self.request.goal) {
+        let staging: String = match (changes.as_slice(), &self.request.goal) {
             ([], JoinGoal::Add(_)) => {
                 format!("\n  {sudo}trellis layout assign {id} --zone ZONE --capacity SIZE{options}")
             }
@@ -154,7 +161,7 @@ impl Proposal<'_> {
         node: &mut Client,
         progress: &JoinProgress,
     ) -> Result<String, Box<dyn Error + Send + Sync>> {
-        let (options, sudo, commands) = (options(self.data_dir), sudo(), self.commands(&progress.changes));
+        let (options, sudo, commands) = (options(self.data_dir), sudo(), self.commands(progress));
         if let (Some(unreachable), JoinGoal::Add(_)) = (&progress.unreachable, &self.request.goal) {
             self.request.awaited_member = Some(unreachable.clone());
             self.request.save(self.data_dir)?;
@@ -177,7 +184,7 @@ impl Proposal<'_> {
         if progress.state != JoinState::Blocked {
             return Ok(format!("Once that is resolved, run:{commands}"));
         }
-        self.stage(node, &progress.changes).await?;
+        self.stage(node, progress).await?;
         Ok(format!(
             "The changes are staged. Once that is resolved, run:\n  {sudo}trellis layout preview{options}\n  \
              {sudo}trellis layout apply{options}"

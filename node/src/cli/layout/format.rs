@@ -1,10 +1,10 @@
 //! Formats single values of a layout.
 
-use trellis_admin::layout::{Preview, Role, Tolerance};
+use trellis_admin::layout::{CodingReport, Preview, Role, ShareChanges, Tolerance};
 use trellis_config::Redundancy;
 use trellis_spec::layout::assign::ZoneRedundancy;
 
-use crate::cli::terminal::output::{bytes, counted};
+use crate::cli::terminal::output::{bytes, counted, short_id};
 
 /// Formats a role, which for a storage node is its capacity.
 pub(super) fn role(role: Role) -> String {
@@ -13,6 +13,50 @@ pub(super) fn role(role: Role) -> String {
         Role::Gateway => "gateway".to_owned(),
         Role::Absent { capacity_bytes } => format!("{}, LEFT OUT", bytes(capacity_bytes)),
     }
+}
+
+/// Like [`role`], for a node that may be the witness.
+pub(super) fn role_or_witness(assigned: Role, is_witness: bool) -> String {
+    if is_witness {
+        "witness".to_owned()
+    } else {
+        role(assigned)
+    }
+}
+
+/// Formats the erasure code or the witness as a suffix for [`replication`].
+pub(super) fn coding(coding: &CodingReport, replication_factor: u8) -> String {
+    match (coding.erasure_code, &coding.witness) {
+        (Some(code), _) => format!("; coded buckets use {code}"),
+        (None, Some(_)) if replication_factor == 3 => ": 2 copies and a witness".to_owned(),
+        (None, _) => String::new(),
+    }
+}
+
+/// Formats the usable capacity with copies and, if there is a code, for coded data.
+pub(super) fn usable(usable_bytes: u64, coding: &CodingReport) -> String {
+    let coded = coding
+        .usable_bytes
+        .map(|coded| format!(" with copies (up to {} coded)", bytes(coded)));
+    format!("{} usable{}", bytes(usable_bytes), coded.unwrap_or_default())
+}
+
+/// Formats each note about the code or the witness as a paragraph.
+pub(super) fn coding_notes(coding: &CodingReport) -> String {
+    coding.notes.iter().map(|note| format!("\n{note}\n")).collect()
+}
+
+/// Describes each change of the code or of the witness.
+pub(in crate::cli) fn share_changes(changes: &ShareChanges) -> Vec<String> {
+    let witnesses = changes.witnesses.iter().map(|(id, is_witness)| match is_witness {
+        true => format!("node {} becomes the witness", short_id(id)),
+        false => format!("node {} is no longer a witness", short_id(id)),
+    });
+    let code = changes.erasure_code.map(|code| format!("erasure code {code}"));
+    let zone_loss = changes
+        .allow_zone_loss
+        .then(|| "accept the risk of losing a zone".to_owned());
+    witnesses.chain(code).chain(zone_loss).collect()
 }
 
 /// Formats the replication factor and the zone redundancy.

@@ -19,6 +19,7 @@ use force::Force;
 use healing::Hold;
 use steps::{Apply, Assign, Config, Preview, Remove, Revert};
 
+pub(super) use format::share_changes;
 pub(super) use steps::{print_effects, stage};
 
 /// Show and change the layout, which assigns partitions to nodes.

@@ -18,7 +18,10 @@ use trellis_admin::{LinkState, NoRole, NodeRole, NodeStatus};
 
 use super::disks::free_space_warnings;
 use super::force;
-use super::format::{change, desired, replicas_warning, replication, role, tolerance};
+use super::format::{
+    change, coding, coding_notes, desired, replicas_warning, replication, role_or_witness, share_changes, tolerance,
+    usable,
+};
 use super::offline::{cannot_move, left_out, not_connected_warning, returned_nodes, waiting_for};
 use crate::cli::status::state;
 use crate::cli::terminal::output::{amount, bytes, counted, format_duration, percent, short_id, table, utc_time};
@@ -48,9 +51,9 @@ pub(super) fn layout(layout: &LayoutReport, options: &str) -> String {
     );
     format!(
         "layout  {version}{epoch}{migration}
-stores  {replication}{desired}
-size    {partitions} of up to {partition_bytes}: {usable} usable{proof}
-{tolerance}
+stores  {replication}{coding}{desired}
+size    {partitions} of up to {partition_bytes}: {usable}{proof}
+{tolerance}{notes}
 {roles}{returned}{copying}{without_role}{staged}",
         version = layout.version,
         epoch = match layout.epoch {
@@ -62,7 +65,9 @@ size    {partitions} of up to {partition_bytes}: {usable} usable{proof}
         tolerance = tolerance(&layout.tolerance),
         partitions = counted(layout.partitions as u64, "partition", "partitions"),
         partition_bytes = bytes(layout.partition_bytes),
-        usable = bytes(layout.usable_bytes),
+        usable = usable(layout.usable_bytes, &layout.coding),
+        coding = coding(&layout.coding, layout.replication_factor),
+        notes = coding_notes(&layout.coding),
         proof = match layout.placement {
             Placement::Proven => "",
             Placement::NotProven => " (A BETTER PLACEMENT MAY BE POSSIBLE)",
@@ -75,13 +80,14 @@ size    {partitions} of up to {partition_bytes}: {usable} usable{proof}
 }
 
 fn role_row(node: &RoleReport, layout: &LayoutReport) -> [String; 8] {
+    let is_witness = layout.coding.witness.as_ref() == Some(&node.id);
     let usable = layout.partition_bytes.saturating_mul(node.partitions as u64);
     [
         short_id(&node.id).to_owned(),
         node.zone.clone(),
-        role(node.role),
+        role_or_witness(node.role, is_witness),
         node.partitions.to_string(),
-        bytes(usable),
+        bytes(if is_witness { 0 } else { usable }),
         match node.shares {
             0 => "-".to_owned(),
             shares => percent(node.shares_synced as u64, shares as u64),
@@ -188,7 +194,7 @@ pub(super) fn changes(staged: &StagedReport) -> String {
         } => format!(
             "  node {}: {} in zone {zone}{}\n",
             short_id(id),
-            role(*new),
+            role_or_witness(*new, staged.shares.witnesses.get(id) == Some(&true)),
             in_brackets(tags)
         ),
         NewRole::Remove { id } => format!("  remove node {}\n", short_id(id)),
@@ -204,7 +210,10 @@ pub(super) fn changes(staged: &StagedReport) -> String {
         OfflinePolicy::LeaveOut => "  leave out nodes that have been offline for too long\n".to_owned(),
         OfflinePolicy::Keep => "  wait for offline nodes\n".to_owned(),
     });
-    nodes.chain(factor).chain(zones).chain(offline).collect()
+    let shares = share_changes(&staged.shares)
+        .into_iter()
+        .map(|change| format!("  {change}\n"));
+    nodes.chain(shares).chain(factor).chain(zones).chain(offline).collect()
 }
 
 fn in_brackets(tags: &[String]) -> String {
@@ -228,7 +237,7 @@ pub(super) fn preview(preview: &Preview, options: &str) -> String {
 pub(in crate::cli) fn preview_table(preview: &Preview) -> String {
     let nodes = table(
         ["NODE", "ZONE", "CAPACITY", "USABLE", "PARTITIONS", "CHANGE", "TO COPY"],
-        preview.nodes.iter().map(node_row),
+        preview.nodes.iter().map(|node| node_row(node, preview)),
     );
     let zones = table(
         ["ZONE", "CAPACITY", "CURRENT PARTITIONS", "NEW PARTITIONS"],
@@ -237,18 +246,20 @@ pub(in crate::cli) fn preview_table(preview: &Preview) -> String {
     let version = preview.version;
     format!(
         "layout  {version}, if applied
-stores  {replication}{desired}
-size    {after} usable, currently {before}
+stores  {replication}{coding}{desired}
+size    {after}, currently {before}
 moves   {moves}{deferred}{proof_warning}
 
 {nodes}
 
 {zones}
-{tolerance}{fewer_zones}{replicas}{capacity}{disk_space}{unused}{partitions}{left_out}{warning}",
+{tolerance}{notes}{fewer_zones}{replicas}{capacity}{disk_space}{unused}{partitions}{left_out}{warning}",
         replication = replication(preview.replication_factor, preview.zone_redundancy),
         desired = desired(preview.replication_factor, preview.desired_replication_factor),
         tolerance = tolerance(&preview.tolerance),
-        after = bytes(preview.usable_bytes_after),
+        coding = coding(&preview.coding, preview.replication_factor),
+        notes = coding_notes(&preview.coding),
+        after = usable(preview.usable_bytes_after, &preview.coding),
         before = bytes(preview.usable_bytes_before),
         moves = moves(preview),
         deferred = deferred_partitions(preview.left),
@@ -261,7 +272,7 @@ moves   {moves}{deferred}{proof_warning}
         replicas = replicas_warning(preview),
         capacity = capacity_warnings(&preview.room),
         disk_space = free_space_warnings(&preview.disk_space),
-        unused = unused_nodes_warning(&preview.nodes),
+        unused = unused_nodes_warning(preview),
         partitions = preview
             .partitions_warning
             .as_ref()
@@ -340,9 +351,10 @@ fn capacity_warnings(capacity: &CapacityCheck) -> String {
 }
 
 /// Explains why a storage node gets no partitions.
-fn unused_nodes_warning(nodes: &[PreviewNode]) -> String {
+fn unused_nodes_warning(Preview { nodes, coding, .. }: &Preview) -> String {
+    let nodes = nodes.iter().filter(|node| coding.witness.as_ref() != Some(&node.id));
     let is_unused = |node: &&PreviewNode| matches!(node.role, Some(Role::Storage { .. })) && node.after == 0;
-    let unused: Vec<&str> = nodes.iter().filter(is_unused).map(|node| short_id(&node.id)).collect();
+    let unused: Vec<&str> = nodes.filter(is_unused).map(|node| short_id(&node.id)).collect();
     match unused.as_slice() {
         [] => String::new(),
         nodes => format!(
@@ -353,7 +365,8 @@ fn unused_nodes_warning(nodes: &[PreviewNode]) -> String {
     }
 }
 
-fn node_row(node: &PreviewNode) -> [String; 7] {
+fn node_row(node: &PreviewNode, preview: &Preview) -> [String; 7] {
+    let role = |role| role_or_witness(role, preview.coding.witness.as_ref() == Some(&node.id));
     [
         short_id(&node.id).to_owned(),
         node.zone.clone(),

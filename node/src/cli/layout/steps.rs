@@ -2,12 +2,15 @@
 
 use clap::Args;
 use serde::Serialize;
-use trellis_admin::layout::{self, Applied, Change, LayoutReport, OfflinePolicy, Role, RoleReport, StagedReport};
+use trellis_admin::layout::{
+    self, Applied, Change, ChangeRequest, CodeChoice, LayoutReport, OfflinePolicy, Role, RoleReport, ShareChanges,
+    StagedReport,
+};
 use trellis_admin::{Client, ClientError};
 use trellis_config::Redundancy;
 use trellis_env::size::parse_bytes;
 
-use super::format::{replicas_warning, tolerance};
+use super::format::{coding_notes, replicas_warning, tolerance};
 use super::healing::{self, DurationOrOff, parse_duration_or_off};
 use super::offline::waiting_for;
 use super::{disks, show};
@@ -23,6 +26,7 @@ use crate::cli::terminal::progress::{POLL_INTERVAL, Progress, Step};
 Examples:
   trellis layout assign 0123abcd --zone garden --capacity 2TB
   trellis layout assign 0123abcd --zone garden --gateway --tag rack-3
+  trellis layout assign 0123abcd --zone cloud --witness
   trellis layout assign 0123abcd --zone attic       the node moved to another zone
 
 The change is staged on the queried node, and takes effect with `trellis layout apply`.")]
@@ -38,6 +42,13 @@ pub(in crate::cli) struct Assign {
     /// Make the node a gateway, which serves clients but stores no data.
     #[arg(long, conflicts_with = "capacity")]
     gateway: bool,
+    /// Make the node the witness of two storage sites, so that the cluster survives the failure of either.
+    ///
+    /// A witness votes, and stores metadata and small objects. It holds other data only while a storage node is
+    /// unavailable, and needs no --capacity. `--witness=false --capacity SIZE` makes it a storage node.
+    #[arg(long, value_name = "BOOL", conflicts_with = "gateway")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    witness: Option<bool>,
     /// A label for the node. Can be repeated, and replaces the existing tags.
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
@@ -60,11 +71,12 @@ pub(in crate::cli) struct Remove {
     admin: AdminArgs,
 }
 
-/// Stage a change of the replication factor or the zone redundancy, or set up automatic re-replication.
+/// Stage a change of the replication factor, the erasure code or the zone redundancy, or set up automatic re-replication.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trellis layout config --replication-factor 5
+  trellis layout config --erasure-code 2+1
   trellis layout config --zone-redundancy maximum
   trellis layout config --heal-after 24h
 
@@ -77,6 +89,15 @@ pub(in crate::cli) struct Config {
     /// or in a forced layout, is temporary.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
     replication_factor: Option<u8>,
+    /// The erasure code of coded buckets: 2+1, 2+2, 3+2, 4+2 or `none`.
+    ///
+    /// With k+m, coded data survives the loss of m nodes, and the replication factor becomes k+m. `trellis bucket
+    /// redundancy` selects the buckets. `none` returns them to full copies, and keeps the replication factor.
+    #[arg(long, value_name = "K+M|none")]
+    erasure_code: Option<CodeChoice>,
+    /// Accept a next layout whose erasure code or witness does not protect against the loss of a zone.
+    #[arg(long)]
+    allow_zone_loss: bool,
     /// The minimum number of zones that hold each object, or `maximum` for as many as possible.
     #[arg(long, value_name = "K|maximum")]
     zone_redundancy: Option<Redundancy>,
@@ -87,7 +108,7 @@ pub(in crate::cli) struct Config {
     /// Automatically re-replicate the data of a node that has been offline for this time, such as 24h, and readmit the
     /// node once it has been back for this time. The default is `off`.
     #[arg(long, value_name = "DURATION|off", value_parser = parse_duration_or_off)]
-    #[arg(conflicts_with_all = ["replication_factor", "zone_redundancy", "away"])]
+    #[arg(conflicts_with_all = ["replication_factor", "erasure_code", "allow_zone_loss", "zone_redundancy", "away"])]
     heal_after: Option<DurationOrOff>,
     #[command(flatten)]
     admin: AdminArgs,
@@ -151,7 +172,7 @@ impl Assign {
         let role = match (self.capacity, self.gateway) {
             (Some(capacity_bytes), _) => Some(Role::Storage { capacity_bytes }),
             (None, true) => Some(Role::Gateway),
-            (None, false) => None,
+            (None, false) => (self.witness == Some(true)).then_some(Role::Storage { capacity_bytes: 0 }),
         };
         let change = Change::Assign {
             node: self.node,
@@ -159,7 +180,14 @@ impl Assign {
             role,
             tags: Some(self.tags).filter(|tags| !tags.is_empty()),
         };
-        stage(&self.admin, change)
+        self.admin.with_node(async |mut node| {
+            let change = with_ids(&mut node, change).await?;
+            let mut requests = vec![ChangeRequest::Replicas(change.clone())];
+            if let (Change::Assign { node: id, .. }, Some(is_witness)) = (change, self.witness) {
+                requests.push(ChangeRequest::Shares(ShareChanges::witness(id, is_witness)));
+            }
+            stage_requests(&self.admin, &mut node, &requests).await
+        })
     }
 }
 
@@ -174,12 +202,23 @@ impl Config {
         if let Some(period) = self.heal_after {
             return healing::set_period(&self.admin, period);
         }
-        let change = Change::Config {
-            replication_factor: self.replication_factor,
-            zone_redundancy: self.zone_redundancy,
-            away: self.away,
+        let shares = ShareChanges {
+            erasure_code: self.erasure_code,
+            allow_zone_loss: self.allow_zone_loss,
+            ..ShareChanges::default()
         };
-        stage(&self.admin, change)
+        let mut requests = Vec::from_iter((!shares.is_empty()).then_some(ChangeRequest::Shares(shares)));
+        let has_other_settings =
+            self.replication_factor.is_some() || self.zone_redundancy.is_some() || self.away.is_some();
+        if has_other_settings || requests.is_empty() {
+            requests.push(ChangeRequest::Replicas(Change::Config {
+                replication_factor: self.replication_factor,
+                zone_redundancy: self.zone_redundancy,
+                away: self.away,
+            }));
+        }
+        self.admin
+            .with_node(async |mut node| stage_requests(&self.admin, &mut node, &requests).await)
     }
 }
 
@@ -212,20 +251,27 @@ async fn with_ids(node: &mut Client, change: Change) -> Result<Change, ClientErr
 pub(in crate::cli) fn stage(admin: &AdminArgs, change: Change) -> CliResult {
     admin.with_node(async |mut node| {
         let change = with_ids(&mut node, change).await?;
-        let staged: StagedReport = node.post("/v1/layout/staged", &change).await?;
-        admin.print(&staged, |staged| {
-            if *staged == StagedReport::default() {
-                return show::staged(staged);
-            }
-            let next_command = format!("trellis layout preview{}", admin.options());
-            format!(
-                "{}\nNothing has changed yet. Next: {next_command}",
-                show::staged(staged)
-            )
-        })?;
-        disks::warn(&mut node, &disks::staged_capacities(&staged)).await;
-        Ok(())
+        stage_requests(admin, &mut node, &[ChangeRequest::Replicas(change)]).await
     })
+}
+
+async fn stage_requests(admin: &AdminArgs, node: &mut Client, requests: &[ChangeRequest]) -> CliResult {
+    let mut staged = StagedReport::default();
+    for request in requests {
+        staged = node.post("/v1/layout/staged", request).await?;
+    }
+    admin.print(&staged, |staged| {
+        if *staged == StagedReport::default() {
+            return show::staged(staged);
+        }
+        let next_command = format!("trellis layout preview{}", admin.options());
+        format!(
+            "{}\nNothing has changed yet. Next: {next_command}",
+            show::staged(staged)
+        )
+    })?;
+    disks::warn(node, &disks::staged_capacities(&staged)).await;
+    Ok(())
 }
 
 impl Preview {
@@ -296,7 +342,12 @@ impl Apply {
 /// Repeats the most important parts of a preview, for commands that do not show it.
 pub(in crate::cli) fn print_effects(admin: &AdminArgs, preview: &layout::Preview) {
     if !admin.is_json() {
-        let text = [tolerance(&preview.tolerance), replicas_warning(preview)].concat();
+        let text = [
+            tolerance(&preview.tolerance),
+            coding_notes(&preview.coding),
+            replicas_warning(preview),
+        ]
+        .concat();
         print_line(text.trim_start());
     }
     if !preview.disk_space.low.is_empty() {

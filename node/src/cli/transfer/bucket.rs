@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 use trellis_admin::{
-    BucketConfiguration, BucketDocuments, BucketSummary, BucketVersioning, Client, ClientError, VersioningStatus,
+    BucketConfiguration, BucketDocuments, BucketRedundancy, BucketSummary, BucketVersioning, Client, ClientError,
+    ListedBucket, VersioningStatus,
 };
 use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::consistency::Consistency;
@@ -18,12 +19,12 @@ const BLOCK_SETTINGS: usize = 4;
 
 pub(super) async fn add(
     node: &mut Client,
-    bucket: &BucketSummary,
+    listed: &ListedBucket,
     keys: &[KeyReport],
     references: &References,
     description: &mut Description,
 ) -> Result<(), ClientError> {
-    let name = &bucket.name;
+    let (bucket, name) = (&listed.summary, &listed.summary.name);
     let Some(owner) = references.get(&bucket.owner) else {
         description.omit(format!(
             "bucket {name} is omitted, because its owner {} does not exist",
@@ -71,6 +72,9 @@ pub(super) async fn add(
         has_quota.then(|| json!({ "objects": objects, "bytes": bytes })),
     );
     set_versioning(&mut table, bucket, versioning);
+    if listed.redundancy == BucketRedundancy::Coded {
+        table.set("redundancy", json!(listed.redundancy));
+    }
     if bucket.consistency != Consistency::initial(bucket.content_addressing.is_some()) {
         table.set("consistency", consistency(&bucket.consistency));
     }

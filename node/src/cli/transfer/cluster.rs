@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use trellis_admin::layout::{LayoutReport, Role};
-use trellis_admin::{BandwidthReport, BucketSummary, Client, ClientError, ExportedCredentials, TokenSummary};
+use trellis_admin::{
+    BandwidthReport, BucketSummary, Client, ClientError, ExportedCredentials, ListedBucket, TokenSummary,
+};
 use trellis_store::{KeyReport, KeySummary, SecretSummary};
 
 use super::description::{Description, Table};
@@ -23,13 +25,14 @@ pub(super) async fn describe(
 ) -> Result<Description, ClientError> {
     let mut description = Description::default();
     let mut keys: Vec<KeyReport> = node.get("/v1/export/keys").await?;
-    let mut buckets: Vec<BucketSummary> = node.get("/v1/buckets").await?;
+    let mut listed: Vec<ListedBucket> = node.get("/v1/buckets").await?;
     let secrets: Option<ExportedCredentials> = match with_secrets {
         true => Some(node.post("/v1/export/secrets", &()).await?),
         false => None,
     };
     keys.sort_by(|a, b| (&a.key.name, &a.key.id).cmp(&(&b.key.name, &b.key.id)));
-    buckets.sort_by(|a, b| a.name.cmp(&b.name));
+    listed.sort_by(|a, b| a.summary.name.cmp(&b.summary.name));
+    let buckets: Vec<BucketSummary> = listed.iter().map(|bucket| bucket.summary.clone()).collect();
     let ids: BTreeSet<String> = keys.iter().map(|report| report.key.id.clone()).collect();
     keys.retain(|report| {
         let cause = match &report.inherits_from {
@@ -67,8 +70,8 @@ pub(super) async fn describe(
         table.set("name", key.name.as_str());
         description.add(table);
     }
-    for summary in &buckets {
-        bucket::add(node, summary, &keys, &references, &mut description).await?;
+    for entry in &listed {
+        bucket::add(node, entry, &keys, &references, &mut description).await?;
     }
     if with_layout {
         add_layout(&node.get("/v1/layout").await?, &mut description);
@@ -128,11 +131,13 @@ fn add_layout(layout: &LayoutReport, description: &mut Description) {
         table.set("replication_factor", layout.replication_factor);
     }
     table.set("zone_redundancy", json!(layout.zone_redundancy));
+    table.set("erasure_code", json!(layout.coding.erasure_code));
     description.add(table);
     for member in &layout.roles {
         let mut table = Table::new("[[node]]");
         table.set("name", member.id.as_str()).set("zone", member.zone.as_str());
         match member.role {
+            Role::Storage { .. } if layout.coding.witness.as_ref() == Some(&member.id) => table.set("witness", true),
             Role::Storage { capacity_bytes } | Role::Absent { capacity_bytes } => {
                 table.set("capacity", format!("{capacity_bytes}B"))
             }

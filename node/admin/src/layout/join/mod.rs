@@ -14,7 +14,11 @@ use trellis_env::audit;
 use trellis_env::size::format_bytes;
 
 use super::preview::plan_staged;
-use super::{Change, OfflinePolicy, Preview, commit, internal_error, load_staged, newest, stage_separately};
+use super::shares::rules;
+use super::{
+    Change, ChangeRequest, OfflinePolicy, Preview, ShareChanges, commit, internal_error, load_staged, newest,
+    stage_separately,
+};
 use crate::ProblemKind;
 use crate::error::AdminError;
 use crate::status::context::AdminContext;
@@ -38,10 +42,26 @@ pub struct JoinProgress {
     pub reason: String,
     /// The layout changes of the join.
     pub changes: Vec<Change>,
+    /// The nodes that the join makes witnesses.
+    #[serde(default)]
+    pub shares: ShareChanges,
     /// The effects of those changes, once they can be planned.
     pub preview: Option<Preview>,
     /// The ID of the unreachable storage node that blocks the join, if it could be replaced.
     pub unreachable: Option<String>,
+}
+
+impl JoinProgress {
+    /// The requests that stage all changes of the join.
+    pub fn requests(&self) -> Vec<ChangeRequest> {
+        let shares = (!self.shares.is_empty()).then(|| ChangeRequest::Shares(self.shares.clone()));
+        self.changes
+            .iter()
+            .cloned()
+            .map(ChangeRequest::Replicas)
+            .chain(shares)
+            .collect()
+    }
 }
 
 /// The state of a join.
@@ -186,6 +206,7 @@ async fn attempt(
         Ok(changes) => changes,
         Err(reason) => return Ok((JoinState::Cancelled, reason)),
     };
+    progress.shares = request.witnesses(&progress.changes);
     for change in &progress.changes {
         if let Change::Assign { node: id, .. } = change
             && !nodes.iter().any(|node| node.id == *id && is_connected(node))
@@ -193,7 +214,7 @@ async fn attempt(
             return Ok(not_connected(id));
         }
     }
-    let mut staged = match stage_separately(context, progress.changes.clone()) {
+    let mut staged = match stage_separately(context, progress.requests()) {
         Ok(staged) => staged,
         Err(error) if context.layouts().newest() != version => return Err(error),
         Err(error) => return Ok((JoinState::Cancelled, error.message)),
@@ -231,6 +252,9 @@ async fn attempt(
             blocked,
             format!("it includes node {}, which is unreachable", label(node)),
         ));
+    }
+    if let Err(reason) = rules::check_staged(newest(&snapshot)?, &staged) {
+        return Ok((JoinState::Blocked, reason));
     }
     let (planned, preview) = plan_staged(context, &staged).await?;
     if planned.draft.newest.version != version {

@@ -11,7 +11,7 @@ use trellis_env::blocking;
 use trellis_env::secret_file::{self, SecretFileError};
 use trellis_spec::layout::{Knowledge, LayoutVersion};
 
-use crate::layout::{Change, Role};
+use crate::layout::{Change, Role, ShareChanges};
 use crate::status::peers::nodes::find_nodes;
 use crate::status::{NodeRole, NodeStatus};
 
@@ -37,7 +37,7 @@ pub struct PendingJoin {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum JoinGoal {
-    /// These nodes become storage nodes. The list is empty unless this is the last machine of its invitation.
+    /// These nodes become storage nodes or witnesses. The list is empty unless this is the last machine of its invitation.
     Add(Vec<Newcomer>),
     /// This node takes over the role of another one.
     Replace {
@@ -76,6 +76,24 @@ impl PendingJoin {
         }
     }
 
+    /// The witnesses among the nodes to which these changes assign a role.
+    pub(super) fn witnesses(&self, changes: &[Change]) -> ShareChanges {
+        let mut shares = ShareChanges::default();
+        if let JoinGoal::Add(newcomers) = &self.goal {
+            let is_assigned = |id: &String| {
+                changes
+                    .iter()
+                    .any(|change| matches!(change, Change::Assign { node, .. } if node == id))
+            };
+            let ids = newcomers
+                .iter()
+                .filter(|node| node.is_witness())
+                .map(|node| node.id.to_string());
+            shares.witnesses.extend(ids.filter(is_assigned).map(|id| (id, true)));
+        }
+        shares
+    }
+
     /// The changes that remain for the node `me` to make, or the reason why the join is cancelled.
     ///
     /// A node that has ever had a role is never changed, because that role, or its removal, supersedes the request.
@@ -104,7 +122,8 @@ impl PendingJoin {
         match &self.goal {
             JoinGoal::Add(newcomers) => {
                 let remaining = newcomers.iter().filter(|node| is_new(node.id));
-                let changes = remaining.map(|node| assign(node.id, Some(node.zone.clone()), Some(node.capacity_bytes)));
+                let changes =
+                    remaining.map(|node| assign(node.id, Some(node.zone_name().to_owned()), Some(node.capacity_bytes)));
                 let changes: Vec<Change> = changes.collect();
                 match &self.awaited_member {
                     Some(id) if !changes.is_empty() && members.iter().all(|node| node.id != *id) => Err(format!(

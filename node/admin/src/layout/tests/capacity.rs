@@ -18,7 +18,7 @@ fn shrinking_draft() -> Draft {
 }
 
 /// Builds counts from the size in bytes of each partition.
-fn sizes_of(counted: impl Iterator<Item = (Partition, u64)>) -> PartitionSizes {
+pub(super) fn sizes_of(counted: impl Iterator<Item = (Partition, u64)>) -> PartitionSizes {
     let count = |(partition, bytes)| {
         let amount = Amount {
             bytes,

@@ -16,6 +16,7 @@ mod capacity;
 mod growth;
 mod joins;
 mod relays;
+mod shares;
 
 const TIB: u64 = 1 << 40;
 const STORAGE: Role = Role::Storage { capacity_bytes: TIB };

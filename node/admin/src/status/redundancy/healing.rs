@@ -162,6 +162,11 @@ impl AdminContext {
                 "zones",
                 "some partitions would span fewer zones; replace the node, or add one in its zone".to_owned(),
             ),
+            Blocker::ZoneLoss => (
+                "zones",
+                "the loss of one zone would destroy coded data; replace the node, or apply a layout yourself"
+                    .to_owned(),
+            ),
             Blocker::UnhealthyReceiver(node) => (
                 "unhealthy-receiver",
                 format!("{} would receive data, but is offline or has a fault", name(node)),

@@ -176,7 +176,7 @@ impl Invitations {
             Via::Peer,
             "join by invitation".to_owned(),
         );
-        entry.details = serde_json::json!({ "zone": newcomer.zone, "machines_left": left });
+        entry.details = serde_json::json!({ "zone": newcomer.zone_name(), "machines_left": left });
         entry.log();
         Ok(Welcome {
             cluster_secret: hex(&cluster_secret),

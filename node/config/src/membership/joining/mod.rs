@@ -42,10 +42,31 @@ pub struct JoinRequest {
 pub struct Newcomer {
     /// Its node ID.
     pub id: NodeName,
-    /// Its zone. Empty for a replacement, which assigns its own role.
+    /// Its zone. Empty for a replacement, which assigns its own role. For a witness, see [`Self::zone_name`].
     pub zone: String,
     /// Its storage capacity.
     pub capacity_bytes: u64,
+}
+
+/// Precedes the zone of a witness. Older versions would drop a separate field, and make the machine a storage node. They
+/// pass on this prefix, and reject it as the name of a zone.
+const WITNESS_PREFIX: &str = "\0witness in ";
+
+impl Newcomer {
+    /// Makes the machine join as a witness.
+    pub fn set_witness(&mut self) {
+        self.zone = format!("{WITNESS_PREFIX}{}", self.zone_name());
+    }
+
+    /// Whether the machine joins as a witness.
+    pub fn is_witness(&self) -> bool {
+        self.zone.starts_with(WITNESS_PREFIX)
+    }
+
+    /// Its zone, without the prefix that marks a witness.
+    pub fn zone_name(&self) -> &str {
+        self.zone.strip_prefix(WITNESS_PREFIX).unwrap_or(&self.zone)
+    }
 }
 
 /// The reply to a join request.

@@ -20,6 +20,7 @@ fn layout(shares_synced: usize, is_connected: bool) -> LayoutReport {
         is_connected,
     };
     LayoutReport {
+        coding: Default::default(),
         version: 2,
         hash: String::new(),
         epoch: 0,

@@ -3,13 +3,17 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_cluster::health::format::nodes_unready_for_shares;
+use trellis_cluster::wire::SINCE_SHARES;
 use trellis_cluster::{SINCE_AUTHENTICATED_ENCRYPTION, SINCE_VERSIONING, is_format_harmless, older_nodes};
 use trellis_link::PeerId;
 use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
 use trellis_spec::block::Finding;
+use trellis_spec::layout::successor;
 use trellis_spec::row::{Address, BucketId, VersionId};
+use trellis_spec::share::Code;
 
 use super::{Cluster, INLINE_MAX_BYTES, Simulation, origin};
 
@@ -138,5 +142,37 @@ fn disabling_compatibility_mode_returns_only_when_no_node_has_it_cached() {
             let settings = other.settings(&cluster.bucket).await.unwrap();
             assert_eq!(settings.dialect().is_some(), mode == "minio");
         }
+    });
+}
+
+#[test]
+fn a_coded_layout_raises_the_format_and_reaches_an_older_node_only_after_its_upgrade() {
+    Simulation::run(6, |simulation| async move {
+        let cluster = Cluster::with_older_node(&simulation).await;
+        let (network, outsider) = (&cluster.world.network, cluster.peer_id(OUTSIDER));
+        network.set_version(outsider, trellis_link::SINCE_SHARES - 1);
+        let mut requirements = cluster.world.layout.requirements();
+        requirements.set_code(Some(Code::TwoOne));
+        let coded = successor(&cluster.world.layout, requirements, Default::default()).unwrap();
+        let (proposer, older) = (&cluster.nodes[0], &cluster.nodes[OUTSIDER]);
+        let unready = nodes_unready_for_shares(&proposer.coordinator, &coded).await;
+        assert!(matches!(unready[..], [node] if node.is_older), "{unready:?}");
+
+        let state = |node: usize| {
+            let coordinator = &cluster.nodes[node].coordinator;
+            (
+                coordinator.layouts().now().newest().0,
+                coordinator.replica.rows_format() >= SINCE_SHARES,
+            )
+        };
+        assert_eq!(state(0), (1, false));
+        proposer.coordinator.elect(coded).await.unwrap();
+        assert_eq!(proposer.coordinator.calls.exchange(older.member.id).await, None);
+        assert_eq!(older.coordinator.calls.exchange(proposer.member.id).await, None);
+        assert_eq!([0, OUTSIDER].map(state), [(2, true), (1, false)]);
+
+        network.set_version(outsider, trellis_link::SINCE_SHARES);
+        older.coordinator.calls.exchange(proposer.member.id).await.unwrap();
+        assert_eq!(state(OUTSIDER), (2, true));
     });
 }

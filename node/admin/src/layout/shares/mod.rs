@@ -1,0 +1,9 @@
+//! The operator's view of the erasure code and the witness, with which some replicas keep less than a full copy
+//! ([`trellis_spec::share`]).
+
+mod changes;
+mod report;
+pub(super) mod rules;
+
+pub use changes::{ChangeRequest, CodeChoice, ShareChanges};
+pub use report::CodingReport;
