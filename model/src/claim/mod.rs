@@ -33,6 +33,7 @@ mod register;
 mod replica_step;
 mod revocation;
 mod shards;
+mod shares;
 mod sole_replica;
 mod stale_copy;
 pub mod transcript;
@@ -89,6 +90,10 @@ pub fn all() -> Vec<Claim> {
         local::l3(),
         local::l4(),
         local::a2(),
+        shares::e1(),
+        shares::e2(),
+        shares::e3(),
+        shares::e4(),
         usage::claim(),
         holds::claim(),
         version_skips::claim(),

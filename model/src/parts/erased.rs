@@ -15,7 +15,7 @@ use crate::search::trail::{self, Trail};
 use crate::story::explorer;
 use crate::story::walk::{ReplayError, Replayable, Scenario, Walk};
 use crate::workbench::trial::Case;
-use crate::worlds::{blocks, causal, recovery, rows, shards, versions};
+use crate::worlds::{blocks, causal, recovery, rows, shards, shares, versions};
 
 /// A world of any kind.
 pub(crate) trait AnyWorld {
@@ -42,6 +42,7 @@ impl Subject {
             Subject::Versions(world) => Box::new(Searchable(world, versions::search)),
             Subject::Causal(world) => Box::new(Searchable(world, causal::search)),
             Subject::Shards(world) => Box::new(Searchable(world, shards::search)),
+            Subject::Shares(world) => Box::new(Searchable(world, shares::search)),
             Subject::Recovery(world) => Box::new(Searchable(world, recovery::search)),
             Subject::Events(world) => Box::new(Searchable(world, trail::search)),
             Subject::Usage(world) => Box::new(Searchable(world, trail::search)),

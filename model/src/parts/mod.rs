@@ -35,6 +35,7 @@ use crate::worlds::revocation::RevocationWorld;
 use crate::worlds::rows::World;
 use crate::worlds::rows::search::{self as rows, Trace};
 use crate::worlds::shards::{self, ShardWorld};
+use crate::worlds::shares::ShareWorld;
 use crate::worlds::sole_replica::SoleReplicaWorld;
 use crate::worlds::stale_copy::StaleCopyWorld;
 use crate::worlds::usage::{Layouts, UsageWorld};
@@ -129,6 +130,8 @@ pub enum WorldConfig {
     Decision(Topic),
     /// Rotations of the cluster secret, and a stolen node.
     Revocation,
+    /// A block under an erasure code or with a witness.
+    Shares,
 }
 
 #[doc(hidden)]
@@ -184,6 +187,8 @@ pub enum Subject {
     Decision(DecisionWorld),
     /// Rotations of the cluster secret, and a stolen node.
     Revocation(RevocationWorld),
+    /// A block under an erasure code or with a witness.
+    Shares(ShareWorld),
 }
 
 /// The cost of searching a size.
@@ -248,6 +253,7 @@ impl Subject {
             | Subject::Date(_)
             | Subject::Keys(_)
             | Subject::Revocation(_)
+            | Subject::Shares(_)
             | Subject::OlderPeer(_)
             | Subject::SoleReplica(_)
             | Subject::StaleCopy(_)
@@ -291,6 +297,7 @@ impl Size {
             WorldConfig::Date => Subject::Date(DateWorld::new(self.script, flaw)),
             WorldConfig::Keys => Subject::Keys(KeyWorld::new(self.script, flaw)),
             WorldConfig::Revocation => Subject::Revocation(RevocationWorld::new(self.script, flaw)),
+            WorldConfig::Shares => Subject::Shares(ShareWorld::new(self.script, flaw)),
             WorldConfig::OlderPeer => Subject::OlderPeer(OlderPeerWorld::new(self.script, flaw)),
             WorldConfig::SoleReplica => Subject::SoleReplica(SoleReplicaWorld::new(self.script, flaw)),
             WorldConfig::StaleCopy => Subject::StaleCopy(StaleCopyWorld::new(self.script, flaw, self.exception())),
@@ -332,6 +339,7 @@ impl Size {
             | WorldConfig::Date
             | WorldConfig::Keys
             | WorldConfig::Revocation
+            | WorldConfig::Shares
             | WorldConfig::OlderPeer
             | WorldConfig::SoleReplica
             | WorldConfig::StaleCopy

@@ -62,6 +62,7 @@ fn trial(size: &Size) -> Option<Trial> {
         | WorldConfig::Date
         | WorldConfig::Keys
         | WorldConfig::Revocation
+        | WorldConfig::Shares
         | WorldConfig::Lifecycle
         | WorldConfig::Holds
         | WorldConfig::VersionSkips

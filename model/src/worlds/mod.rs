@@ -24,6 +24,7 @@ mod row_store;
 pub mod rows;
 pub mod rules;
 pub mod shards;
+pub mod shares;
 pub mod sole_replica;
 pub mod stale_copy;
 pub mod usage;

@@ -17,7 +17,8 @@ pub(crate) fn claim() -> Claim {
     Claim {
         name: "C8",
         sentence: "While a minority of each layout has failed, the live nodes can, from every state, make the newest layout \
-             the only active one, and every operation finishes.",
+             the only active one, and every operation finishes. Only a block partition whose newest layout has an \
+             erasure code or a witness needs all owners of that layout (E4).",
         source: "own; obstruction freedom, as for the register",
         sizes: vec![
             Size::small("INM;R@1", "A, then B", 27_395, a_then_b).took(2),

@@ -1,0 +1,136 @@
+//! Layout changes: elections, syncs and retirement.
+
+use trellis_spec::flaw::{Flaw, Rules};
+use trellis_spec::layout::{Certificate, Droppable, may_enter, retains_permanently};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::share;
+
+use super::layouts::{PARTITION, node_id};
+use super::script::Script;
+use super::state::{Node, Set, Setting, State, SyncProgress, Version, layout_version, require};
+use crate::worlds::rules::MutantRules;
+
+pub(super) fn elect(script: &Script, state: &mut State) -> Option<()> {
+    require(state.active.hi + 1 < script.layouts.count())?;
+    let (knowledge, lo) = (&script.layouts.view(state.active).knowledge, state.active.view().lo);
+    let next = script.layouts.get(state.active.hi + 1);
+    let may_enter = |node| may_enter::<MutantRules>(knowledge, node_id(node), PARTITION, lo);
+    require(next.owners.iter().all(may_enter))?;
+    state.active.hi += 1;
+    for lost in next.lost.iter() {
+        state.nodes[lost] = Node {
+            announced: state.nodes[lost].announced,
+            ..Node::default()
+        };
+    }
+    Some(())
+}
+
+pub(super) fn retire(script: &Script, state: &mut State, lo: u8) -> Option<()> {
+    require(state.active.lo < lo && state.nodes.iter().any(|node| node.synced() >= lo))?;
+    // The retiring node may have received an announcement for `lo`, but not yet the later ones.
+    let synced = |id: NodeId| {
+        let node = &state.nodes[id.0 as usize];
+        layout_version(if node.announced.has(lo.into()) {
+            lo
+        } else {
+            node.synced()
+        })
+    };
+    let knowledge = &script.layouts.view(state.active).knowledge;
+    Certificate::of::<MutantRules>(knowledge, node_id(0), PARTITION, layout_version(lo), synced)?;
+    state.active.lo = lo;
+    state.certified.set(lo.into(), true);
+    Some(())
+}
+
+pub(super) fn pull(script: &Script, state: &mut State, index: usize, from: usize) -> Option<()> {
+    let (node, source) = (&state.nodes[index], &state.nodes[from]);
+    require(!node.sync.pulled.has(from) && source.view == node.view && node.synced() < node.view.hi)?;
+    let (view, mut sync) = (script.layouts.view(node.view), node.sync);
+    require(script.layouts.get(node.view.hi).owners.has(index) && view.sources.has(from))?;
+    let is_idle = |node: &Node| node.sync.pulled == Set::NONE;
+    require(script.has_parallel_syncs || !is_idle(node) || state.nodes.iter().all(is_idle))?;
+    sync.pulled.set(from, true);
+    sync.pending = sync.pending.union(source.references);
+    if share::is_source::<MutantRules>(source.stored) {
+        sync.with_data = sync.with_data.union(source.references);
+    }
+    if view.pull_quorums.contains(&sync.pulled) {
+        sync.pulled = Set::ALL;
+    }
+    state.nodes[index].sync = sync;
+    Some(())
+}
+
+/// The version whose reference the node's sync handles next.
+fn next_pending(node: &Node) -> Option<usize> {
+    require(node.sync.pulled == Set::ALL)?;
+    node.sync.pending.iter().next()
+}
+
+fn finish_pending(node: &mut Node, version: usize) {
+    node.references.set(version, true);
+    node.sync.pending.set(version, false);
+    node.sync.with_data.set(version, false);
+}
+
+/// A digest ignores the lock and the bucket's setting, and can date from the layout for which the node is synced.
+pub(super) fn skip(script: &Script, state: &mut State, index: usize) -> Option<()> {
+    let node = &mut state.nodes[index];
+    let version = next_pending(node)?;
+    let share = script.layouts.get(node.synced()).shares[index]?;
+    require(node.references.has(version) && node.stored.covers(share))?;
+    let (knowledge, synced) = (&script.layouts.view(node.view).knowledge, layout_version(node.synced()));
+    let may_compare = share::may_compare_digests::<MutantRules>(knowledge, node_id(index), PARTITION, synced);
+    may_compare.then(|| finish_pending(node, version))
+}
+
+pub(super) fn adopt(script: &Script, state: &mut State, index: usize, setting: Setting) -> Option<()> {
+    let node = &state.nodes[index];
+    let version = next_pending(node)?;
+    let needed = script.needed(state, index, &[version], setting)?;
+    let has_data = share::is_synced_with::<MutantRules>(node.stored, needed);
+    require(!node.is_locked() || MutantRules::lacks(Flaw::SyncUnlocked) && has_data && node.references.has(version))?;
+    let is_required = match state.versions[version] {
+        Version::Dead => false,
+        // A node also waits for the block of a live row if no source reported it. Only a disk fault may depend on that.
+        Version::Live if state.faults > 0 => true,
+        Version::Live | Version::Stored | Version::Placing { .. } => node.sync.with_data.has(version),
+    };
+    if is_required && !has_data {
+        require(!node.is_full && script.decodes(state, node.view))?;
+        state.nodes[index].write(needed.into());
+    }
+    finish_pending(&mut state.nodes[index], version);
+    Some(())
+}
+
+pub(super) fn abandon(script: &Script, state: &mut State, index: usize, have_all_replied: bool) -> Option<()> {
+    let (version, view) = (next_pending(&state.nodes[index])?, state.nodes[index].view);
+    let replied = match have_all_replied {
+        true => script.layouts.view(view).members,
+        false => Set::from_iter([index]),
+    };
+    require(replied.iter().all(|node| state.nodes[node].view == view))?;
+    let is_lost = share::is_lost::<MutantRules>(script.readable(state, replied, view), have_all_replied);
+    is_lost.then(|| finish_pending(&mut state.nodes[index], version))
+}
+
+pub(super) fn announce(node: &mut Node) -> Option<()> {
+    require(node.sync.pulled == Set::ALL && node.sync.pending == Set::NONE)?;
+    node.announced.set(node.view.hi.into(), true);
+    node.sync = SyncProgress::default();
+    Some(())
+}
+
+pub(super) fn leave(script: &Script, state: &mut State, index: usize) -> Option<()> {
+    let node = &state.nodes[index];
+    require(node.references != Set::NONE && !script.layouts.get(node.view.hi).owners.has(index))?;
+    let knowledge = &script.layouts.view(node.view).knowledge;
+    let synced = |id: NodeId| layout_version(state.nodes[id.0 as usize].synced());
+    Droppable::of::<MutantRules>(knowledge, node_id(index), PARTITION, synced)?;
+    require(!retains_permanently(knowledge, node_id(index), PARTITION))?;
+    state.nodes[index].references = Set::NONE;
+    Some(())
+}
