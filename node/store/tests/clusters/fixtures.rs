@@ -1,6 +1,7 @@
 //! Fixtures that the tests in `cluster` and `store` share.
 
 use futures_util::TryStreamExt;
+use trellis_cluster::SINCE_IDENTITY;
 use trellis_s3api::bucket::{AccessKey, BucketInfo};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
@@ -22,6 +23,14 @@ pub(crate) fn large_disk() -> MemoryDisk {
         segment_bytes: 256 << 10,
         ..RowsConfig::default()
     })
+}
+
+/// An empty disk in the newest format that a node has without an erasure code or a witness, in which it still exchanges
+/// layouts with older peers.
+pub(crate) fn disk_without_shares() -> MemoryDisk {
+    let disk = MemoryDisk::new();
+    disk.set_format(SINCE_IDENTITY);
+    disk
 }
 
 /// The caller of all requests, without an ID that would identify retries.

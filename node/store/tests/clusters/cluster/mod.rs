@@ -71,7 +71,7 @@ use trellis_storage::{BlockName, Flush, MemoryBlockDisk, MemoryBlocks, MemoryDis
 use trellis_store::assembly::{NodeBuilder, NodeParts};
 use trellis_store::{ClusterStore, SecretWrapping};
 
-use crate::fixtures::{get, key, member, origin};
+use crate::fixtures::{disk_without_shares, get, key, member, origin};
 
 /// Objects above this size are one block each.
 const INLINE_MAX_BYTES: usize = 64 << 10;
@@ -264,8 +264,17 @@ impl Cluster {
             },
             starts_all_workers: false,
         };
-        let start_empty =
-            |member: &Member| start_node(&world, simulation.node("site"), member, DurableState::default());
+        let start_empty = |member: &Member| {
+            start_node(
+                &world,
+                simulation.node("site"),
+                member,
+                DurableState {
+                    rows: disk_without_shares(),
+                    ..DurableState::default()
+                },
+            )
+        };
         let nodes_started: Vec<Node> = members.iter().map(start_empty).collect();
         let name = BucketName::parse("bucket").unwrap();
         let bucket = nodes_started[0].store.create_bucket(&origin(), &name).await.unwrap();

@@ -26,7 +26,7 @@ use trellis_store::ClusterStore;
 use trellis_store::common::index::BucketIndex;
 
 use super::start;
-use crate::fixtures::{get, key, member, origin};
+use crate::fixtures::{disk_without_shares, get, key, member, origin};
 
 const BLOCK_BYTES: usize = 64 << 10;
 /// Longer than the upload timeout, the clock skew, the grace period and several collector rounds together.
@@ -80,7 +80,7 @@ impl Cluster {
         let layout = initial(members.clone(), 3, 16).unwrap();
         let names = ["one", "two", "three", "four", "five", "six"].into_iter().take(count);
         let nodes: Vec<SimulatedNode> = names.map(|name| simulation.node(name)).collect();
-        let rows: Vec<MemoryDisk> = (0..count).map(|_| MemoryDisk::new()).collect();
+        let rows: Vec<MemoryDisk> = (0..count).map(|_| disk_without_shares()).collect();
         let blocks: Vec<MemoryBlockDisk> = (0..count).map(|_| MemoryBlockDisk::new()).collect();
         let origin = origin();
         let boot = |node: usize| {
