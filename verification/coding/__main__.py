@@ -1,0 +1,186 @@
+"""Tests erasure codes and a witness on real processes, whose nodes are killed and destroyed.
+
+    PYTHONPATH=verification/upgrades python3 verification/coding target/debug/trellis 2+1 witness
+"""
+
+import argparse
+import contextlib
+import os
+import signal
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+
+from client import Request
+from contents import BUCKET, MIB, Contents
+from nodes import TIMEOUT_S, Binary, Node, Stuck, Violation, until
+from sites import Sites, block_files
+
+SCENARIOS = ["2+1", "2+2", "3+2", "4+2", "witness"]
+# The space that the block files may use beyond (k+m)/k, as a multiple of the data's size.
+OVERHEAD_MAX = 0.05
+# The names of a block's copy and fragments have this many leading digits in common.
+COMMON_DIGITS = 60
+KILL_ATTEMPTS = 5
+LOG_TAIL_LINES = 15
+
+
+class Coding:
+    def __init__(self, sites: Sites, code: str) -> None:
+        self.sites, self.contents, self.code = sites, Contents(sites), code
+        self.data, self.parity = map(int, code.split("+"))
+        self.width = self.data + self.parity
+
+    def run(self) -> None:
+        sites, contents = self.sites, self.contents
+        sites.create(self.width)
+        sites.apply("--erasure-code", self.code)
+        small = contents.fill(sites.nodes[0])
+        if not any(self.convert_with_kills() for _ in range(KILL_ATTEMPTS)):
+            raise Stuck("every conversion finished before the nodes were killed")
+        contents.copy(sites.nodes[-1], small, f"/{BUCKET}/late-copy")
+        self.check_coded()
+        contents.verify(sites.nodes)
+
+        # After the second loss, every read depends on the fragments that the first replacements have rebuilt.
+        for _ in range(2):
+            lost = sites.nodes[: self.parity]
+            sites.destroy(lost)
+            if len(sites.nodes) > len(lost):
+                contents.put(sites.nodes[0], "degraded", MIB)
+                contents.verify(sites.nodes)
+            sites.replace(lost)
+            self.check_coded()
+        contents.verify(sites.nodes)
+
+        contents.send(sites.nodes[0], Request("PUT", "/uncoded"))
+        contents.copy(sites.nodes[0], small, "/uncoded/copy")
+        until("the block that an uncoded bucket shares is whole", lambda: self.width in self.holders().values())
+        self.return_to_copies()
+        contents.verify(sites.nodes)
+
+    def holders(self) -> Counter[str]:
+        """The number of nodes that have each file."""
+        return Counter(name for node in self.sites.nodes for name in block_files(node))
+
+    def set_redundancy(self, setting: str) -> None:
+        self.sites.nodes[0].must("bucket", "redundancy", BUCKET, setting, "--yes")
+
+    def return_to_copies(self) -> None:
+        self.set_redundancy("copies")
+        until("every node has only copies", lambda: set(self.holders().values()) == {self.width})
+
+    def convert_with_kills(self) -> bool:
+        """Kills all nodes at the first fragment and at the first trim. Returns whether that interrupted any work."""
+        self.return_to_copies()
+        copies, interrupted = set(self.holders()), 0
+        self.set_redundancy("coded")
+        moments: list[Callable[[Counter[str]], bool]] = [
+            lambda holders: not copies.issuperset(holders),
+            lambda holders: any(holders[name] < self.width for name in copies),
+        ]
+        for has_come in moments:
+            deadline = time.monotonic() + TIMEOUT_S
+            while not has_come(self.holders()):
+                if time.monotonic() > deadline:
+                    raise Stuck("the conversion makes no progress")
+                time.sleep(0.005)
+            for node in self.sites.nodes:
+                node.kill()
+            interrupted += not copies.isdisjoint(self.holders())
+            for node in self.sites.nodes:
+                node.start(node.binary)
+        self.sites.wait_until_connected()
+        self.contents.verify(self.sites.nodes)
+        until("the conversion has finished", self.is_coded)
+        print(f"{self.code}: {interrupted} of {len(moments)} kills interrupted the conversion")
+        return interrupted > 0
+
+    def is_coded(self) -> bool:
+        """Whether each node has exactly one file of every block, which no other node has."""
+        files = [block_files(node) for node in self.sites.nodes]
+        distinct = {name for names in files for name in names}
+        blocks = sorted({name[:COMMON_DIGITS] for name in distinct})
+        return len(distinct) == self.width * len(blocks) and all(
+            sorted(name[:COMMON_DIGITS] for name in names) == blocks for names in files
+        )
+
+    def check_coded(self) -> None:
+        def usage() -> float:
+            return sum(sum(block_files(node).values()) for node in self.sites.nodes) / self.contents.uploaded_bytes
+
+        ideal = self.width / self.data
+        until("every node has only its fragments", self.is_coded)
+        for node in self.sites.nodes:
+            wait_until_idle(node)
+        if not ideal <= usage() <= ideal + OVERHEAD_MAX:
+            raise Violation(f"the block files use {usage():.3f} times the size of the data")
+        print(f"{self.code}: the block files use {usage():.3f} times the size of the data")
+
+
+def wait_until_idle(node: Node) -> None:
+    until(f"{node} reports no waiting blocks", lambda: node.query("status")["shares"]["waiting_blocks"] == 0)
+
+
+def run_witness(sites: Sites) -> None:
+    sites.create(2)
+    sites.apply("--replication-factor", "2")
+    witness, contents = sites.add_witness(), Contents(sites)
+    first, second = sites.nodes[:2]
+    small = contents.fill(first)
+
+    def is_converged() -> bool:
+        return not block_files(witness) and block_files(first).keys() == block_files(second).keys()
+
+    until("only the storage nodes have blocks", is_converged)
+    # Each storage node later serves the objects that it has missed without the other one.
+    for offline in (first, second, witness, first):
+        offline.kill()
+        others = [node for node in sites.nodes if node != offline]
+        before = set(block_files(others[0]))
+        for node in others:
+            contents.put(node, "outage", MIB)
+            contents.put(node, "outage", 1_000)
+            contents.copy(node, small, f"/{BUCKET}/outage-copy")
+        added = block_files(others[0]).keys() - before
+        if len(added) != len(others) or not added <= block_files(others[1]).keys():
+            raise Violation(f"without {offline}, the new blocks {added} are not on both other nodes")
+        contents.verify(others)
+        sites.restart([offline])
+        until(f"the witness is empty after the return of {offline}", is_converged)
+        wait_until_idle(witness)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("scenarios", nargs="+", choices=SCENARIOS)
+    parser.add_argument("--directory", type=Path, help="an empty directory in which to keep the data and the logs")
+    arguments = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
+    # The conversion polls at this interval.
+    os.environ["TRELLIS_LIMITS_GC_INTERVAL_MS"] = "500"
+    for scenario in arguments.scenarios:
+        with contextlib.ExitStack() as resources:
+            directory = arguments.directory or Path(resources.enter_context(tempfile.TemporaryDirectory()))
+            sites = Sites(directory.resolve() / scenario, Binary(arguments.binary.resolve()), resources)
+            try:
+                if scenario == "witness":
+                    run_witness(sites)
+                else:
+                    Coding(sites, scenario).run()
+            except (Violation, Stuck) as error:
+                for node in sites.nodes:
+                    lines = node.log.read_text(errors="replace").splitlines()[-LOG_TAIL_LINES:]
+                    print(f"--- {node}", node.command("status").stdout, *lines, sep="\n")
+                print(f"FAIL {scenario}: {error}")
+                return 1 if isinstance(error, Violation) else 2
+        print(f"PASS {scenario}")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,124 @@
+"""A cluster of real processes with one node in each zone, and the block files on their disks."""
+
+import contextlib
+import functools
+import os
+import re
+import shutil
+from pathlib import Path
+
+from nodes import INITIAL_LAYOUT, PARTITIONS, TIMEOUT_S, Binary, Cluster, Node, until
+
+BLOCK_FILE = re.compile("[0-9a-f]{64}")
+
+
+def block_files(node: Node) -> dict[str, int]:
+    """The allocated size of each copy and fragment on a node, by its hexadecimal name."""
+    files: dict[str, int] = {}
+    for directory, _, names in os.walk(node.data):
+        for name in filter(BLOCK_FILE.match, names):
+            with contextlib.suppress(FileNotFoundError):
+                files[name[:64]] = Path(directory, name).stat().st_blocks * 512
+    return files
+
+
+class Witness(Node):
+    """A node that `trellis join --witness` sets up."""
+
+    invitation = ""
+
+    def server_arguments(self) -> list[str]:
+        config = self.directory / "witness" / "trellis.toml"
+        if config.exists():
+            return ["server", "--config", str(config)]
+        config.parent.mkdir()
+        options = (
+            f"--witness --zone cloud --yes --foreground --admin off --s3 127.0.0.1:{self.s3_port} "
+            f"--links 127.0.0.1:{self.peer_port} --address 127.0.0.1:{self.peer_port}"
+        )
+        return ["join", self.invitation, *options.split(), "--config", str(config), "--data", str(self.data)]
+
+
+class Sites(Cluster):
+    def __init__(self, directory: Path, binary: Binary, resources: contextlib.ExitStack) -> None:
+        self.directory, self.old, self.new, self.resources = directory, binary, binary, resources
+        self.nodes = []
+        self.created = 0
+        self.settings = ""
+
+    def create(self, count: int) -> None:
+        """Starts the storage nodes, and stages their roles on the first one."""
+        self.new.run("config", "generate", "--nodes", "1", "--folder", str(self.directory)).check_returncode()
+        lines = (self.directory / "credentials.env").read_text().splitlines()
+        self.credentials = dict(line.split("=", 1) for line in lines if "=" in line)
+        first, *others = [self.add_node() for _ in range(count)]
+        self.wait_until_connected()
+        for node in others:
+            first.must("layout", "assign", node.id, "--zone", f"zone-{node.number}", "--capacity", "1TiB")
+
+    def add_node(self) -> Node:
+        """Starts a node without a role, unless it is the first."""
+        self.created += 1
+        node = Node(self.directory, self.created, self.new, self.resources)
+        node.id = node.must("node", "init" if self.nodes else "id").strip()
+        layout = INITIAL_LAYOUT.format(partitions=f"partitions = {PARTITIONS}", id=node.id, port=node.peer_port)
+        node.settings = self.settings = self.settings or f'[admin]\nlisten = "off"\n{layout}'
+        node.start(self.new)
+        address = f"{node.id}@127.0.0.1:{node.peer_port}"
+        if self.nodes:
+            until(f"{node} is known", lambda: self.nodes[0].command("node", "connect", address).returncode == 0)
+        self.nodes.append(node)
+        return node
+
+    def add_witness(self) -> Node:
+        self.created += 1
+        first, witness = self.nodes[0], Witness(self.directory, self.created, self.new, self.resources)
+        witness.invitation = first.query("invite", "--address", f"127.0.0.1:{first.peer_port}")["invitation"]
+        witness.start(self.new)
+        self.nodes.append(witness)
+        until("the layout has a witness", lambda: (first.query("layout", "show").get("coding") or {}).get("witness"))
+        self.wait_until_in_sync()
+        return witness
+
+    def apply(self, *settings: str) -> None:
+        """Applies the staged changes, together with these options of `layout config`."""
+        if settings:
+            self.nodes[0].must("layout", "config", *settings)
+        self.nodes[0].must("layout", "apply")
+        self.wait_until_in_sync()
+
+    def destroy(self, nodes: list[Node]) -> None:
+        for node in nodes:
+            node.kill()
+            shutil.rmtree(node.data)
+            self.nodes.remove(node)
+
+    def replace(self, lost: list[Node]) -> None:
+        """Replaces destroyed nodes. The layout is forced if they were half of the replicas."""
+        survivor, has_majority = self.nodes[0], len(self.nodes) > len(lost)
+        for old in lost:
+            survivor.must("node", "replace", old.id, self.add_node().id)
+        for node in self.nodes:
+            until(f"{node} is connected", functools.partial(self.sees_all, node))
+        if has_majority:
+            survivor.must("layout", "apply")
+        else:
+            version = survivor.query("layout", "show")["version"] + 1
+            options = f"--epoch {version} --version {version} --allow-recently-seen --yes-lose-data"
+            survivor.must("layout", "force", *options.split(), *(f"--lost={node.id}" for node in lost))
+        self.wait_until_in_sync()
+
+    def sees_all(self, node: Node) -> bool:
+        peers = node.query("status").get("nodes", [])
+        return sum(peer["state"] == "connected" for peer in peers) == len(self.nodes) - 1
+
+    def restart(self, nodes: list[Node]) -> None:
+        """Starts nodes that have been killed."""
+        for node in nodes:
+            node.start(self.new)
+        self.wait_until_connected()
+
+    def wait_until_in_sync(self) -> None:
+        self.wait_until_settled()
+        self.wait_until_connected()
+        self.nodes[0].must("wait", "--timeout", f"{TIMEOUT_S - 1}s")
