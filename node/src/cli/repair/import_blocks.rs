@@ -81,6 +81,10 @@ impl ImportBlocks {
             }
             progress.clear();
             self.admin.print(&summary, Summary::describe)?;
+if summary.restored > 0 {
+note("To update the list of lost objects, run `trellis repair compare --wait` on each node and, after a forced \
+                     layout, `trellis repair reconcile`.");
+}
             if summary.unrecoverable > 0 {
                 return Err(
                     "some blocks have too few intact fragments; repeat the command with the disks of more nodes".into(),

@@ -258,7 +258,10 @@ fn waiting_amount(status: &SharesStatus) -> String {
 
 fn describe_coding(status: &SharesStatus) -> Vec<String> {
     let Some(code) = &status.code else {
-        return vec!["off: the nodes are rebuilding full copies".to_owned()];
+        return vec![match status.waiting_blocks {
+            0 => "off: the migration rebuilds full copies".to_owned(),
+            _ => format!("off: {} waiting for conversion to full copies", waiting_amount(status)),
+        }];
     };
     let mut lines = vec![match status.waiting_blocks {
         0 => format!("{code}: nothing is waiting for conversion"),
