@@ -140,10 +140,10 @@ pub mod cluster {
         LimitError, Limits, Listed, LostObject, LostObjects, Migrator, Missing, MissingCopies, Overruled,
         PartitionWork, PeerLogs, PeerTrust, PurgeCounts, Reason, Redundancy, RepairState, Repairer, Replica,
         ReplicaReport, ReplicaService, SINCE_ANNOTATIONS, SINCE_AUTHENTICATED_ENCRYPTION, SINCE_CONTENT_ADDRESSING,
-        SINCE_ENTRIES, SINCE_EXTENDED_ROWS, SINCE_ITEMS, SINCE_SHARDS, SINCE_VERSIONING, Scrubber, Span, SurvivingRows,
-        Swapped, Target, TombstoneGc, UnderReplicated, UnreadyNode, Usage, WorkProgress, Worker, WorkerError,
-        WorkerReport, WorkerState, Workers, decode, elector_reply, elector_request, encode, forget_first_layout,
-        is_untouched, shard_map_in,
+        SINCE_ENTRIES, SINCE_EXTENDED_ROWS, SINCE_ITEMS, SINCE_SHARDS, SINCE_SHARES, SINCE_VERSIONING, Scrubber, Span,
+        SurvivingRows, Swapped, Target, TombstoneGc, UnderReplicated, UnreadyNode, Usage, WorkProgress, Worker,
+        WorkerError, WorkerReport, WorkerState, Workers, decode, elector_reply, elector_request, encode,
+        forget_first_layout, is_untouched, shard_map_in,
     };
 
     pub mod plan {

@@ -116,7 +116,7 @@ pub use transition::surviving_rows::SurvivingRows;
 pub use wire::{
     CONTENT_ADDRESSING_FIELD, DecodeError, ITEMS_FIELD, LIFECYCLE_FIELD, SHARDS_FIELD, SINCE_ANNOTATIONS,
     SINCE_AUTHENTICATED_ENCRYPTION, SINCE_CONTENT_ADDRESSING, SINCE_ENTRIES, SINCE_EXTENDED_ROWS, SINCE_IDENTITY,
-    SINCE_ITEMS, SINCE_SECRET_ROTATION, SINCE_SHARDS, SINCE_VERSIONING, assert_encoding_round_trip, decode,
-    decode_settings, encode, encode_settings, extended_row, has_items, identity_payload, identity_text, object_row,
-    shard_map_in,
+    SINCE_ITEMS, SINCE_SECRET_ROTATION, SINCE_SHARDS, SINCE_SHARES, SINCE_VERSIONING, assert_encoding_round_trip,
+    decode, decode_settings, encode, encode_settings, extended_row, has_items, identity_payload, identity_text,
+    object_row, shard_map_in,
 };

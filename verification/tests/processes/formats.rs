@@ -15,7 +15,7 @@ use trellis_verification::s3client::{Connection, Endpoint, Recorder, Request, Se
 
 use super::binary::{launch, run};
 
-const FORMATS: [&str; 11] = [
+const FORMATS: [&str; 12] = [
     "format-3",
     "format-4",
     "format-5",
@@ -27,10 +27,12 @@ const FORMATS: [&str; 11] = [
     "format-11",
     "format-12",
     "format-13",
+    "format-14",
 ];
 /// The keys and sizes of the objects in the bucket `kept`. `parts` was uploaded in two parts; `gone` was deleted. From
 /// format 5 on `small` is encrypted, and in formats 6 to 9 it has an annotation. In format 7 `empty` is encrypted too.
-/// From format 12 on, `empty` was encrypted before a rotation of the cluster secret, and `small` after it.
+/// In formats 12 and 13, `empty` was encrypted before a rotation of the cluster secret, and `small` after it.
+/// Format 14 has no encrypted object.
 const OBJECTS: [(&str, usize); 4] = [
     ("small", 5),
     ("empty", 0),
@@ -136,8 +138,13 @@ async fn data_directories_of_all_formats_open_intact_and_survive_a_crash() {
             .current_dir(temporary.path())
             .status();
         assert!(tar_status.unwrap().success());
-        // A bucket is split only if there are more nodes than replicas.
-        let nodes = if format == "format-10" { 4 } else { 1 };
+        let nodes = match format {
+            // A bucket is split only if there are more nodes than replicas.
+            "format-10" => 4,
+            // The bucket is coded with 2+1, and no node has a full copy of any block.
+            "format-14" => 3,
+            _ => 1,
+        };
         let launch = launch(&temporary.path().join("node"), nodes, Shape::Dev);
         let mut cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));

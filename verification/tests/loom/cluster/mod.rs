@@ -17,5 +17,5 @@ mod signals;
 pub(crate) use coordinator::{Coordinator, Redundancy, survey_redundancy};
 
 pub(crate) mod wire {
-    pub(crate) use trellis_node::cluster::{DecodeError, decode, encode};
+    pub(crate) use trellis_node::cluster::{DecodeError, SINCE_SHARES, decode, encode};
 }
