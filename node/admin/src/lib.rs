@@ -31,6 +31,7 @@ mod port;
 #[cfg(test)]
 mod schemas;
 mod sign_in;
+mod size;
 mod socket;
 pub mod status;
 
@@ -79,6 +80,7 @@ pub use api::server::{AdminServer, serve};
 pub use client::{Client, ClientError};
 pub use error::AdminError;
 pub use port::AdminPages;
+pub use size::binary_size;
 pub use socket::{SOCKET_FILE, SocketError};
 pub use status::context::report::evaluate_simulated;
 pub use status::context::serving::ServingReport;

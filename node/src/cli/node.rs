@@ -167,7 +167,12 @@ impl Node {
             Node::Id(Id { args }) => args.print(read_name(&args.data)?),
             Node::List(List { admin }) => admin.with_node(async |mut node| {
                 let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
-                admin.print(&nodes, |nodes| node_table(nodes))
+                // Only the layout identifies the witness. The list must also work if that cannot be read.
+                let layout: serde_json::Value = match admin.is_json() {
+                    true => serde_json::Value::Null,
+                    false => node.get("/v1/layout").await.unwrap_or_default(),
+                };
+                admin.print(&nodes, |nodes| node_table(nodes, layout["coding"]["witness"].as_str()))
             }),
             Node::Replace(Replace { old, new, admin }) => stage(&admin, Change::Replace { old, new }),
             Node::Forget(Forget { node: old, admin }) => admin.with_node(async |mut node| {
@@ -228,7 +233,7 @@ fn format_forgotten(forgotten: &ForgottenNode) -> String {
     format!("{result}{advice}")
 }
 
-fn node_table(nodes: &[NodeStatus]) -> String {
+fn node_table(nodes: &[NodeStatus], witness: Option<&str>) -> String {
     let dash = || "-".to_owned();
     let row = |node: &NodeStatus| {
         [
@@ -237,6 +242,7 @@ fn node_table(nodes: &[NodeStatus]) -> String {
             node.address.clone().unwrap_or_else(dash),
             state(node).to_owned(),
             match node.role {
+                NodeRole::Storage if witness == Some(node.id.as_str()) => format!("witness in zone {}", node.zone),
                 NodeRole::Storage => format!("stores {} in zone {}", bytes(node.capacity_bytes), node.zone),
                 NodeRole::Gateway => format!("gateway in zone {}", node.zone),
                 NodeRole::Absent => format!("left out while offline, in zone {}", node.zone),

@@ -44,7 +44,7 @@ fn coding_needs_a_code_and_confirmation_and_excludes_offline_reads() {
     run("bucket consistency photos --mode linearizable");
     run("bucket allow photos --everyone --read");
     assert_eq!(query("bucket list")[0]["redundancy"], "coded");
-    assert!(run("bucket show photos").contains("with the erasure code 2+1"));
+    assert!(run("bucket show photos").contains("erasure code 2+1"));
     let output = status(&["--data", text(home.path())]);
     assert!(output.contains("coding   2+1:"), "{output}");
 

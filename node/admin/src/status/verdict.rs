@@ -313,7 +313,8 @@ fn replication_problem(
         }
         Reason::Behind | Reason::Syncing => (
             ProblemCode::Migrating,
-            "keep all nodes running until `trellis wait` returns",
+            "keep all nodes running until `trellis wait` returns; if it makes no progress, run `trellis worker list` \
+             on that node",
         ),
         Reason::Missed | Reason::Comparing | Reason::Starting => (
             ProblemCode::UnderReplicated,

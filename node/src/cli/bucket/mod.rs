@@ -334,7 +334,7 @@ fn details(bucket: &BucketReport) -> String {
         ("website", website.to_owned()),
         ("objects", usage::objects(summary, bucket.counts)),
         ("size", usage::size(summary)),
-        ("stored", redundancy::summary(bucket)),
+        ("storage", redundancy::summary(bucket)),
         ("uploads", usage::uploads(summary)),
         ("quota", quota::format_quota(&summary.quota)),
         ("keys", addressing.unwrap_or_default().to_owned()),

@@ -41,7 +41,7 @@ impl Redundancy {
             let Some(redundancy) = self.redundancy else {
                 let bucket: BucketReport = node.get(&path).await?;
                 let setting = json!({ "redundancy": bucket.redundancy, "erasure_code": bucket.erasure_code });
-                return admin.print(&setting, |_| format!("{name} is stored {}", summary(&bucket)));
+                return admin.print(&setting, |_| format!("{name} is set to {}", summary(&bucket)));
             };
             let request = NewRedundancy { redundancy };
             let preview: RedundancyPreview = node.post(&format!("{path}/redundancy/preview"), &request).await?;
@@ -61,11 +61,14 @@ impl Redundancy {
     }
 }
 
-/// How the bucket is stored.
+/// The setting of the bucket. Its data may not have been converted yet.
 pub(super) fn summary(bucket: &BucketReport) -> String {
     match (bucket.redundancy, &bucket.erasure_code) {
-        (BucketRedundancy::Copies, _) => "as full copies".to_owned(),
-        (BucketRedundancy::Coded, Some(code)) => format!("with the erasure code {code}"),
-        (BucketRedundancy::Coded, None) => "as full copies, until the layout has an erasure code".to_owned(),
+        (BucketRedundancy::Copies, None) => "full copies".to_owned(),
+        (BucketRedundancy::Copies, Some(_)) => "full copies; `trellis status` shows any pending conversion".to_owned(),
+        (BucketRedundancy::Coded, Some(code)) => {
+            format!("erasure code {code}; `trellis status` shows any pending conversion")
+        }
+        (BucketRedundancy::Coded, None) => "full copies, until the layout has an erasure code".to_owned(),
     }
 }

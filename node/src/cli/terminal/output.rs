@@ -8,6 +8,7 @@ use std::path::Path;
 use serde::Serialize;
 use time::OffsetDateTime;
 use time::macros::format_description;
+pub(crate) use trellis_admin::binary_size as bytes;
 use trellis_cluster::Amount;
 use trellis_env::logging;
 
@@ -106,21 +107,6 @@ pub(crate) fn fields<const N: usize>(values: [(&str, String); N]) -> String {
     let values = values.iter().filter(|(_, value)| !value.is_empty());
     let lines = values.map(|(name, value)| format!("{name:<9} {}", value.replace('\n', "\n          ")));
     lines.collect::<Vec<_>>().join("\n")
-}
-
-/// Formats a size in binary units.
-pub(crate) fn bytes(count: u64) -> String {
-    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    if count < 1024 {
-        return format!("{count} B");
-    }
-    let mut tenths = u128::from(count) * 10 / 1024;
-    let mut unit = 0;
-    while tenths >= 10_240 {
-        tenths /= 1024;
-        unit += 1;
-    }
-    format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
 }
 
 /// Formats a rate in bits per second, the unit of Internet connections.

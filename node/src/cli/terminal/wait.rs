@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use trellis_admin::{Client, ClientError, Status};
 use trellis_cluster::Amount;
 use trellis_env::Env;
@@ -61,15 +62,19 @@ impl Wait {
             let started = clock.monotonic();
             let mut progress = Progress::new();
             loop {
-                let response = async { Client::connect(&data_dir).await?.get::<Status>("/v1/status").await };
+                let response = async { Client::connect(&data_dir).await?.get::<Value>("/v1/status").await };
                 let response = response.await;
                 let elapsed = clock.monotonic().saturating_sub(started);
                 let is_expired = elapsed >= timeout;
                 match response {
-                    Ok(status) => {
+                    Ok(json) => {
+                        let status = Status::deserialize(&json)?;
                         let in_sync = status.is_settled();
                         if in_sync || is_expired {
                             drop(progress);
+                            if json["shares"]["code"].is_string() && json["shares"]["waiting_blocks"] != 0 {
+                                note("the conversion between copies and fragments continues; see `trellis status`");
+                            }
                             return self.finish(&status, in_sync, elapsed);
                         }
                         progress.show(&step(&status));

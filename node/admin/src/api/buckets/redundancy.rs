@@ -1,7 +1,6 @@
 //! The routes that switch a bucket between full copies and the layout's erasure code
 //! (`docs/operate/erasure-coding.md`). Only operators may use them, so that no client can weaken a locked object.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
@@ -10,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{Redundancy, survey_redundancy};
 use trellis_env::boxed;
-use trellis_env::size::format_bytes;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::layout::Layout;
 use trellis_spec::share::Code;
@@ -19,6 +17,7 @@ use trellis_store::buckets::redundancy::check_codable;
 use crate::api::actor::Actor;
 use crate::api::{buckets, parse_body, to_json};
 use crate::error::{AdminError, admin_error};
+use crate::size::binary_size;
 use crate::status::NodeStatus;
 use crate::status::context::AdminContext;
 use crate::status::redundancy::writes::free_for_blocks;
@@ -156,7 +155,7 @@ impl Conversion<'_> {
         let (width, data) = (self.code.width(), self.code.data());
         [1, data].map(|divisor| match self.bytes {
             0 => format!("{:.1} times its size", f32::from(width) / f32::from(divisor)),
-            bytes => format_bytes((bytes / u64::from(divisor)).saturating_mul(width.into())),
+            bytes => binary_size((bytes / u64::from(divisor)).saturating_mul(width.into())),
         })
     }
 
@@ -176,7 +175,7 @@ impl Conversion<'_> {
                 "During a rebuild, one unreadable sector destroys an object: use {code} only for data that also exists elsewhere."
             ));
         }
-        let zones = Vec::from_iter(self.critical_zones());
+        let zones = Vec::from_iter(self.layout.zones_beyond_parity());
         if !zones.is_empty() {
             effects.push(format!(
                 "The loss of zone {} will destroy its objects.",
@@ -188,27 +187,6 @@ impl Conversion<'_> {
             code.data()
         ));
         effects
-    }
-
-    /// The zones that hold more fragments of some block than the code can lose.
-    fn critical_zones(&self) -> BTreeSet<&str> {
-        let mut critical = BTreeSet::new();
-        for partition in self.layout.block_partitions() {
-            let owners = self
-                .layout
-                .replicas(partition)
-                .into_iter()
-                .filter_map(|node| self.layout.member(node));
-            let zones: Vec<&str> = owners.map(|member| member.zone.as_str()).collect();
-            let fragments_in = |zone: &str| zones.iter().filter(|other| **other == zone).count();
-            critical.extend(
-                zones
-                    .iter()
-                    .copied()
-                    .filter(|zone| fragments_in(zone) > usize::from(self.code.parity())),
-            );
-        }
-        critical
     }
 
     /// Fails if a node has too little free space to replace its fragments with copies.
@@ -224,7 +202,7 @@ impl Conversion<'_> {
             ),
             format!(
                 "The nodes will download about {} from each other.",
-                format_bytes(growth_per_replica.saturating_mul(code.width().into()))
+                binary_size(growth_per_replica.saturating_mul(code.width().into()))
             ),
         ];
         for member in layout.members.iter().filter(|member| member.role.stores()) {
@@ -236,7 +214,7 @@ impl Conversion<'_> {
             let condition = survey.conditions.get(&member.id).and_then(|reply| reply.condition());
             match condition.and_then(|condition| free_for_blocks(&condition.disks)) {
                 Some(free) if free < needed => {
-                    let (needed, free) = (format_bytes(needed), format_bytes(free));
+                    let (needed, free) = (binary_size(needed), binary_size(free));
                     let message = format!(
                         "full copies would not fit: {label} needs about {needed} more, and has {free} free; add a disk or a \
                          node, or delete data"
@@ -246,7 +224,7 @@ impl Conversion<'_> {
                 Some(_) => {}
                 None => effects.push(format!(
                     "The free space of {label} is unknown; it needs about {}.",
-                    format_bytes(needed)
+                    binary_size(needed)
                 )),
             }
         }
@@ -261,20 +239,22 @@ mod tests {
 
     use super::*;
 
-    const GB: u64 = 1_000_000_000;
+    const GIB: u64 = 1 << 30;
 
     fn layout(zones: [&str; 3]) -> Layout {
         let members = (1..)
             .zip(zones)
             .map(|(id, zone)| Member::storage([id; 32], [id; 16], zone, 1 << 40));
-        initial(members.collect(), 3, 8).unwrap()
+        let mut layout = initial(members.collect(), 3, 8).unwrap();
+        layout.members[0].tags.push("\0code=2+1".to_owned());
+        layout
     }
 
     fn conversion(layout: &Layout) -> Conversion<'_> {
         Conversion {
             layout,
             code: Code::TwoOne,
-            bytes: 2 * GB,
+            bytes: 2 * GIB,
         }
     }
 
@@ -282,7 +262,11 @@ mod tests {
     fn preview_of_coding_states_the_space_and_the_risks() {
         let text = |zones| conversion(&layout(zones)).effects_of_coding().join(" ");
         let spread = text(["a", "b", "c"]);
-        for expected in ["3GB instead of 6GB", "1 node instead of 2", "also exists elsewhere"] {
+        for expected in [
+            "3.0 GiB instead of 6.0 GiB",
+            "1 node instead of 2",
+            "also exists elsewhere",
+        ] {
             assert!(spread.contains(expected), "{spread}");
         }
         assert!(!spread.contains("zone"), "{spread}");
@@ -294,7 +278,7 @@ mod tests {
         let layout = layout(["a", "b", "c"]);
         let with_free = |free_bytes: u64| {
             let disks = json!([
-                {"folder": "/data", "holds": "data", "state": "in-use", "free_bytes": 9 * GB},
+                {"folder": "/data", "holds": "data", "state": "in-use", "free_bytes": 9 * GIB},
                 {"folder": "/blocks", "holds": "blocks", "state": "in-use", "free_bytes": free_bytes},
             ]);
             let reply = serde_json::from_value(json!({"condition": {"disks": disks}})).unwrap();
@@ -304,8 +288,11 @@ mod tests {
             };
             conversion(&layout).effects_of_copies(&survey, &[])
         };
-        assert_eq!(with_free(GB).unwrap().join(" ").matches("is unknown").count(), 2);
-        let error = with_free(GB / 2).unwrap_err().message;
-        assert!(error.contains("needs about 1GB more, and has 500MB free"), "{error}");
+        assert_eq!(with_free(GIB).unwrap().join(" ").matches("is unknown").count(), 2);
+        let error = with_free(GIB / 2).unwrap_err().message;
+        assert!(
+            error.contains("needs about 1.0 GiB more, and has 512.0 MiB free"),
+            "{error}"
+        );
     }
 }

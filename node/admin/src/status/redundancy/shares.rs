@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{Condition, ConversionPause, ConversionReport, LayoutSnapshot, Reason, Redundancy, in_use};
-use trellis_env::size::format_bytes;
 use trellis_link::PeerId;
 use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::share::Share;
 
 use super::writes::free_for_blocks;
+use crate::size::binary_size;
 use crate::status::NodeStatus;
 use crate::status::verdict::node_label;
 use crate::status::verdict::problem::{Problem, ProblemCode};
@@ -52,9 +52,7 @@ pub(crate) struct ShareSurvey<'a> {
 impl SharesStatus {
     /// Adds the number of coded buckets and the size of their objects to the summary.
     pub(crate) fn describe_buckets(&mut self, count: usize, bytes: Option<u64>) {
-        let size = bytes.map_or_else(String::new, |bytes| {
-            format!(", with {} of objects", format_bytes(bytes))
-        });
+        let size = bytes.map_or_else(String::new, |bytes| format!(", with {} of objects", binary_size(bytes)));
         let line = match count {
             0 => "no bucket is coded; choose one with `trellis bucket redundancy`".to_owned(),
             1 => format!("1 bucket is coded{size}"),
@@ -181,7 +179,7 @@ impl ShareSurvey<'_> {
         };
         let space = match free_for_blocks(&condition.disks) {
             Some(0) => "; it is FULL, so uploads need both storage sites".to_owned(),
-            Some(free) => format!("; {} free", format_bytes(free)),
+            Some(free) => format!("; {} free", binary_size(free)),
             None => String::new(),
         };
         let mut lines = vec![format!("{label} holds {held}{space}")];
@@ -252,7 +250,7 @@ fn waiting_amount(status: &SharesStatus) -> String {
     format!(
         "{} {blocks} (about {})",
         status.waiting_blocks,
-        format_bytes(status.waiting_bytes)
+        binary_size(status.waiting_bytes)
     )
 }
 
@@ -265,7 +263,7 @@ fn describe_coding(status: &SharesStatus) -> Vec<String> {
     };
     let mut lines = vec![match status.waiting_blocks {
         0 => format!("{code}: nothing is waiting for conversion"),
-        _ => format!("{code}: {} waiting for conversion", waiting_amount(status)),
+        _ => format!("{code}: {} waiting to be checked or converted", waiting_amount(status)),
     }];
     if !status.paused.is_empty() {
         lines.push(format!(

@@ -154,7 +154,8 @@ const Message = ({ text }) =>
     .map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
 
 /** The number of complete replicas of the partition that has the fewest. @param {{ status: Status }} props */
-function Replication({ status: { copies, layout } }) {
+function Replication({ status: { copies, layout, shares } }) {
+  const scope = shares?.witness ? "One of them is the witness." : "For every object.";
   const all = layout.replication_factor;
   const isVerifying = copies.worst_missing === 0 && copies.state === "lacking";
   const [done, of] = isVerifying
@@ -166,7 +167,7 @@ function Replication({ status: { copies, layout } }) {
     <p class="figure">${isVerifying ? `${percent(done, of)} verified` : `${done} of ${some(all, "replica")} in sync`}</p>
     <${Meter} label="Replicas in sync" used=${done} of=${of} isGood=${true} />
     <p class="hint">
-      ${isMissing ? "For the worst-affected partition." : isVerifying ? "No data is known to be missing." : "For every object."}
+      ${isMissing ? "For the worst-affected partition." : isVerifying ? "No data is known to be missing." : scope}
       ${isMissing && amount(copies.missing) && ` Missing: ${amount(copies.missing)}.`}
       ${copies.seconds_left ? ` About ${duration(copies.seconds_left)} left.` : ""}
     </p>
@@ -210,7 +211,7 @@ function Capacity({ status, layout, usage }) {
     <p class="hint">
       Objects use ${bytes(used)} of ${bytes(usable)} usable capacity.
       ${limit < unused && " Free disk space limits the remainder."}
-      ${k > 1 && ` In coded buckets, ${bytes(available * k)} more will fit.`}
+      ${k > 1 && ` For coded buckets, ${bytes(available * k)} is available.`}
       ${uploads?.unfinished ? ` Incomplete multipart uploads use ${bytes(uploads.bytes)}.` : ""}
     </p>
   </section>`;

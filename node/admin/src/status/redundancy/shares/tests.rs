@@ -82,7 +82,7 @@ fn witness_does_not_count_as_a_copy() {
     layout.members[2].set_witness(true);
     assert_eq!(status(&layout, &[]).unwrap().tolerated_losses, Some(1));
     let text = status(&layout, &[Reason::Away]).unwrap().summary.join("; ");
-    for expected in ["holds 10 blocks (about 5kB)", "is offline", "only one storage node"] {
+    for expected in ["holds 10 blocks (about 4.8 KiB)", "is offline", "only one storage node"] {
         assert!(text.contains(expected), "{text}");
     }
 }
