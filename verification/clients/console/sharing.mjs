@@ -165,6 +165,18 @@ export function sharingChecks(browser, page, address, run) {
       await portray(page, "share-settings");
       await done();
 
+      for (const [listen, address, expected] of [
+        ["http://0.0.0.0:3900", "192.0.2.1:3901", "http://192.0.2.1:3900"],
+        ["https://0.0.0.0:443", "192.0.2.1:3901", ""],
+        ["https://0.0.0.0:443", "home.example.org:3901", "https://home.example.org"],
+      ]) {
+        const suggested = await page.evaluate(
+          async (inputs) => (await import("./pages/share.js")).remoteEndpoint(...inputs),
+          [{ s3: listen }, { nodes: [{ state: "this-node", address }] }],
+        );
+        assert.equal(suggested, expected);
+      }
+
       await shareAt("https://s3.example.org");
       await button("Copy all").click();
       await dialog.getByText("Copied").waitFor();

@@ -14,6 +14,7 @@ import { BucketNameField, loadBucket } from "./buckets.js";
  */
 
 const WILDCARDS = ["0.0.0.0", "[::]"];
+const HTTPS_BY_ADDRESS = /^https:\/\/([\d.]+|\[.*\])(:|\/|$)/;
 /** Addresses and names that the Internet does not route or resolve. */
 const PRIVATE_HOST =
   /^((10\.\d+|192\.168|169\.254|172\.(1[6-9]|2\d|3[01])|100\.(6[4-9]|[7-9]\d|1[01]\d|12[0-7]))\.\d+\.\d+|\[f[c-e][\da-f]{2}:.*|[^.:]+|.*\.(local|lan|internal|home\.arpa))$/;
@@ -22,14 +23,15 @@ const PRIVATE_HOST =
 const isLocalOnly = ({ s3 }) => Boolean(s3 && isHere(s3) && !WILDCARDS.includes(new URL(s3).hostname));
 
 /** The S3 endpoint for other machines, or an empty text if none is known. @param {Me} me @param {Status} status */
-function remoteEndpoint(me, status) {
+export function remoteEndpoint(me, status) {
   if (!me.s3 || isLocalOnly(me)) return "";
   const { protocol, hostname, port } = new URL(me.s3);
   if (!WILDCARDS.includes(hostname)) return me.s3;
   // Through an SSH tunnel, the console is on localhost. The address at which other nodes reach this node may work instead.
   const peerHost = status?.nodes.find(({ state }) => state === "this-node")?.address?.replace(/:\d+$/, "");
   const urls = [location.hostname, peerHost].map((host) => host && parseEndpoint(`${protocol}//${host}:${port}`));
-  return urls.find(Boolean) ?? "";
+  // Certificates rarely cover an IP address, so clients would reject such a guess.
+  return urls.find((url) => url && !HTTPS_BY_ADDRESS.test(url)) ?? "";
 }
 
 /** The normalised URL, or an empty text if another machine cannot use it as an endpoint. @param {string} text */
@@ -39,9 +41,9 @@ function parseEndpoint(text) {
 }
 
 const LocalOnlyWarning = () => html`<p class="notice warning">
-  <strong>Other machines cannot reach this node</strong>, because its S3 endpoint is on localhost. Set${" "}
-  <code>s3.listen = "0.0.0.0:3900"</code> in its configuration, or <code>s3.public_url</code> if it is behind a reverse proxy, and
-  restart it.
+  <strong>Other machines cannot reach this node</strong>, because its S3 endpoint is on localhost. Enable HTTPS
+  (docs/deploy/tls.md), set <code>s3.listen = "0.0.0.0:3900"</code> for a trusted network, or set <code>s3.public_url</code> behind
+  a reverse proxy. Then restart the node.
 </p>`;
 
 /** Fails if the bucket exists, whose objects must not be shared by accident. @param {string} name @param {string} owner */
@@ -211,6 +213,7 @@ function EndpointNotes({ endpoint }) {
   const notes = [
     PRIVATE_HOST.test(hostname) && "This address works only within your network or VPN.",
     protocol === "http:" && "Without HTTPS, objects are sent unencrypted.",
+    protocol === "https:" && "The host name must match the certificate.",
     "The console cannot test whether a firewall or router blocks this address.",
   ];
   return html`<p class="hint">${notes.filter(Boolean).join(" ")}</p>`;
