@@ -53,7 +53,7 @@ export function incidentChecks(browser, page, address, run) {
       await card("ACL and ownership").getByText("AuthenticatedUsers: READ").waitFor();
       const groups = await page.getByRole("heading", { level: 2 }).allTextContents();
       assert.deepEqual(groups, ["General", "Data protection", "Access", "Deletion"]);
-      assert.equal(await page.locator("[role=group] section.card").count(), 16);
+      assert.equal(await page.locator("[role=group] section.card").count(), 17);
       await portray(page, "foreign-settings");
     },
 
