@@ -31,7 +31,7 @@ use tokio::sync::Notify;
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::digest::leaves::{Extent, LeafSet};
-use trellis_spec::layout::Partition;
+use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::local::{Fences, Ledger};
 
 use crate::comparison::{Difference, compare, newest_fences};
@@ -267,8 +267,15 @@ impl Repairer {
     #[boxed]
     async fn check_leaves(&self, partition: Partition, now: Duration) -> Option<(CheckResult, bool)> {
         let place = self.coordinator.place_of(partition, Spread::Majorities);
-        // During a transition the owners sync anyway, and the partition is compared afterwards.
-        if place.view.lo < place.view.hi {
+        // During a transition the owners sync anyway, and the partition is compared afterwards. With shares, it lasts
+        // until the slowest owner has all its blocks, so those that are synced must keep repairing theirs.
+        let (coordinator, snapshot) = (&self.coordinator, self.coordinator.layouts().now());
+        let awaits_other_owners = || {
+            coordinator.replica.is_block_partition(partition)
+                && snapshot.synced(partition, coordinator.me()) >= place.view.hi
+                && coordinator.is_any_active(&place, Layout::has_shares)
+        };
+        if place.view.lo < place.view.hi && !awaits_other_owners() {
             return None;
         }
         let started = self.coordinator.replica.rows().start_comparison(partition).await;

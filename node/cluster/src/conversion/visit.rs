@@ -32,7 +32,7 @@ pub(super) struct Visitor<'a> {
 
 /// Why a block stays in the queue.
 enum Deferral {
-    /// Only this block is affected. There is no pause to report if its bucket is not known yet.
+    /// Only this block is affected. There is no pause to report if no node is at fault.
     Block(Option<ConversionPause>),
     /// The following blocks would probably fail too, after as much work.
     Partition(ConversionPause),
@@ -98,7 +98,9 @@ impl Visitor<'_> {
         };
         let needed = share.needed(storage == Storage::Coded);
         let pieces = if storage == Storage::Unknown {
-            return Err(Deferral::Block(None));
+            return Err(Deferral::Block(
+                offline_owner(coordinator, &self.place).map(ConversionPause::Offline),
+            ));
         } else if storage == Storage::Deleted || state.pieces == needed.into() {
             state.pieces
         } else if needed == Share::Copy {
@@ -119,6 +121,11 @@ impl Visitor<'_> {
     async fn return_to_copy(&self, name: BlockName, pieces: Pieces) -> Result<Pieces, Deferral> {
         let (coordinator, store) = (self.coordinator, self.coordinator.replica.block_store());
         if !pieces.has_copy() {
+            // Avoids fetching data that cannot be stored. Other blocks may still be converted, which frees space.
+            store.check_open()?;
+            if !store.may_fetch() {
+                return Err(Deferral::Block(Some(ConversionPause::Full(coordinator.me()))));
+            }
             let _memory = coordinator
                 .scheduler
                 .reserve_sync_memory(coordinator.limits.block_bytes)
@@ -150,6 +157,8 @@ impl Visitor<'_> {
         let checks = layout.shares(self.place.partition).map(|(node, share)| async move {
             match self.coordinator.inspect_block(node, &self.place, name).await {
                 Some(state) if state.pieces.covers(share) && state.references == listed => Ok(()),
+                // The references of a failed upload differ until they are repaired or collected.
+                Some(state) if state.pieces.covers(share) => Err(Deferral::Block(None)),
                 Some(_) => Err(Deferral::Block(Some(ConversionPause::Behind(node)))),
                 None => Err(Deferral::Partition(ConversionPause::Behind(node))),
             }

@@ -93,12 +93,12 @@ impl Coordinator {
         storage
     }
 
-    /// Whether a reference is known to be in a coded bucket.
+    /// The setting of a reference's bucket.
     #[boxed]
-    pub(crate) async fn is_in_coded_bucket<'a>(&'a self, reference: &'a BlockReference) -> bool {
+    pub(crate) async fn storage_of<'a>(&'a self, reference: &'a BlockReference) -> Storage {
         match self.bucket_of_reference(reference).await {
-            Ok(bucket) => self.storage_of_bucket(bucket).await == Storage::Coded,
-            Err(_) => false,
+            Ok(bucket) => self.storage_of_bucket(bucket).await,
+            Err(storage) => storage,
         }
     }
 

@@ -70,10 +70,15 @@ fn tree_of(blocks: &[BlockName]) -> Tree {
 }
 
 impl Replica {
-    /// Schedules the repair of partitions that have lost blocks. Their stored scans are removed, because a restart
-    /// before the next scan would otherwise count those blocks as present.
+    /// Schedules the repair of partitions that have lost blocks.
     pub(crate) fn report_block_loss(&self, partitions: &[Partition]) {
         self.repairs().report_loss(partitions);
+        self.discard_block_scans(partitions);
+    }
+
+    /// Makes the next comparison look for every block of these partitions, even after a restart.
+    pub(crate) fn discard_block_scans(&self, partitions: &[Partition]) {
+        self.repairs().disk_scans.invalidate(partitions);
         if partitions.is_empty() {
             return;
         }

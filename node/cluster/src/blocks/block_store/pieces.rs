@@ -79,6 +79,11 @@ impl BlockStore {
         total.checked_div(names.len() as u64).unwrap_or(0)
     }
 
+    /// Whether the file of the copy has failed to read, and has not been written again since.
+    pub(crate) async fn has_unreadable_copy(&self, name: BlockName) -> bool {
+        matches!(self.inner.blocks.has(name).await, Err(BlocksError::Unreadable(_)))
+    }
+
     /// Whether the absence of a block's copy is expected, because this node has a fragment or is a witness.
     pub(crate) async fn may_lack_copy(&self, name: BlockName) -> bool {
         let assignment = self.inner.assignment(name);

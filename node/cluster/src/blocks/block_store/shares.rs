@@ -8,6 +8,7 @@ use trellis_env::seeded::NodeRules;
 use trellis_env::{Boxed, blocking};
 use trellis_spec::block::Data;
 use trellis_spec::layout::View;
+use trellis_spec::peer::CallReply;
 use trellis_spec::row::{BlockName, BlockReference};
 use trellis_spec::share::{LocalBlock, Pieces, REFERENCES_MAX, Share, may_cut, redundant, trimmed};
 use trellis_storage::fragment::{self, FragmentFile};
@@ -34,7 +35,7 @@ impl BlockStore {
         &self.inner.conversions
     }
 
-    /// Fails if an unavailable disk may have further pieces.
+    /// Fails if there is no copy, and an unavailable disk may have further pieces.
     pub(crate) fn state(&self, name: BlockName) -> Outcome<'_, BlockState> {
         self.locked(name, move |inner| async move { inner.state(name).await })
     }
@@ -103,14 +104,18 @@ impl BlockStore {
 
     /// Stores a copy of a block, and returns `true`, if the block is referenced on this node.
     pub(crate) fn restore(&self, block: Block) -> Outcome<'_, bool> {
-        let name = block.name();
+        let (name, env) = (block.name(), self.env.clone());
         self.locked(name, move |inner| async move {
             // Data without a reference would never be collected.
             if inner.references_of(name).await?.is_empty() {
                 return Ok(false);
             }
             inner.queue_change(name, true, SpaceClass::Upkeep).await?;
-            inner.blocks.put(block).await?;
+            let result = inner.blocks.put(block).await;
+            if let Err(BlocksError::Full { .. }) = result {
+                inner.space.record(&CallReply::Full, env.clock.monotonic());
+            }
+            result?;
             inner.suspects.remove(name);
             Ok(true)
         })
@@ -144,7 +149,10 @@ impl Inner {
 
     async fn state(&self, name: BlockName) -> Result<BlockState, BlockStoreError> {
         let (references, files) = (self.references_of(name).await?, self.files(name).await);
-        let pieces = files.error.map_or(Ok(files.pieces), Err)?;
+        let pieces = files
+            .error
+            .filter(|_| !files.pieces.has_copy())
+            .map_or(Ok(files.pieces), Err)?;
         Ok(BlockState { references, pieces })
     }
 

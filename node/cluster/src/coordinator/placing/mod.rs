@@ -31,6 +31,7 @@ use super::quorum::calls::Calls;
 use super::quorum::misses::{PendingAcks, ack_of};
 use super::quorum::recorded;
 use super::routing::place::Place;
+use super::shares::Storage;
 use crate::inventory::misses::Miss;
 use crate::replica::ReplyWithBody;
 use chain::Loads;
@@ -231,7 +232,7 @@ impl Coordinator {
             let mut delivery = Delivery::new(self, place.clone(), reference.clone(), block, data.clone());
             let mut share_votes = None;
             if data.is_none() && self.is_any_active(&place, |layout| layout.code().is_some()) {
-                let is_coded = self.is_in_coded_bucket(&reference).await;
+                let is_coded = self.storage_of(&reference).await == Storage::Coded;
                 share_votes = ShareVotes::new::<NodeRules>(block, place.sets.members(), place.view, is_coded);
             }
             delivery.start(self.nearest_first(place.sets.members()), route, self.witness_at(&place));
@@ -297,7 +298,9 @@ impl Coordinator {
             if delivery.is_only_relaying() {
                 admission.finish(self.env.clock.monotonic(), true);
             }
-            if delivery.placing.needs_data() {
+            // After a share, the other replicas can still acknowledge the reference, unless one of them is offline.
+            let is_any_offline = || place.sets.members().into_iter().any(|node| !self.is_connected(node));
+            if *reply == CallReply::NeedData && (!has_share(&received) || is_any_offline()) {
                 timeout = timeout.min(REFERENCE_STRAGGLER_TIMEOUT);
             }
         }

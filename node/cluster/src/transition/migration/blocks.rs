@@ -24,6 +24,7 @@ use crate::bandwidth::ReadKind;
 use crate::blocks::block_store::{BlockStore, BlockStoreError};
 use crate::common::amount::Amount;
 use crate::coordinator::quorum::recorded::{self, RecordedPulling};
+use crate::coordinator::shares::Storage;
 use crate::gc::blocks::is_dead;
 use crate::health::missing_blocks::is_live_reference;
 use crate::inventory::lost::LostBlocks;
@@ -164,7 +165,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         pending: PendingReference,
         reporters: &[NodeId],
     ) -> Result<Option<UnavailableBlock>, Interrupted> {
-        let PendingReference { reference, holders } = pending;
+        let PendingReference { reference, mut holders } = pending;
         let (block_store, partition, name) = (self.block_store(), self.place.partition, reference.block);
         // The reference is checked before the data, because data that has a reference cannot be deleted between the two
         // checks.
@@ -172,7 +173,9 @@ impl<S: Scope> PartitionSync<'_, S> {
         let refers = block_store.refers(partition, &reference)?;
         let pieces = block_store.pieces(name).await;
         drop(permit);
-        let needed = self.needed(&reference, pieces).await;
+        let Some(needed) = self.needed(&reference, pieces, refers).await else {
+            return Ok(None);
+        };
         let is_here = is_synced_with::<NodeRules>(pieces, needed);
         if refers && is_here || !refers && self.is_dead_in_repair(&reference).await {
             return Ok(None);
@@ -211,7 +214,9 @@ impl<S: Scope> PartitionSync<'_, S> {
             .any(|layout| layout.code().is_some());
         if may_be_coded {
             // A converted block has no copy, so the search for one would wait for each of these nodes.
-            unreachable.extend(others.extract_if(.., |node| !coordinator.is_connected(*node)));
+            for nodes in [&mut holders, &mut others] {
+                unreachable.extend(nodes.extract_if(.., |node| !coordinator.is_connected(*node)));
+            }
         }
         let mut found = Pieces::NONE;
         let is_likely = |node| holders.contains(&node) || !reporters.contains(&node);
@@ -274,7 +279,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                     }
                 }
             }
-            // The holders keep their fragments, and the repair reports the block as lost.
+            // The owners keep their fragments, and the repair reports the block as lost.
             has_holders &= !is_lost::<NodeRules>(found, unreachable.is_empty() && failing.is_empty());
         }
         drop(memory);
@@ -309,15 +314,28 @@ impl<S: Scope> PartitionSync<'_, S> {
         }))
     }
 
-    /// The data that this node needs for a reference, given the pieces that it has.
-    async fn needed(&self, reference: &BlockReference, pieces: Pieces) -> Share {
+    /// The data that this node needs for a reference, given the pieces that it has and whether it `refers` to the block
+    /// for that version. Returns `None` if the version turns out to be dead.
+    async fn needed(&self, reference: &BlockReference, pieces: Pieces, refers: bool) -> Option<Share> {
         let (coordinator, snapshot) = (self.coordinator, self.coordinator.layouts().now());
         let layout = snapshot.peer.knowledge.layout(self.place.view.hi);
         let share = layout.and_then(|layout| layout.share(coordinator.me(), self.place.partition));
-        // A copy satisfies any bucket, which saves the lookup.
-        let depends_on_bucket = matches!(share, Some(Share::Fragment(_))) && !pieces.has_copy();
-        let is_coded = depends_on_bucket && coordinator.is_in_coded_bucket(reference).await;
-        share.map_or(Share::Copy, |share| share.needed(is_coded))
+        let Some(share @ Share::Fragment(_)) = share else {
+            return Some(share.unwrap_or(Share::Copy));
+        };
+        // A copy satisfies any bucket. An unreadable one is rewritten, because it would prevent the conversion.
+        if pieces.has_copy() || self.block_store().has_unreadable_copy(reference.block).await {
+            return Some(Share::Copy);
+        }
+        // A repair announces nothing, so it can leave the return to copies to the converter.
+        if S::PURPOSE == Purpose::Repair && refers && pieces.contains(share) {
+            return Some(share);
+        }
+        match coordinator.storage_of(reference).await {
+            Storage::Unknown if is_dead(coordinator, reference).await => None,
+            Storage::Unknown | Storage::Copies => Some(share.needed(false)),
+            Storage::Deleted | Storage::Coded => Some(share.needed(true)),
+        }
     }
 
     /// Stores a reference with the needed part of its block. Returns the size of that part, or `None` if the data of

@@ -57,6 +57,15 @@ impl Interrupted {
         )
     }
 
+    /// Classifies an unavailable block or a full disk as an obstacle that an immediate retry would not overcome.
+    pub(super) fn into_set_aside(self) -> Self {
+        let (explanation, is_full) = (self.to_string(), self.is_full());
+        match is_full || matches!(self, Interrupted::BlockMissing { .. }) {
+            true => Interrupted::SetAside { explanation, is_full },
+            false => self,
+        }
+    }
+
     /// Whether the cause is a full disk.
     pub fn is_full(&self) -> bool {
         match self {

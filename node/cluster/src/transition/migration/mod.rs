@@ -37,7 +37,9 @@ use trellis_env::{Boxed, boxed};
 use trellis_locks::Mutex;
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::LeafSet;
-use trellis_spec::layout::{Announcement, DigestComparison, GatedRow, Health, LayoutVersion, Partition, Sources};
+use trellis_spec::layout::{
+    Announcement, DigestComparison, GatedRow, Health, Layout, LayoutVersion, Partition, Sources,
+};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::row::BucketId;
 use trellis_spec::share::may_compare_digests;
@@ -264,7 +266,11 @@ impl Migrator {
         }
         sync.measure().await;
         let items = match self.coordinator.replica.is_block_partition(partition) {
-            true => Ok(()),
+            true => {
+                self.retry_schedule
+                    .check(&sync.place, self.coordinator.env.clock.monotonic())?;
+                Ok(())
+            }
             false => sync.take_over_items().await,
         };
         sync.check_view()?;
@@ -339,7 +345,11 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
     /// Runs the sync to completion.
     async fn run(&self) -> Result<S::Outcome, Interrupted> {
         let (replica, partition) = (&self.coordinator.replica, self.place.partition);
-        if replica.is_block_partition(partition) {
+        let has_blocks = replica.is_block_partition(partition);
+        // Each attempt to sync shares checks all references, so it is spaced like one for rows.
+        let syncs_shares =
+            S::PURPOSE == Purpose::Transition && self.coordinator.is_any_active(&self.place, Layout::has_shares);
+        if has_blocks && !syncs_shares {
             return self.sync_blocks().await;
         }
         let clock = &self.coordinator.env.clock;
@@ -347,7 +357,10 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
         self.retry_schedule.check(&self.place, started_at)?;
         // No tombstone may be purged while older pulled values can still be copied.
         let _pull_guard = replica.active_pulls.begin(partition);
-        let result = self.sync_rows().await;
+        let result = match has_blocks {
+            true => self.sync_blocks().await.map_err(Interrupted::into_set_aside),
+            false => self.sync_rows().await,
+        };
         result.inspect_err(|error| {
             self.retry_schedule
                 .record(&self.place, error, started_at, clock.monotonic())
@@ -364,7 +377,7 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
             && !may_compare_digests::<NodeRules>(knowledge, me, place.partition, synced)
         {
             // The last scan has looked for the previous share, so later comparisons must not rely on it either.
-            coordinator.replica.repairs().disk_scans.invalidate(&[place.partition]);
+            coordinator.replica.discard_block_scans(&[place.partition]);
             return Ok(None);
         }
         let size = coordinator.replica.repairs().copies.size_of(place.partition);

@@ -123,7 +123,7 @@ impl SetAside {
     }
 }
 
-/// The partitions whose last pass has set rows aside.
+/// The partitions whose last pass has set rows or blocks aside.
 #[derive(Default)]
 pub(super) struct RetrySchedule(Mutex<BTreeMap<Partition, Backoff>>);
 

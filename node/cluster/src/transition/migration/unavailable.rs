@@ -55,9 +55,13 @@ impl UnavailableBlock {
                 names(coordinator, failing)
             ),
         };
+        let import = match coordinator.layouts().now().peer.knowledge.has_had_shares() {
+            true => "; `trellis repair import-blocks` can restore it from the disk of a failed node",
+            false => "",
+        };
         format!(
             "no reachable node has a block of {object}{more}: waiting until {until}the object is deleted or \
-             overwritten{disks}"
+             overwritten{disks}{import}"
         )
     }
 }

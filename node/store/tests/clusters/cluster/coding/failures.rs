@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use trellis_cluster::{Imported, import_block};
-use trellis_spec::row::Block;
+use trellis_s3api::store::ObjectStore;
+use trellis_spec::row::{Block, Placement};
 use trellis_spec::share::Code;
 use trellis_storage::{BlockName, Blocks, MemoryBlocks};
 
 use super::super::slow_fetches::SECOND;
 use super::{BLOCK_BYTES, Cluster, Simulation, content, limits};
+use crate::fixtures::origin;
 
 #[test]
 fn every_code_survives_the_loss_of_m_nodes_and_rebuilds_their_shares() {
@@ -117,5 +119,42 @@ fn forced_layout_finishes_with_too_few_fragments_and_a_dead_disk_restores_them()
         cluster.await_files(&simulation, &body, true).await;
         assert_eq!(coordinator.has_block(block).await, Ok(true));
         cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+    });
+}
+
+#[test]
+fn synced_owners_repair_their_fragments_while_an_offline_owner_stalls_a_transition() {
+    Simulation::run(6, |simulation| async move {
+        let (cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoTwo, 0).await;
+        let (coordinator, disk) = (&cluster.nodes[0].coordinator, &cluster.nodes[0].durable.blocks);
+        cluster.nodes[3].process.crash();
+        let layout = cluster.layout_on(&[0, 1, 2, 3], |requirements| requirements.set_code(Some(Code::TwoTwo)));
+        coordinator.elect(layout).await.unwrap();
+        simulation.sleep(20 * SECOND).await;
+        let view = coordinator.place(&Placement::Block(disk.names()[0])).view;
+        assert!(view.lo < view.hi && cluster.is_synced(0));
+        let files = disk.names();
+        assert!(files.iter().all(|name| disk.lose(*name)));
+        simulation.sleep(90 * SECOND).await;
+        assert_eq!(disk.names(), files);
+        cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+    });
+}
+
+#[test]
+fn repair_fetches_no_copies_for_a_deleted_bucket() {
+    Simulation::run(7, |simulation| async move {
+        let (cluster, _) = Cluster::with_coded_object(&simulation, Code::TwoOne, 0).await;
+        let disk = &cluster.nodes[0].durable.blocks;
+        let files = disk.names();
+        cluster.delete(0, "object").await.unwrap();
+        cluster.nodes[0]
+            .store
+            .delete_bucket(&origin(), &cluster.bucket)
+            .await
+            .unwrap();
+        assert!(disk.lose(files[0]));
+        simulation.sleep(90 * SECOND).await;
+        assert!(disk.names().iter().all(|name| files.contains(name)));
     });
 }
