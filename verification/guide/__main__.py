@@ -33,7 +33,7 @@ def created_key(output: str) -> dict[str, str]:
 
 
 def status(host: Host) -> Any:
-    return json.loads(host.attempt("trellis status --json").stdout)
+    return json.loads(host.attempt("sudo trellis status --json").stdout)
 
 
 def labels(output: str) -> list[str]:
@@ -91,14 +91,14 @@ class Journey:
         actual = tolerance["without_stopping"]["nodes"], tolerance["without_data_loss"]["nodes"]
         require(actual == (without_stopping, without_data_loss), tolerance["summary"])
 
-    def read(self, host: Host, key: dict[str, str], path: str) -> str:
-        signing = "--aws-sigv4 aws:amz:us-east-1:s3 --header x-amz-content-sha256:UNSIGNED-PAYLOAD"
+    def send(self, host: Host, key: dict[str, str], path: str, method: str = "GET") -> str:
+        signing = f"--request {method} --aws-sigv4 aws:amz:us-east-1:s3 --header x-amz-content-sha256:UNSIGNED-PAYLOAD"
         return host.attempt(fill(f"curl --silent --user KEY:SECRET {signing} http://127.0.0.1:3900/{path}", key)).stdout
 
     def require_objects(self, host: Host) -> None:
-        require(self.read(host, self.first_key, "photos/hello.txt") == "hello\n", f"{host.name} lacks the first object")
-        require(self.read(host, self.friends_key, "friend-files/notes.txt") == "notes", "the friend's file is missing")
-        require("AccessDenied" in self.read(host, self.friends_key, "photos/hello.txt"), "the friend can read photos")
+        require(self.send(host, self.first_key, "photos/hello.txt") == "hello\n", f"{host.name} lacks the first object")
+        require(self.send(host, self.friends_key, "friend-files/notes.txt") == "notes", "the friend's file is missing")
+        require("AccessDenied" in self.send(host, self.friends_key, "photos/hello.txt"), "the friend can read photos")
 
     def start_one_machine(self) -> None:
         for block in Section(CLUSTER, "Start the first machine").blocks():
@@ -143,19 +143,31 @@ class Journey:
     def share_a_bucket(self) -> None:
         on_node, on_laptop = Section("use/sharing.md", "Give a friend a bucket").blocks()
         self.friends_key = created_key(self.home.run(on_node))
-        (self.laptop.home / "notes.txt").write_text("notes")
+        self.laptop.save("notes.txt", "notes")
         self.laptop.run(TRUST + fill(on_laptop, self.friends_key))
         self.require_objects(self.garden)
 
     def back_up(self) -> None:
         page = Section(BACKUP, "Create the backup key")
         (commands,), (profile,) = page.blocks(), page.blocks("ini")
-        (self.home.home / "backup.conf").write_text(fill(profile, created_key(self.home.run(commands))))
+        self.home.save("backup.conf", fill(profile, created_key(self.home.run(commands))))
+        self.home.run(page.inline("chmod"))
         for heading in "Create a snapshot", "Back up every night":
             for block in Section(BACKUP, heading).blocks():
                 self.home.run(block)
-        (record,) = json.loads(self.home.run("trellis backup list --json"))
+        (record,) = json.loads(self.home.run("sudo trellis backup list --json"))
         require(record["complete_as_of_ms"], "the scheduled backup is incomplete")
+
+    def restore_objects(self) -> None:
+        self.send(self.home, self.first_key, "photos/hello.txt", "DELETE")
+        require("NoSuchKey" in self.send(self.home, self.first_key, "photos/hello.txt"), "the object was not deleted")
+        page = Section(BACKUP, "Restore objects")
+        (profile,) = page.blocks("ini")
+        self.home.append(f"{self.home.home}/backup.conf", fill(profile, self.first_key))
+        for block in page.blocks():
+            self.home.run(block)
+        self.require_objects(self.office)
+        require((self.home.home / "files/photos/hello.txt").read_text() == "hello\n", "the restored file differs")
 
     def lose_a_node(self) -> None:
         old_id = status(self.garden)["id"][:16]
@@ -175,13 +187,20 @@ class Journey:
         old, self.home = self.home, self.install("new-home")
         for name in "backup.conf", "backup.key":
             shutil.copy(old.home / name, self.home.home)
+        self.home.save("credentials.env", old.path("/etc/trellis/credentials.env").read_text())
         page = Section(BACKUP, "Restore a cluster")
         (create_key, *blocks), (profile,) = page.blocks(), page.blocks("ini")
         self.home.run(page.inline("sudo trellis up"))
+        self.home.run(page.inline("sudo trellis key delete first"))
         self.home.append(f"{self.home.home}/backup.conf", fill(profile, created_key(self.home.run(create_key))))
         for block in blocks:
             self.home.run(block)
+        self.home.run(page.inline("sudo cp"))
+        self.home.run("sudo systemctl restart trellis && sudo trellis wait")
+        require(self.first_key["KEY"] in self.home.run("sudo trellis key show first"), "`first` is another key")
         self.require_objects(self.home)
+        for block in Section(BACKUP, "Back up every night").blocks():
+            self.home.run(block)
 
     def grow_to_two_machines(self) -> None:
         self.office = self.install("new-office")
@@ -196,8 +215,8 @@ class Journey:
         (block,) = Section("operate/disaster-recovery.md", "Force a layout").blocks()
         # The option saves waiting for a minute.
         preview = self.office.run(block.replace("0123abcd --lost 4567cdef", f"{lost} --allow-recently-seen"))
-        self.office.run(find(r"(trellis layout force .*--yes-lose-data[^`\n]*)", preview))
-        wait_until("requests resume", lambda: self.read(self.office, self.first_key, "photos/hello.txt") == "hello\n")
+        self.office.run("sudo " + find(r"(trellis layout force .*--yes-lose-data[^`\n]*)", preview))
+        wait_until("requests resume", lambda: self.send(self.office, self.first_key, "photos/hello.txt") == "hello\n")
         self.require_objects(self.office)
 
 
@@ -208,6 +227,7 @@ STEPS = (
     Journey.add_notifications,
     Journey.share_a_bucket,
     Journey.back_up,
+    Journey.restore_objects,
     Journey.lose_a_node,
     Journey.restore_the_cluster,
     Journey.grow_to_two_machines,

@@ -32,8 +32,12 @@ echo ready && exec sleep infinity
 SUDO = """#!/bin/sh
 user=root
 if [ "$1" = -u ]; then user=$2 && shift 2; fi
-exec setpriv --reuid "$user" --regid "$user" --clear-groups env -i PATH="$PATH" HOME="$HOME" "$@"
+exec setpriv --reuid "$user" --regid "$user" --clear-groups --inh-caps=-all env -i PATH="$PATH" HOME="$HOME" "$@"
 """
+# Commands run as an ordinary user, so that a missing `sudo` fails. The capabilities let its stand-in change the user.
+USER_ID = 23456
+CAPABILITIES = ["--inh-caps=+setuid,+setgid", "--ambient-caps=+setuid,+setgid"]
+AS_USER = ["setpriv", f"--reuid={USER_ID}", f"--regid={USER_ID}", "--clear-groups", *CAPABILITIES]
 PATH = "/run/bin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
@@ -49,16 +53,23 @@ class Host:
         self.address = internet.add_server(self.name)
         self._internet = internet
         home.mkdir()
+        os.chown(home, USER_ID, USER_ID)
         layers = home.with_suffix(".layers")
         layers.mkdir()
         systemctl = launcher(os.path.realpath(sys.executable), "-IBS", Path(__file__).with_name("systemctl.py"))
-        setup = ["sh", "-ec", SETUP, str(layers), str(disk), SUDO, systemctl, launcher(aws)]
+        client = launcher("setpriv", "--reuid=0", aws)  # It can be installed below a private directory.
+        setup = ["sh", "-ec", SETUP, str(layers), str(disk), SUDO, systemctl, client]
         namespaces = ["ip", "netns", "exec", self.name, "unshare", "--uts"]
         self._holder = subprocess.Popen([*namespaces, *setup], stdout=subprocess.PIPE)
         require(self._holder.stdout and self._holder.stdout.readline(), f"cannot set up {self.name}")
 
     def path(self, path: str) -> Path:
         return Path(f"/proc/{self._holder.pid}/root{path}")
+
+    def save(self, name: str, text: str) -> None:
+        """Creates a file of the user."""
+        (self.home / name).write_text(text)
+        os.chown(self.home / name, USER_ID, USER_ID)
 
     def append(self, path: str, text: str) -> None:
         with self.path(path).open("a") as file:
@@ -74,7 +85,7 @@ class Host:
         keyboard, terminal = pty.openpty()
         try:
             os.write(keyboard, f"{typed}\n".encode())
-            command = self.command("bash", "-euo", "pipefail", "-c", f"exec 2>&1\n{script}")
+            command = self.command(*AS_USER, "bash", "-euo", "pipefail", "-c", f"exec 2>&1\n{script}")
             return subprocess.run(
                 command, stdin=terminal, stdout=subprocess.PIPE, text=True, timeout=TIMEOUT_S, check=False
             )
