@@ -304,7 +304,11 @@ impl Coordinator {
                 timeout = timeout.min(REFERENCE_STRAGGLER_TIMEOUT);
             }
         }
-        let is_rejected = delivery.placing.verdict() == Verdict::Impossible;
+        // A witness exists to stand in for a silent site, so its full disk is the cause to report.
+        let is_witness_full = self
+            .witness_at(place)
+            .is_some_and(|witness| acks.contains(&(witness, Err(Miss::Full))));
+        let is_rejected = is_witness_full || delivery.placing.verdict() == Verdict::Impossible;
         let error = match (is_full && is_rejected, delivery.placing.needs_data()) {
             (true, _) => BlockError::Full,
             (false, true) => BlockError::NeedData,

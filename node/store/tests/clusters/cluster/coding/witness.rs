@@ -1,5 +1,7 @@
 //! Two storage nodes and a witness.
 
+use trellis_s3api::error::StoreError;
+
 use super::super::slow_fetches::SECOND;
 use super::{Cluster, Simulation, content, limits};
 
@@ -55,7 +57,10 @@ fn full_witness_rejects_uploads_only_while_a_site_is_off() {
         cluster.nodes[2].durable.blocks.set_full(true);
         cluster.put(0, "object", &body).await.unwrap();
         cluster.nodes[1].process.crash();
-        assert!(cluster.put(0, "rejected", &content(2)).await.is_err());
+        assert_eq!(
+            cluster.put(0, "rejected", &content(2)).await,
+            Err(StoreError::StorageFull)
+        );
         cluster.assert_readable_everywhere(&simulation, "object", &body).await;
     });
 }
