@@ -402,12 +402,17 @@ fn node_step(declared: &DeclaredNode, layout: &LayoutReport) -> Result<Option<Ed
         [node] => *node,
         _ => return Err(PlanError::SeveralNodes(name.clone())),
     };
-    let becomes_witness = declared.witness == Some(true) && layout.coding.witness.as_ref() != Some(&node.id);
+    // A witness needs a storage role, but no capacity.
+    let stores = layout
+        .roles
+        .iter()
+        .any(|role| role.id == node.id && role.role != Role::Gateway);
+    let needs_role = declared.witness == Some(true) && !stores;
     let role = match (declared.capacity, declared.gateway) {
         (Some(_), true) => return Err(PlanError::Gateway(name.clone())),
         (Some(capacity_bytes), false) => Some(Role::Storage { capacity_bytes }),
         (None, true) => Some(Role::Gateway),
-        (None, false) => becomes_witness.then_some(Role::Storage { capacity_bytes: 0 }),
+        (None, false) => needs_role.then_some(Role::Storage { capacity_bytes: 0 }),
     };
     let Some(existing) = layout.roles.iter().find(|role| role.id == node.id) else {
         if declared.zone.is_none() || role.is_none() {
