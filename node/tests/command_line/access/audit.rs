@@ -9,11 +9,12 @@ use super::matrix::{routes, with_arguments};
 use crate::support::{Process, free_ports, ok, spawn, text, trellis};
 
 /// The routes that change nothing, although their method is not GET.
-const QUERIES: [&str; 6] = [
+const QUERIES: [&str; 7] = [
     "/search",
     "/providers/missing/check",
     "/keys/import/check",
     "/cluster-secret/preview",
+    "/redundancy/preview",
     "/layout/check",
     "/layout/force/preview",
 ];
