@@ -143,7 +143,7 @@ pub(super) fn e3() -> Claim {
         name: "E3",
         sentence: "A live block survives the loss of any m owners with a code k+m, and of any one with a witness, also \
                    through a forced layout. A conversion does not destroy the only intact copy. If too few fragments \
-                   survive, they are kept.",
+                   survive a forced layout, they are kept.",
         source: "own",
         sizes: vec![
             exhaustive(CORRUPT, 50),
