@@ -9,6 +9,8 @@ use crate::runs::{Runs, assert_good, require_events};
 const SHORT: &str = "--profile varied --safety-max-s 8 --clients-max 2 --spare clocks --force flush-ms=3 partitions=2 \
     think-time-ms=400 fault-gap-ms=3000 downtime-ms=300 link-fault-ms=300 progress-phase=false replicas=3 \
     limits.gc_interval_ms=500 limits.repair_interval_ms=10000 limits.scrub_interval_s=10";
+const CHANGES_OF_CODE: &str =
+    "--nodes 4 --with coding --spare disks --force code=2+1 layout-scheme=2+2,2+1 layout-gap-ms=4000";
 const CODING_EVENTS: &[&str] = &[
     "coding: a copy was trimmed under load",
     "coding: a bucket was set to copies",
@@ -27,10 +29,7 @@ fn coded_blocks_survive_damage_and_a_change_of_code_and_their_traces_replay() {
             "{SHORT} damage=decay decay-target=block fault-gap-ms=500 bucket-coded=true --nodes 3 \
              --with coding,corruption --spare layouts --spare processes --spare links"
         ),
-        &format!(
-            "{SHORT} code=2+1 layout-scheme=2+2,2+1 layout-gap-ms=4000 bucket-coded=true,false --nodes 4 --with coding \
-             --spare disks"
-        ),
+        &format!("{SHORT} {CHANGES_OF_CODE} bucket-coded=true,false"),
     ]);
     let counters = Counters::default();
     runs.until(|setup| {
@@ -56,6 +55,20 @@ mod extended {
     fn unforced_codes_and_witnesses_lose_nothing() {
         let runs = Runs::search(&["--profile coding --safety-max-s 10 --clients-max 3"], 60);
         runs.assert_pass_with(&[CODING_EVENTS, WITNESS_EVENTS].concat());
+    }
+
+    #[test]
+    fn seeded_bugs_in_the_rules_of_shares_are_detected() {
+        let options = format!("{SHORT} {CHANGES_OF_CODE} bucket-coded=true");
+        for (bug, violation) in [
+            ("sync-accepts-any-fragment", "cannot decode"),
+            ("retire-on-majority", "cannot decode"),
+            ("share-votes-as-copy", "has no copy"),
+            ("shares-for-copies-bucket", "has no copy"),
+            ("delete-keeps-fragments", "a dead block remains"),
+        ] {
+            Runs::search(&[&options], 60).assert_bug_detected(bug, &[violation]);
+        }
     }
 
     #[test]
