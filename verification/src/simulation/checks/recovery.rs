@@ -17,6 +17,7 @@ use crate::simulation::config::params::ClockSkew;
 use crate::simulation::faults::relayout;
 use crate::simulation::lifecycle::EXPIRING;
 use crate::simulation::records::journal::{MAIN_BUCKET, scope};
+use crate::simulation::relays::is_only_relay;
 
 /// The number of the client that runs the setup and the checks. Other clients are numbered from one.
 const INSPECTOR: u32 = 0;
@@ -153,11 +154,12 @@ impl<'a> Inspector<'a> {
     }
 
     /// Reads every key with each node down in turn. Every value that was read must be on a majority, with its blocks.
+    /// The only relay stays up, because no majority is connected without it.
     async fn read_with_each_node_down(&self, paths: &[ObjectPath]) {
         if relayout::replicas(self.world) < 3 {
             return;
         }
-        for offline in 0..self.nodes() {
+        for offline in (0..self.nodes()).filter(|node| !is_only_relay(self.world, *node)) {
             self.world.cluster.node(offline).crash();
             let others: Vec<usize> = (0..self.nodes()).filter(|node| *node != offline).collect();
             for (number, path) in paths.iter().enumerate() {

@@ -16,6 +16,7 @@ use super::clients::session::{Session, WaitMode};
 use super::config::forced::Choice;
 use super::faults::{inject, relayout};
 use super::records::reporter::Reporter;
+use super::relays::is_only_relay;
 use crate::k2v::{self, ClientPlan, Log};
 use backend::SimulatedBackend;
 
@@ -84,6 +85,9 @@ impl Items {
         verifier.verify().await;
         if relayout::replicas(world) >= 3 {
             let offline = world.sim.below(world.cluster.len());
+            if is_only_relay(world, offline) {
+                return;
+            }
             world.cluster.node(offline).crash();
             verifier.read_all().await;
             world.cluster.start(offline);
