@@ -107,9 +107,10 @@ fn backup_keeps_its_endpoints_while_both_s3_ports_serve_tls() {
         .lines()
         .find_map(|line| line.strip_prefix("AWS_ACCESS_KEY_ID="));
     run(&format!("bucket create photos --data data --owner {}", owner.unwrap()));
-    run("backup init ./repository --key-file backup.key");
     for profile in ["cluster", "s3", "https"] {
-        run(&format!("backup create {profile} ./repository --key-file backup.key"));
+        let repository = format!("./{profile}-snapshots --key-file {profile}.key");
+        run(&format!("backup init {repository}"));
+        run(&format!("backup create {profile} {repository}"));
     }
 }
 
