@@ -268,7 +268,7 @@ pub(crate) struct LayoutServer<'a> {
 impl LayoutServer<'_> {
     /// Serves a message about layouts, given without its tag, of a peer that reads formats up to `readable`.
     pub(crate) async fn serve(&self, encoded: &[u8], readable: u32) -> Message {
-        let is_too_old = || readable < SINCE_SHARES && self.replica.rows_format() >= SINCE_SHARES;
+        let is_too_old = || readable < SINCE_SHARES && self.replica.may_know_shares();
         let response = match decode::<LayoutRequest>(encoded) {
             Ok(_) if is_too_old() => LayoutResponse::Nothing,
             Ok(request) => self.serve_request(request).await.unwrap_or_else(|error| {
@@ -447,7 +447,7 @@ impl Calls {
         };
         let proposes_shares =
             matches!(request, LayoutRequest::Elect(_, _, vote) if candidate(vote).is_some_and(needs_shares_format));
-        let since = match proposes_shares || self.replica.rows_format() >= SINCE_SHARES {
+        let since = match proposes_shares || self.replica.may_know_shares() {
             true => trellis_link::SINCE_SHARES,
             false => trellis_link::FIRST_VERSION,
         };
