@@ -51,6 +51,12 @@ fn corrupt_middle(cluster: &Cluster, table: u8) {
     );
 }
 
+/// Scrubs node 0. Its digests from before a corruption could otherwise confirm the copy of another node.
+async fn discard_digests(simulation: &Simulation, cluster: &Cluster) {
+    cluster.nodes[0].coordinator.repairs().scrub_now();
+    simulation.sleep(5 * SECOND).await;
+}
+
 async fn is_unreadable(cluster: &Cluster, node: usize) -> bool {
     matches!(cluster.get(node, "middle").await, Err(StoreError::Unavailable(_)))
 }
@@ -142,6 +148,7 @@ fn unconfirmed_copy_replaces_lost_metadata_only_after_a_force() {
         put_all(&simulation, &cluster).await;
         cluster.nodes[1].process.crash();
         corrupt_middle(&cluster, HEADS);
+        discard_digests(&simulation, &cluster).await;
         cluster.elect_owners(0, &[1, 3, 4]).await;
         simulation.sleep(4 * HALF_MINUTE).await;
         assert_eq!(bodies(&cluster, 3), 2);

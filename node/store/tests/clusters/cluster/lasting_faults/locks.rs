@@ -9,7 +9,7 @@ use trellis_s3api::object::version::VersionId;
 use trellis_store::common::support::CoordinatorExt;
 
 use super::listings::version_sizes;
-use super::{BODY, HALF_MINUTE, SECOND, force_without_second_node};
+use super::{BODY, HALF_MINUTE, SECOND, discard_digests, force_without_second_node};
 use crate::cluster::corrupt_versions::is_in;
 use crate::cluster::{Cluster, key};
 
@@ -76,6 +76,7 @@ fn placeholder_of_a_lost_version_can_be_deleted_but_unlocks_no_other_version() {
 fn stalled_migration_names_the_force_that_replicates_the_intact_copy_with_its_lock() {
     Simulation::run(3, |simulation| async move {
         let (cluster, [older, _]) = start(&simulation, false).await;
+        discard_digests(&simulation, &cluster).await;
         cluster.elect_members(0, &[1, 3, 4]).await;
         simulation.sleep(2 * HALF_MINUTE).await;
         let coordinator = &cluster.nodes[3].coordinator;
