@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     fn sample(bytes: u32) -> Block {
-        Block::from_data((0..bytes).map(|index| (index * index % 251) as u8).collect())
+        Block::from_data((0..bytes).map(|index| ((index % 251).pow(2) % 251) as u8).collect())
     }
 
     /// The vectors were computed from the description of the format, without the library. A failure means that stored
