@@ -68,7 +68,13 @@ pub struct ListedBucket {
 /// Lists the buckets that match the filter.
 pub(super) async fn list(context: &AdminContext, filter: impl Fn(&BucketInfo) -> bool) -> Result<Bytes, AdminError> {
     let store = context.store();
-    let (buckets, coded) = tokio::try_join!(store.buckets_with_settings(filter), store.coded_buckets())?;
+    let buckets = store.buckets_with_settings(filter).await?;
+    let may_be_coded = context.coordinator().layouts().now().peer.knowledge.has_had_shares();
+    let coded = if may_be_coded {
+        store.coded_buckets().await?
+    } else {
+        Vec::new()
+    };
     Ok(to_json(
         &describe_all(context, buckets, coded.iter().map(|bucket| bucket.id).collect())
             .await?
