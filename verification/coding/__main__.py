@@ -61,6 +61,18 @@ class Coding:
         until("the block that an uncoded bucket shares is whole", lambda: self.width in self.holders().values())
         self.return_to_copies()
         contents.verify(sites.nodes)
+        self.check_loss_preview()
+
+    def check_loss_preview(self) -> None:
+        """The end of a return to copies is not recorded, so only a bucket that was never coded may count as safe."""
+        survivor, *lost = self.sites.nodes
+        survivor.must("layout", "config", "--erasure-code", "none", "--replication-factor", "1")
+        self.sites.destroy(lost)
+        force = ["layout", "force", "--epoch=99", "--allow-recently-seen", *(f"--lost={node.id}" for node in lost)]
+        until("the forced layout has a preview", lambda: "losses" in survivor.query(*force))
+        percent = {bucket["name"]: bucket["lost_percent"] for bucket in survivor.query(*force)["losses"]["buckets"]}
+        if not percent[BUCKET] or percent["uncoded"] != 0:
+            raise Violation(f"with one survivor, the preview estimates these losses in percent: {percent}")
 
     def holders(self) -> Counter[str]:
         """The number of nodes that have each file."""

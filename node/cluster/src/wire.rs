@@ -121,15 +121,22 @@ pub const ITEMS_FIELD: u16 = 5;
 /// lifecycle rules.
 pub const LIFECYCLE_FIELD: u16 = 8;
 
-/// The extended field whose presence marks a coded bucket. It is empty, and has no effect unless the layout has a code.
+/// The extended field that marks a bucket which is, or has been, coded. It is empty while the bucket is coded.
 pub const CODED_FIELD: u16 = 9;
 
 /// Whether this is the row of a coded bucket.
 pub fn is_coded(row: &Row) -> bool {
-    row.bucket().is_some()
-        && row
-            .extended()
-            .is_some_and(|extended| extended.fields.contains_key(&CODED_FIELD))
+    coded_field(row).is_some_and(|value| value.is_empty())
+}
+
+/// Whether this is the row of a bucket that may have coded blocks. Its return to copies has no recorded end.
+pub fn has_been_coded(row: &Row) -> bool {
+    coded_field(row).is_some()
+}
+
+fn coded_field(row: &Row) -> Option<&Blob> {
+    row.bucket()?;
+    row.extended()?.fields.get(&CODED_FIELD)
 }
 
 /// The versioning state in the row of a bucket; `None` for other rows, and if the settings are missing or cannot be

@@ -20,7 +20,7 @@ use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::coordinator::Coordinator;
 use trellis_cluster::transition::surviving_rows::{holders, scan_surviving_rows};
-use trellis_cluster::wire::{has_items, is_coded, shard_map_in};
+use trellis_cluster::wire::{has_been_coded, has_items, shard_map_in};
 use trellis_env::Boxed;
 use trellis_spec::layout::{Forced, Layout, Partition};
 use trellis_spec::quorum::NodeId;
@@ -170,7 +170,7 @@ struct BucketIndex {
     id: BucketId,
     shards: Vec<ShardId>,
     has_items: bool,
-    is_coded: bool,
+    has_been_coded: bool,
 }
 
 impl LossEstimator<'_> {
@@ -247,7 +247,7 @@ impl LossEstimator<'_> {
                     id: bucket.id,
                     shards,
                     has_items: has_items(row),
-                    is_coded: is_coded(row),
+                    has_been_coded: has_been_coded(row),
                 };
                 buckets.insert(bucket.id, (index, bucket.state == BucketState::Deleted));
             }
@@ -291,10 +291,17 @@ impl LossEstimator<'_> {
 
     /// The outcome for the objects of a bucket, and the percentage that is lost if it can be estimated.
     async fn objects_outcome(&self, index: Option<&BucketIndex>) -> (LossOutcome, Option<u8>) {
-        let Some(BucketIndex { shards, is_coded, .. }) = index else {
+        let Some(BucketIndex {
+            shards, has_been_coded, ..
+        }) = index
+        else {
             return (LossOutcome::Lost, Some(100));
         };
-        let lost = if *is_coded { &self.lost_coded } else { &self.lost_copies };
+        let lost = if *has_been_coded {
+            &self.lost_coded
+        } else {
+            &self.lost_copies
+        };
         let (mut worst, mut lost_ppm, mut is_known) = (LossOutcome::Kept, 0, true);
         for &shard in shards {
             let partition = Placement::Index(shard, 0).partition(self.newest);

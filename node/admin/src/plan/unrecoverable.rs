@@ -38,7 +38,7 @@ impl UnrecoverableBlocks {
         let causes = [
             (
                 self.too_few_fragments.len(),
-                "CODED DATA IS LOST, even in a bucket listed as kept if it is still returning to copies: too few fragments survive",
+                "CODED DATA IS LOST, which can affect any bucket that has ever been coded: too few fragments survive",
             ),
             (
                 self.only_witness.len(),

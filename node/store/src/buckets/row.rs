@@ -81,14 +81,14 @@ impl BucketRow {
 
     /// Whether the bucket is [coded](super::redundancy).
     pub(super) fn is_coded(&self) -> bool {
-        self.fields.contains_key(&CODED_FIELD)
+        self.fields.get(&CODED_FIELD).is_some_and(|value| value.is_empty())
     }
 
     pub(super) fn set_coded(&mut self, is_coded: bool) {
-        match is_coded {
-            true => self.fields.insert(CODED_FIELD, Blob::from(&[][..])),
-            false => self.fields.remove(&CODED_FIELD),
-        };
+        if is_coded != self.is_coded() {
+            let value: &[u8] = if is_coded { &[] } else { &[0] };
+            self.fields.insert(CODED_FIELD, Blob::from(value));
+        }
     }
 
     /// The shard map; `None` if it cannot be decoded.
