@@ -241,8 +241,9 @@ impl Tail {
         }
         self.is_recorded = false;
         self.record(log, end)?;
-        // Release the unused preallocated space. If a power failure undoes this, the file merely ends with zeros.
+        // Release the unused preallocated space. Later writes use it, so a power failure must not take it back.
         self.segment.file.truncate(end)?;
+        self.segment.file.sync_data().map_err(AppendError::Failed)?;
         (self.reserved, self.zeroed) = (end, 0);
         let next = self.segment.header.segment + 1;
         let header = new_segment_header(next, self.starts, self.next, end, self.random.as_ref());

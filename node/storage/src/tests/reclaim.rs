@@ -84,6 +84,19 @@ fn reported_space_is_reclaimed_wherever_the_garbage_is() {
 }
 
 #[test]
+fn power_cut_does_not_restore_the_preallocation_of_finished_segments() {
+    let Store { disk, config, .. } = &Store::with_rows(100, 5000);
+    let crashed = disk.after_power_cut(disk.steps(), Loss::Everything, 0);
+    open_engine(&crashed, config.clone()).unwrap();
+    assert!(
+        crashed.in_use() <= disk.in_use() + SEGMENT_BYTES,
+        "{} instead of {}",
+        crashed.in_use(),
+        disk.in_use()
+    );
+}
+
+#[test]
 fn only_segment_is_compacted_and_survives_a_power_cut_at_every_step() {
     let store = Store::with_rows(5, 5000);
     store.set_free(store.config.min_free_bytes - 2 * SEGMENT_BYTES);
