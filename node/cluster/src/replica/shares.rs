@@ -97,6 +97,12 @@ impl Replica {
                 within,
             } => {
                 admit_read()?;
+                // Most of a coded download arrives this way. A larger range would occupy this thread for too long.
+                if within.len() <= self.limits.small_block_bytes()
+                    && let Some(data) = store.read_cached_fragment(name, block_bytes, fragment, &within)
+                {
+                    return Ok((CallReply::Block, data));
+                }
                 let _slot = self.block_queue.acquire(false).await?;
                 let range = store.fetch_fragment_range(name, block_bytes, fragment, within).await;
                 return Ok(self.block_reply(call.partition, name, range).await);

@@ -134,23 +134,31 @@ pub fn cut(block: &Block, fragment: Fragment) -> Block {
 /// Reconstructs a block, without verifying its hash. Returns `None` unless k of the fragments have this code and the
 /// right length.
 pub fn decode(code: Code, block_bytes: u32, fragments: &[(Fragment, Bytes)]) -> Option<Bytes> {
+    /// The library needs its own copy of the input. A stripe of this width stays in the CPU cache.
+    const STRIPE_BYTES: usize = 64 << 10;
+    let bytes = length(code, block_bytes) as usize;
     let find = |wanted: Fragment| {
         let (_, data) = fragments.iter().find(|(fragment, _)| *fragment == wanted)?;
-        (data.len() == length(code, block_bytes) as usize).then_some(&data[..])
+        (data.len() == bytes).then_some(&data[..])
     };
-    let ranges: Option<Vec<&[u8]>> = code.fragments().take(code.data().into()).map(find).collect();
-    let mut block = match ranges {
-        Some(ranges) => ranges.concat(),
-        None => {
-            let mut slots: Vec<_> = code.fragments().map(|slot| find(slot).map(<[u8]>::to_vec)).collect();
-            codec(code).reconstruct_data(&mut slots).ok()?;
-            slots
-                .into_iter()
-                .take(code.data().into())
-                .collect::<Option<Vec<_>>>()?
-                .concat()
+    let slots: Vec<Option<&[u8]>> = code.fragments().map(find).collect();
+    let (mut block, mut missing) = (Vec::with_capacity(bytes * usize::from(code.data())), Vec::new());
+    for (slot, data) in slots.iter().enumerate().take(code.data().into()) {
+        block.extend_from_slice(data.unwrap_or_default());
+        block.resize((slot + 1) * bytes, 0);
+        missing.extend(data.is_none().then_some(slot));
+    }
+    if !missing.is_empty() {
+        let codec = codec(code);
+        for start in (0..bytes).step_by(STRIPE_BYTES) {
+            let end = bytes.min(start + STRIPE_BYTES);
+            let mut stripe: Vec<_> = slots.iter().map(|data| Some((*data)?[start..end].to_vec())).collect();
+            codec.reconstruct_data(&mut stripe).ok()?;
+            for &slot in &missing {
+                block[slot * bytes..][start..end].copy_from_slice(stripe[slot].as_ref()?);
+            }
         }
-    };
+    }
     block.truncate(block_bytes as usize);
     Some(block.into())
 }
@@ -185,7 +193,7 @@ mod tests {
     #[test]
     fn any_k_fragments_decode_and_fewer_do_not() {
         for code in Code::ALL {
-            for bytes in [0, 1, 5, 1200, 70_001] {
+            for bytes in [0, 1, 5, 1200, 270_001] {
                 let block = sample(bytes);
                 let encoded = encode(code, block.data()).into_iter().map(Bytes::from);
                 let all: Vec<(Fragment, Bytes)> = code.fragments().zip(encoded).collect();

@@ -117,6 +117,18 @@ impl BlockStore {
         stored_or(|| self.fetch(fragment::name_of(name, piece)), from_copy).await
     }
 
+    /// Like [`Self::fetch_fragment_range`], if the fragment is stored and the range needs no disk.
+    pub(crate) fn read_cached_fragment(
+        &self,
+        name: BlockName,
+        block_bytes: u32,
+        piece: Fragment,
+        within: &Range<u32>,
+    ) -> Option<Bytes> {
+        let end = within.end.min(fragment::length(piece.code(), block_bytes));
+        self.read_cached(fragment::name_of(name, piece), within.start as usize..end as usize)
+    }
+
     /// A range of a fragment, verified by checksums. It is computed if this node has only the copy.
     #[boxed]
     pub(crate) async fn fetch_fragment_range(

@@ -120,8 +120,8 @@ impl Coordinator {
     /// Like [`Self::fetch_within`], for the block at `position` in a download. The first has position 1, and fails if
     /// the disks are overloaded.
     ///
-    /// A download is not polled while its client is slow. A fetch that occupies a source's window therefore runs as a
-    /// separate task, until it ends or the returned future is dropped.
+    /// A download is not polled while its client is slow. A fetch that can occupy a source's window therefore runs as a
+    /// separate task, until it ends or the returned future is dropped. With a code, even a short range can need its block.
     pub fn prefetch(
         self: Arc<Self>,
         (download, position): (Download, u64),
@@ -131,7 +131,12 @@ impl Coordinator {
     ) -> Boxed<'static, Result<Bytes, BlockFailure>> {
         self.record_client_operation();
         let mut read = BlockRead::new(block, within, verifier, download.clone(), position);
-        if self.scheduler.is_short(read.demand.bytes) {
+        let may_be_coded = || {
+            self.is_any_active(&self.place(&Placement::Block(block.name)), |layout| {
+                layout.code().is_some()
+            })
+        };
+        if self.scheduler.is_short(read.demand.bytes) && !may_be_coded() {
             return Box::pin(async move { self.read_block(read).await });
         }
         if self.replica.has_slow_block_reads() && self.is_first_source(block.name) {

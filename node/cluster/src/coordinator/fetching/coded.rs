@@ -145,6 +145,7 @@ impl Coordinator {
     fn reconstruct<'a>(&'a self, place: &'a Place, read: &'a BlockRead) -> Boxed<'a, Fetched> {
         Box::pin(async move {
             let (block, whole) = (read.block, read.of_whole_block());
+            let _memory = self.scheduler.reserve_reconstruction_memory(block.length).await;
             let trusted_length = (read.verifier == Verifier::Replica).then_some(block.length);
             let mut gathering = Gathering::new(self, place, block.name, whole.demand.clone(), trusted_length);
             let mut failure = BlockFailure::from(BlockError::Missing);

@@ -109,7 +109,8 @@ impl Coordinator {
         // Decoding costs more than a transfer over a fast link, and less than one over a slow link.
         holders.sort_by_cached_key(|holder| {
             let is_slow = self.calls.slow_rate(holder.node).is_some();
-            (!holder.is_preferred, is_slow, !holder.fragment.is_data())
+            let is_distant = is_slow && !self.calls.is_in_own_zone(holder.node);
+            (!holder.is_preferred, is_distant, is_slow, !holder.fragment.is_data())
         });
         holders
     }

@@ -34,6 +34,8 @@ const SAMPLE_MIN_FRACTION: u64 = 32;
 const SHORT_FRACTION: u64 = 4;
 /// The memory for the blocks that all syncs and repairs have requested and not yet stored.
 const SYNC_MEMORY_BYTES: usize = 32 << 20;
+/// The total size of the blocks that are reconstructed for clients at once, in blocks. Their fragments need as much again.
+const RECONSTRUCTED_BLOCKS: usize = 24;
 
 /// Identifies the fetches of one download. Downloads are served round-robin, and clones count as the same download.
 #[derive(Debug, Clone, Default)]
@@ -73,6 +75,7 @@ struct Shared {
     block_bytes: u64,
     background: Download,
     sync_memory: Semaphore,
+    reconstruction_memory: Semaphore,
     state: Mutex<State>,
 }
 
@@ -124,12 +127,12 @@ pub(super) struct Slot {
 
 impl Scheduler {
     pub(crate) fn new(env: Env, block_bytes: usize) -> Self {
-        let block_bytes = block_bytes as u64;
         Scheduler(Arc::new(Shared {
             env,
-            block_bytes,
+            block_bytes: block_bytes as u64,
             background: Download::default(),
             sync_memory: Semaphore::new(SYNC_MEMORY_BYTES),
+            reconstruction_memory: Semaphore::new(RECONSTRUCTED_BLOCKS * block_bytes),
             state: Mutex::default(),
         }))
     }
@@ -172,6 +175,14 @@ impl Scheduler {
         let bytes = self.0.state.lock().synced_block_bytes.unwrap_or(max_bytes as u64);
         let bytes = u32::try_from(bytes.min(BLOCK_MAX_BYTES as u64)).expect("blocks are at most a few MiB");
         let permit = self.0.sync_memory.acquire_many(bytes).await;
+        permit.expect("the semaphore is never closed")
+    }
+
+    /// Waits for the memory to reconstruct a block. A download is charged only for its range, which can be one byte.
+    pub(super) async fn reserve_reconstruction_memory(&self, block_bytes: u32) -> SemaphorePermit<'_> {
+        // The block may have been written with a much larger `limits.block_bytes`.
+        let total = u32::try_from(RECONSTRUCTED_BLOCKS as u64 * self.0.block_bytes).unwrap_or(u32::MAX);
+        let permit = self.0.reconstruction_memory.acquire_many(block_bytes.min(total)).await;
         permit.expect("the semaphore is never closed")
     }
 

@@ -64,8 +64,13 @@ impl Coordinator {
 }
 
 impl Calls {
-    /// Whether a node is in the same zone as this one. Each node's zone is that of the newest layout which includes it.
+    /// Whether a node is in the same zone as this one.
     pub(crate) fn is_in_own_zone(&self, node: NodeId) -> bool {
+        self.are_in_same_zone(node, self.me)
+    }
+
+    /// Each node's zone is that of the newest layout which includes it.
+    pub(crate) fn are_in_same_zone(&self, node: NodeId, other: NodeId) -> bool {
         let snapshot = self.layouts().now();
         let zone_of = |node| {
             let mut layouts = snapshot.peer.knowledge.newest_first();
@@ -73,6 +78,6 @@ impl Calls {
                 .find_map(|layout| layout.member(node))
                 .map(|member| &member.zone)
         };
-        node == self.me || zone_of(node).is_some_and(|zone| Some(zone) == zone_of(self.me))
+        node == other || zone_of(node).is_some_and(|zone| Some(zone) == zone_of(other))
     }
 }
