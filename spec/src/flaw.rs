@@ -886,6 +886,8 @@ flaws! {
     RetireOnLaterSync,
     /// The garbage collector deletes the fragments of a block with its copy.
     DeleteKeepsFragments,
+    /// A node that has left a partition keeps its fragments of a block that the owners cannot decode.
+    LastFragmentsReleased,
 }
 
 /// Selects the guards that are removed from the protocols.

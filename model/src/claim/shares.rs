@@ -23,6 +23,10 @@ const SHARED: Case = ("2+1:ABC has=ccc put-copies", "two buckets share the block
 const CORRUPT: Case = ("2+1:ABC has=cxx drain", "two corrupt copies");
 const CORRUPT_AFTER_CUT: Case = ("2+1:ABC has=cyy drain", "two corrupt copies beside shares");
 const MISCOMPUTED: Case = ("2+1:ABC has=ccm drain", "a faulty encoder");
+const LOST_AND_MOVED: Case = (
+    "2+1:ABC 2+1:DEC-AB 2+1:DEF has=sss drain",
+    "the last owner of a lost block leaves",
+);
 const DELETED: Case = ("2+1:ABC put delete late drain", "a write and its deletion");
 
 const LOST_DISK: &str = "a lost disk";
@@ -143,7 +147,7 @@ pub(super) fn e3() -> Claim {
         name: "E3",
         sentence: "A live block survives the loss of any m owners with a code k+m, and of any one with a witness, also \
                    through a forced layout. A conversion does not destroy the only intact copy. If too few fragments \
-                   survive a forced layout, they are kept.",
+                   survive, they are kept, even by a node that leaves the partition.",
         source: "own",
         sizes: vec![
             exhaustive(CORRUPT, 50),
@@ -160,6 +164,7 @@ pub(super) fn e3() -> Claim {
             exhaustive(("witness:ABC witness:DBC-A has=c-c drain", FORCED), 1_446),
             exhaustive(("2+2:ABCD 2+2:EFCD-AB has=ccc- drain", FORCED), 18_960),
             exhaustive(("2+1:ABC 2+1:DEC-AB has=ccc drain", "too few survivors"), 2_645),
+            exhaustive(LOST_AND_MOVED, 53_049),
             walked((faulty, LOST_DISK), 488),
             walked((forced_in_transition, FORCED), 480),
             walked((half_lost, FORCED), 486),
@@ -167,6 +172,7 @@ pub(super) fn e3() -> Claim {
         mutants: vec![
             mutant(Flaw::CutUnverified, CORRUPT),
             mutant(Flaw::UnverifiedCopyReplacesShare, CORRUPT_AFTER_CUT),
+            mutant(Flaw::LastFragmentsReleased, LOST_AND_MOVED),
         ],
     }
 }

@@ -14,7 +14,8 @@
 //! - *Reads.* Every majority has a copy or enough fragments. A read repeats some requests, because replies can come
 //!   from before and after a conversion ([`read_rounds`]).
 //! - *Layout changes.* A new owner rebuilds its share ([`is_synced_with`]). A layout with shares replaces its
-//!   predecessors only when all its owners are synced ([`Certificate`](crate::layout::Certificate)).
+//!   predecessors only when all its owners are synced ([`Certificate`](crate::layout::Certificate)). A former owner keeps
+//!   its fragments of a lost block ([`may_release`]).
 
 mod access;
 mod conversion;
@@ -26,4 +27,4 @@ pub use conversion::{
     Confirmations, LocalBlock, REFERENCES_MAX, collected, is_convertible, may_cut, redundant, trimmed,
 };
 pub use pieces::{Code, Fragment, Pieces, Share, UnknownCode};
-pub use sync::{is_lost, is_source, is_synced_with, may_compare_digests};
+pub use sync::{is_lost, is_source, is_synced_with, may_compare_digests, may_release};

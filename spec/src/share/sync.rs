@@ -22,6 +22,13 @@ pub fn is_lost<R: Rules>(found: Pieces, have_all_replied: bool) -> bool {
     !found.decodes() && (have_all_replied || R::lacks(Flaw::FragmentsNotAwaited))
 }
 
+/// Whether a node that has left a partition may drop the reference of a version that is not known to be dead. `stored`
+/// are its own pieces of the block, and `found` those of the owners that refer to the block. A sync finishes without a
+/// [lost](is_lost) block, whose remaining fragments can still restore it together with the disk of a failed node.
+pub fn may_release<R: Rules>(stored: Pieces, found: Pieces) -> bool {
+    stored.fragments().next().is_none() || found.decodes() || R::lacks(Flaw::LastFragmentsReleased)
+}
+
 /// Whether `me`, which is synced for the layout `synced`, may skip the references whose digests match those of its
 /// sources. A digest shows only that the node had its share or a copy at some time, so its share must be unchanged.
 pub fn may_compare_digests<R: Rules>(

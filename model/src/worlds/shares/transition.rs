@@ -3,7 +3,7 @@
 use trellis_spec::flaw::{Flaw, Rules};
 use trellis_spec::layout::{Certificate, Droppable, may_enter, retains_permanently};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::share;
+use trellis_spec::share::{self, Pieces};
 
 use super::layouts::{PARTITION, node_id};
 use super::script::Script;
@@ -131,6 +131,16 @@ pub(super) fn leave(script: &Script, state: &mut State, index: usize) -> Option<
     let synced = |id: NodeId| layout_version(state.nodes[id.0 as usize].synced());
     Droppable::of::<MutantRules>(knowledge, node_id(index), PARTITION, synced)?;
     require(!retains_permanently(knowledge, node_id(index), PARTITION))?;
+    let owners = script
+        .layouts
+        .get(node.view.hi)
+        .owners
+        .iter()
+        .map(|owner| &state.nodes[owner]);
+    let referring = owners.filter(|owner| owner.references != Set::NONE);
+    let found = referring.fold(Pieces::NONE, |found, owner| found | owner.stored);
+    let is_dead = |version| state.versions[version] == Version::Dead;
+    require(share::may_release::<MutantRules>(node.stored, found) || node.references.iter().all(is_dead))?;
     state.nodes[index].references = Set::NONE;
     Some(())
 }

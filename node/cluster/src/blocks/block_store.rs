@@ -237,19 +237,30 @@ impl BlockStore {
             let Some(now_us) = grace_start_us().filter(|_| !references.is_empty()) else {
                 return Ok(());
             };
-            let (inner, may_leave) = (self.inner.clone(), may_leave.clone());
-            let has_left = self.run_to_completion("leave a partition", async move {
-                for reference in &references {
-                    if !inner.leave(partition, reference, now_us, &may_leave).await? {
-                        return Ok(false);
-                    }
-                }
-                Ok(true)
-            });
-            if !has_left.await? {
+            if !self.release(partition, references, now_us, may_leave.clone()).await? {
                 return Ok(());
             }
         }
+    }
+
+    /// Like [`Self::leave`], for only these references. Returns `false` if it has stopped.
+    pub(crate) async fn release(
+        &self,
+        partition: Partition,
+        references: Vec<BlockReference>,
+        now_us: u64,
+        may_leave: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Result<bool, BlockStoreError> {
+        let inner = self.inner.clone();
+        self.run_to_completion("leave a partition", async move {
+            for reference in &references {
+                if !inner.leave(partition, reference, now_us, &may_leave).await? {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        })
+        .await
     }
 
     /// Drops a reference whose version is proven dead. No read of that version has started since `since_us`.

@@ -5,6 +5,7 @@
 use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::peer::Peer;
+use trellis_spec::share::Pieces;
 use trellis_spec::trace::{ClearedStep, Record};
 
 use super::{Interrupted, Migrator};
@@ -20,6 +21,7 @@ impl Migrator {
         let snapshot = self.coordinator.layouts().now();
         self.clear_obsolete_epochs(&snapshot).await?;
         let newest = snapshot.peer.knowledge.newest();
+        let mut result = Ok(());
         for partition in newest.into_iter().flat_map(|newest| newest.block_partitions()) {
             let layouts = self.coordinator.layouts().clone();
             // A newer layout may assign the partition to this node again at any time.
@@ -33,10 +35,17 @@ impl Migrator {
                 self.record_cleared(&current, partition, None);
                 let grace_start_us = || self.coordinator.replica.grace_start_us();
                 let may_leave = move || may_leave(&layouts.now(), partition);
-                block_store.leave(partition, grace_start_us, may_leave).await?;
+                match current.peer.knowledge.possible_pieces(current.peer.me, partition) {
+                    Pieces::COPY => block_store.leave(partition, grace_start_us, may_leave).await?,
+                    possible => match self.leave_coded(partition, possible, may_leave).await {
+                        // The owners of the other partitions may be available.
+                        Err(Interrupted::Unreached) => result = Err(Interrupted::Unreached),
+                        left => left?,
+                    },
+                }
             }
         }
-        Ok(())
+        result
     }
 
     async fn clear_obsolete_epochs(&self, snapshot: &LayoutSnapshot) -> Result<(), Interrupted> {

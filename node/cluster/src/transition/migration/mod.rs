@@ -18,6 +18,7 @@ mod entering;
 mod error;
 pub(crate) mod items;
 mod leave;
+mod leave_coded;
 mod own_page;
 pub(crate) mod rate_limiter;
 mod rows;
@@ -72,6 +73,7 @@ pub struct Migrator {
     gatekeeper: Arc<dyn Gatekeeper>,
     rate_limiter: Arc<RateLimiter>,
     retry_schedule: RetrySchedule,
+    rechecks: leave_coded::Rechecks,
     /// Keeps a sync and a repair of one partition apart, because both would fetch the same data.
     partition_locks: Arc<Mutex<BTreeMap<Partition, Arc<tokio::sync::Mutex<()>>>>>,
     counter: Arc<CopyCounter>,
@@ -99,6 +101,7 @@ impl Migrator {
             gatekeeper,
             rate_limiter: Arc::default(),
             retry_schedule: RetrySchedule::default(),
+            rechecks: Mutex::default(),
             partition_locks: Arc::default(),
             counter: Arc::default(),
             worker: Worker::Migration,
@@ -112,6 +115,7 @@ impl Migrator {
             gatekeeper: self.gatekeeper.clone(),
             rate_limiter: self.rate_limiter.clone(),
             retry_schedule: RetrySchedule::default(),
+            rechecks: Mutex::default(),
             partition_locks: self.partition_locks.clone(),
             counter,
             worker,
@@ -180,7 +184,9 @@ impl Migrator {
             return remaining + 1;
         }
         if let Err(error) = self.leave().await {
-            tracing::warn!(%error, "cannot yet remove the data of partitions that this node has left");
+            if !matches!(error, Interrupted::Unreached | Interrupted::ViewChanged) {
+                tracing::warn!(%error, "cannot yet remove the data of partitions that this node has left");
+            }
             remaining += 1;
         }
         remaining

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use trellis_cluster::{Imported, import_block};
+use futures_util::future::{join, join_all};
+use trellis_cluster::{Collector, Imported, import_block};
 use trellis_s3api::store::ObjectStore;
 use trellis_spec::row::{Block, Placement};
 use trellis_spec::share::Code;
+use trellis_storage::fragment::common_prefix;
 use trellis_storage::{BlockName, Blocks, MemoryBlocks};
 
 use super::super::slow_fetches::SECOND;
@@ -119,6 +121,82 @@ fn forced_layout_finishes_with_too_few_fragments_and_a_dead_disk_restores_them()
         cluster.await_files(&simulation, &body, true).await;
         assert_eq!(coordinator.has_block(block).await, Ok(true));
         cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+    });
+}
+
+#[test]
+fn former_owner_keeps_only_the_fragments_of_lost_blocks_until_they_are_restored_or_deleted() {
+    for is_restored in [true, false] {
+        Simulation::run(8, move |simulation| async move {
+            let (cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoOne, 1).await;
+            let (coordinator, block) = (&cluster.nodes[0].coordinator, BlockName::of(&body[..BLOCK_BYTES]));
+            let disks = [0, 1, 2].map(|node| &cluster.nodes[node].durable.blocks);
+            let is_fragment = |name: &BlockName| common_prefix(name) == common_prefix(&block);
+            let names = disks.map(|disk| disk.names().into_iter().find(is_fragment).unwrap());
+            let old_disk = MemoryBlocks::open(&disks[0].copy(), coordinator.env.clone(), Duration::ZERO);
+            assert!(disks[0].lose(names[0]) && disks[1].lose(names[1]));
+            let collector = Collector::new(cluster.nodes[2].coordinator.clone());
+            cluster.nodes[2]
+                .process
+                .env()
+                .spawner
+                .spawn("collector", Box::pin(collector.run()));
+
+            cluster.change_code(&simulation, &[0, 1, 3], Some(Code::TwoOne)).await;
+            simulation.sleep(60 * SECOND).await;
+            assert_eq!(disks[2].names(), [names[2]]);
+
+            if is_restored {
+                let file = old_disk.get(names[0]).await.unwrap().unwrap();
+                assert_eq!(
+                    import_block(coordinator, block, vec![file]).await,
+                    Ok(Imported::Restored)
+                );
+                cluster.await_files(&simulation, &body, true).await;
+                assert!(cluster.get(3, "object").await.unwrap() == body);
+            } else {
+                cluster.delete(0, "object").await.unwrap();
+            }
+            simulation.sleep(Duration::from_millis(limits().repair_pause_ms)).await;
+            assert_eq!(disks[2].names(), []);
+        });
+    }
+}
+
+#[test]
+fn short_ranges_wait_for_the_memory_to_reconstruct_their_blocks() {
+    const READS: u32 = 200;
+    const ACCESS_TIME: Duration = Duration::from_millis(1);
+    Simulation::run(9, |simulation| async move {
+        let (cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoOne, 0).await;
+        let block = Block {
+            name: BlockName::of(&body[..BLOCK_BYTES]),
+            length: BLOCK_BYTES as u32,
+        };
+        let knowledge = cluster.nodes[0].coordinator.layouts().knowledge();
+        let layout = knowledge.newest().unwrap();
+        let owners = layout.shares(layout.block_partition_of(&block.name.0));
+        let owners =
+            Vec::from_iter(owners.map(|(id, _)| cluster.nodes.iter().find(|node| node.member.id == id).unwrap()));
+        owners[0].process.crash();
+        simulation.sleep(5 * SECOND).await;
+
+        // Each read holds its local fragment while it waits for the other one.
+        let (reader, slow_disk) = (owners[1], &owners[2].durable.blocks);
+        reader.durable.blocks.set_seek_time(ACCESS_TIME);
+        slow_disk.set_seek_time(2 * SECOND);
+        let reads = join_all((0..READS).map(|offset| reader.coordinator.fetch_within(block, offset..offset + 1)));
+        let count_accesses = async {
+            simulation.sleep(SECOND).await;
+            slow_disk.set_seek_time(Duration::ZERO);
+            reader.durable.blocks.busy_time()
+        };
+        let (ranges, busy_time) = join(reads, count_accesses).await;
+        assert!(Vec::from_iter(ranges.into_iter().flat_map(Result::unwrap)) == body[..READS as usize]);
+        assert!(
+            (ACCESS_TIME..ACCESS_TIME * READS / 2).contains(&busy_time),
+            "{busy_time:?}"
+        );
     });
 }
 
