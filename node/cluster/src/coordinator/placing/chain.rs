@@ -54,7 +54,11 @@ impl Loads {
     /// proportion to the speed of its uplink.
     pub(super) fn choose(&self, calls: &Calls, replicas: &[NodeId]) -> Option<Chain> {
         let rate = |node: &NodeId| Some((*node, calls.slow_rate(*node)?));
-        let slow_replicas: Vec<(NodeId, u64)> = replicas.iter().filter_map(rate).collect();
+        let mut slow_replicas: Vec<(NodeId, u64)> = replicas.iter().filter_map(rate).collect();
+        // A source in this zone would use the same uplink, even if the local network is slow too.
+        if slow_replicas.iter().any(|(node, _)| !calls.is_in_own_zone(*node)) {
+            slow_replicas.retain(|(node, _)| !calls.is_in_own_zone(*node));
+        }
         let best_rate = slow_replicas.iter().map(|(_, rate)| *rate).max()?;
         let can_fetch = |node| calls.supports(node, SINCE_RELAYS);
         // A peer whose rate has not been measured yet stays a candidate, so that it can be measured.

@@ -2,7 +2,8 @@
 //!
 //! In a chain, only the *source* gets the data from this node. Once it has stored the block, the other replicas behind
 //! slow links get a request to fetch it from there, and reply to this node. If the source stalls or a fetch fails, they
-//! get the data directly.
+//! get the data directly. Of several replicas in another zone, only the first fetches from the source, and the others
+//! fetch from that one.
 //!
 //! A *witness* gets the data only if another replica fails or stalls. Otherwise, it gets the reference afterwards.
 //!
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::Shared;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;
@@ -50,6 +52,9 @@ enum Event {
     /// The end of a relay. There is no reply if the replica needs the data from this node.
     Relayed(NodeId, Option<ReplyWithBody>),
 }
+
+/// The reply to a relay; `None` if the replica needs the data from this node.
+type RelayReply = Boxed<'static, Option<ReplyWithBody>>;
 
 /// A chain whose source has not replied yet.
 struct WaitingChain {
@@ -223,11 +228,20 @@ impl Delivery {
         let Some(WaitingChain { chain, .. }) = self.waiting.take() else {
             return;
         };
+        let (source, mut relays) = (chain.source, Vec::<(NodeId, Shared<RelayReply>)>::new());
         for target in chain.targets {
-            match self.placing.on_relay(chain.source, target) {
-                true => self.relay(chain.source, target),
-                false => self.send_directly(target),
+            if !self.placing.on_relay(source, target) {
+                self.send_directly(target);
+                continue;
             }
+            let is_neighbour = |node| self.calls.are_in_same_zone(node, target);
+            let neighbour = relays
+                .iter()
+                .find(|(node, _)| is_neighbour(*node) && !is_neighbour(source));
+            let reply = self.relay(source, neighbour.cloned(), target).shared();
+            relays.push((target, reply.clone()));
+            self.events
+                .push(Box::pin(reply.map(move |reply| Event::Relayed(target, reply))));
         }
     }
 
@@ -255,34 +269,31 @@ impl Delivery {
     }
 
     /// Sends `target` one request to fetch the block. Unless it stores the block or is full, a direct request follows,
-    /// which also reconciles the views.
-    fn relay(&mut self, source: NodeId, target: NodeId) {
-        let Some(peer) = self.calls.peer_of(target) else {
-            return self.send_directly(target);
-        };
-        let request = StoreFrom {
-            envelope: self.place.envelope(Call::StoreBlock(self.reference.clone())),
-            source,
-        };
-        // On the bulk lane, requests that wait for their fetch would take the slots of those that carry data.
-        let network = &self.calls.network;
-        let reply = network.call_since(SINCE_RELAYS, peer, Lane::Control, request.to_message());
-        let (load, loads, relay_counts) = (self.loads.add(source), self.loads.clone(), self.loads.clone());
-        let timeout = self.block_timeout.saturating_mul(RELAY_TIMEOUTS);
-        let stalled = self
-            .calls
-            .stalled(timeout, move |_| relay_counts.relays_finished(target));
-        self.events.push(Box::pin(async move {
+    /// which also reconciles the views. A `neighbour` in its zone replaces `source`, unless its own relay fails or is late.
+    fn relay(&self, mut source: NodeId, neighbour: Option<(NodeId, Shared<RelayReply>)>, target: NodeId) -> RelayReply {
+        let envelope = self.place.envelope(Call::StoreBlock(self.reference.clone()));
+        let (calls, loads, block_timeout) = (self.calls.clone(), self.loads.clone(), self.block_timeout);
+        let load = loads.add(neighbour.as_ref().map_or(source, |(node, _)| *node));
+        Box::pin(async move {
+            if let Some((node, reply)) = neighbour
+                && let Ok(Some((CallReply::Stored, _))) = calls.env.timeout(block_timeout, reply).await
+            {
+                source = node;
+            }
+            let (peer, request) = (calls.peer_of(target)?, StoreFrom { envelope, source }.to_message());
+            // On the bulk lane, requests that wait for their fetch would take the slots of those that carry data.
+            let reply = calls.network.call_since(SINCE_RELAYS, peer, Lane::Control, request);
+            let (timeout, relay_counts) = (block_timeout.saturating_mul(RELAY_TIMEOUTS), loads.clone());
             let message = tokio::select! {
                 biased;
-                message = reply => message.ok().inspect(|_| loads.finish_relay(target)),
-                () = stalled => None,
+                message = reply => message.ok()?,
+                () = calls.stalled(timeout, move |_| relay_counts.relays_finished(target)) => return None,
             };
+            loads.finish_relay(target);
             drop(load);
-            let reply = message.and_then(|message| Some((decode::<CallReply>(&message.head).ok()?, message.body)));
-            let reply = reply.filter(|(reply, _)| matches!(reply, CallReply::Stored | CallReply::Full));
-            Event::Relayed(target, reply)
-        }));
+            let reply = decode::<CallReply>(&message.head).ok()?;
+            matches!(reply, CallReply::Stored | CallReply::Full).then_some((reply, message.body))
+        })
     }
 }
 

@@ -152,3 +152,48 @@ fn upload_to_six_sites_uses_most_of_a_slow_uplink_and_a_download_uses_the_local_
         assert!(sent < body.len() * 85 / 100, "{sent}");
     });
 }
+
+#[test]
+fn upload_to_pairs_of_nodes_enters_each_zone_once_and_bypasses_a_hung_neighbour() {
+    Simulation::run(8, |simulation| async move {
+        let (cluster, body) = (Cluster::start(&simulation, 6, 6).await, distinct_body(1, 8 * MIB));
+        let layout = cluster.layout_on(&[0, 1, 2, 3, 4, 5], |requirements| {
+            for (node, member) in requirements.members.iter_mut().enumerate() {
+                member.zone = format!("site-{}", node / 2);
+            }
+            requirements.set_code(Some(Code::FourTwo));
+        });
+        cluster.elect_and_await(&simulation, layout).await;
+        simulation.sleep(20 * SECOND).await;
+        cluster.slow_down_uplinks();
+        let sent_to_other_zones = |from: usize| -> usize {
+            let sent = |to| {
+                cluster
+                    .world
+                    .network
+                    .sent_bytes(cluster.peer_id(from), cluster.peer_id(to)) as usize
+            };
+            (0..6).filter(|to| to / 2 != from / 2).map(sent).sum()
+        };
+        let before = [0, 1, 2, 3, 4, 5].map(sent_to_other_zones);
+        cluster.put(0, "object", &body).await.unwrap();
+        simulation.sleep(20 * SECOND).await;
+        assert!(cluster.nodes.iter().all(|node| node.durable.blocks.names().len() == 8));
+        for nodes in [0..2, 2..6] {
+            let sent: usize = nodes.clone().map(|node| sent_to_other_zones(node) - before[node]).sum();
+            assert!(sent < body.len() * 125 / 100, "{sent} from {nodes:?}");
+        }
+
+        // The majority now needs both of the other nodes in these zones.
+        for node in [2, 4] {
+            cluster.nodes[node].durable.blocks.set_seek_time(3_600 * SECOND);
+        }
+        let started = simulation.now();
+        cluster.put(0, "other", &distinct_body(2, 2 * MIB)).await.unwrap();
+        assert!(
+            simulation.now() - started < 55 * SECOND,
+            "{:?}",
+            simulation.now() - started
+        );
+    });
+}
