@@ -62,7 +62,7 @@ fn block_file(data_dir: &Path, content: &str) -> PathBuf {
 
 #[test]
 fn import_restores_a_lost_block_and_skips_other_files() {
-    let [home, disk] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [home, empty, disk] = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let _dev = start_dev(home.path(), &["--partitions", "4"]);
     let query = |command: &str| json(&arguments(home.path(), &format!("{command} --json")));
     let owner = Caller::of_key(&query("key create owner"));
@@ -72,7 +72,7 @@ fn import_restores_a_lost_block_and_skips_other_files() {
     for (request, body) in [("PUT /photos", ""), ("PUT /photos/cat", content.as_str())] {
         assert_eq!(s3.send(&owner, request, body).status, 200);
     }
-    let import = format!("repair import-blocks {}", text(disk.path()));
+    let import = format!("repair import-blocks {} {}", text(empty.path()), text(disk.path()));
     assert!(fails(1, &arguments(home.path(), &import)).contains("contains no blocks"));
 
     let data_dir = PathBuf::from(query("status")["data_folder"].as_str().unwrap());

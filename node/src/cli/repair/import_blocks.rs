@@ -56,8 +56,7 @@ type BlockFile = (BlockName, PathBuf);
 
 impl ImportBlocks {
     pub(super) fn run(self) -> CliResult {
-        let roots = self.directories.iter().map(|directory| block_directory(directory));
-        let roots = roots.collect::<Result<Vec<_>, _>>()?;
+        let roots = block_directories(&self.directories)?;
         self.admin.with_node(async |mut node| {
             let (mut summary, mut progress) = (Summary::default(), Progress::new());
             for number in 0..SUBDIRECTORIES {
@@ -81,14 +80,15 @@ impl ImportBlocks {
             }
             progress.clear();
             self.admin.print(&summary, Summary::describe)?;
-if summary.restored > 0 {
-note("To update the list of lost objects, run `trellis repair compare --wait` on each node and, after a forced \
-                     layout, `trellis repair reconcile`.");
-}
-            if summary.unrecoverable > 0 {
-                return Err(
-                    "some blocks have too few intact fragments; repeat the command with the disks of more nodes".into(),
+            if summary.restored > 0 {
+                note(
+                    "To update the list of lost objects, run `trellis repair compare --wait` on each node and, after \
+                     a forced layout, `trellis repair reconcile`.",
                 );
+            }
+            if summary.unrecoverable > 0 {
+                let advice = "repeat the command with the disks of more nodes, including removed ones";
+                return Err(format!("some blocks have too few intact fragments; {advice}").into());
             }
             Ok(())
         })
@@ -112,19 +112,24 @@ impl Summary {
     }
 }
 
-/// The block directory that an argument refers to.
-fn block_directory(directory: &Path) -> Result<PathBuf, String> {
-    fs::read_dir(directory).map_err(|error| format!("cannot read {}: {error}", directory.display()))?;
+/// The block directories that the arguments refer to. A data directory has none if its node uses other disks for blocks.
+fn block_directories(directories: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     let has_blocks = |root: &PathBuf| (0..=u8::MAX).any(|byte| root.join(format!("{byte:02x}")).is_dir());
-    [directory.join("blocks"), directory.to_owned()]
-        .into_iter()
-        .find(has_blocks)
-        .ok_or_else(|| {
-            format!(
-                "{} contains no blocks; specify a node's data directory, or one of its block directories",
-                directory.display()
-            )
-        })
+    let mut roots = Vec::new();
+    for directory in directories {
+        fs::read_dir(directory).map_err(|error| format!("cannot read {}: {error}", directory.display()))?;
+        match [directory.join("blocks"), directory.clone()]
+            .into_iter()
+            .find(has_blocks)
+        {
+            Some(root) => roots.push(root),
+            None => note(format!("warning: {} contains no blocks", directory.display())),
+        }
+    }
+    if roots.is_empty() {
+        return Err("there is nothing to import; specify a node's data directory and its block directories".into());
+    }
+    Ok(roots)
 }
 
 /// The block files in one subdirectory of all disks, ordered by name.

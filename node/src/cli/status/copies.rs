@@ -197,7 +197,8 @@ fn format_lost_objects(lost: &LostObjects, options: &str) -> String {
     };
     format!(
         "\n         objects with lost blocks:{objects}\n         if no offline node or missing disk can be brought \
-         back, restore them from a backup, or delete them ({hint})"
+         back, restore them from a backup, or delete them ({hint})\n         until then, keep the disks of failed and \
+         removed nodes, which may have the blocks: trellis repair import-blocks DIR...{options}"
     )
 }
 

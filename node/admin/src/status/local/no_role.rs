@@ -85,9 +85,9 @@ impl NoRole {
                  `trellis layout history{options}` shows no migration in progress"
             ),
             NoRole::Removed => format!(
-                "was removed from the layout and no longer stores data for the cluster: once `trellis \
-                 status{options}` shows that all replicas are in sync, stop it and delete its directories. To add it \
-                 again, run: {assign}"
+                "was removed from the layout and has no partitions: once `trellis status{options}` shows that all \
+                 replicas are in sync, stop it and delete its directories. Keep them while any data is lost, because \
+                 they may be needed to restore it. To add it again, run: {assign}"
             ),
             // The node must be stopped, because its garbage collector would delete the blocks whose rows were lost.
             NoRole::Kept => {
