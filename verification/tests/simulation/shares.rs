@@ -78,4 +78,12 @@ mod extended {
         let runs = Runs::search(&options.each_ref().map(String::as_str), 20).at_least(4);
         runs.assert_pass_with(&["lasting: a disk was full", "lasting: a body was lost"]);
     }
+
+    #[test]
+    fn code_changes_while_a_dead_node_is_replaced_beside_a_full_one() {
+        let options = "--profile lasting --nodes 6 --with coding --without witness --force code=4+2,3+2 dead-node=true \
+            small-disks=1 remedy=grow lasting-writes=100";
+        Runs::forced([options])
+            .assert_pass_with(&["lasting: a disk was full", "lasting: the code changed with the nodes"]);
+    }
 }

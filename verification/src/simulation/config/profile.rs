@@ -192,7 +192,7 @@ impl FaultProfile {
             FaultProfile::Lasting => Filter {
                 required: &[Shards],
                 optional: &[Feature::Coding, Feature::Witness],
-                nodes: FEATURE.nodes,
+                nodes: &[3, 4, 3, 5, 3, 4, 6, 5],
                 ..ORDINARY
             },
             FaultProfile::Coding => Filter {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use trellis_node::cluster::ElectionResult;
 use trellis_node::storage::WriteAdmission;
-use trellis_spec::layout::{Member, barred, successor};
+use trellis_spec::layout::{Layout, LayoutRequirements, Member, barred, successor};
 use trellis_spec::row::{BucketId, Placement};
 
 use super::World;
@@ -88,6 +88,14 @@ async fn eventually(
     Ok(())
 }
 
+/// The optimal layout that can follow the newest one.
+fn preview(world: &World, requirements: LayoutRequirements) -> Result<Layout, String> {
+    let (newest, node) = newest_layout(world);
+    let knowledge = world.cluster.layouts(node).expect("the node is up").knowledge();
+    let barred = barred(&knowledge, |partition| knowledge.view(partition).lo);
+    successor(&newest, requirements, barred).map_err(|error| format!("{error:?}"))
+}
+
 fn running_nodes(world: &World) -> Vec<usize> {
     (0..world.cluster.len())
         .filter(|node| world.cluster.is_up(*node))
@@ -107,7 +115,8 @@ impl<'a> Lasting<'a> {
             layout,
             Placement::Index(BucketId(bucket.id.0), 0).partition(layout),
         );
-        nodes.rotate_left(world.sim.below(3));
+        let replicas = nodes.len();
+        nodes.rotate_left(world.sim.below(replicas));
         Lasting {
             world,
             plan,
@@ -367,7 +376,7 @@ impl<'a> Lasting<'a> {
     }
 
     /// Elects the optimal layout for the current machines of the first `nodes` nodes. Those in `small` get little
-    /// capacity.
+    /// capacity. If there is an erasure code, it is drawn again.
     async fn elect(&self, nodes: usize, small: &[usize]) -> Result<(), String> {
         let (world, cluster) = (self.world, &self.world.cluster);
         let with_role = |member: Member| match cluster.index_of(member.id)? {
@@ -380,17 +389,30 @@ impl<'a> Lasting<'a> {
             node => (node < nodes).then_some(member),
         };
         let members: Vec<Member> = cluster.members().into_iter().filter_map(with_role).collect();
-        let members = scheme::inherit(&newest_layout(world).0, members);
+        let previous = newest_layout(world).0;
+        let mut requirements = previous.requirements();
+        requirements.members = scheme::inherit(&previous, members);
+        if let Some(old) = previous.code() {
+            let (code, mut recoded) = (scheme::draw_code(world), requirements.clone());
+            recoded.replication_factor = code.width();
+            recoded.set_code(Some(code));
+            // A node cannot re-enter a partition during a transition, so a wider code may need the full nodes.
+            let uses_small = |next: &Layout| {
+                let mut owners = next.partitions().flat_map(|partition| nodes_of(world, next, partition));
+                owners.any(|node| small.contains(&node))
+            };
+            if code != old && preview(world, recoded.clone()).is_ok_and(|next| !uses_small(&next)) {
+                self.log(format!("the operator changes the code from {old} to {code}"));
+                world.counters.count("lasting: the code changed with the nodes");
+                requirements = recoded;
+            }
+        }
         let propose = async || {
             let (newest, node) = newest_layout(world);
-            if newest.members == members {
+            if newest.members == requirements.members {
                 return Ok(());
             }
-            let knowledge = cluster.layouts(node).expect("the node is up").knowledge();
-            let mut requirements = newest.requirements();
-            requirements.members.clone_from(&members);
-            let barred = barred(&knowledge, |partition| knowledge.view(partition).lo);
-            let next = successor(&newest, requirements, barred).map_err(|error| format!("{error:?}"))?;
+            let next = preview(world, requirements.clone())?;
             self.log(format!(
                 "the operator proposes layout {} through node {node}",
                 next.version.0

@@ -84,7 +84,7 @@ impl Plan {
     }
 }
 
-/// Draws the plan, and gives the cluster three replicas, correct clocks and frequent background work.
+/// Draws the plan, and gives the cluster three replicas at first, correct clocks and frequent background work.
 pub(crate) fn adjust(sim: &SimHandle, params: &mut Params) {
     let mut plan = Plan::draw(sim);
     // A witness stores every row, however many nodes are added. With shares, the layout with a dead node stays active

@@ -12,6 +12,7 @@ use super::keys::{Key, Kind, list, origin, send};
 use super::plan::BLOCK_BYTES;
 use super::{eventually, running_node};
 use crate::simulation::config::forced::Choice;
+use crate::simulation::faults::relayout::newest_layout;
 use crate::simulation::inspection::location::current_map;
 use crate::simulation::{Feature, World};
 
@@ -47,7 +48,9 @@ impl<'a> Workload<'a> {
                 key.write(world, 0, bytes).await?;
             }
         }
-        if world.params.first_members() > 3 && world.params.has(Feature::Shards) {
+        let assignment = newest_layout(world).0.assignment;
+        let can_spread = assignment.iter().flatten().any(|owner| !assignment[0].contains(owner));
+        if can_spread && world.params.has(Feature::Shards) {
             split(world, &workload.buckets[Kind::Sharded as usize]).await?;
         }
         Ok(workload)

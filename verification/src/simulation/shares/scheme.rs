@@ -30,13 +30,7 @@ impl Scheme {
     /// One scheme for each selected feature, in random order.
     pub(super) fn draw_each(world: &World) -> Vec<Self> {
         let (sim, params) = (&world.sim, &world.params);
-        let width_max = match params.lasting.is_some() || params.heals {
-            true => WIDTH_MIN.into(),
-            false => (params.nodes - usize::from(params.has(Feature::Shards))).max(WIDTH_MIN.into()),
-        };
-        let fits = |code: &Code| usize::from(code.width()) <= width_max;
-        let drawn = *sim.pick(&Vec::from_iter(Code::ALL.into_iter().filter(fits)));
-        let code = sim.forced(Choice::Code).filter(fits).unwrap_or(drawn);
+        let code = draw_code(world);
         let mut schemes = Vec::from_iter(params.has(Feature::Coding).then_some(Scheme::Coded(code)));
         if params.has(Feature::Witness) {
             schemes.insert(sim.below(schemes.len() + 1), Scheme::Witness);
@@ -112,6 +106,19 @@ impl Scheme {
         }
         next
     }
+}
+
+/// A code that fits the cluster.
+pub(crate) fn draw_code(world: &World) -> Code {
+    let (sim, params) = (&world.sim, &world.params);
+    let width_max = match params.lasting {
+        Some(_) => params.first_members(),
+        None if params.heals => WIDTH_MIN.into(),
+        None => (params.nodes - usize::from(params.has(Feature::Shards))).max(WIDTH_MIN.into()),
+    };
+    let fits = |code: &Code| usize::from(code.width()) <= width_max;
+    let drawn = *sim.pick(&Vec::from_iter(Code::ALL.into_iter().filter(fits)));
+    sim.forced(Choice::Code).filter(fits).unwrap_or(drawn)
 }
 
 /// Gives the members of the next layout the code or the witness of `newest`. If the witness has been replaced, the new
