@@ -217,7 +217,10 @@ impl Inner {
         class: SpaceClass,
     ) -> Result<(), CellsError> {
         let assignment = self.assignment(name);
-        if assignment.is_plain() || assignment.share == Share::Nothing && !may_have_data {
+        // A witness can have an unreferenced copy that has not been collected yet, and a new reference would keep it.
+        let stays_empty =
+            assignment.share == Share::Nothing && !may_have_data && matches!(self.blocks.has(name).await, Ok(false));
+        if assignment.is_plain() || stays_empty {
             return Ok(());
         }
         Box::pin(self.conversions.set(assignment.partition, name, true, class))
