@@ -20,6 +20,9 @@ use crate::simulation::inspection::location::{current_map, is_unrouted};
 use crate::simulation::inspection::pieces::{pieces, references};
 use crate::stored;
 
+/// The first byte of the key of the row with a copy of a key's current version.
+const CURRENT_ROW: u8 = b'c';
+
 /// The live versions that use a block.
 #[derive(Default)]
 struct Users {
@@ -80,7 +83,8 @@ fn live_blocks(world: &World, layout: &Layout, buckets: &[BucketInfo]) -> BTreeM
         let Some(bucket_row) = newest.and_then(|accepted| accepted.content.live()) else {
             continue;
         };
-        for (key, cell) in &rows {
+        // A current row only repeats a version's row, and can outlast a dead version until its key is read.
+        for (key, cell) in rows.iter().filter(|(key, _)| key.first() != Some(&CURRENT_ROW)) {
             let object = object_of(cell).filter(|_| shard_of_row(key).is_some() && !is_unrouted(&maps, key));
             let Some(object) = object else { continue };
             for block in stored::blocks_of(cell) {
