@@ -17,13 +17,11 @@ from pathlib import Path
 from client import Request
 from contents import BUCKET, MIB, Contents
 from nodes import TIMEOUT_S, Binary, Node, Stuck, Violation, until
-from sites import Sites, block_files
+from sites import CODES, Sites, block_files
 
-SCENARIOS = ["2+1", "2+2", "3+2", "4+2", "witness"]
+SCENARIOS = [*CODES, "witness"]
 # The space that the block files may use beyond (k+m)/k, as a multiple of the data's size.
 OVERHEAD_MAX = 0.05
-# The names of a block's copy and fragments have this many leading digits in common.
-COMMON_DIGITS = 60
 KILL_ATTEMPTS = 5
 LOG_TAIL_LINES = 15
 
@@ -107,25 +105,16 @@ class Coding:
                 node.start(node.binary)
         self.sites.wait_until_connected()
         self.contents.verify(self.sites.nodes)
-        until("the conversion has finished", self.is_coded)
+        until("the conversion has finished", self.sites.is_coded)
         print(f"{self.code}: {interrupted} of {len(moments)} kills interrupted the conversion")
         return interrupted > 0
-
-    def is_coded(self) -> bool:
-        """Whether each node has exactly one file of every block, which no other node has."""
-        files = [block_files(node) for node in self.sites.nodes]
-        distinct = {name for names in files for name in names}
-        blocks = sorted({name[:COMMON_DIGITS] for name in distinct})
-        return len(distinct) == self.width * len(blocks) and all(
-            sorted(name[:COMMON_DIGITS] for name in names) == blocks for names in files
-        )
 
     def check_coded(self) -> None:
         def usage() -> float:
             return sum(sum(block_files(node).values()) for node in self.sites.nodes) / self.contents.uploaded_bytes
 
         ideal = self.width / self.data
-        until("every node has only its fragments", self.is_coded)
+        until("every node has only its fragments", self.sites.is_coded)
         for node in self.sites.nodes:
             wait_until_idle(node)
         if not ideal <= usage() <= ideal + OVERHEAD_MAX:

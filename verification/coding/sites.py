@@ -10,6 +10,9 @@ from pathlib import Path
 from nodes import INITIAL_LAYOUT, PARTITIONS, TIMEOUT_S, Binary, Cluster, Node, until
 
 BLOCK_FILE = re.compile("[0-9a-f]{64}")
+# The names of a block's copy and fragments have this many leading digits in common.
+COMMON_DIGITS = 60
+CODES = ["2+1", "2+2", "3+2", "4+2"]
 
 
 def block_files(node: Node) -> dict[str, int]:
@@ -107,6 +110,15 @@ class Sites(Cluster):
             options = f"--epoch {version} --version {version} --allow-recently-seen --yes-lose-data"
             survivor.must("layout", "force", *options.split(), *(f"--lost={node.id}" for node in lost))
         self.wait_until_in_sync()
+
+    def is_coded(self) -> bool:
+        """Whether each node has exactly one file of every block, which no other node has."""
+        files = [block_files(node) for node in self.nodes]
+        distinct = {name for names in files for name in names}
+        blocks = sorted({name[:COMMON_DIGITS] for name in distinct})
+        return len(distinct) == len(files) * len(blocks) and all(
+            sorted(name[:COMMON_DIGITS] for name in names) == blocks for names in files
+        )
 
     def sees_all(self, node: Node) -> bool:
         peers = node.query("status").get("nodes", [])

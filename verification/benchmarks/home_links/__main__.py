@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import NoReturn
 
 import background
+import coded
 import connectivity
 import transfers
 from bench import Bench, Options, Scenario
@@ -32,7 +33,7 @@ from network import Links
 
 SCENARIOS: dict[str, Scenario] = {
     scenario.__name__.replace("_", "-"): scenario
-    for scenario in (*transfers.SCENARIOS, *background.SCENARIOS, *connectivity.SCENARIOS)
+    for scenario in (*transfers.SCENARIOS, *coded.SCENARIOS, *background.SCENARIOS, *connectivity.SCENARIOS)
 }
 # If packets are later than this on average, the emulated links are not the configured ones.
 LATE_MAX_MS = 10

@@ -7,6 +7,7 @@ import re
 import subprocess
 import time
 from abc import ABC, abstractmethod
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -86,18 +87,20 @@ class Node:
     def serves(self) -> bool:
         return succeeds(lambda: self.put(f"small-{self.port}", os.urandom(KIB)))
 
-    def stored(self) -> int:
-        """The bytes in full blocks. The partial blocks of probes do not count."""
-        blocks = 0
+    def file_sizes(self) -> Iterator[int]:
+        """The size of each block and fragment."""
         for directory, _, names in os.walk(self.data / "blocks"):
             for name in names:
                 with contextlib.suppress(FileNotFoundError):
-                    blocks += os.path.getsize(f"{directory}/{name}") // MIB
-        return blocks * MIB
+                    yield os.path.getsize(f"{directory}/{name}")
+
+    def stored(self) -> int:
+        """The bytes in full blocks. The partial blocks of probes do not count."""
+        return sum(size // MIB for size in self.file_sizes()) * MIB
 
 
 class Cluster(ABC):
-    """The nodes of one store, with three replicas."""
+    """The nodes of one store, which has three replicas unless it has an erasure code."""
 
     def __init__(self, binary: str, port: int, settings: dict[str, str], network: Network, directory: Path) -> None:
         self.binary, self.port, self.network, self.directory = binary, port, network, directory
@@ -134,6 +137,18 @@ class Cluster(ABC):
 
 class Trellis(Cluster):
     _partitions: int | None = None
+    _sites: Sequence[int] = (A, B, C)
+
+    def start_coded(self, code: str, sites: Sequence[int]) -> list[Node]:
+        """Starts one node for each fragment at these sites, and makes the bucket coded."""
+        self._sites = sites
+        first = self.start(partitions=16)[0]
+        self._command(first, "layout", "config", "--erasure-code", code)
+        self._command(first, "layout", "apply")
+        self._command(first, "wait")
+        self._command(first, "bucket", "redundancy", BUCKET, "coded", "--yes")
+        self.wait_until_serving(self.nodes)
+        return self.nodes
 
     def start(self, partitions: int | None = None) -> list[Node]:
         self._partitions = partitions
@@ -141,7 +156,7 @@ class Trellis(Cluster):
         key, secret = self.credentials = ("BENCH" + os.urandom(8).hex().upper(), os.urandom(20).hex())
         (self.directory / "key").touch(0o600)
         (self.directory / "key").write_text(f"AWS_ACCESS_KEY_ID={key}\nAWS_SECRET_ACCESS_KEY={secret}\n")
-        nodes = [self._create(site) for site in (A, B, C)]
+        nodes = [self._create(site) for site in self._sites]
         for node in nodes:
             self._launch(node)
         nodes[0].wait_until(lambda: succeeds(nodes[0].create_bucket))
@@ -183,11 +198,11 @@ class Trellis(Cluster):
             f'links.listen = "0.0.0.0:{node.port + 1}"',
             *self.setting_lines(),
             "[initial_layout]",
-            "replication_factor = 3",
+            f"replication_factor = {len(self._sites)}",
         ]
         if self._partitions:
             lines.append(f"partitions = {self._partitions}")
-        for first in self.nodes[:3]:
+        for first in self.nodes[: len(self._sites)]:
             lines += [
                 "[[initial_layout.nodes]]",
                 f'id = "{first.id}"',

@@ -1,4 +1,4 @@
-"""The emulated Internet between four sites.
+"""The emulated Internet between six sites.
 
 Each site is a network namespace that holds its nodes and clients. All traffic that leaves a site shares one uplink with
 a drop-tail queue. Downlinks and traffic within a site are unlimited. Byte counts include IP and TCP headers. The
@@ -21,8 +21,8 @@ from dataclasses import dataclass
 
 from common import KIB, now, run, seconds_until
 
-SITES = range(4)
-A, B, C, D = SITES  # D is empty unless a scenario adds a node to it.
+SITES = range(6)
+A, B, C, D = SITES[:4]  # The sites after C are empty unless a scenario adds nodes to them.
 WIRE = 1500 / 1448  # IP bytes per byte of TCP payload.
 SLOW_MBIT = 5
 CLONE_NEWNET, TUNSETIFF, IFF_TUN_NO_PI = 0x40000000, 0x400454CA, 0x1001
