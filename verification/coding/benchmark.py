@@ -87,7 +87,7 @@ class Store:
             )
             response = connection.getresponse()
             if response.status != HTTPStatus.OK:
-                raise Violation(f"{self.name} returned {response.status} for {request}")
+                raise Violation(f"{self.name} returned {response.status} for {request}: {response.read(400)!r}")
             yield response
 
     def call(self, node: Node, request: Request) -> bytes:
@@ -150,8 +150,7 @@ class Store:
         return total / 1e6 / (time.monotonic() - start), (self.cpu_s() - cpu_s) / (total / 1e9), self.peak_mib()
 
 
-def start_trellis(sites: Sites, code: str, tls: ssl.SSLContext | None) -> Store:
-    sites.create(sum(map(int, code.split("+"))))
+def fill_trellis(sites: Sites, code: str, tls: ssl.SSLContext | None) -> Store:
     sites.apply("--erasure-code", code)
     store = Store("Trellis", Client(sites), list(sites.nodes), tls)
     store.fill()
@@ -176,9 +175,7 @@ def start_minio(sites: Sites, binary: Binary, code: str, tls: ssl.SSLContext | N
     for node in nodes:
         node.drives = tuple(f"{scheme}://{MINIO_HOST}:{each.s3_port}{each.data}" for each in nodes)
         node.start(binary)
-    store = Store("MinIO", Client(sites), list(nodes), tls)
-    store.fill()
-    return store
+    return Store("MinIO", Client(sites), list(nodes), tls)
 
 
 def compare(stores: list[Store], case: str, rounds: int, seconds: float) -> None:
@@ -217,8 +214,11 @@ def main() -> None:
         with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as resources:
             sites = Sites(Path(directory, "sites"), Binary(arguments.trellis.resolve()), resources)
             tls = create_certificate(Path(directory, "certificates")) if arguments.tls else None
-            trellis = start_trellis(sites, code, tls)
+            sites.create(sum(map(int, code.split("+"))))
+            # MinIO responds before all its drives are ready, so it starts first and is filled last.
             minio = start_minio(sites, Binary(arguments.minio.resolve()), code, tls)
+            trellis = fill_trellis(sites, code, tls)
+            minio.fill()
             print(f"{code}, space: Trellis {trellis.space('blocks'):.3f}, MinIO {minio.space(BUCKET):.3f}", flush=True)
             compare([trellis, minio], f"{code}, all nodes", arguments.rounds, arguments.seconds)
             for store in (trellis, minio):
