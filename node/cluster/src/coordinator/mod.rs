@@ -19,6 +19,7 @@ mod recovery;
 pub mod routing;
 pub(crate) mod rows;
 pub(crate) mod shares;
+mod space;
 pub(crate) mod versions;
 
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! The state is not persisted, because a disk may change while the node is stopped. Only the progress of the scrub and
 //! the results of slow scans of block files are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use trellis_env::Env;
 use trellis_link::fanout;
+use trellis_locks::Mutex;
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 
@@ -88,6 +89,8 @@ pub struct RepairState {
     pub conversion: ConversionState,
     /// The peers that this node has failed to reach.
     pub contact: Contact,
+    /// The peers that have rejected a request for lack of space, and have not been found to have space since.
+    pub(crate) full_peers: Mutex<BTreeSet<NodeId>>,
     /// The writes that other nodes have missed.
     pub(crate) misses: Misses,
     /// The progress of all background workers.

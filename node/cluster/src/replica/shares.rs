@@ -9,7 +9,7 @@ use trellis_spec::layout::{LayoutMark, Partition, View};
 use trellis_spec::peer::CallReply;
 use trellis_spec::row::{BlockName, BlockReference};
 use trellis_spec::share::Fragment;
-use trellis_storage::{Block, BlocksError, Position};
+use trellis_storage::{Block, BlocksError, Position, WriteAdmission};
 
 use super::fencing::{ReplicaError, RequestContext};
 use super::{Replica, ReplyWithBody};
@@ -54,9 +54,17 @@ pub(crate) enum ShareRequest {
     Restore,
     /// Reports that the redundancy of a bucket has changed. The block and the view are ignored.
     SettingsChanged,
+    /// Fails with [`CallReply::Full`] if the node has no space for new rows. The block and the view are ignored.
+    CheckSpace,
 }
 
 impl Replica {
+    /// Whether new rows are rejected for lack of space.
+    pub(crate) fn is_full(&self) -> bool {
+        let rows = &self.cells().rows;
+        rows.taking() != WriteAdmission::Everything && rows.fault().is_none()
+    }
+
     #[boxed]
     pub(crate) async fn serve_share_call(&self, call: ShareCall, body: Bytes) -> ReplyWithBody {
         let (partition, name) = (call.partition, call.block);
@@ -131,6 +139,8 @@ impl Replica {
                 self.repairs.repair_now([call.partition]);
                 is_stored.then(Bytes::new)
             }
+            ShareRequest::CheckSpace if self.is_full() => return Ok((CallReply::Full, Bytes::new())),
+            ShareRequest::CheckSpace => Some(Bytes::new()),
             ShareRequest::SettingsChanged => {
                 self.repairs.conversion.settings_changed.notify_one();
                 Some(Bytes::new())

@@ -78,6 +78,10 @@ impl ItemClient<'_> {
         let partition = place.partition;
         let created_ms = self.coordinator.creation_ms().await.map_err(ItemError::Cluster)?;
         let is_first_attempt = write.current.is_none();
+        // After an earlier attempt, the error must not claim that nothing was stored.
+        if is_insert && is_first_attempt && write.undecided.is_empty() {
+            self.coordinator.check_space_in(|| partition).await?;
+        }
         let value = write.current.get_or_insert_with(|| {
             let dot = dots.issue(partition, &write.key, is_insert, env);
             Value::new(dot, &write.token, write.content.clone(), created_ms)

@@ -180,7 +180,11 @@ impl Calls {
                     CallReply::Key { .. } | CallReply::Current(_) | CallReply::Versions { .. } => return received,
                     CallReply::Resharded { .. } | CallReply::Move(_) | CallReply::Local(_) => return received,
                     CallReply::Searched(_) | CallReply::CurrentHeads(_) => return received,
-                    CallReply::Items { .. } | CallReply::Full | CallReply::Failed => return received,
+                    CallReply::Items { .. } | CallReply::Failed => return received,
+                    CallReply::Full => {
+                        calls.replica.repairs().full_peers.lock().insert(node);
+                        return received;
+                    }
                 }
             }
         })

@@ -18,6 +18,7 @@ use trellis_storage::Urgency;
 
 use super::download::{SegmentData, stored_segments};
 use super::ingest::{BLOCKS_IN_ROW_MAX, BlockOwner, StoredBody, block_failed, ingest, list_blocks};
+use crate::write_failed;
 
 /// A range of a stored body.
 pub(crate) struct StoredRange {
@@ -34,6 +35,7 @@ pub(crate) async fn ingest_or_share<'a>(
     incoming: Incoming,
     source: Option<StoredRange>,
 ) -> Result<StoredBody, StoreError> {
+    coordinator.check_space_for(&owner.row).await.map_err(write_failed)?;
     let limits = &coordinator.limits;
     let may_be_inline = |range: &Range<u64>| range.end - range.start <= limits.inline_max_bytes as u64;
     match source.filter(|source| !may_be_inline(&source.range)) {

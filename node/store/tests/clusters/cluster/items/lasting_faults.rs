@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use trellis_cluster::report_losses;
 use trellis_env::tags::table::{ITEM_VALUES, ITEMS};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::items::ItemStore;
 
 use super::repairs::corrupt;
-use super::{Cluster, INBOX, SECOND, Simulation, item_key, texts};
+use super::{Cluster, INBOX, SECOND, Simulation, item_key, texts, write_of};
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// Free space in the last quarter of the reserve, which extends from 256 KiB to 1 MiB on a simulated disk.
@@ -119,6 +120,34 @@ fn reads_leave_the_space_that_deletes_need() {
         assert!(store.read_item(&cluster.bucket, &key).await.is_err());
         cluster.replace_item(0, "old", None).await;
         assert!(!cluster.has_value(2, "new") && !cluster.has_value(2, "old"));
+    });
+}
+
+#[test]
+fn objects_and_items_stay_readable_and_deletable_while_half_of_the_replicas_are_full() {
+    Simulation::run(7, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 4, 4).await;
+        let (old, new) = (Bytes::from_static(b"old"), Bytes::from_static(b"new"));
+        cluster.insert_items(&simulation, &["item"]).await;
+        cluster.put(0, "object", &old).await.unwrap();
+        for node in [2, 3] {
+            cluster.exhaust_reserve(&simulation, node).await;
+        }
+        for node in [0, 3] {
+            cluster.put(node, "first failure", &new).await.unwrap_err();
+            let write = write_of(item_key(INBOX, "item"), None, Some("new"));
+            assert_eq!(
+                cluster.write_items(node, vec![write]).await,
+                Err(StoreError::StorageFull)
+            );
+            assert_eq!(cluster.put(node, "object", &new).await, Err(StoreError::StorageFull));
+        }
+        assert_eq!(cluster.get(1, "object").await.unwrap(), old);
+        cluster.delete(0, "object").await.unwrap();
+        cluster.replace_item(0, "item", None).await;
+
+        cluster.nodes[2].durable.rows.set_full(false);
+        cluster.put(0, "object", &new).await.unwrap();
     });
 }
 
