@@ -888,6 +888,10 @@ flaws! {
     DeleteKeepsFragments,
     /// A node that has left a partition keeps its fragments of a block that the owners cannot decode.
     LastFragmentsReleased,
+    /// A replica promises the settling of an intact row although another row of its key is corrupt.
+    CorruptRowBlocksPromises,
+    /// Beside a corrupt row of its key, a version's row promises only ballots above that of the current row.
+    LonePromiseBelowCurrent,
 }
 
 /// Selects the guards that are removed from the protocols.

@@ -23,7 +23,7 @@ pub(super) fn claim() -> Claim {
                    rows of the key. It stores no departed row, no value without its body and no stamp far ahead of its \
                    clock, and serves no request under a rival layout.",
         source: "own",
-        sizes: vec![size("marks", 1_147), size("corruption", 169), size("input", 42)],
+        sizes: vec![size("marks", 1_147), size("corruption", 441), size("input", 42)],
         mutants: vec![
             mutant(Flaw::VersionedRowChangedAlone, "marks"),
             mutant(Flaw::ChangedKeyUnmarked, "marks"),
@@ -31,6 +31,8 @@ pub(super) fn claim() -> Claim {
             mutant(Flaw::MarkIgnored, "marks"),
             mutant(Flaw::UnmarkedKeyNotSearched, "marks"),
             mutant(Flaw::CorruptKeyUnmarked, "corruption"),
+            mutant(Flaw::CorruptRowBlocksPromises, "corruption"),
+            mutant(Flaw::LonePromiseBelowCurrent, "corruption"),
             mutant(Flaw::OtherLayoutServed, "input"),
             mutant(Flaw::UnversionedGateServesVersions, "input"),
             mutant(Flaw::SkewUnchecked, "input"),

@@ -12,7 +12,7 @@ use crate::gate::Gate;
 use crate::layout::Admitted;
 use crate::peer::{StoredRow, rejection, serve_row};
 use crate::register::corrupt::{abstains, promises_without_body, substitute};
-use crate::register::{self, Accepted, Cell, Fetch, Request};
+use crate::register::{self, Accepted, Cell, Fetch, Purpose, Request};
 use crate::stamp::Stamp;
 use crate::version::{self, Response, RowId, Version};
 
@@ -26,9 +26,9 @@ pub(super) fn serve<S: Store, R: Rules>(
     let versioned_row = target.versioned_row::<R>(gate.gate).filter(|_| !is_read(request));
     if let Some(row) = versioned_row {
         match serve_in_key::<S, R>(store, row, gate.gate, request) {
-            // Some row of the key is corrupt, and this value may repair it. The row is served alone, and its key is
-            // marked as having rows that may disagree.
-            Err(Rejection::Unreadable(Unreadable::Corrupt)) if proposed(request).is_some() => {}
+            // Some row of the key is corrupt. The row is served alone, and its key is marked as having rows that may
+            // disagree.
+            Err(Rejection::Unreadable(Unreadable::Corrupt)) if is_served_alone::<S, R>(store, row, request)? => {}
             served => return served,
         }
     }
@@ -71,6 +71,24 @@ pub(super) fn serve<S: Store, R: Rules>(
     });
     let reply = Reply::Row(served.reply, gate.gate);
     Ok(Served { reply, transaction })
+}
+
+/// Whether a request for one row is served without the other rows of its key, because some row is corrupt.
+///
+/// A value may repair the row, and a promise may repair it on another replica. Without those promises, two replicas on
+/// which different rows of a key are corrupt would block each other's repair forever.
+fn is_served_alone<S: Store, R: Rules>(store: &mut S, row: RowId, request: &Request<S::Value>) -> Loaded<bool> {
+    let &Request::Prepare { ballot, purpose } = request else {
+        return Ok(proposed(request).is_some());
+    };
+    if purpose != Purpose::Settle || R::lacks(Flaw::CorruptRowBlocksPromises) {
+        return Ok(false);
+    }
+    // The promise of the current row depends on no other row, so that row can always be repaired first. The promise of
+    // a version's row depends only on the current row's ballot, which it may have to exceed.
+    Ok(row == RowId::Current
+        || R::lacks(Flaw::LonePromiseBelowCurrent)
+        || ballot > store.row(RowRef::OfKey(RowId::Current), Fetch::Head)?.ballot())
 }
 
 fn load<S: Store, R: Rules>(store: &mut S, request: &Request<S::Value>) -> Loaded<Cell<S::Value>> {

@@ -123,6 +123,8 @@ pub(super) fn of_script(script: &str) -> Vec<Event> {
             Event::Row(newer_row, Request::Accept(accepted(8, None))),
             Event::Row(CURRENT, Request::Accept(accepted(9, Some(&older)))),
             Event::Copy(older_row, accepted(6, None), None),
+            Event::Row(CURRENT, prepare(6)),
+            Event::Row(older_row, prepare(4)),
         ],
         "input" => vec![
             put(&older),

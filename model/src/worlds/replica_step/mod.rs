@@ -20,7 +20,7 @@ use trellis_spec::replica::{Clock, CopyOutcome, Fencing, Operation, Outcome, Rep
 use trellis_spec::shard::{Fence, is_frozen_version, row_bound};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::floor_after_purge;
-use trellis_spec::version::{KeyRows, RowId, Version, VersionId};
+use trellis_spec::version::{self, KeyRows, RowId, Version, VersionId};
 
 use self::events::{Event, OBJECT_KEY, SHARD, describe_cell};
 use super::key_store::{KeyStore, commit, single_layout};
@@ -170,7 +170,11 @@ impl State {
         row: RowId,
         outcome: &Outcome<Value, RowValue>,
     ) -> Option<&'static str> {
-        let served = outcome.as_ref().ok()?;
+        let Ok(served) = outcome else {
+            let is_prepare = matches!(event, Event::Row(RowId::Current, register::Request::Prepare { .. }));
+            return (is_prepare && last.lost_head != Some(RowId::Current))
+                .then_some("an intact current row takes part in the repair of other replicas");
+        };
         let changes = (served.transaction.as_ref()).map_or(&[][..], |transaction| transaction.changes.as_slice());
         // Until the replica has recorded that the bucket is versioned, the null version's row is that of an ordinary
         // object.
@@ -220,6 +224,11 @@ impl State {
 
     /// Whether the versioning rules give the same response and rows when all rows of `last` are loaded in advance.
     fn matches_all_rows(&self, last: &State, event: &Event, reply: &Reply<Value, RowValue>) -> bool {
+        if let (Event::Row(row, request), Reply::Row(register::Reply::Promise { .. }, _)) = (event, reply) {
+            let mut rows = last.rows.clone();
+            rows.serve::<Sound>(last.floor, CLOCK.due_ms, &version::Request::Row(*row, request.clone()));
+            return rows == self.rows;
+        }
         let (Event::Key(_, request), Reply::Key(response, _), None) = (event, reply, last.lost_head) else {
             return true;
         };

@@ -201,6 +201,26 @@ fn corrupt_current_rows_version_rows_and_marks_are_repaired() {
 }
 
 #[test]
+fn different_rows_of_one_key_that_are_corrupt_on_two_replicas_are_repaired() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::three_nodes(&simulation).await;
+        cluster.enable_object_lock().await;
+        for byte in [1, 2] {
+            cluster.put(0, "a", &body(byte)).await.unwrap();
+        }
+        simulation.sleep(Duration::from_secs(1)).await;
+        assert_eq!(cluster.corrupt_on_node(0, |row| is_in(row, HEADS, b'c')), 1);
+        assert_eq!(cluster.corrupt_on_node(1, |row| is_in(row, HEADS, b'v')), 2);
+        simulation.sleep(REPAIR_TIME).await;
+        for node in [0, 1] {
+            assert_eq!(cluster.corrupt_rows(node), [""; 0]);
+        }
+        cluster.nodes[2].process.crash();
+        assert_eq!(cluster.get(0, "a").await.unwrap(), body(2));
+    });
+}
+
+#[test]
 fn salvage_rebuilds_current_rows_and_keeps_object_lock_when_settings_are_lost() {
     Simulation::run(2, |simulation| async move {
         let mut cluster = Cluster::start(&simulation, 1, 1).await;
