@@ -48,7 +48,22 @@ fn coding_needs_a_code_and_confirmation_and_excludes_offline_reads() {
     let output = status(&["--data", text(home.path())]);
     assert!(output.contains("coding   2+1:"), "{output}");
 
+    // The setting outlasts the code, so the preview of the next code names the bucket.
+    let exports = tempfile::tempdir().unwrap();
+    let is_exported_as_coded = |name: &str| {
+        let file = exports.path().join(name);
+        run(&format!("export {}", text(&file)));
+        fs::read_to_string(file).unwrap().contains("redundancy = \"coded\"")
+    };
+    assert!(is_exported_as_coded("with-code.toml"));
+    run("layout config --erasure-code none");
+    run("layout apply --wait");
+    assert!(!is_exported_as_coded("without-code.toml"));
+    run("layout config --erasure-code 2+1");
+    assert!(run("layout preview").contains("CODED AGAIN: photos."));
+
     run("bucket redundancy photos copies --yes");
+    assert!(!run("layout preview").contains("CODED AGAIN"));
     run(allow_offline_reads);
 }
 

@@ -114,13 +114,34 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
         .await
         .map_err(conflict)?;
     count_coded_data(context, &mut planned).await;
-    let preview = Preview {
+    let mut preview = Preview {
         stays: retained_message,
         desired_replication_factor: factor::desired_after(desired, before, &planned.draft.next, is_explicit),
         replication_warning,
         ..build_preview(context, &planned)
     };
+    let adds_code = current.code().is_none() && planned.draft.next.code().is_some();
+    if adds_code && knowledge.has_had_shares() {
+        preview.coding.notes.extend(recoded_buckets_note(context).await);
+    }
     Ok((planned, preview))
+}
+
+/// Names the buckets that have kept the setting `coded` since an earlier code was removed.
+async fn recoded_buckets_note(context: &AdminContext) -> Option<String> {
+    let buckets = match context.stuck() {
+        Some(_) => None,
+        None => context.store().coded_buckets().await.ok(),
+    };
+    let names = match buckets {
+        Some(buckets) if buckets.is_empty() => return None,
+        Some(buckets) => Vec::from_iter(buckets.iter().map(|bucket| bucket.name.as_str())).join(", "),
+        None => "any that were coded earlier".to_owned(),
+    };
+    Some(format!(
+        "THESE BUCKETS WILL BE CODED AGAIN: {names}. To keep the full copies of one, first run `trellis bucket redundancy \
+         BUCKET copies`."
+    ))
 }
 
 /// Adds the size of the coded buckets to a plan that changes or removes the code. If the size is unavailable, the plan

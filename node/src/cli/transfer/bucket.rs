@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 use trellis_admin::{
-    BucketConfiguration, BucketDocuments, BucketRedundancy, BucketSummary, BucketVersioning, Client, ClientError,
-    ListedBucket, VersioningStatus,
+    BucketConfiguration, BucketDocuments, BucketRedundancy, BucketReport, BucketSummary, BucketVersioning, Client,
+    ClientError, ListedBucket, VersioningStatus,
 };
 use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::consistency::Consistency;
@@ -73,7 +73,9 @@ pub(super) async fn add(
     );
     set_versioning(&mut table, bucket, versioning);
     if listed.redundancy == BucketRedundancy::Coded {
-        table.set("redundancy", json!(listed.redundancy));
+        // Without a code, the bucket has full copies, and another cluster would reject the setting.
+        let report: BucketReport = node.get(&format!("/v1/buckets/{name}")).await?;
+        table.set("redundancy", json!(report.erasure_code.map(|_| listed.redundancy)));
     }
     if bucket.consistency != Consistency::initial(bucket.content_addressing.is_some()) {
         table.set("consistency", consistency(&bucket.consistency));

@@ -96,7 +96,7 @@ fn witness_note(layout: &Layout, witness: &NodeName) -> String {
 fn code_change(newest: &Layout, next: &Layout) -> Option<String> {
     match (newest.code(), next.code()) {
         (None, None) => None,
-        (None, Some(_)) => Some("A bucket keeps full copies unless you run `trellis bucket redundancy BUCKET coded`.".to_owned()),
+        (None, Some(_)) => Some("The code applies only to buckets that are set to `coded`; see `trellis bucket redundancy`.".to_owned()),
         (Some(old), Some(new)) => (old != new).then(|| {
             format!(
                 "THE CODE CHANGES from {old} to {new}: every node downloads the coded data of its partitions, and stores its \
