@@ -123,7 +123,11 @@ class Coding:
 
 
 def wait_until_idle(node: Node) -> None:
-    until(f"{node} reports no waiting blocks", lambda: node.query("status")["shares"]["waiting_blocks"] == 0)
+    def is_idle() -> bool:
+        shares = node.query("status")["shares"]
+        return bool(shares["is_counted"] and shares["waiting_blocks"] == 0)
+
+    until(f"{node} reports no waiting blocks", is_idle)
 
 
 def run_witness(sites: Sites) -> None:

@@ -75,6 +75,10 @@ impl ConversionQueue {
         self.lengths.lock().get(&partition).copied().unwrap_or(0)
     }
 
+    pub(crate) fn total_length(&self) -> u64 {
+        self.lengths.lock().values().sum()
+    }
+
     /// Adds the entries from before the start of this process to [`Self::length`].
     pub(crate) async fn count(&self, partition: Partition) -> Result<(), CellsError> {
         let mut page = self.page(partition, None).await?;

@@ -24,7 +24,7 @@ use crate::blocks::block_store::{BlockStore, BlockStoreError};
 use crate::blocks::conversions::Baseline;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
-use crate::inventory::conversion::{ConversionPause, ConversionReport};
+use crate::inventory::conversion::ConversionPause;
 use crate::inventory::due::Priority;
 use crate::replica::digest::BETWEEN_STEPS;
 pub use import::{Imported, import_block};
@@ -119,16 +119,18 @@ impl Converter {
         let (mut is_due, mut intervals) = (current.is_none(), 0_u32);
         loop {
             if is_due {
-                match Settings::read(&self.coordinator).await {
-                    Ok(settings) if Some(&settings) != current => return settings,
-                    read => is_due = read.is_err(),
+                let announcements = state.unread_announcements();
+                if let Ok(settings) = Settings::read(&self.coordinator).await {
+                    let have_changed = Some(&settings) != current;
+                    state.record_read(announcements, have_changed);
+                    if have_changed {
+                        return settings;
+                    }
+                    is_due = false;
                 }
             }
             self.report(is_due.then_some(ConversionPause::Settings)).await;
-            let is_announced = env
-                .timeout(self.interval(), state.settings_changed.notified())
-                .await
-                .is_ok();
+            let is_announced = env.timeout(self.interval(), state.announced()).await.is_ok();
             intervals = (intervals + 1) % SETTINGS_INTERVALS;
             is_due |= is_announced || intervals == 0;
         }
@@ -137,13 +139,16 @@ impl Converter {
     #[boxed]
     async fn convert_forever<'a>(&'a self, settings: &'a Settings) {
         loop {
+            let mut scanned = self.newest(|layout| Some((layout.version, settings.hash)));
             let mut partitions: Vec<Partition> = self.newest(|layout| layout.block_partitions().collect());
             for partition in &partitions {
                 if let Err(error) = self.queue_if_outdated(*partition, settings).await {
                     let pause = local_failure(&self.coordinator, &error);
                     self.update(*partition, |progress| progress.pause = Some(pause));
+                    scanned = None;
                 }
             }
+            self.coordinator.replica.repairs().conversion.set_scanned(scanned);
             partitions.retain(|partition| self.is_due(*partition));
             if !partitions.is_empty() {
                 self.report(None).await;
@@ -291,23 +296,21 @@ impl Converter {
     async fn report(&self, mut paused: Option<ConversionPause>) {
         const SAMPLE_BLOCKS: usize = 32;
         let (queue, partitions) = (self.block_store().conversions(), self.partitions.lock().clone());
-        let (mut waiting_blocks, mut sample) = (0, Vec::new());
+        let mut sample = Vec::new();
         for (partition, progress) in partitions {
             let length = queue.length(partition);
-            waiting_blocks += length;
             paused = paused.into_iter().chain(progress.pause.filter(|_| length > 0)).min();
             if length > 0 && sample.len() < SAMPLE_BLOCKS {
                 sample.extend(queue.page(partition, None).await.unwrap_or_default());
             }
         }
         sample.truncate(SAMPLE_BLOCKS);
-        let waiting_bytes = waiting_blocks * self.block_store().average_copy_bytes(&sample).await;
-        let report = ConversionReport {
-            waiting_blocks,
-            waiting_bytes,
-            paused,
-        };
-        self.coordinator.replica.repairs().conversion.set_report(report);
+        let average_bytes = self.block_store().average_copy_bytes(&sample).await;
+        self.coordinator
+            .replica
+            .repairs()
+            .conversion
+            .set_progress(average_bytes, paused);
     }
 }
 

@@ -60,7 +60,7 @@ impl Settings {
     async fn storage_of_bucket(&self, coordinator: &Coordinator, bucket: BucketId) -> Storage {
         let current = coordinator.storage_of_bucket(bucket).await;
         if current != Storage::Unknown && (current == Storage::Coded) != self.coded.contains(&bucket) {
-            coordinator.replica.repairs().conversion.settings_changed.notify_one();
+            coordinator.replica.repairs().conversion.announce();
             return Storage::Unknown;
         }
         current

@@ -78,7 +78,8 @@ pub struct Condition {
     pub wall_ms: Option<u64>,
     /// The size of its partitions at their last counts. Older versions omit it.
     pub stored_bytes: Option<u64>,
-    /// Its backlog of conversions between copies and [shares](trellis_spec::share), if it has one.
+    /// Its backlog of conversions between copies and [shares](trellis_spec::share). Omitted if the cluster has never
+    /// had shares.
     pub conversion: Option<ConversionReport>,
 }
 
@@ -154,7 +155,7 @@ impl StatusServer<'_> {
         let (snapshot, copies) = (self.replica.layouts().now(), &self.replica.repairs().copies);
         let assigned = assigned_partitions(&snapshot);
         let sizes = assigned.iter().filter_map(|partition| copies.size_of(*partition));
-        let conversion = self.replica.repairs().conversion.report();
+        let conversion = self.replica.conversion_report();
         Condition {
             is_excluded: self.replica.peer_trust().is_some_and(PeerTrust::is_refused) || snapshot.fenced().is_some(),
             wall_ms: Some(self.replica.env.clock.wall_us() / 1000),

@@ -3,16 +3,22 @@
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use trellis_locks::Mutex;
+use trellis_spec::layout::LayoutVersion;
 use trellis_spec::quorum::NodeId;
+
+use crate::blocks::conversions::{ConversionQueue, SettingsHash};
 
 /// The blocks that one node has yet to check or convert.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConversionReport {
     pub waiting_blocks: u64,
-    /// An estimate of their size as full copies.
+    /// An estimate of their size as full copies, or 0 if none has been sampled yet.
     pub waiting_bytes: u64,
     /// Why some of them cannot be converted now.
     pub paused: Option<ConversionPause>,
+    /// A hash of the set of coded buckets for which the count is complete. `None` after a restart, a layout change or a
+    /// change of that set, until the affected blocks have been queued.
+    pub counted_for: Option<u64>,
 }
 
 /// Why a conversion cannot proceed, in order of precedence.
@@ -32,17 +38,64 @@ pub enum ConversionPause {
 
 /// The state that the converter shares with the rest of its node.
 #[derive(Debug, Default)]
-pub struct ConversionState {
-    report: Mutex<ConversionReport>,
-    pub(crate) settings_changed: Notify,
+pub(crate) struct ConversionState {
+    status: Mutex<Status>,
+    settings_changed: Notify,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Status {
+    average_block_bytes: u64,
+    paused: Option<ConversionPause>,
+    /// The layout and the settings under which all partitions have been scanned for blocks to queue.
+    scanned: Option<(LayoutVersion, SettingsHash)>,
+    /// The announcements that no read of the settings has followed yet.
+    unread_announcements: u64,
 }
 
 impl ConversionState {
-    pub fn report(&self) -> ConversionReport {
-        *self.report.lock()
+    pub(crate) fn report(&self, newest: Option<LayoutVersion>, queue: &ConversionQueue) -> ConversionReport {
+        // A scan is recorded after it has queued its blocks, so the queue must be read last.
+        let status = *self.status.lock();
+        let waiting_blocks = queue.total_length();
+        let scanned =
+            (status.scanned).filter(|(layout, _)| Some(*layout) == newest && status.unread_announcements == 0);
+        ConversionReport {
+            waiting_blocks,
+            waiting_bytes: waiting_blocks.saturating_mul(status.average_block_bytes),
+            paused: status.paused,
+            counted_for: scanned.and_then(|(_, settings)| settings.first_chunk().copied().map(u64::from_le_bytes)),
+        }
     }
 
-    pub(crate) fn set_report(&self, report: ConversionReport) {
-        *self.report.lock() = report;
+    pub(crate) fn set_progress(&self, average_block_bytes: u64, paused: Option<ConversionPause>) {
+        let mut status = self.status.lock();
+        (status.average_block_bytes, status.paused) = (average_block_bytes, paused);
+    }
+
+    pub(crate) fn set_scanned(&self, scanned: Option<(LayoutVersion, SettingsHash)>) {
+        self.status.lock().scanned = scanned;
+    }
+
+    /// Records that the set of coded buckets may have changed.
+    pub(crate) fn announce(&self) {
+        self.status.lock().unread_announcements += 1;
+        self.settings_changed.notify_one();
+    }
+
+    /// Waits for the next announcement.
+    pub(crate) async fn announced(&self) {
+        self.settings_changed.notified().await;
+    }
+
+    pub(crate) fn unread_announcements(&self) -> u64 {
+        self.status.lock().unread_announcements
+    }
+
+    /// Records a read of the settings that started after this many unread announcements.
+    pub(crate) fn record_read(&self, announcements: u64, have_changed: bool) {
+        let mut status = self.status.lock();
+        status.unread_announcements = status.unread_announcements.saturating_sub(announcements);
+        status.scanned.take_if(|_| have_changed);
     }
 }

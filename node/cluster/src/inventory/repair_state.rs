@@ -86,7 +86,7 @@ pub struct RepairState {
     /// The results of checks of the local replicas.
     pub copies: Copies,
     /// The conversion of blocks between copies and shares.
-    pub conversion: ConversionState,
+    pub(crate) conversion: ConversionState,
     /// The peers that this node has failed to reach.
     pub contact: Contact,
     /// The peers that have rejected a request for lack of space, and have not been found to have space since.

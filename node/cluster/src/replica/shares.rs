@@ -15,6 +15,7 @@ use super::fencing::{ReplicaError, RequestContext};
 use super::{Replica, ReplyWithBody};
 use crate::blocks::block_store::BlockStoreError;
 use crate::blocks::conversions::SettingsHash;
+use crate::inventory::conversion::ConversionReport;
 use crate::wire::encode;
 
 /// The body of [`CallReply::NeedData`] from a replica that has no copy, but has verified its share.
@@ -59,6 +60,18 @@ pub(crate) enum ShareRequest {
 }
 
 impl Replica {
+    /// The blocks that this node has yet to check or convert.
+    pub(crate) fn conversion_report(&self) -> ConversionReport {
+        let newest = self
+            .layouts()
+            .now()
+            .peer
+            .knowledge
+            .newest()
+            .map(|layout| layout.version);
+        self.repairs.conversion.report(newest, self.block_store().conversions())
+    }
+
     /// Whether new rows are rejected for lack of space.
     pub(crate) fn is_full(&self) -> bool {
         let rows = &self.cells().rows;
@@ -142,7 +155,7 @@ impl Replica {
             ShareRequest::CheckSpace if self.is_full() => return Ok((CallReply::Full, Bytes::new())),
             ShareRequest::CheckSpace => Some(Bytes::new()),
             ShareRequest::SettingsChanged => {
-                self.repairs.conversion.settings_changed.notify_one();
+                self.repairs.conversion.announce();
                 Some(Bytes::new())
             }
         };

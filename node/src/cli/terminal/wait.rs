@@ -72,8 +72,10 @@ impl Wait {
                         let in_sync = status.is_settled();
                         if in_sync || is_expired {
                             drop(progress);
-                            if json["shares"]["code"].is_string() && json["shares"]["waiting_blocks"] != 0 {
-                                note("the conversion between copies and fragments continues; see `trellis status`");
+                            let shares = &json["shares"];
+                            let is_converted = shares["waiting_blocks"] == 0 && shares["is_counted"] == true;
+                            if shares["code"].is_string() && !is_converted {
+                                note("the conversion between copies and fragments may continue; see `trellis status`");
                             }
                             return self.finish(&status, in_sync, elapsed);
                         }

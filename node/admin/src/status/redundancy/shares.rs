@@ -29,8 +29,11 @@ pub struct SharesStatus {
     pub witness: Option<String>,
     /// The estimated number of blocks that wait for conversion in either direction, or that the witness holds.
     pub waiting_blocks: u64,
-    /// The estimated size of those blocks, as full copies.
+    /// The estimated size of those blocks, as full copies. It is 0 until they have been sampled.
     pub waiting_bytes: u64,
+    /// Whether every replica has counted its waiting blocks under the same settings. Otherwise, more may be waiting.
+    #[serde(default)]
+    pub is_counted: bool,
     /// The reasons why conversion is paused.
     pub paused: Vec<String>,
     /// The number of further nodes whose permanent loss converted data survives. Offline and incomplete replicas count
@@ -81,6 +84,7 @@ impl ShareSurvey<'_> {
             witness: newest.witness().map(|witness| self.id(witness)),
             waiting_blocks,
             waiting_bytes,
+            is_counted: self.is_counted(newest),
             paused: Vec::from_iter(BTreeSet::from_iter(pauses)),
             tolerated_losses: losses.min().flatten(),
             summary: Vec::new(),
@@ -151,6 +155,19 @@ impl ShareSurvey<'_> {
         )
     }
 
+    /// A node that has missed a change of a bucket's setting reports another hash than the node that made the change.
+    fn is_counted(&self, newest: &Layout) -> bool {
+        let counted_for = |node| self.report(node)?.counted_for;
+        if let Some(witness) = newest.witness() {
+            return counted_for(witness).is_some();
+        }
+        let owners = newest
+            .block_partitions()
+            .flat_map(|partition| newest.replicas(partition));
+        let hashes: BTreeSet<_> = owners.map(counted_for).collect();
+        hashes.len() == 1 && !hashes.contains(&None)
+    }
+
     /// Only the owners in the oldest active layout are known to have their shares.
     fn tolerated_losses(&self, partition: Partition) -> Option<u64> {
         let knowledge = &self.snapshot.peer.knowledge;
@@ -174,7 +191,8 @@ impl ShareSurvey<'_> {
             return vec![format!("{label} does not respond, so requests need both storage sites")];
         };
         let held = match status.waiting_blocks {
-            0 => "no blocks".to_owned(),
+            0 if status.is_counted => "no blocks".to_owned(),
+            0 => "an unknown number of blocks".to_owned(),
             _ => waiting_amount(status),
         };
         let space = match free_for_blocks(&condition.disks) {
@@ -247,11 +265,10 @@ impl ShareSurvey<'_> {
 
 fn waiting_amount(status: &SharesStatus) -> String {
     let blocks = if status.waiting_blocks == 1 { "block" } else { "blocks" };
-    format!(
-        "{} {blocks} (about {})",
-        status.waiting_blocks,
-        binary_size(status.waiting_bytes)
-    )
+    match status.waiting_bytes {
+        0 => format!("{} {blocks}", status.waiting_blocks),
+        bytes => format!("{} {blocks} (about {})", status.waiting_blocks, binary_size(bytes)),
+    }
 }
 
 fn describe_coding(status: &SharesStatus) -> Vec<String> {
@@ -262,7 +279,8 @@ fn describe_coding(status: &SharesStatus) -> Vec<String> {
         }];
     };
     let mut lines = vec![match status.waiting_blocks {
-        0 => format!("{code}: nothing is waiting for conversion"),
+        0 if status.is_counted => format!("{code}: nothing is waiting for conversion"),
+        0 => format!("{code}: not all nodes have counted their waiting blocks yet"),
         _ => format!("{code}: {} waiting to be checked or converted", waiting_amount(status)),
     }];
     if !status.paused.is_empty() {

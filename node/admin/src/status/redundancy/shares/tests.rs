@@ -24,20 +24,31 @@ fn coded(code: Code) -> Layout {
 
 /// The status if the first nodes have these faults, and every node that replies has queued 10 blocks.
 fn status(layout: &Layout, faults: &[Reason]) -> Option<SharesStatus> {
+    status_with(layout, faults, |_| ConversionReport {
+        waiting_blocks: 10,
+        waiting_bytes: 5_000,
+        paused: faults.first().map(|_| ConversionPause::Offline(NodeId(1))),
+        counted_for: Some(0),
+    })
+}
+
+fn status_with(
+    layout: &Layout,
+    faults: &[Reason],
+    report: impl Fn(NodeId) -> ConversionReport,
+) -> Option<SharesStatus> {
     let replicas: Vec<_> = (1..)
         .zip(faults)
         .map(|(id, reason)| (NodeId(id), *reason, Missing::default()))
         .collect();
     let is_online = |member: &&Member| faults.get(member.id.0 as usize - 1) != Some(&Reason::Away);
     let online = layout.members.iter().filter(is_online);
-    let reply = ConditionReply::Condition(Condition {
-        conversion: Some(ConversionReport {
-            waiting_blocks: 10,
-            waiting_bytes: 5_000,
-            paused: faults.first().map(|_| ConversionPause::Offline(NodeId(1))),
-        }),
-        ..Condition::default()
-    });
+    let reply = |node| {
+        ConditionReply::Condition(Condition {
+            conversion: Some(report(node)),
+            ..Condition::default()
+        })
+    };
     let survey = ShareSurvey {
         snapshot: &LayoutSnapshot::begin(Peer {
             me: NodeId(3),
@@ -48,7 +59,7 @@ fn status(layout: &Layout, faults: &[Reason]) -> Option<SharesStatus> {
                 partition: Partition(1),
                 replicas,
             }],
-            conditions: online.clone().map(|member| (member.id, reply.clone())).collect(),
+            conditions: online.clone().map(|member| (member.id, reply(member.id))).collect(),
             ..Redundancy::default()
         },
         nodes: &[],
@@ -85,4 +96,22 @@ fn witness_does_not_count_as_a_copy() {
     for expected in ["holds 10 blocks (about 4.8 KiB)", "is offline", "only one storage node"] {
         assert!(text.contains(expected), "{text}");
     }
+}
+
+#[test]
+fn nothing_is_waiting_only_if_all_owners_have_counted_under_the_same_settings() {
+    let is_finished = |faults: &[Reason], hashes: [Option<u64>; 3]| {
+        let report = |node: NodeId| ConversionReport {
+            counted_for: hashes[node.0 as usize - 1],
+            ..ConversionReport::default()
+        };
+        let status = status_with(&coded(Code::TwoOne), faults, report).unwrap();
+        assert_eq!(status.summary[0].contains("nothing is waiting"), status.is_counted);
+        status.is_counted
+    };
+    assert!(is_finished(&[], [Some(1); 3]));
+    assert!(!is_finished(&[Reason::Away], [Some(1); 3]));
+    assert!(!is_finished(&[], [Some(1), Some(1), Some(2)]));
+    assert!(!is_finished(&[], [Some(1), None, Some(1)]));
+    assert!(!is_finished(&[], [None; 3]));
 }

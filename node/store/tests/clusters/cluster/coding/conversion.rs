@@ -5,6 +5,7 @@ use trellis_s3api::body::Body;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::store::ObjectStore;
 use trellis_spec::share::Code;
+use trellis_storage::BlockName;
 
 use super::super::slow_fetches::{MIB, SECOND, distinct_body, min_transfer_time};
 use super::{Cluster, Simulation, content, limits};
@@ -89,6 +90,31 @@ fn conversion_pauses_without_an_owner_and_resumes_after_restarts() {
             cluster.restart(node, cluster.nodes[node].durable.rows.clone());
         }
         cluster.await_files(&simulation, &body, true).await;
+    });
+}
+
+#[test]
+fn node_reports_no_backlog_only_after_its_return_to_copies() {
+    Simulation::run(8, |simulation| async move {
+        let (mut cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoOne, 0).await;
+        let coded_hash = cluster.conversion(0).counted_for;
+        assert!(coded_hash.is_some());
+        cluster.nodes[2].process.crash();
+        cluster.set_coded(false).await;
+        cluster.restart(2, cluster.nodes[2].durable.rows.clone());
+        let blocks: Vec<_> = body.chunks(limits().block_bytes).map(BlockName::of).collect();
+        let (mut unfinished, started) = (vec![0, 1, 2], simulation.now());
+        while !unfinished.is_empty() {
+            assert!(simulation.now() - started < 200 * SECOND, "{unfinished:?}");
+            unfinished.retain(|node| {
+                let (report, files) = (cluster.conversion(*node), cluster.nodes[*node].durable.blocks.names());
+                assert_ne!(report.counted_for, coded_hash);
+                let is_finished = report.counted_for.is_some() && report.waiting_blocks == 0;
+                assert!(!is_finished || blocks.iter().all(|block| files.contains(block)));
+                !is_finished
+            });
+            simulation.sleep(SECOND / 100).await;
+        }
     });
 }
 

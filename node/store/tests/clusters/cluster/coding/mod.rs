@@ -122,7 +122,7 @@ impl Cluster {
     }
 
     fn conversion(&self, node: usize) -> ConversionReport {
-        self.nodes[node].coordinator.repairs().conversion.report()
+        self.nodes[node].coordinator.conversion_report()
     }
 
     /// Waits until every running owner has exactly the files that it needs for `body`, and reports no further work.
@@ -146,7 +146,7 @@ impl Cluster {
             expected.sort();
             loop {
                 let (files, report) = (node.durable.blocks.names(), self.conversion(index));
-                if files == expected && report == ConversionReport::default() {
+                if files == expected && (report.waiting_blocks, report.paused) == (0, None) {
                     break;
                 }
                 assert!(

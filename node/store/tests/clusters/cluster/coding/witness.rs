@@ -39,6 +39,7 @@ fn writes_are_on_two_machines_while_any_one_is_off_and_the_witness_empties_after
             let (mut cluster, body) = (Cluster::with_witness(&simulation).await, content(1));
             cluster.nodes[off].process.crash();
             cluster.put((off + 1) % 3, "object", &body).await.unwrap();
+            assert!(off == 2 || cluster.conversion(2).waiting_blocks == 3);
             simulation.sleep(20 * SECOND).await;
             for node in (0..3).filter(|node| *node != off) {
                 assert_eq!(cluster.nodes[node].durable.blocks.names().len(), 3);
