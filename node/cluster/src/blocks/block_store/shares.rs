@@ -217,9 +217,12 @@ impl Inner {
         class: SpaceClass,
     ) -> Result<(), CellsError> {
         let assignment = self.assignment(name);
-        // A witness can have an unreferenced copy that has not been collected yet, and a new reference would keep it.
-        let stays_empty =
-            assignment.share == Share::Nothing && !may_have_data && matches!(self.blocks.has(name).await, Ok(false));
+        // A witness can have an unreferenced copy or fragment that has not been collected yet, and a new reference
+        // would keep it.
+        let stays_empty = assignment.share == Share::Nothing && !may_have_data && {
+            let files = Box::pin(self.files(name)).await;
+            files.pieces == Pieces::NONE && files.error.is_none()
+        };
         if assignment.is_plain() || stays_empty {
             return Ok(());
         }

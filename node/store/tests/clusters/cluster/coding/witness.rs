@@ -1,6 +1,7 @@
 //! Two storage nodes and a witness.
 
 use trellis_s3api::error::StoreError;
+use trellis_spec::share::Code;
 
 use super::super::slow_fetches::SECOND;
 use super::{Cluster, Simulation, content, limits};
@@ -81,21 +82,28 @@ fn dead_site_is_replaced_and_a_witness_can_become_a_storage_node() {
 }
 
 #[test]
-fn former_owner_that_returns_as_the_witness_deletes_its_uncollected_copies() {
-    Simulation::run(6, |simulation| async move {
-        let (cluster, body) = (
-            Cluster::start_with_limits(&simulation, 4, 3, limits()).await,
-            content(1),
-        );
-        cluster.put(0, "object", &body).await.unwrap();
-        cluster.change_code(&simulation, &[0, 1, 3], None).await;
-        simulation.sleep(10 * SECOND).await;
-        assert_eq!(cluster.nodes[2].durable.blocks.names().len(), 3);
-        // The references arrive only after the converter has scanned the empty partitions.
-        for source in [0, 1, 3] {
-            cluster.nodes[source].durable.blocks.set_seek_time(SECOND / 4);
-        }
-        cluster.elect_witness(&simulation, [0, 1, 2]).await;
-        cluster.await_files(&simulation, &body, false).await;
-    });
+fn former_owner_that_returns_as_the_witness_deletes_its_uncollected_copies_and_fragments() {
+    for is_coded in [false, true] {
+        Simulation::run(6, move |simulation| async move {
+            let (cluster, body) = (
+                Cluster::start_with_limits(&simulation, 4, 3, limits()).await,
+                content(1),
+            );
+            cluster.put(0, "object", &body).await.unwrap();
+            if is_coded {
+                cluster.change_code(&simulation, &[0, 1, 2], Some(Code::TwoOne)).await;
+                cluster.set_coded(true).await;
+                cluster.await_files(&simulation, &body, true).await;
+            }
+            cluster.change_code(&simulation, &[0, 1, 3], None).await;
+            simulation.sleep(10 * SECOND).await;
+            assert_eq!(cluster.nodes[2].durable.blocks.names().len(), 3);
+            // The references arrive only after the converter has scanned the empty partitions.
+            for source in [0, 1, 3] {
+                cluster.nodes[source].durable.blocks.set_seek_time(SECOND / 4);
+            }
+            cluster.elect_witness(&simulation, [0, 1, 2]).await;
+            cluster.await_files(&simulation, &body, false).await;
+        });
+    }
 }
