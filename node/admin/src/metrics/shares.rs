@@ -5,7 +5,7 @@ use crate::SharesStatus;
 
 pub(super) fn register(gauges: &mut Gauges<'_>, shares: &SharesStatus) {
     let help = "Estimated number of blocks in the cluster that wait for conversion, or that the witness holds";
-    gauges.gauge("conversion_waiting_blocks", help, shares.waiting_blocks);
+    gauges.optional_gauge("conversion_waiting_blocks", help, shares.known_backlog());
     let help = "Further nodes whose permanent loss converted data survives";
     gauges.gauge(
         "conversion_tolerated_losses",

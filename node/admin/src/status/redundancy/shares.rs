@@ -53,6 +53,11 @@ pub(crate) struct ShareSurvey<'a> {
 }
 
 impl SharesStatus {
+    /// The number of waiting blocks. `None` instead of a zero that not all nodes have confirmed.
+    pub(crate) fn known_backlog(&self) -> Option<u64> {
+        (self.is_counted || self.waiting_blocks > 0).then_some(self.waiting_blocks)
+    }
+
     /// Adds the number of coded buckets and the size of their objects to the summary.
     pub(crate) fn describe_buckets(&mut self, count: usize, bytes: Option<u64>) {
         let size = bytes.map_or_else(String::new, |bytes| format!(", with {} of objects", binary_size(bytes)));
@@ -164,7 +169,13 @@ impl ShareSurvey<'_> {
         let owners = newest
             .block_partitions()
             .flat_map(|partition| newest.replicas(partition));
-        let hashes: BTreeSet<_> = owners.map(counted_for).collect();
+        // The change may have been made through a gateway, so its hash is compared too, once it has one.
+        let reported = newest
+            .members
+            .iter()
+            .filter_map(|member| counted_for(member.id))
+            .map(Some);
+        let hashes: BTreeSet<_> = owners.map(counted_for).chain(reported).collect();
         hashes.len() == 1 && !hashes.contains(&None)
     }
 
@@ -190,10 +201,10 @@ impl ShareSurvey<'_> {
         let Some(condition) = self.condition(witness) else {
             return vec![format!("{label} does not respond, so requests need both storage sites")];
         };
-        let held = match status.waiting_blocks {
-            0 if status.is_counted => "no blocks".to_owned(),
-            0 => "an unknown number of blocks".to_owned(),
-            _ => waiting_amount(status),
+        let held = match status.known_backlog() {
+            None => "an unknown number of blocks".to_owned(),
+            Some(0) => "no blocks".to_owned(),
+            Some(_) => waiting_amount(status),
         };
         let space = match free_for_blocks(&condition.disks) {
             Some(0) => "; it is FULL, so uploads need both storage sites".to_owned(),
@@ -274,14 +285,17 @@ fn waiting_amount(status: &SharesStatus) -> String {
 fn describe_coding(status: &SharesStatus) -> Vec<String> {
     let Some(code) = &status.code else {
         return vec![match status.waiting_blocks {
-            0 => "off: the migration rebuilds full copies".to_owned(),
-            _ => format!("off: {} waiting for conversion to full copies", waiting_amount(status)),
+            0 => "no code or witness: the migration gives every replica full copies".to_owned(),
+            _ => format!(
+                "no code or witness: {} waiting for conversion to full copies",
+                waiting_amount(status)
+            ),
         }];
     };
-    let mut lines = vec![match status.waiting_blocks {
-        0 if status.is_counted => format!("{code}: nothing is waiting for conversion"),
-        0 => format!("{code}: not all nodes have counted their waiting blocks yet"),
-        _ => format!("{code}: {} waiting to be checked or converted", waiting_amount(status)),
+    let mut lines = vec![match status.known_backlog() {
+        None => format!("{code}: not all nodes have counted their waiting blocks yet"),
+        Some(0) => format!("{code}: nothing is waiting for conversion"),
+        Some(_) => format!("{code}: {} waiting to be checked or converted", waiting_amount(status)),
     }];
     if !status.paused.is_empty() {
         lines.push(format!(

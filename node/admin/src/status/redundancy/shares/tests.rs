@@ -1,6 +1,7 @@
 //! Tests of the status of erasure coding and of the witness.
 
 use trellis_cluster::{ConditionReply, Missing, UnderReplicated};
+use trellis_spec::layout::assign::Role;
 use trellis_spec::layout::{Knowledge, Member, initial};
 use trellis_spec::peer::Peer;
 use trellis_spec::share::Code;
@@ -107,6 +108,7 @@ fn nothing_is_waiting_only_if_all_owners_have_counted_under_the_same_settings() 
         };
         let status = status_with(&coded(Code::TwoOne), faults, report).unwrap();
         assert_eq!(status.summary[0].contains("nothing is waiting"), status.is_counted);
+        assert_eq!(status.known_backlog(), status.is_counted.then_some(0));
         status.is_counted
     };
     assert!(is_finished(&[], [Some(1); 3]));
@@ -114,4 +116,23 @@ fn nothing_is_waiting_only_if_all_owners_have_counted_under_the_same_settings() 
     assert!(!is_finished(&[], [Some(1), Some(1), Some(2)]));
     assert!(!is_finished(&[], [Some(1), None, Some(1)]));
     assert!(!is_finished(&[], [None; 3]));
+}
+
+#[test]
+fn owners_that_missed_a_change_through_a_gateway_have_not_counted() {
+    let (mut layout, gateway) = (coded(Code::TwoOne), NodeId(4));
+    layout.members.push(Member {
+        id: gateway,
+        role: Role::Gateway,
+        ..Member::storage([4; 32], [4; 16], "zone-4", 0)
+    });
+    let is_counted = |gateway_hash| {
+        let report = |node| ConversionReport {
+            counted_for: Some(if node == gateway { gateway_hash } else { 1 }),
+            ..ConversionReport::default()
+        };
+        status_with(&layout, &[], report).unwrap().is_counted
+    };
+    assert!(is_counted(1));
+    assert!(!is_counted(2));
 }
