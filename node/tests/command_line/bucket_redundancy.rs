@@ -33,12 +33,26 @@ fn coding_needs_a_code_and_confirmation_and_excludes_offline_reads() {
     run("layout apply --wait");
     assert_fails("bucket redundancy photos coded", "1 node instead of 2");
     let allow_offline_reads = "bucket consistency photos --mode bounded --offline 1h";
+    let files = tempfile::tempdir().unwrap();
+    let assert_diff_states = |bucket: &str, expected: &str| {
+        let file = files.path().join("cluster.toml");
+        fs::write(&file, format!("[[bucket]]\nowner = 'owner'\n{bucket}")).unwrap();
+        let effects = fails(2, &arguments(home.path(), &format!("apply {} --diff", text(&file))));
+        assert!(effects.contains(expected), "{bucket}: {effects}");
+    };
+    assert_diff_states("name = 'photos'\nredundancy = 'coded'", "1 node instead of 2");
+    assert_diff_states("name = 'new'\nredundancy = 'coded'", "the loss of any 1 node");
     run(allow_offline_reads);
     assert_fails("bucket redundancy photos coded --yes", "offline reads");
+    assert_diff_states(
+        "name = 'photos'\nredundancy = 'coded'\nconsistency = {}",
+        "the loss of any 1 node",
+    );
     assert_eq!(query("bucket redundancy photos")["redundancy"], "copies");
     run("bucket consistency photos --offline none");
     run("bucket redundancy photos coded --yes");
     assert_fails(allow_offline_reads, "cannot be coded");
+    assert_diff_states("name = 'photos'\nredundancy = 'copies'", "2 nodes instead of 1");
 
     // Other changes to the bucket's row keep the setting.
     run("bucket consistency photos --mode linearizable");
@@ -49,9 +63,8 @@ fn coding_needs_a_code_and_confirmation_and_excludes_offline_reads() {
     assert!(output.contains("coding   2+1:"), "{output}");
 
     // The setting outlasts the code, so the preview of the next code names the bucket.
-    let exports = tempfile::tempdir().unwrap();
     let is_exported_as_coded = |name: &str| {
-        let file = exports.path().join(name);
+        let file = files.path().join(name);
         run(&format!("export {}", text(&file)));
         fs::read_to_string(file).unwrap().contains("redundancy = \"coded\"")
     };

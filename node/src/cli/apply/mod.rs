@@ -213,6 +213,7 @@ async fn check(
     {
         check_writable(secrets).map_err(secrets_error(secrets))?;
     }
+    shares::preview(node, steps, current).await?;
     let changes: Vec<ChangeRequest> = steps.iter().filter_map(Edit::layout_change).collect();
     if changes.is_empty() {
         return Ok(());

@@ -1,10 +1,12 @@
-//! Plans the erasure code, the witness and the redundancy of buckets.
+//! Plans and previews the erasure code, the witness and the redundancy of buckets.
 
 use trellis_admin::layout::{LayoutReport, ShareChanges};
-use trellis_admin::{BucketRedundancy, find_nodes};
+use trellis_admin::{BucketRedundancy, BucketSummary, Client, NewRedundancy, RedundancyPreview, find_nodes};
 
 use super::file::{DeclaredBucket, DeclaredState};
 use super::plan::{CurrentState, Edit, PlanError, rejected};
+use crate::cli::CliResult;
+use crate::cli::terminal::output::note;
 
 /// Adds the edits to a plan that is otherwise complete.
 ///
@@ -52,6 +54,33 @@ pub(super) fn plan(declared: &DeclaredState, current: &CurrentState, steps: &mut
     Ok(())
 }
 
+/// Prints the effects of the changes of redundancy, and fails if the copies of a bucket would not fit.
+pub(super) async fn preview(node: &mut Client, steps: &[Edit], current: &CurrentState) -> CliResult {
+    let changes_layout = steps.iter().any(|step| step.layout_change().is_some());
+    for step in steps {
+        let Edit::SetRedundancy(name, redundancy) = step else {
+            continue;
+        };
+        let existing = current.buckets.iter().find(|bucket| bucket.name == *name);
+        let effects = match redundancy {
+            // The preview of the new layout states what coded data survives.
+            BucketRedundancy::Coded if changes_layout => continue,
+            // The node cannot preview this step before the earlier ones have created or changed the bucket.
+            BucketRedundancy::Coded if existing.is_none_or(allows_offline_reads) => current.layout.coding.notes.clone(),
+            BucketRedundancy::Coded | BucketRedundancy::Copies => {
+                let (path, redundancy) = (format!("/v1/buckets/{name}/redundancy/preview"), *redundancy);
+                let response = node.post(&path, &NewRedundancy { redundancy }).await;
+                let preview: RedundancyPreview = response.map_err(|error| format!("bucket {name}: {error}"))?;
+                preview.effects
+            }
+        };
+        for effect in effects {
+            note(format!("bucket {name}: {effect}"));
+        }
+    }
+    Ok(())
+}
+
 fn layout_changes(declared: &DeclaredState, layout: &LayoutReport) -> Result<ShareChanges, PlanError> {
     let mut changes = ShareChanges {
         erasure_code: declared
@@ -81,8 +110,10 @@ fn has_offline_reads(bucket: &DeclaredBucket, current: &CurrentState) -> bool {
     let existing = current.buckets.iter().find(|existing| existing.name == bucket.name);
     match bucket.consistency {
         Some(modes) => modes.offline.is_some_and(|seconds| seconds > 0) || modes.offline_signed,
-        None => {
-            existing.is_some_and(|existing| existing.consistency.offline_s > 0 || existing.consistency.offline_signed)
-        }
+        None => existing.is_some_and(allows_offline_reads),
     }
+}
+
+fn allows_offline_reads(bucket: &BucketSummary) -> bool {
+    bucket.consistency.offline_s > 0 || bucket.consistency.offline_signed
 }
