@@ -43,6 +43,9 @@ class Coding:
         self.check_coded()
         contents.verify(sites.nodes)
 
+        sites.add_and_remove_failed_node()
+        self.check_coded()
+
         # After the second loss, every read depends on the fragments that the first replacements have rebuilt.
         for _ in range(2):
             lost = sites.nodes[: self.parity]

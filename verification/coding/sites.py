@@ -96,6 +96,16 @@ class Sites(Cluster):
             shutil.rmtree(node.data)
             self.nodes.remove(node)
 
+    def add_and_remove_failed_node(self) -> None:
+        """Stalls a migration with a new node that has failed, and returns its partitions to their former owners."""
+        first, failed = self.nodes[0], self.add_node()
+        first.must("layout", "assign", failed.id, "--zone", f"zone-{failed.number}", "--capacity", "1TiB")
+        self.destroy([failed])
+        first.must("layout", "apply")
+        first.must("layout", "remove", failed.id)
+        until("the metadata has migrated", lambda: first.command("layout", "preview").returncode == 0)
+        self.apply()
+
     def replace(self, lost: list[Node]) -> None:
         """Replaces destroyed nodes. The layout is forced if they were half of the replicas."""
         survivor, has_majority = self.nodes[0], len(self.nodes) > len(lost)

@@ -33,6 +33,7 @@ const LOST_DISK: &str = "a lost disk";
 const LOST_DISKS: &str = "two lost disks";
 const FORCED: &str = "a forced layout";
 const CONVERSION: &str = "a conversion";
+const REENTRY: &str = "a former owner returns during the transition";
 const THREE_LAYOUTS: &str = "three layouts";
 
 fn exhaustive((script, description): Case, unique: impl Into<Option<usize>>) -> Size {
@@ -87,6 +88,16 @@ pub(super) fn e1() -> Claim {
             exhaustive(("2+1:ABC 2+1:DBC has=sss read", REPLACED.1), 101_218),
             exhaustive(("witness:ABC witness:DBC has=c-c", REPLACED.1), 3_725),
             exhaustive(("copies:ABC 2+1:ABC witness:ABC has=cc-", THREE_LAYOUTS), 18_450),
+            exhaustive(("2+1:ABC 2+1:DBC 2+1:ABC has=sss", REENTRY), 52_257),
+            exhaustive(("witness:ABC witness:DBC witness:ABC has=c-c", REENTRY), 118_088),
+            exhaustive(("2+1:ABC 2+1:DBC 2+1:DAC-B has=sss drain", REENTRY), 20_725),
+            walked(
+                (
+                    "2+1:ABC 2+1:DBC 2+1:ABC put put-copies delete late parallel read drain",
+                    REENTRY,
+                ),
+                479,
+            ),
             walked(OVERLAPPING, 147),
             walked((returning, THREE_LAYOUTS), 489),
             large(("2+1:ABC put put delete late", "two writes"), 1_827_212).took(65),

@@ -59,13 +59,16 @@ pub fn successor(
 
 /// Returns, for each row partition, the nodes to which the next layout must not assign it.
 ///
-/// These nodes have left the partition or its block partition, and a layout that relies on them is still active. `lo`
+/// These nodes have left the partition or its block partition, and [cannot re-enter](super::may_enter) it yet. `lo`
 /// returns the oldest layout of a partition that no [`Certificate`](super::Certificate) has retired.
 pub fn barred(knowledge: &Knowledge, lo: impl Fn(Partition) -> LayoutVersion) -> BTreeMap<Partition, BTreeSet<NodeId>> {
     let Some(newest) = knowledge.newest() else {
         return BTreeMap::new();
     };
     let barred_nodes = |partition: Partition| {
+        if newest.has_shares_in(partition) {
+            return BTreeSet::new();
+        }
         let view = View {
             lo: lo(partition),
             hi: newest.version,

@@ -65,7 +65,7 @@ impl Certificate {
         if survivor_level != SurvivorLevel::Enough && !R::lacks(Flaw::ForcedRetiresOnFew) {
             return None;
         }
-        let has_shares = |layout: &Layout| layout.is_block_partition(partition) && layout.has_shares();
+        let has_shares = |layout: &Layout| layout.has_shares_in(partition);
         // A sync for a later layout obtains the share of that layout, which may be useless in this one.
         let counts_for_lo = |later: LayoutVersion| {
             !has_shares(layout) && !knowledge.layout(later).is_some_and(has_shares) || R::lacks(Flaw::RetireOnLaterSync)
@@ -132,8 +132,15 @@ impl Droppable {
 ///
 /// A node cannot re-enter while a layout from before it left is still active, because it would have to discard rows
 /// that this layout relies on. `lo` is the oldest layout that no certificate has retired.
+///
+/// A block partition with shares is exempt, so that a former owner can replace a failed one that stalls the transition.
 pub fn may_enter<R: Rules>(knowledge: &Knowledge, node: NodeId, partition: Partition, lo: LayoutVersion) -> bool {
     let Some(newest) = knowledge.newest() else { return true };
+    if newest.has_shares_in(partition) {
+        // Entering discards no blocks or references. The node drops them only after it has retired all layouts in which
+        // it was an owner, and it then rejects every view that includes one of those.
+        return true;
+    }
     let holds = |layout: &Layout| layout.holds(node, partition);
     let mut active = (lo.0..newest.version.0).filter_map(|version| knowledge.layout(LayoutVersion(version)));
     holds(newest) || !active.any(holds) || R::lacks(Flaw::ReadmitsAfterGap)
@@ -247,6 +254,21 @@ mod tests {
             droppable(&knowledge, 1, &[2, 3, 4]).unwrap().entered(),
             LayoutVersion(1)
         );
+    }
+
+    #[test]
+    fn only_block_partitions_with_shares_can_be_reentered_during_a_transition() {
+        let may_reenter = |change: fn(&mut Layout), partition| {
+            let first = Layout::test(4, 1, &[0, 1, 2]);
+            let (mut second, mut knowledge) = (first.followed_by(&[1, 2, 3]), Knowledge::of(first));
+            change(&mut second);
+            knowledge.learn(second).unwrap();
+            may_enter::<Sound>(&knowledge, NodeId(1), partition, LayoutVersion(1))
+        };
+        assert!(!may_reenter(copies, BLOCKS));
+        for shares in [coded, witnessed] {
+            assert!(may_reenter(shares, BLOCKS) && !may_reenter(shares, P));
+        }
     }
 
     #[test]

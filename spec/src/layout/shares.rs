@@ -81,6 +81,11 @@ impl Layout {
         self.code().is_some() || self.witness().is_some()
     }
 
+    /// Whether this is a block partition of a layout with shares, whose transition needs every owner.
+    pub(crate) fn has_shares_in(&self, partition: Partition) -> bool {
+        self.is_block_partition(partition) && self.has_shares()
+    }
+
     /// The zones whose loss would destroy coded data, because they hold more than m slots of some partition.
     pub fn zones_beyond_parity(&self) -> BTreeSet<&str> {
         let Some(code) = self.code() else {

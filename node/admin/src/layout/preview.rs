@@ -177,7 +177,8 @@ pub(super) fn build_preview(context: &AdminContext, Planned { draft, stock: size
         ..draft.preview(sizes)
     };
     if draft.next.has_shares() && !preview.not_connected.is_empty() {
-        let note = "THE MIGRATION CANNOT FINISH until the nodes that are not connected return, or are replaced.";
+        let note =
+            "THE MIGRATION CANNOT FINISH until the nodes that are not connected return, or are replaced or removed.";
         preview.coding.notes.push(note.to_owned());
     }
     preview

@@ -186,8 +186,8 @@ pub(in crate::layout) fn stalled_migration_advice(newest: &Layout, error: &Draft
     let is_full = matches!(error, DraftError::Unfit(CandidateError::TooManyActive(_)));
     match newest.has_shares() {
         true if is_barred => {
-            ". The migration needs every node of the current layout. If one has failed permanently, replace it with a new \
-             node, and keep the former nodes running: they can get a role again only afterwards"
+            ". Only the metadata has to migrate first, which needs a majority of the replicas. If a failed node stalls the \
+             rest, keep the former nodes running, and retry in a few minutes"
         }
         true if is_full => {
             ". The migration needs every node of the current layout. If one has failed permanently, stage its replacement, \

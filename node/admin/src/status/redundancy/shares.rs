@@ -129,7 +129,7 @@ impl ShareSurvey<'_> {
                     "witness"
                 }
             );
-            let action = "restore or replace that node, and keep the nodes of the previous layout running";
+            let action = "restore, replace or remove that node, and keep the nodes of the previous layout running";
             Problem::new(ProblemCode::Migrating, summary, action)
                 .on(self.id(node))
                 .about("layout")

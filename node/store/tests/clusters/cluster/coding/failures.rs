@@ -36,6 +36,31 @@ fn every_code_survives_the_loss_of_m_nodes_and_rebuilds_their_shares() {
 }
 
 #[test]
+fn former_owner_replaces_a_failed_node_that_stalls_the_transition() {
+    // Node 0 returns to its own slot if the new owner fails, and to another one if an old owner does.
+    for (failed, owners) in [(3, [0, 1, 2]), (1, [0, 2, 3])] {
+        Simulation::run(1, move |simulation| async move {
+            let (cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoOne, 1).await;
+            cluster.nodes[failed].process.crash();
+            let stalled = cluster.layout_on(&[1, 2, 3], |requirements| requirements.set_code(Some(Code::TwoOne)));
+            cluster.decide_layout(stalled.clone()).await;
+            simulation.sleep(60 * SECOND).await;
+            let knowledge = cluster.nodes[0].coordinator.layouts().knowledge();
+            assert!(
+                stalled
+                    .block_partitions()
+                    .all(|blocks| knowledge.view(blocks).lo < stalled.version)
+            );
+
+            cluster.change_code(&simulation, &owners, Some(Code::TwoOne)).await;
+            cluster.await_files(&simulation, &body, true).await;
+            cluster.nodes[2].process.crash();
+            cluster.assert_readable_everywhere(&simulation, "object", &body).await;
+        });
+    }
+}
+
+#[test]
 fn corrupt_and_missing_fragments_are_bypassed_and_rebuilt() {
     Simulation::run(2, |simulation| async move {
         let (cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoTwo, 0).await;

@@ -90,6 +90,11 @@ impl Cluster {
     }
 
     async fn elect_and_await(&self, simulation: &Simulation, layout: Layout) {
+        self.decide_layout(layout).await;
+        self.await_transition(simulation, self.running()).await;
+    }
+
+    async fn decide_layout(&self, layout: Layout) {
         let coordinator = &self.nodes[self.running()].coordinator;
         let known = (0..self.nodes.len()).map(|node| (self.nodes[node].member.id, self.peer_id(node)));
         self.nodes
@@ -100,7 +105,6 @@ impl Cluster {
             None => coordinator.elect(layout).await,
         };
         assert_eq!(result.unwrap(), ElectionResult::Won);
-        self.await_transition(simulation, self.running()).await;
     }
 
     async fn change_code(&self, simulation: &Simulation, owners: &[usize], code: Option<Code>) {
