@@ -8,7 +8,7 @@ use super::history::{exclusions, last_role_change};
 use super::{Blocker, DiskSpace, Evidence, Observation, Pending, RoleChange};
 use crate::flaw::{Flaw, Rules};
 use crate::layout::assign::Role;
-use crate::layout::{Layout, Member, Partition, barred, check_candidate, successor};
+use crate::layout::{ACTIVE_LAYOUTS_MAX, Layout, Member, Partition, barred, check_candidate, successor};
 use crate::quorum::{NodeId, majority};
 
 /// A node that was left out twice within this time is readmitted only by an operator.
@@ -50,7 +50,7 @@ impl<'a, R: Rules> Guards<'a, R> {
 
     /// The optimal layout with this change to these nodes, unless a guard prevents it.
     pub(super) fn plan(&self, change: RoleChange, nodes: &BTreeSet<NodeId>) -> Result<Layout, Blocker> {
-        self.check_cluster()?;
+        self.check_cluster(change == RoleChange::LeaveOut && self.all_serve_except(nodes))?;
         if change == RoleChange::LeaveOut {
             self.check_sites()?;
         }
@@ -122,8 +122,14 @@ impl<'a, R: Rules> Guards<'a, R> {
         }
     }
 
-    /// The guards that do not depend on the change.
-    fn check_cluster(&self) -> Result<(), Blocker> {
+    fn all_serve_except(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        self.storage_nodes()
+            .all(|member| nodes.contains(&member.id) || self.evidence.serving(member.id).is_some())
+    }
+
+    /// The guards that do not depend on the placement. `removes_all_failed` is whether the change leaves out every
+    /// storage node that does not serve.
+    fn check_cluster(&self, removes_all_failed: bool) -> Result<(), Blocker> {
         let evidence = self.evidence;
         let is_held = evidence.due_us < evidence.hold_until_us;
         Self::guard(Flaw::HealingIgnoresHold, is_held.then_some(Blocker::Hold))?;
@@ -136,7 +142,10 @@ impl<'a, R: Rules> Guards<'a, R> {
         )?;
         let is_stuck = self.newest.row_partitions().any(|rows| !self.has_quorum(rows));
         Self::guard(Flaw::HealingWithoutQuorum, is_stuck.then_some(Blocker::NoQuorum))?;
-        let is_migrating = self.newest.partitions().any(|partition| self.is_migrating(partition));
+        let is_migrating = self
+            .newest
+            .partitions()
+            .any(|partition| self.is_migrating(partition, removes_all_failed));
         Self::guard(Flaw::HealingDuringMigration, is_migrating.then_some(Blocker::Migration))?;
         let is_reconciling = |node: &NodeId| evidence.serving(*node).is_some_and(|node| node.is_reconciling);
         let unreconciled = self.storage_nodes().map(|member| member.id).find(is_reconciling);
@@ -156,11 +165,16 @@ impl<'a, R: Rules> Guards<'a, R> {
 
     /// Whether an older layout is active, or a replica is still copying. A replica that is down does not count, because
     /// it may never finish.
-    fn is_migrating(&self, partition: Partition) -> bool {
+    fn is_migrating(&self, partition: Partition, removes_all_failed: bool) -> bool {
         let (evidence, view) = (self.evidence, self.evidence.knowledge.view(partition));
         let is_copying =
             |node| evidence.serving(node).is_some() && evidence.announcements.synced(partition, node) < view.hi;
-        view.lo < view.hi || self.newest.replicas(partition).into_iter().any(is_copying)
+        // With shares, a failed owner keeps the older layout active until another layout replaces it. That one may be
+        // the last that can be active, so it must not wait for a failed owner too.
+        let can_supersede = self.newest.has_shares_in(partition)
+            && removes_all_failed
+            && view.hi.next().0 - view.lo.0 < ACTIVE_LAYOUTS_MAX;
+        view.lo < view.hi && !can_supersede || self.newest.replicas(partition).into_iter().any(is_copying)
     }
 
     /// When all nodes of a zone are offline, the cause is probably its power or its uplink, and their data is intact.
@@ -352,6 +366,53 @@ mod tests {
         }
     }
 
+    /// Evaluates the guards of the cluster for leaving out node 1 of five. The nodes up to `last_failed` have failed,
+    /// and the others have synced for the last of `active` coded layouts.
+    fn blocker_after_stall(active: u64, last_failed: u64) -> Option<Blocker> {
+        let members = (1..).zip(["a", "b", "c", "d", "e"]);
+        let mut requirements = LayoutRequirements {
+            members: members.map(|(id, zone)| Member::test(id, zone)).collect(),
+            replication_factor: 5,
+            redundancy: ZoneRedundancy::Maximum,
+        };
+        requirements.set_code(Some(Code::ThreeTwo));
+        let mut layout = first(requirements, 1).unwrap();
+        let mut evidence = evidence(&layout, 500);
+        for _ in 1..active {
+            layout = successor(&layout, layout.requirements(), BTreeMap::new()).unwrap();
+            evidence.knowledge.learn(layout.clone()).unwrap();
+        }
+        let (version, observation) = (layout.version, evidence.observations[&NodeId(1)].clone());
+        evidence.observations.clear();
+        for node in (last_failed + 1..=5).map(NodeId) {
+            evidence.observations.insert(node, observation.clone());
+            for partition in layout.partitions() {
+                let announcement = Announcement {
+                    node,
+                    partition,
+                    version,
+                };
+                evidence.announcements.record(&evidence.knowledge, &announcement);
+            }
+        }
+        evidence.knowledge.adopt_view(
+            Partition(0),
+            View {
+                lo: version,
+                hi: version,
+            },
+        );
+        let guards = Guards::<Sound>::new(&evidence).unwrap();
+        guards.check_cluster(guards.all_serve_except(&[NodeId(1)].into())).err()
+    }
+
+    #[test]
+    fn stalled_migration_of_shares_is_superseded_only_by_a_layout_that_can_finish() {
+        assert_eq!(blocker_after_stall(2, 1), None);
+        assert_eq!(blocker_after_stall(2, 2), Some(Blocker::Migration));
+        assert_eq!(blocker_after_stall(ACTIVE_LAYOUTS_MAX, 1), Some(Blocker::Migration));
+    }
+
     #[test]
     fn migration_lasts_until_the_last_serving_replica_is_synced() {
         let first = Layout::test(4, 1, &[0, 1, 2]);
@@ -371,7 +432,7 @@ mod tests {
                 version,
             };
             evidence.announcements.record(&evidence.knowledge, &announcement);
-            Guards::<Sound>::new(&evidence).unwrap().is_migrating(partition)
+            Guards::<Sound>::new(&evidence).unwrap().is_migrating(partition, true)
         });
         assert_eq!(is_migrating, [true, true, false]);
     }

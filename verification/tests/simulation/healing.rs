@@ -14,8 +14,9 @@ const EVENTS: &[&str] = &[
     "healing: an operator proposed a rival layout",
 ];
 
-/// Runs with other features take several times as long, and belong to the CI step `long-simulation`.
-const NO_FEATURES: &str = "--profile healing --nodes 4 --safety-max-s 2 --clients-max 1 --without \
+/// Excludes all features but codes and witnesses. Runs with the others take several times as long, and belong to the CI
+/// step `long-simulation`.
+const FEW_FEATURES: &str = "--profile healing --nodes 4 --safety-max-s 2 --clients-max 1 --without \
     versions,locks,lifecycle,k2v,shards,read-modes,search,encryption,corruption,layouts,forced-layouts";
 
 fn scenario(number: u64) -> Runs {
@@ -27,7 +28,7 @@ fn scenario(number: u64) -> Runs {
 #[test]
 fn dead_node_is_left_out_and_readmitted_despite_crashes() {
     Runs::forced([&format!(
-        "{NO_FEATURES} {CHEAP} healing-crash=true rival-layout=true partitions=4 flush-ms=30"
+        "{FEW_FEATURES},coding,witness {CHEAP} healing-crash=true rival-layout=true partitions=4 flush-ms=30"
     )])
     .assert_pass_with(EVENTS);
 }
@@ -46,7 +47,18 @@ mod extended {
 
     #[test]
     fn unforced_runs_leave_out_and_readmit_a_dead_node() {
-        Runs::search(&[NO_FEATURES], 30).assert_pass_with(EVENTS);
+        Runs::search(&[FEW_FEATURES], 30).assert_pass_with(EVENTS);
+    }
+
+    #[test]
+    fn dead_owner_that_stalls_a_migration_of_shares_is_left_out() {
+        for (with, without) in [("coding", "witness"), ("witness", "coding")] {
+            let options = format!("{FEW_FEATURES},{without} --with {with} {CHEAP} partitions=4 rival-layout=true");
+            Runs::forced([&options]).assert_pass_with(&[
+                "healing: a dead node stalled a migration",
+                "healing: a node was readmitted",
+            ]);
+        }
     }
 
     /// The model detects the same bugs in the default tier.

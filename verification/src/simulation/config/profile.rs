@@ -176,6 +176,8 @@ impl FaultProfile {
                     Corruption,
                     Layouts,
                     Feature::ForcedLayouts,
+                    Feature::Coding,
+                    Feature::Witness,
                 ],
                 nodes: &[4, 4, 5],
                 bounds: (3, 3, 15),

@@ -11,6 +11,7 @@ use std::time::Duration;
 use trellis_node::cluster::{DiskContents, DiskReport, DiskState, ElectionResult};
 use trellis_node::store::ClusterStore;
 use trellis_spec::healing::Pending;
+use trellis_spec::layout::assign::Role;
 use trellis_spec::layout::{Layout, Member, barred, successor};
 
 use super::cluster::Response;
@@ -57,8 +58,14 @@ pub(super) fn disk(state: DiskState, free_percent: u64) -> DiskReport {
 pub(super) async fn run(world: &World) -> Option<()> {
     let (sim, cluster) = (&world.sim, &world.cluster);
     set_period(world, Some(PERIOD)).await?;
-    let (subject, died_at) = (sim.below(cluster.len()), sim.now());
+    // A witness is never left out.
+    let witness = relayout::newest_layout(world).0.witness();
+    let candidates = Vec::from_iter((0..cluster.len()).filter(|node| Some(cluster.id(*node)) != witness));
+    let (subject, died_at) = (*sim.pick(&candidates), sim.now());
     stop(world, subject);
+    if world.params.has_shares() && sim.decide(Choice::RivalLayout, 60) {
+        stall_migration(world, subject).await;
+    }
     await_role_despite_crashes(world, subject, false).await?;
     if sim.now() < died_at + PERIOD {
         return fail(world, "a node was left out before the period had passed");
@@ -70,6 +77,19 @@ pub(super) async fn run(world: &World) -> Option<()> {
     await_role_despite_crashes(world, subject, true).await?;
     world.counters.count("healing: a node was readmitted");
     Some(())
+}
+
+/// Moves partitions to the dead node. With shares, that migration cannot finish, so their former owners must return.
+async fn stall_migration(world: &World, subject: usize) {
+    let enlarge = |node, member: &mut Member| {
+        if node == subject {
+            let capacity_bytes = member.role.capacity_bytes().saturating_mul(4);
+            member.role = Role::Storage { capacity_bytes };
+        }
+    };
+    if rearrange(world, enlarge).await {
+        world.counters.count("healing: a dead node stalled a migration");
+    }
 }
 
 /// Turns healing off, so that the final checks can stop nodes without causing layouts.
@@ -95,7 +115,9 @@ async fn await_role_despite_crashes(world: &World, subject: usize, stores: bool)
     );
     let rival = async {
         sim.sleep_up_to(CRASH_WAIT / 2).await;
-        if has_rival && !has_role(world, subject, stores) {
+        // The admin API rejects a third active layout that would wait for a dead node.
+        let is_stalled = world.params.has_shares() && relayout::is_in_transition(world);
+        if has_rival && !is_stalled && !has_role(world, subject, stores) {
             world.counters.count("healing: an operator proposed a rival layout");
             rearrange(world, |_, member| member.tags.push("rival".to_owned())).await;
         }
