@@ -37,7 +37,10 @@ fn coding_needs_a_code_and_confirmation_and_excludes_offline_reads() {
     let assert_diff_states = |bucket: &str, expected: &str| {
         let file = files.path().join("cluster.toml");
         fs::write(&file, format!("[[bucket]]\nowner = 'owner'\n{bucket}")).unwrap();
-        let effects = fails(2, &arguments(home.path(), &format!("apply {} --diff", text(&file))));
+        let effects = fails(
+            2,
+            &arguments(home.path(), &format!("apply {} --diff --json", text(&file))),
+        );
         assert!(effects.contains(expected), "{bucket}: {effects}");
     };
     assert_diff_states("name = 'photos'\nredundancy = 'coded'", "1 node instead of 2");
@@ -72,6 +75,10 @@ fn coding_needs_a_code_and_confirmation_and_excludes_offline_reads() {
     run("layout config --erasure-code none");
     run("layout apply --wait");
     assert!(!is_exported_as_coded("without-code.toml"));
+    assert_diff_states(
+        "name = 'photos'\n[layout]\nerasure_code = '2+1'",
+        "CODED AGAIN: photos.",
+    );
     run("layout config --erasure-code 2+1");
     assert!(run("layout preview").contains("CODED AGAIN: photos."));
 

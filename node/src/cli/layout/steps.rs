@@ -341,7 +341,9 @@ impl Apply {
 
 /// Repeats the most important parts of a preview, for commands that do not show it.
 pub(in crate::cli) fn print_effects(admin: &AdminArgs, preview: &layout::Preview) {
-    if !admin.is_json() {
+    if admin.is_json() {
+        preview.coding.notes.iter().for_each(note);
+    } else {
         let text = [
             tolerance(&preview.tolerance),
             coding_notes(&preview.coding),
