@@ -125,7 +125,7 @@ impl Audit<'_> {
     /// Writes objects while a storage node is down, and checks the reports before and after its restart.
     async fn check_with_one_node_down(&mut self, outcome: &mut Outcome) -> Result<(), ExperimentError> {
         let Some(member) = self.random_storage_node().await else {
-            outcome.violations.push("no node has a role".to_owned());
+            outcome.violations.push("no node has a partition".to_owned());
             return Ok(());
         };
         let recorder = Arc::new(Recorder::start());
@@ -165,11 +165,10 @@ impl Audit<'_> {
         Rng::with_seed(self.seed).shuffle(&mut members);
         for member in members {
             let status = self.status(u16::try_from(member + 1).ok()?).await;
-            let nodes = status["nodes"].as_array().into_iter().flatten();
-            if nodes
-                .into_iter()
-                .any(|node| node["id"] == status["id"] && node["role"] == "storage")
-            {
+            // The role does not suffice. A storage node that adds no usable capacity receives no partitions, and
+            // redundancy is full without it.
+            let mut reports = status["copies"]["nodes"].as_array().into_iter().flatten();
+            if reports.any(|node| node["id"] == status["id"] && node["evidence"]["partitions"].as_u64() > Some(0)) {
                 return Some(member);
             }
         }
