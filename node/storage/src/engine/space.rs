@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use super::{Engine, RowsError, SpaceClass, State, Table, WriteAdmission};
 use crate::fault::StorageFault;
-use crate::sync::MutexGuard;
 
 /// The interval at which a stalled writer retries.
 const STALL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -64,21 +63,22 @@ impl Engine {
         self.config.least_free_bytes(class)
     }
 
-    /// Rejects a batch if the disk has too little free space for its kind.
-    pub(super) fn check_space(&self, table: &mut MutexGuard<'_, Table>, class: SpaceClass) -> Result<(), RowsError> {
+    /// Rejects a batch of this size if the disk has too little free space for its kind.
+    pub(super) fn check_space(&self, table: &mut Table, class: SpaceClass, bytes: usize) -> Result<(), RowsError> {
         if table.admission == WriteAdmission::Everything {
             return Ok(());
         }
         let free = self.free_bytes()?;
         self.update_admission(table, free);
-        // Concurrent batches must not all be admitted into the last bytes of a part of the reserve.
-        let queued = match class {
+        // Neither concurrent batches nor one large batch may extend from their part of the reserve into the next one,
+        // which deletions depend on.
+        let pending = match class {
             SpaceClass::New | SpaceClass::Upkeep => 0,
             SpaceClass::WriteBack | SpaceClass::Migration | SpaceClass::Deletion => {
-                table.dirty.unindexed_bytes() as u64
+                (table.dirty.unindexed_bytes() + bytes) as u64
             }
         };
-        match table.is_stalled || free.saturating_sub(queued) < self.config.least_free_bytes(class) {
+        match table.is_stalled || free.saturating_sub(pending) < self.config.least_free_bytes(class) {
             true => Err(self.full_error(class)),
             false => Ok(()),
         }

@@ -66,9 +66,9 @@ impl Engine {
 
     pub(crate) fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
         cold::check()?;
-        check_size(&batch)?;
+        let bytes = checked_size(&batch)?;
         let mut table = self.open_table()?;
-        self.check_space(&mut table, class)?;
+        self.check_space(&mut table, class, bytes)?;
         while table.dirty.unindexed_bytes() > UNINDEXED_HARD_MAX_BYTES {
             table = blocking::run(|| self.capacity_changed.wait(table));
             table.check()?;
@@ -159,14 +159,14 @@ impl Engine {
     }
 }
 
-/// Rejects batches over [`BATCH_MAX_BYTES`].
-fn check_size(batch: &Batch) -> Result<(), RowsError> {
+/// The size of a batch. Rejects those over [`BATCH_MAX_BYTES`].
+fn checked_size(batch: &Batch) -> Result<usize, RowsError> {
     match content_bytes(batch) {
         bytes if bytes > BATCH_MAX_BYTES => Err(RowsError::TooLarge {
             bytes,
             limit: BATCH_MAX_BYTES,
         }),
-        _ => Ok(()),
+        bytes => Ok(bytes),
     }
 }
 

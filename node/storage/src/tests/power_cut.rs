@@ -182,6 +182,26 @@ fn maintenance_uses_reserve_and_cleaner_uses_remaining_space() {
     engine.apply(vec![put("more", "data")]).unwrap();
 }
 
+#[test]
+fn large_batch_does_not_exceed_its_part_of_the_reserve() {
+    for class in [SpaceClass::WriteBack, SpaceClass::Migration, SpaceClass::Deletion] {
+        let disk = SimDisk::new();
+        let config = RowsConfig {
+            min_free_bytes: 80_000,
+            reserve_bytes: 60_000,
+            ..small_config()
+        };
+        let (engine, _) = open_engine(&disk, config).unwrap();
+        disk.set_capacity(disk.in_use() + engine.least_free_bytes(class) + 10_000);
+        // A store notices the free space after its next commit.
+        engine.apply(vec![put("first", "data")]).unwrap();
+        engine.write_step();
+        let apply = |bytes| engine.apply_within(vec![put("key", vec![1; bytes])], class);
+        assert!(matches!(apply(20_000), Err(RowsError::Full { .. })), "{class:?}");
+        apply(1_000).unwrap();
+    }
+}
+
 /// A store that fills its disk must leave space for the next start, which rewrites the last segment.
 #[test]
 fn a_store_that_was_killed_on_a_disk_that_it_filled_starts_again() {
