@@ -5,7 +5,7 @@
 
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_spec::register::{Accepted, Cell, Purpose, Request};
-use trellis_spec::replica::{Change, Changes, Operation, RowRef};
+use trellis_spec::replica::{Change, Changes, Operation, RowRef, Transaction};
 use trellis_spec::row::{Object, Row, bucket_of, is_purgeable};
 use trellis_spec::version::{self, RowId};
 use trellis_storage::SpaceClass;
@@ -15,12 +15,12 @@ use trellis_storage::SpaceClass;
 pub(in crate::replica) fn space_class(
     operation: Operation<'_, Row, Object>,
     key: Option<&[u8]>,
-    changes: &Changes<Row>,
+    transaction: &Transaction<Row>,
     is_syncing: impl Fn() -> bool,
 ) -> SpaceClass {
     let is_migrated =
         || matches!(operation, Operation::Copy { .. } | Operation::Row(Request::Accept(_))) && is_syncing();
-    let has_new_data = match changes {
+    let has_new_data = match &transaction.changes {
         Changes::Row(change) => adds_data(change),
         Changes::Key(changes) => changes.iter().any(adds_version),
     };
@@ -38,8 +38,10 @@ pub(in crate::replica) fn space_class(
     }
     // Buckets, access keys, gates and fences are few, and deletions depend on them.
     let is_numerous = key.is_none_or(|key| is_purgeable(key) || bucket_of(key).is_some());
-    let changes = changes.as_slice();
-    if !is_numerous || changes.iter().any(|change| change.before.accepted.is_some()) {
+    let changes = transaction.changes.as_slice();
+    // A corrupt row has no known value, but occupies space, and can block a layout change until it is deleted.
+    let is_stored = transaction.replaces_corrupt_row || changes.iter().any(|change| change.before.accepted.is_some());
+    if !is_numerous || is_stored {
         return SpaceClass::Upkeep;
     }
     let precedes_data = matches!(

@@ -206,14 +206,14 @@ impl Replica {
         request: &StepRequest<'_>,
         transaction: Transaction<Row>,
     ) -> Result<Position, CellsError> {
-        let Transaction { changes, mark, .. } = transaction;
         let row = match request.location {
             Location::Row(key) => Some(key),
             Location::Key(_) => None,
         };
         // The proposal of a sync looks like that of a conditional write, so it is recognised by the running sync.
         let is_syncing = || self.active_pulls.includes(epoch.partition) && self.is_syncing(epoch.partition);
-        let space_class = reserve::space_class(request.operation, row, &changes, is_syncing);
+        let space_class = reserve::space_class(request.operation, row, &transaction, is_syncing);
+        let Transaction { changes, mark, .. } = transaction;
         let new_rows = changes.as_slice().iter().map(|change| &change.after);
         let newest = new_rows.clone().map(|after| after.promised).max();
         let mut values = new_rows.filter_map(|after| after.accepted.as_ref()?.content.live());

@@ -195,6 +195,25 @@ fn metadata_is_declared_lost_although_a_full_replica_cannot_store_its_promise() 
 }
 
 #[test]
+fn corrupt_row_that_blocks_a_replacement_is_deleted_from_a_full_replica() {
+    Simulation::run(8, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        put_all(&simulation, &cluster).await;
+        cluster.nodes[1].process.crash();
+        corrupt_middle(&cluster, HEADS);
+        discard_digests(&simulation, &cluster).await;
+        fill(&simulation, &cluster, &[0]).await;
+        cluster.elect_members(0, &[1, 3, 4]).await;
+        simulation.sleep(HALF_MINUTE).await;
+        assert!(is_unreadable(&cluster, 3).await);
+
+        cluster.delete(3, "middle").await.unwrap();
+        cluster.await_transition(&simulation, 0).await;
+        assert_eq!(cluster.listed_keys().await.unwrap(), ["first", "stern"]);
+    });
+}
+
+#[test]
 fn repair_discards_a_write_that_a_full_majority_has_rejected() {
     Simulation::run(6, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
