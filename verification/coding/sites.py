@@ -7,7 +7,16 @@ import re
 import shutil
 from pathlib import Path
 
-from nodes import INITIAL_LAYOUT, PARTITIONS, TIMEOUT_S, Binary, Cluster, Node, until
+from nodes import (
+    INITIAL_LAYOUT,
+    PARTITIONS,
+    TIMEOUT_S,
+    Binary,
+    Cluster,
+    Node,
+    Violation,
+    until,
+)
 
 BLOCK_FILE = re.compile("[0-9a-f]{64}")
 # The names of a block's copy and fragments have this many leading digits in common.
@@ -104,6 +113,8 @@ class Sites(Cluster):
         first.must("layout", "apply")
         first.must("layout", "remove", failed.id)
         until("the metadata has migrated", lambda: first.command("layout", "preview").returncode == 0)
+        if blocks := first.query("layout", "preview")["copies"]["counted"]["blocks"]:
+            raise Violation(f"the preview needs space for {blocks} blocks that the former owners still have")
         self.apply()
 
     def replace(self, lost: list[Node]) -> None:

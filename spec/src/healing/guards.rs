@@ -234,7 +234,8 @@ impl<'a, R: Rules> Guards<'a, R> {
         for partition in next.partitions() {
             let bytes = sizes.get(&partition).copied().unwrap_or(0);
             for node in next.replicas(partition) {
-                let is_new = !self.newest.holds(node, partition);
+                let is_new = !self.newest.holds(node, partition)
+                    && !self.evidence.knowledge.retains_share(next, node, partition);
                 let load = loads.entry(node).or_default();
                 load.add(bytes, is_new, next.is_block_partition(partition));
             }
@@ -342,6 +343,20 @@ mod tests {
             let evidence = evidence(&layout, free_bytes);
             let guards = Guards::<Sound>::new(&evidence).unwrap();
             assert_eq!(guards.check_receivers(&layout.followed_by(&[1, 2, 3])), expected);
+        }
+    }
+
+    #[test]
+    fn returning_owner_needs_space_for_blocks_only_after_it_has_dropped_them() {
+        let first = Layout::test(4, 1, &[0, 1, 2]);
+        let second = first.followed_by(&[1, 2, 3]);
+        // There is space for the rows, but not for the blocks too.
+        let (mut evidence, hi) = (evidence(&first, 165), second.version);
+        evidence.knowledge.learn(second.clone()).unwrap();
+        for (retired, expected) in [(0, Ok(())), (1, Err(Blocker::DiskSpace(NodeId(1))))] {
+            evidence.knowledge.adopt_view(Partition(retired), View { lo: hi, hi });
+            let guards = Guards::<Sound>::new(&evidence).unwrap();
+            assert_eq!(guards.check_receivers(&second.followed_by(&[0, 1, 2])), expected);
         }
     }
 

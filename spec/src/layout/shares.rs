@@ -129,6 +129,16 @@ impl Knowledge {
         self.newest_first().any(Layout::has_shares)
     }
 
+    /// Whether a node already has the blocks for its share in `next`, because the oldest active layout gives it that
+    /// share or a copy. It keeps them until that layout is retired, even if it has left the partition.
+    #[doc(hidden)]
+    pub fn retains_share(&self, next: &Layout, node: NodeId, partition: Partition) -> bool {
+        let oldest = self.layout(self.view(partition).lo);
+        let share = oldest.and_then(|oldest| oldest.share(node, partition));
+        next.is_block_partition(partition)
+            && share.is_some_and(|share| share == Share::Copy || Some(share) == next.share(node, partition))
+    }
+
     /// The pieces that a node can have of a block in this partition: the copy, and its share in any layout.
     pub fn possible_pieces(&self, node: NodeId, partition: Partition) -> Pieces {
         let coded = self.newest_first().filter(|layout| layout.code().is_some());

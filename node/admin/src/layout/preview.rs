@@ -47,7 +47,8 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
     let planner = planner(context);
     let knowledge = &planner.known.peer.knowledge;
     let (node_names, current) = (known_nodes(context, knowledge), newest(&planner.known)?);
-    rules::check_staged(current, staged).map_err(conflict)?;
+    let reject = |cause: String| conflict(cause + &rules::reversal_advice(knowledge, staged).unwrap_or_default());
+    rules::check_staged(current, staged).map_err(reject)?;
     let (requirements, before) = (staged.requirements(current), current.replication_factor);
     let (is_explicit, keeps_offline) = (
         staged.replication_factor.is_some(),
@@ -107,7 +108,7 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
             StatusCode::CONFLICT,
             format!("nothing is staged, and the offline nodes cannot be left out. {retained_message}"),
         ),
-        (error, _) => conflict(explain(error, staged, &node_names) + rules::stalled_migration_advice(current, error)),
+        (error, _) => reject(explain(error, staged, &node_names) + rules::stalled_migration_advice(current, error)),
     })?;
     rules::check_zones(&planned.draft, staged).map_err(conflict)?;
     rules::check_versions(context.coordinator(), &planned.draft.next)

@@ -61,11 +61,11 @@ impl DiskCheck {
                 false => DiskContents::Data,
             };
             for holds in [DiskContents::Data, DiskContents::Blocks] {
-                let gained = draft
-                    .gained(member.id)
+                let missing = draft
+                    .missing(member.id, sizes)
                     .filter(|partition| destination(*partition) == holds);
                 let needed_bytes =
-                    total(gained.map(|partition| footprint.added(member.id, partition, size(partition))));
+                    total(missing.map(|partition| footprint.added(member.id, partition, size(partition))));
                 let usable = disks
                     .iter()
                     .filter(|disk| disk.holds == holds && disk.state == DiskState::InUse);

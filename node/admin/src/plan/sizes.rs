@@ -13,7 +13,7 @@ use trellis_cluster::common::amount::{Amount, Count};
 use trellis_cluster::coordinator::Coordinator;
 use trellis_cluster::health::census::census;
 use trellis_cluster::health::condition::Inquiry;
-use trellis_spec::layout::{Layout, Member, Partition};
+use trellis_spec::layout::{Knowledge, Layout, Member, Partition};
 use trellis_spec::quorum::NodeId;
 
 use super::draft::Draft;
@@ -29,6 +29,8 @@ pub struct PartitionSizes {
     now_us: u64,
     disks: BTreeMap<NodeId, Vec<DiskReport>>,
     coded_bytes: Option<u64>,
+    /// The block partitions that return to a node which still has its share of them.
+    retained: BTreeSet<(NodeId, Partition)>,
 }
 
 /// The amount of data that a migration has to copy, based on recent counts of rows and blocks.
@@ -63,7 +65,9 @@ impl PartitionSizes {
         };
         let queries: Vec<_> = draft.receivers().map(|member| query(member.id)).collect();
         let (counts, disks) = join(census(coordinator, interleaved.collect()), join_all(queries)).await;
-        PartitionSizes::of(counts, coordinator.env.clock.wall_us()).with_disks(disks.into_iter().flatten().collect())
+        PartitionSizes::of(counts, coordinator.env.clock.wall_us())
+            .with_disks(disks.into_iter().flatten().collect())
+            .with_retained(&coordinator.layouts().now().peer.knowledge, draft)
     }
 
     /// Wraps existing counts. Their age is measured from `now_us`.
@@ -73,12 +77,24 @@ impl PartitionSizes {
             now_us,
             disks: BTreeMap::new(),
             coded_bytes: None,
+            retained: BTreeSet::new(),
         }
     }
 
     /// Adds the disks that nodes have reported.
     pub(crate) fn with_disks(self, disks: BTreeMap<NodeId, Vec<DiskReport>>) -> Self {
         PartitionSizes { disks, ..self }
+    }
+
+    /// Records the shares that receivers still have from before an unfinished migration.
+    pub(crate) fn with_retained(mut self, knowledge: &Knowledge, draft: &Draft) -> Self {
+        for &Member { id, .. } in &draft.next.members {
+            let retained = draft
+                .gained(id)
+                .filter(|partition| knowledge.retains_share(&draft.next, id, *partition));
+            self.retained.extend(retained.map(|partition| (id, partition)));
+        }
+        self
     }
 
     /// Sets [`Self::coded_bytes`].
@@ -149,10 +165,16 @@ impl Draft {
             .filter(|member| self.gained(member.id).next().is_some())
     }
 
-    /// The row and block partitions of which a node has to download data: new ones, and those whose share changes.
+    /// The row and block partitions that are new to a node, or of which its share changes.
     pub(super) fn gained(&self, node: NodeId) -> impl Iterator<Item = Partition> {
         let partitions = self.next.partitions();
         partitions.filter(move |partition| downloads(&self.newest, &self.next, node, *partition))
+    }
+
+    /// The [gained](Self::gained) partitions, without those whose share the node has retained.
+    pub(super) fn missing(&self, node: NodeId, sizes: &PartitionSizes) -> impl Iterator<Item = Partition> {
+        self.gained(node)
+            .filter(move |partition| !sizes.retained.contains(&(node, *partition)))
     }
 
     /// The amount of data that a node has to copy.
@@ -163,7 +185,7 @@ impl Draft {
             size.counted.bytes = footprint.added(node, partition, size.counted.bytes);
             size
         };
-        self.gained(node).map(size_of).sum()
+        self.missing(node, sizes).map(size_of).sum()
     }
 
     /// The largest number of bytes that any node has to copy. It determines the duration of the migration, because

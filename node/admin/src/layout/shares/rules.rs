@@ -187,7 +187,7 @@ pub(in crate::layout) fn stalled_migration_advice(newest: &Layout, error: &Draft
     match newest.has_shares() {
         true if is_barred => {
             ". Only the metadata has to migrate first, which needs a majority of the replicas. If a failed node stalls the \
-             rest, keep the former nodes running, and retry in a few minutes"
+             rest, keep the former nodes running, and retry later. `trellis status` shows what delays the metadata"
         }
         true if is_full => {
             ". The migration needs every node of the current layout. If one has failed permanently, stage its replacement, \
@@ -195,6 +195,28 @@ pub(in crate::layout) fn stalled_migration_advice(newest: &Layout, error: &Draft
         }
         true | false => "",
     }
+}
+
+/// A suffix for the rejection of changes that remove a new node, while the node that it has replaced still has its data.
+pub(in crate::layout) fn reversal_advice(knowledge: &Knowledge, staged: &Staged) -> Option<String> {
+    let newest = knowledge.newest().filter(|newest| newest.has_shares())?;
+    let oldest = newest.block_partitions().map(|blocks| knowledge.view(blocks).lo).min();
+    let (oldest, remaining) = (knowledge.layout(oldest?)?, staged.requirements(newest).members);
+    let only_in = |layout: &Layout, other: &Layout| {
+        let mut members = layout
+            .members
+            .iter()
+            .filter(|member| member.role.stores() && other.member(member.id).is_none());
+        members
+            .find(|member| remaining.iter().all(|kept| kept.id != member.id))
+            .map(NodeName::of)
+    };
+    let (new, old) = (only_in(newest, oldest)?, only_in(oldest, newest)?);
+    let (new, old) = (short_id(&new), short_id(&old));
+    Some(format!(
+        ". If the former node {old} still has its data, it can return instead: run `trellis layout revert`, and then \
+         `trellis node replace {new} {old}`"
+    ))
 }
 
 /// Rejects a layout with a code or a witness unless all nodes can follow it.

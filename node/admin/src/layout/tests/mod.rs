@@ -83,7 +83,12 @@ impl Fixture {
     /// Completes the migration, as if every node had copied its newly assigned partitions.
     fn finish_migration(&mut self) {
         let newest = self.knowledge.newest().unwrap().clone();
-        for partition in newest.partitions() {
+        self.finish_migration_of(newest.partitions());
+    }
+
+    fn finish_migration_of(&mut self, partitions: impl Iterator<Item = Partition>) {
+        let newest = self.knowledge.newest().unwrap().clone();
+        for partition in partitions {
             let synced = |_| newest.version;
             let certificate =
                 Certificate::of::<NodeRules>(&self.knowledge, newest.members[0].id, partition, newest.version, synced);

@@ -7,6 +7,7 @@ use trellis_spec::share::Code;
 
 use super::capacity::sizes_of;
 use super::*;
+use crate::layout::messages::short_id;
 use crate::layout::shares::rules;
 use crate::plan::UnrecoverableBlocks;
 
@@ -36,7 +37,27 @@ fn replace(old: u8, new: u8) -> Value {
     json!({ "change": "replace", "old": prefix(old), "new": prefix(new) })
 }
 
+fn disk(free_bytes: u64) -> DiskReport {
+    DiskReport {
+        folder: String::new(),
+        holds: DiskContents::Data,
+        size_bytes: Some(TIB),
+        free_bytes: Some(free_bytes),
+        state: DiskState::InUse,
+        why: None,
+    }
+}
+
 impl Fixture {
+    /// A cluster with the code 2+1, in which only the rows have migrated to a layout with this change.
+    fn stalled_after(request: Value) -> Self {
+        let mut fixture = Fixture::after(&[code("2+1")]);
+        let next = fixture.plan(&[request]).unwrap().next;
+        fixture.apply();
+        fixture.finish_migration_of(next.row_partitions());
+        fixture
+    }
+
     /// The cluster once it has migrated to a layout with these changes.
     fn after(requests: &[Value]) -> Self {
         let mut fixture = Fixture::new();
@@ -149,17 +170,9 @@ fn narrower_code_lowers_the_desired_factor() {
 fn removing_the_code_needs_space_for_copies_of_the_coded_data() {
     let draft = Fixture::after(&[code("2+1")]).plan(&[code("none")]).unwrap();
     assert!(draft.fits(&PartitionSizes::default()).is_err(), "nothing is counted");
-    let disk = DiskReport {
-        folder: String::new(),
-        holds: DiskContents::Data,
-        size_bytes: Some(TIB),
-        free_bytes: Some(384 * GIB),
-        state: DiskState::InUse,
-        why: None,
-    };
     // Each node stores 640 GiB. The copies are written before the fragments are deleted.
     let sizes = sizes_of(draft.next.block_partitions().map(|partition| (partition, 10 * GIB)));
-    let mut sizes = sizes.with_disks([(member(1).id, vec![disk])].into());
+    let mut sizes = sizes.with_disks([(member(1).id, vec![disk(384 * GIB)])].into());
     assert!(draft.fits(&sizes).is_err(), "all data may be coded");
     for (coded_gib, expected) in [(320, (true, true)), (640, (true, false)), (1280, (false, false))] {
         sizes.set_coded_bytes(coded_gib * GIB);
@@ -172,6 +185,43 @@ fn removing_the_code_needs_space_for_copies_of_the_coded_data() {
             expected
         );
     }
+}
+
+#[test]
+fn returning_owner_needs_no_space_for_the_fragments_that_it_still_has() {
+    let mut fixture = Fixture::stalled_after(in_zone(4, "zone-4"));
+    fixture.remove(4).unwrap();
+    for (copied_bytes, fits) in [(0, true), (480 * GIB, false)] {
+        let draft = fixture.plan(&[]).unwrap();
+        let sizes = sizes_of(draft.next.block_partitions().map(|partition| (partition, 10 * GIB)))
+            .with_disks([(member(1).id, vec![disk(GIB)])].into())
+            .with_retained(&fixture.knowledge, &draft);
+        assert_eq!(draft.preview(&sizes).copies.counted.bytes, copied_bytes);
+        assert_eq!(rules::check_disks(&draft, &sizes).is_ok(), fits);
+        fixture.finish_migration_of(draft.next.block_partitions().filter(|_| fits));
+    }
+}
+
+#[test]
+fn returning_owner_needs_space_for_the_fragments_of_another_slot() {
+    let mut fixture = Fixture::stalled_after(replace(3, 4));
+    let draft = fixture.plan(&[replace(2, 3)]).unwrap();
+    let sizes = sizes_of(draft.next.block_partitions().map(|partition| (partition, GIB)));
+    let sizes = sizes.with_retained(&fixture.knowledge, &draft);
+    assert_eq!(draft.migration_size(member(3).id, &sizes).counted.bytes, 64 * GIB);
+}
+
+#[test]
+fn rejected_removal_names_the_former_owner_while_it_has_its_data() {
+    let mut fixture = Fixture::stalled_after(replace(3, 4));
+    let advice = |fixture: &Fixture| rules::reversal_advice(&fixture.knowledge, &fixture.staged);
+    assert_eq!(advice(&fixture), None);
+    fixture.remove(4).unwrap();
+    let command = format!("trellis node replace {} {}", short_id(&name(4)), short_id(&name(3)));
+    assert!(advice(&fixture).unwrap().contains(&command));
+    let newest = fixture.knowledge.newest().unwrap().clone();
+    fixture.finish_migration_of(newest.block_partitions());
+    assert_eq!(advice(&fixture), None);
 }
 
 #[test]
