@@ -22,6 +22,14 @@ pub fn is_lost<R: Rules>(found: Pieces, have_all_replied: bool) -> bool {
     !found.decodes() && (have_all_replied || R::lacks(Flaw::FragmentsNotAwaited))
 }
 
+/// Whether the pieces that a read has `found` are the remains of a failed upload, so that a sync waits for further
+/// owners only if a row uses the block. `have_sources_replied` is whether the read has reached the quorum from which the
+/// sync has pulled. That quorum can decode every acknowledged block, unless a disk has lost data.
+#[doc(hidden)]
+pub fn is_remnant<R: Rules>(found: Pieces, have_sources_replied: bool) -> bool {
+    !found.is_empty() && is_lost::<R>(found, have_sources_replied)
+}
+
 /// Whether a node that has left a partition may drop the reference of a version that is not known to be dead. `stored`
 /// are its own pieces of the block, and `found` those of the owners that refer to the block. A sync finishes without a
 /// [lost](is_lost) block, whose remaining fragments can still restore it together with the disk of a failed node.

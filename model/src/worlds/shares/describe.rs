@@ -66,7 +66,7 @@ fn describe_step(node: Party, step: Step) -> Event {
         Step::Skip => node.note("skips a reference whose digest matches"),
         Step::Adopt(setting) => note_under(setting, "adopts a pulled reference"),
         Step::Abandon(true) => node.note("considers the block lost, after all owners have replied"),
-        Step::Abandon(false) => node.note("considers the block lost, although no other owner has replied"),
+        Step::Abandon(false) => node.note("considers the block lost, although not all owners have replied"),
         Step::Announce => node.note("announces its sync"),
         Step::Leave => node.note("drops the partition"),
         Step::Drop(version) => node.note(format!("drops reference {version}")),

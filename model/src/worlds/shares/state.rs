@@ -147,7 +147,7 @@ pub enum Step {
     Skip,
     /// Stores the next pulled reference, and the data that it needs.
     Adopt(Setting),
-    /// Stores the next pulled reference without data, after a read to which all owners (`true`) or no others replied.
+    /// Stores the next pulled reference without data, after a read to which all owners (`true`) or only some replied.
     Abandon(bool),
     /// Announces that it is synced.
     Announce,

@@ -114,7 +114,15 @@ pub(super) fn abandon(script: &Script, state: &mut State, index: usize, have_all
     };
     require(replied.iter().all(|node| state.nodes[node].view == view))?;
     let is_lost = share::is_lost::<MutantRules>(script.readable(state, replied, view), have_all_replied);
-    is_lost.then(|| finish_pending(&mut state.nodes[index], version))
+    let is_remnant = |quorum: &Set| {
+        quorum.iter().all(|node| state.nodes[node].view == view)
+            && share::is_remnant::<MutantRules>(script.readable(state, *quorum, view), true)
+    };
+    // As in `adopt`, only a disk fault may depend on the check of the row.
+    let is_awaited = state.versions[version] == Version::Live && state.faults > 0;
+    let may_skip =
+        is_lost || !have_all_replied && !is_awaited && script.layouts.view(view).pull_quorums.iter().any(is_remnant);
+    may_skip.then(|| finish_pending(&mut state.nodes[index], version))
 }
 
 pub(super) fn announce(node: &mut Node) -> Option<()> {

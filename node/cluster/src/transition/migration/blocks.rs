@@ -15,7 +15,7 @@ use trellis_spec::block::{Data, PulledReference};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{BlockName, BlockReference, VersionId};
-use trellis_spec::share::{Pieces, Share, is_lost, is_synced_with};
+use trellis_spec::share::{Pieces, Share, is_lost, is_remnant, is_synced_with};
 use trellis_storage::{Block, BlocksError, SpaceClass, Urgency, fragment};
 
 use super::unavailable::UnavailableBlock;
@@ -281,6 +281,10 @@ impl<S: Scope> PartitionSync<'_, S> {
             }
             // The owners keep their fragments, and the repair reports the block as lost.
             has_holders &= !is_lost::<NodeRules>(found, unreachable.is_empty() && failing.is_empty());
+            // A repair can spread fragments of a failed upload, which must not make a transition wait for a minority.
+            // If a disk has lost a fragment instead, the row is live, and the check below still waits.
+            let have_sources_replied = !unreachable.iter().chain(&failing).any(|node| reporters.contains(node));
+            has_holders &= !is_remnant::<NodeRules>(found, have_sources_replied);
         }
         drop(memory);
         // The holders may have deleted the data since they reported their references.

@@ -245,6 +245,33 @@ fn synced_owners_repair_their_fragments_while_an_offline_owner_stalls_a_transiti
 }
 
 #[test]
+fn too_few_fragments_delay_a_replacement_only_while_a_row_uses_them() {
+    Simulation::run(10, |simulation| async move {
+        // The version cannot be proven dead during the test.
+        let mut limits = limits();
+        limits.upload_valid_s = 86_400;
+        let (cluster, body) = (
+            Cluster::with_code(&simulation, Code::TwoOne, 1, limits).await,
+            content(1),
+        );
+        cluster.set_coded(true).await;
+        cluster.put(0, "object", &body).await.unwrap();
+        cluster.await_files(&simulation, &body, true).await;
+        cluster.nodes[0].process.crash();
+        let disk = &cluster.nodes[1].durable.blocks;
+        assert!(disk.names().iter().all(|name| disk.lose(*name)));
+        let layout = cluster.layout_on(&[1, 2, 3], |requirements| requirements.set_code(Some(Code::TwoOne)));
+        cluster.decide_layout(layout).await;
+        simulation.sleep(30 * SECOND).await;
+        assert!(!cluster.is_synced(3));
+
+        cluster.delete(1, "object").await.unwrap();
+        simulation.sleep(120 * SECOND).await;
+        assert!((1..=3).all(|node| cluster.is_synced(node)));
+    });
+}
+
+#[test]
 fn repair_fetches_no_copies_for_a_deleted_bucket() {
     Simulation::run(7, |simulation| async move {
         let (cluster, _) = Cluster::with_coded_object(&simulation, Code::TwoOne, 0).await;
