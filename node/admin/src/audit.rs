@@ -26,7 +26,7 @@ pub(crate) const SUDO_USER_HEADER: &str = "x-trellis-sudo-user";
 const PUBLIC_FIELDS: &[&str] = &[
     "address", "alias", "at", "away", "bucket", "change", "date", "from", "hash", "id", "key", "kind", "lost", "members",
     "mode", "name", "new", "node", "old", "owner", "prefix", "revoke", "scope", "tags", "to", "utc_offset",
-    "version_id", "versioning", "zone", "zone_redundancy", "redundancy",
+    "version_id", "versioning", "zone", "zone_redundancy", "redundancy", "erasure_code", "together_with",
     "action", "attach", "detach", "groups", "inherits_from", "join", "leave", "policies", "resource",
     "audiences", "claims", "client_id", "default_role", "groups_claim", "issuer", "provider", "redirect_uris",
 ];
@@ -248,6 +248,8 @@ mod tests {
         let expected =
             json!({ "id": "A", "secret": HIDDEN, "key": { "name": "C", "operator": true, "later": [HIDDEN, 1] } });
         assert_eq!(redact(request, false), expected);
+        let code = json!({ "change": "shares", "erasure_code": "2+1" });
+        assert_eq!(redact(code.clone(), false), code);
     }
 
     #[test]
