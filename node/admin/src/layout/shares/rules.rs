@@ -69,6 +69,13 @@ pub(in crate::layout) fn check_staged(newest: &Layout, staged: &Staged) -> Resul
             ));
         }
     }
+    if members.iter().any(Member::is_witness) && !can_use_witness(members) && factor == WITNESS_FACTOR {
+        return Err(format!(
+            "a witness keeps no copy, so the layout needs 2 other storage nodes, but would have {}. Add or replace a node \
+             (`trellis node replace`), or keep a single copy with `trellis layout config --replication-factor 1`",
+            data_nodes(members).count()
+        ));
+    }
     if can_use_witness(members) && factor != WITNESS_FACTOR {
         return Err(format!(
             "a witness needs the replication factor {WITNESS_FACTOR}, for two copies and its vote, not {factor}. Stage that \

@@ -90,6 +90,10 @@ fn impossible_and_unsafe_layouts_are_rejected_with_the_cause() {
         (vec![code("2+1"), in_zone(3, "zone-1")], "the loss of zone zone-1"),
         (vec![code("2+1"), witness(3)], "cannot have both"),
         (vec![witness(2), witness(3)], "only one witness"),
+        (
+            vec![witness(3), json!({ "change": "remove", "node": prefix(2) })],
+            "needs 2 other storage nodes",
+        ),
         (vec![witness(4)], "has no role yet"),
         (vec![witness(3), replicas(2)], "needs the replication factor 3"),
         (vec![witness(3), in_zone(3, "zone-1")], "shares zone zone-1"),
