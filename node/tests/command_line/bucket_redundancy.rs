@@ -87,6 +87,32 @@ fn coding_needs_a_code_and_confirmation_and_excludes_offline_reads() {
     run(allow_offline_reads);
 }
 
+#[test]
+fn apply_adds_up_the_space_of_the_buckets_that_return_to_copies() {
+    let [home, files] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut dev = start_dev(home.path(), &["--nodes", "3", "--partitions", "4"]);
+    let run = |command: &str| ok(&arguments(home.path(), command));
+    for command in ["wait", "layout config --erasure-code 2+1", "layout apply --wait"] {
+        run(command);
+    }
+    let owner = Caller::of_key(&json(&arguments(home.path(), "key create owner --json")));
+    let endpoints = fs::read_to_string(home.path().join("endpoints.txt")).unwrap();
+    let s3 = Endpoint::new(endpoints.split_whitespace().next().unwrap());
+    let declarations = ["photos", "videos"].map(|name| {
+        run(&format!("bucket create {name} --owner owner"));
+        run(&format!("bucket redundancy {name} coded --yes"));
+        let response = s3.send(&owner, &format!("PUT /{name}/cat"), &"x".repeat(1 << 20));
+        assert_eq!(response.status, 200);
+        format!("[[bucket]]\nname = '{name}'\nowner = 'owner'\nredundancy = 'copies'\n")
+    });
+    let file = files.path().join("cluster.toml");
+    fs::write(&file, declarations.concat()).unwrap();
+    let diff = format!("apply {} --diff --json", text(&file));
+    dev.wait_until("the preview includes both objects", || {
+        fails(2, &arguments(home.path(), &diff)).contains("about 3.0 MiB more together with")
+    });
+}
+
 /// The file of a block in a data directory. Its parent is created.
 fn block_file(data_dir: &Path, content: &str) -> PathBuf {
     let name = BlockName::of(content.as_bytes()).to_string();

@@ -322,9 +322,7 @@ impl Executor<'_> {
                 set_lock(node, bucket, *lock).await?;
             }
             Edit::SetRedundancy(bucket, redundancy) => {
-                let request = NewRedundancy {
-                    redundancy: *redundancy,
-                };
+                let request = NewRedundancy::from(*redundancy);
                 let _: Value = node.post(&format!("/v1/buckets/{bucket}/redundancy"), &request).await?;
             }
             Edit::Stage(_) | Edit::StageShares(_) => {

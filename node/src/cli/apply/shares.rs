@@ -1,5 +1,7 @@
 //! Plans and previews the erasure code, the witness and the redundancy of buckets.
 
+use std::collections::BTreeSet;
+
 use trellis_admin::layout::{LayoutReport, ShareChanges};
 use trellis_admin::{BucketRedundancy, BucketSummary, Client, NewRedundancy, RedundancyPreview, find_nodes};
 
@@ -54,9 +56,16 @@ pub(super) fn plan(declared: &DeclaredState, current: &CurrentState, steps: &mut
     Ok(())
 }
 
-/// Prints the effects of the changes of redundancy, and fails if the copies of a bucket would not fit.
+/// Prints the effects of the changes of redundancy, and fails if the copies of all these buckets would not fit.
 pub(super) async fn preview(node: &mut Client, steps: &[Edit], current: &CurrentState) -> CliResult {
     let changes_layout = steps.iter().any(|step| step.layout_change().is_some());
+    let mut returning: BTreeSet<String> = steps
+        .iter()
+        .filter_map(|step| match step {
+            Edit::SetRedundancy(name, BucketRedundancy::Copies) => Some(name.clone()),
+            _ => None,
+        })
+        .collect();
     for step in steps {
         let Edit::SetRedundancy(name, redundancy) = step else {
             continue;
@@ -68,8 +77,14 @@ pub(super) async fn preview(node: &mut Client, steps: &[Edit], current: &Current
             // The node cannot preview this step before the earlier ones have created or changed the bucket.
             BucketRedundancy::Coded if existing.is_none_or(allows_offline_reads) => current.layout.coding.notes.clone(),
             BucketRedundancy::Coded | BucketRedundancy::Copies => {
-                let (path, redundancy) = (format!("/v1/buckets/{name}/redundancy/preview"), *redundancy);
-                let response = node.post(&path, &NewRedundancy { redundancy }).await;
+                let mut request = NewRedundancy::from(*redundancy);
+                // One check of the total suffices.
+                if returning.remove(name) {
+                    request.together_with = std::mem::take(&mut returning);
+                }
+                let response = node
+                    .post(&format!("/v1/buckets/{name}/redundancy/preview"), &request)
+                    .await;
                 let preview: RedundancyPreview = response.map_err(|error| format!("bucket {name}: {error}"))?;
                 preview.effects
             }

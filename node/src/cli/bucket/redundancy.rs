@@ -43,7 +43,7 @@ impl Redundancy {
                 let setting = json!({ "redundancy": bucket.redundancy, "erasure_code": bucket.erasure_code });
                 return admin.print(&setting, |_| format!("{name} is set to {}", summary(&bucket)));
             };
-            let request = NewRedundancy { redundancy };
+            let request = NewRedundancy::from(redundancy);
             let preview: RedundancyPreview = node.post(&format!("{path}/redundancy/preview"), &request).await?;
             preview.effects.iter().for_each(note);
             if !preview.effects.is_empty() && !self.yes && !confirmed("Continue?")? {

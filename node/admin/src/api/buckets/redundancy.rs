@@ -1,6 +1,7 @@
 //! The routes that switch a bucket between full copies and the layout's erasure code
 //! (`docs/operate/erasure-coding.md`). Only operators may use them, so that no client can weaken a locked object.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
@@ -36,12 +37,15 @@ pub enum BucketRedundancy {
 }
 
 /// A change to the redundancy of a bucket.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewRedundancy {
     /// The new setting.
     pub redundancy: BucketRedundancy,
+    /// Other buckets that will also return to copies. The space check includes them, but they are not changed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub together_with: BTreeSet<String>,
 }
 
 /// The effects of changing the redundancy of a bucket.
@@ -63,6 +67,15 @@ impl BucketRedundancy {
         match is_coded {
             true => BucketRedundancy::Coded,
             false => BucketRedundancy::Copies,
+        }
+    }
+}
+
+impl From<BucketRedundancy> for NewRedundancy {
+    fn from(redundancy: BucketRedundancy) -> Self {
+        NewRedundancy {
+            redundancy,
+            together_with: BTreeSet::new(),
         }
     }
 }
@@ -101,7 +114,10 @@ pub(crate) async fn preview(
         let message = "changing the redundancy of a bucket requires an operator key, or a token with the scope `all`";
         return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
     }
-    let NewRedundancy { redundancy } = parse_body(body)?;
+    let NewRedundancy {
+        redundancy,
+        together_with,
+    } = parse_body(body)?;
     let (store, bucket) = (context.store(), buckets::find(context, name).await?);
     let previous = BucketRedundancy::of(store.is_bucket_coded(&bucket).await?);
     let snapshot = context.layouts();
@@ -121,8 +137,13 @@ pub(crate) async fn preview(
         }
         (BucketRedundancy::Copies, Some((layout, code))) => {
             let bytes = size_of_bucket(context, &bucket).await?;
+            let mut other_bytes = 0_u64;
+            for other in together_with.iter().filter(|other| *other != name) {
+                let other = buckets::find(context, other).await?;
+                other_bytes = other_bytes.saturating_add(size_of_bucket(context, &other).await?);
+            }
             let survey = survey_redundancy(context.coordinator()).await;
-            Conversion { layout, code, bytes }.effects_of_copies(&survey, &context.nodes())?
+            Conversion { layout, code, bytes }.effects_of_copies(other_bytes, &survey, &context.nodes())?
         }
     };
     Ok(RedundancyPreview {
@@ -189,10 +210,16 @@ impl Conversion<'_> {
         effects
     }
 
-    /// Fails if a node has too little free space to replace its fragments with copies.
-    fn effects_of_copies(&self, survey: &Redundancy, nodes: &[NodeStatus]) -> Result<Vec<String>, AdminError> {
+    /// Fails if a node has too little free space to replace its fragments with copies, including those of
+    /// `other_bytes` of objects in other buckets.
+    fn effects_of_copies(
+        &self,
+        other_bytes: u64,
+        survey: &Redundancy,
+        nodes: &[NodeStatus],
+    ) -> Result<Vec<String>, AdminError> {
         let ([copies, coded], Conversion { layout, code, bytes }) = (self.space(), self);
-        let growth_per_replica = bytes - bytes / u64::from(code.data());
+        let growth_per_replica = |bytes: u64| bytes - bytes / u64::from(code.data());
         let mut effects = vec![
             format!("The bucket will use about {copies} instead of {coded}."),
             format!(
@@ -202,31 +229,55 @@ impl Conversion<'_> {
             ),
             format!(
                 "The nodes will download about {} from each other.",
-                binary_size(growth_per_replica.saturating_mul(code.width().into()))
+                binary_size(growth_per_replica(*bytes).saturating_mul(code.width().into()))
             ),
         ];
+        let total_growth = growth_per_replica(bytes.saturating_add(other_bytes));
+        let mut scope = "";
+        if other_bytes > 0 {
+            scope = " together with those of the other buckets";
+            let total = binary_size(total_growth.saturating_mul(code.width().into()));
+            effects.push(format!("Its copies need about {total} more{scope}."));
+        }
+        let mut has_competing_conversion = false;
         for member in layout.members.iter().filter(|member| member.role.stores()) {
             let partitions = layout
                 .block_partitions()
                 .filter(|partition| layout.holds(member.id, *partition));
-            let needed = growth_per_replica / layout.assignment.len() as u64 * partitions.count() as u64;
+            let needed = total_growth / layout.assignment.len() as u64 * partitions.count() as u64;
             let label = node_label(nodes, &NodeName::of(member).to_string());
             let condition = survey.conditions.get(&member.id).and_then(|reply| reply.condition());
             match condition.and_then(|condition| free_for_blocks(&condition.disks)) {
                 Some(free) if free < needed => {
                     let (needed, free) = (binary_size(needed), binary_size(free));
                     let message = format!(
-                        "full copies would not fit: {label} needs about {needed} more, and has {free} free; add a disk or a \
-                         node, or delete data"
+                        "full copies would not fit{scope}: {label} needs about {needed} more, and has {free} free; add a \
+                         disk or a node, or delete data"
                     );
                     return Err(admin_error(StatusCode::CONFLICT, message));
                 }
-                Some(_) => {}
+                Some(free) => {
+                    let report = condition.and_then(|condition| condition.conversion);
+                    has_competing_conversion |= report.is_some_and(|report| {
+                        let is_sampled = report.waiting_blocks == 0 || report.waiting_bytes > 0;
+                        report.counted_for.is_none()
+                            || !is_sampled
+                            || growth_per_replica(report.waiting_bytes) > free - needed
+                    });
+                }
                 None => effects.push(format!(
                     "The free space of {label} is unknown; it needs about {}.",
                     binary_size(needed)
                 )),
             }
+        }
+        // Waiting blocks may also shrink or stay as they are, so a rejection could prevent the reversal of a mistake.
+        if has_competing_conversion {
+            effects.push(
+                "An earlier conversion may not have finished. If it also rebuilds copies, both may not fit: wait until \
+                 `trellis status` shows nothing waiting."
+                    .to_owned(),
+            );
         }
         Ok(effects)
     }
@@ -234,7 +285,7 @@ impl Conversion<'_> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
     use trellis_spec::layout::{Member, initial};
 
     use super::*;
@@ -273,26 +324,47 @@ mod tests {
         assert!(text(["a", "a", "c"]).contains("loss of zone a will"));
     }
 
+    /// Previews a return to copies, for which one node has replied with this free space and conversion report.
+    fn preview_copies(other_bytes: u64, free_bytes: u64, report: Value) -> Result<String, String> {
+        let layout = layout(["a", "b", "c"]);
+        let disks = json!([
+            {"folder": "/data", "holds": "data", "state": "in-use", "free_bytes": 9 * GIB},
+            {"folder": "/blocks", "holds": "blocks", "state": "in-use", "free_bytes": free_bytes},
+        ]);
+        let reply = serde_json::from_value(json!({"condition": {"disks": disks, "conversion": report}})).unwrap();
+        let survey = Redundancy {
+            conditions: [(layout.members[1].id, reply)].into(),
+            ..Redundancy::default()
+        };
+        let effects = conversion(&layout).effects_of_copies(other_bytes, &survey, &[]);
+        effects.map(|effects| effects.join(" ")).map_err(|error| error.message)
+    }
+
     #[test]
     fn return_to_copies_is_rejected_if_one_node_has_too_little_space() {
-        let layout = layout(["a", "b", "c"]);
-        let with_free = |free_bytes: u64| {
-            let disks = json!([
-                {"folder": "/data", "holds": "data", "state": "in-use", "free_bytes": 9 * GIB},
-                {"folder": "/blocks", "holds": "blocks", "state": "in-use", "free_bytes": free_bytes},
-            ]);
-            let reply = serde_json::from_value(json!({"condition": {"disks": disks}})).unwrap();
-            let survey = Redundancy {
-                conditions: [(layout.members[1].id, reply)].into(),
-                ..Redundancy::default()
-            };
-            conversion(&layout).effects_of_copies(&survey, &[])
-        };
-        assert_eq!(with_free(GIB).unwrap().join(" ").matches("is unknown").count(), 2);
-        let error = with_free(GIB / 2).unwrap_err().message;
-        assert!(
-            error.contains("needs about 1.0 GiB more, and has 512.0 MiB free"),
-            "{error}"
-        );
+        let effects = preview_copies(0, GIB, Value::Null).unwrap();
+        assert_eq!(effects.matches("is unknown").count(), 2);
+        for (other_bytes, free_bytes, expected) in [
+            (0, GIB / 2, "needs about 1.0 GiB more, and has 512.0 MiB free"),
+            (GIB, GIB, "needs about 1.5 GiB more, and has 1.0 GiB free"),
+        ] {
+            let error = preview_copies(other_bytes, free_bytes, Value::Null).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn return_to_copies_warns_of_a_conversion_that_may_need_the_same_space() {
+        for (blocks, bytes, counted_for, warns) in [
+            (0, 0, Some(1), false),
+            (1, 2 * GIB, Some(1), false),
+            (1, 3 * GIB, Some(1), true),
+            (1, 0, Some(1), true),
+            (0, 0, None, true),
+        ] {
+            let report = json!({"waiting_blocks": blocks, "waiting_bytes": bytes, "counted_for": counted_for});
+            let effects = preview_copies(0, 2 * GIB, report.clone()).unwrap();
+            assert_eq!(effects.contains("both may not fit"), warns, "{report}");
+        }
     }
 }
