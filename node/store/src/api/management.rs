@@ -163,6 +163,12 @@ impl ClusterStore {
         self.buckets.coded_buckets().await
     }
 
+    /// Lists the buckets that were switched back to copies, whether or not their conversion has finished.
+    #[doc(hidden)]
+    pub async fn formerly_coded_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
+        self.buckets.formerly_coded_buckets().await
+    }
+
     /// Queries the usage of buckets in one round trip. A bucket is omitted if no replica reports it.
     pub fn usage(&self, buckets: &[BucketInfo]) -> impl Future<Output = BTreeMap<BucketId, Usage>> {
         self.buckets.usage(buckets)

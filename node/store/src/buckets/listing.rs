@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use trellis_cluster::Span;
-use trellis_cluster::wire::is_coded;
+use trellis_cluster::wire::{has_been_coded, is_coded};
 use trellis_env::boxed;
 use trellis_s3api::bucket::{AccessKey, BucketInfo};
 use trellis_s3api::error::StoreError;
@@ -36,6 +36,7 @@ pub(super) struct ListedBucket {
     pub(super) info: BucketInfo,
     pub(super) has_settings: bool,
     pub(super) is_coded: bool,
+    pub(super) has_been_coded: bool,
 }
 
 impl Buckets {
@@ -102,6 +103,7 @@ impl Buckets {
                 info: row.bucket().filter(|_| is_in_use).and_then(info)?,
                 has_settings: row.extended().is_some_and(|extended| extended.document.is_some()),
                 is_coded: is_coded(&row),
+                has_been_coded: has_been_coded(&row),
             })
         });
         let mut buckets: Vec<ListedBucket> = buckets.collect();

@@ -25,6 +25,13 @@ impl Buckets {
             .collect())
     }
 
+    pub(crate) async fn formerly_coded_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
+        let buckets = self.listed_buckets().await?.into_iter();
+        Ok(buckets
+            .filter_map(|bucket| (bucket.has_been_coded && !bucket.is_coded).then_some(bucket.info))
+            .collect())
+    }
+
     #[boxed]
     pub(crate) async fn set_coded(&self, name: &str, is_coded: bool) -> Result<(), StoreError> {
         const ATTEMPTS: usize = 5;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
-use trellis_cluster::{Redundancy, survey_redundancy};
+use trellis_cluster::{ConversionReport, Redundancy, survey_redundancy};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::layout::Layout;
@@ -132,18 +132,21 @@ pub(crate) async fn preview(
         }
         (BucketRedundancy::Coded, Some((layout, code))) => {
             check_codable(&*store.settings_uncached(&bucket).await?)?;
-            let bytes = size_of_bucket(context, &bucket).await?;
+            let bytes = total_size(context, &[bucket]).await?;
             Conversion { layout, code, bytes }.effects_of_coding()
         }
         (BucketRedundancy::Copies, Some((layout, code))) => {
-            let bytes = size_of_bucket(context, &bucket).await?;
-            let mut other_bytes = 0_u64;
+            let bytes = total_size(context, &[bucket]).await?;
+            let mut planned = Vec::new();
             for other in together_with.iter().filter(|other| *other != name) {
-                let other = buckets::find(context, other).await?;
-                other_bytes = other_bytes.saturating_add(size_of_bucket(context, &other).await?);
+                planned.push(buckets::find(context, other).await?);
             }
+            let others = OtherBuckets {
+                planned_bytes: total_size(context, &planned).await?,
+                switched_bytes: total_size(context, &store.formerly_coded_buckets().await?).await?,
+            };
             let survey = survey_redundancy(context.coordinator()).await;
-            Conversion { layout, code, bytes }.effects_of_copies(other_bytes, &survey, &context.nodes())?
+            Conversion { layout, code, bytes }.effects_of_copies(others, &survey, &context.nodes())?
         }
     };
     Ok(RedundancyPreview {
@@ -154,12 +157,31 @@ pub(crate) async fn preview(
     })
 }
 
-async fn size_of_bucket(context: &AdminContext, bucket: &BucketInfo) -> Result<u64, AdminError> {
-    let usage = context.store().usage(std::slice::from_ref(bucket)).await;
-    usage.get(&bucket.id).map(|usage| usage.bytes).ok_or_else(|| {
-        let message = "no replica can report the size of the bucket; check `trellis status`, and retry";
-        admin_error(StatusCode::SERVICE_UNAVAILABLE, message.to_owned())
+async fn total_size(context: &AdminContext, buckets: &[BucketInfo]) -> Result<u64, AdminError> {
+    let usage = context.store().usage(buckets).await;
+    buckets.iter().try_fold(0_u64, |total, bucket| {
+        let usage = usage.get(&bucket.id).ok_or_else(|| {
+            let name = bucket.name.as_str();
+            let message = format!("no replica can report the size of bucket {name}; check `trellis status`, and retry");
+            admin_error(StatusCode::SERVICE_UNAVAILABLE, message)
+        })?;
+        Ok(total.saturating_add(usage.bytes))
     })
+}
+
+/// The size of a node's conversion backlog. `None` until it has been counted and sampled.
+fn backlog_bytes(report: ConversionReport) -> Option<u64> {
+    let is_sampled = report.waiting_blocks == 0 || report.waiting_bytes > 0;
+    (report.counted_for.is_some() && is_sampled).then_some(report.waiting_bytes)
+}
+
+/// The sizes of the other buckets whose copies need the same free space.
+#[derive(Clone, Copy, Default)]
+struct OtherBuckets {
+    /// Those that are about to be switched to copies.
+    planned_bytes: u64,
+    /// Those that have been switched, and whose conversion may be unfinished.
+    switched_bytes: u64,
 }
 
 /// The conversion of a bucket in either direction. Its estimates ignore small objects, compression and deduplication.
@@ -210,11 +232,10 @@ impl Conversion<'_> {
         effects
     }
 
-    /// Fails if a node has too little free space to replace its fragments with copies, including those of
-    /// `other_bytes` of objects in other buckets.
+    /// Fails if a node has too little free space to replace its fragments with copies.
     fn effects_of_copies(
         &self,
-        other_bytes: u64,
+        others: OtherBuckets,
         survey: &Redundancy,
         nodes: &[NodeStatus],
     ) -> Result<Vec<String>, AdminError> {
@@ -232,52 +253,50 @@ impl Conversion<'_> {
                 binary_size(growth_per_replica(*bytes).saturating_mul(code.width().into()))
             ),
         ];
-        let total_growth = growth_per_replica(bytes.saturating_add(other_bytes));
+        let total_growth = growth_per_replica(bytes.saturating_add(others.planned_bytes));
         let mut scope = "";
-        if other_bytes > 0 {
+        if others.planned_bytes > 0 {
             scope = " together with those of the other buckets";
             let total = binary_size(total_growth.saturating_mul(code.width().into()));
             effects.push(format!("Its copies need about {total} more{scope}."));
         }
-        let mut has_competing_conversion = false;
         for member in layout.members.iter().filter(|member| member.role.stores()) {
             let partitions = layout
                 .block_partitions()
-                .filter(|partition| layout.holds(member.id, *partition));
-            let needed = total_growth / layout.assignment.len() as u64 * partitions.count() as u64;
+                .filter(|partition| layout.holds(member.id, *partition))
+                .count();
+            let on_node = |bytes: u64| bytes / layout.assignment.len() as u64 * partitions as u64;
+            let needed = on_node(total_growth);
             let label = node_label(nodes, &NodeName::of(member).to_string());
             let condition = survey.conditions.get(&member.id).and_then(|reply| reply.condition());
-            match condition.and_then(|condition| free_for_blocks(&condition.disks)) {
-                Some(free) if free < needed => {
-                    let (needed, free) = (binary_size(needed), binary_size(free));
-                    let message = format!(
-                        "full copies would not fit{scope}: {label} needs about {needed} more, and has {free} free; add a \
-                         disk or a node, or delete data"
-                    );
-                    return Err(admin_error(StatusCode::CONFLICT, message));
-                }
-                Some(free) => {
-                    let report = condition.and_then(|condition| condition.conversion);
-                    has_competing_conversion |= report.is_some_and(|report| {
-                        let is_sampled = report.waiting_blocks == 0 || report.waiting_bytes > 0;
-                        report.counted_for.is_none()
-                            || !is_sampled
-                            || growth_per_replica(report.waiting_bytes) > free - needed
-                    });
-                }
-                None => effects.push(format!(
-                    "The free space of {label} is unknown; it needs about {}.",
-                    binary_size(needed)
-                )),
+            let Some(free) = condition.and_then(|condition| free_for_blocks(&condition.disks)) else {
+                let needed = binary_size(needed);
+                effects.push(format!(
+                    "The free space of {label} is unknown; it needs about {needed}."
+                ));
+                continue;
+            };
+            // Both are upper bounds: the backlog includes blocks that will not grow, and the switched buckets include
+            // blocks that already have.
+            let backlog = condition.and_then(|condition| backlog_bytes(condition.conversion?));
+            let pending = growth_per_replica(on_node(others.switched_bytes).min(backlog.unwrap_or(u64::MAX)));
+            if needed.saturating_add(pending) <= free {
+                continue;
             }
-        }
-        // Waiting blocks may also shrink or stay as they are, so a rejection could prevent the reversal of a mistake.
-        if has_competing_conversion {
-            effects.push(
-                "An earlier conversion may not have finished. If it also rebuilds copies, both may not fit: wait until \
-                 `trellis status` shows nothing waiting."
-                    .to_owned(),
+            let space = format!(
+                "{label} needs about {} more, and has {} free",
+                binary_size(needed),
+                binary_size(free)
             );
+            let message = match needed > free {
+                true => format!("full copies would not fit{scope}: {space}; add a disk or a node, or delete data"),
+                false => format!(
+                    "full copies may not fit{scope}: {space}, but an earlier return to copies needs up to {}; retry when \
+                     `trellis status` shows nothing waiting for conversion",
+                    binary_size(pending)
+                ),
+            };
+            return Err(admin_error(StatusCode::CONFLICT, message));
         }
         Ok(effects)
     }
@@ -325,7 +344,7 @@ mod tests {
     }
 
     /// Previews a return to copies, for which one node has replied with this free space and conversion report.
-    fn preview_copies(other_bytes: u64, free_bytes: u64, report: Value) -> Result<String, String> {
+    fn preview_copies(others: OtherBuckets, free_bytes: u64, report: Value) -> Result<String, String> {
         let layout = layout(["a", "b", "c"]);
         let disks = json!([
             {"folder": "/data", "holds": "data", "state": "in-use", "free_bytes": 9 * GIB},
@@ -336,35 +355,47 @@ mod tests {
             conditions: [(layout.members[1].id, reply)].into(),
             ..Redundancy::default()
         };
-        let effects = conversion(&layout).effects_of_copies(other_bytes, &survey, &[]);
+        let effects = conversion(&layout).effects_of_copies(others, &survey, &[]);
         effects.map(|effects| effects.join(" ")).map_err(|error| error.message)
     }
 
     #[test]
     fn return_to_copies_is_rejected_if_one_node_has_too_little_space() {
-        let effects = preview_copies(0, GIB, Value::Null).unwrap();
+        let effects = preview_copies(OtherBuckets::default(), GIB, Value::Null).unwrap();
         assert_eq!(effects.matches("is unknown").count(), 2);
-        for (other_bytes, free_bytes, expected) in [
+        for (planned_bytes, free_bytes, expected) in [
             (0, GIB / 2, "needs about 1.0 GiB more, and has 512.0 MiB free"),
             (GIB, GIB, "needs about 1.5 GiB more, and has 1.0 GiB free"),
         ] {
-            let error = preview_copies(other_bytes, free_bytes, Value::Null).unwrap_err();
+            let others = OtherBuckets {
+                planned_bytes,
+                switched_bytes: 0,
+            };
+            let error = preview_copies(others, free_bytes, Value::Null).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
     }
 
     #[test]
-    fn return_to_copies_warns_of_a_conversion_that_may_need_the_same_space() {
-        for (blocks, bytes, counted_for, warns) in [
-            (0, 0, Some(1), false),
-            (1, 2 * GIB, Some(1), false),
-            (1, 3 * GIB, Some(1), true),
-            (1, 0, Some(1), true),
-            (0, 0, None, true),
+    fn return_to_copies_is_rejected_while_an_earlier_one_may_need_the_same_space() {
+        for (switched_gib, blocks, backlog_gib, counted_for, fits) in [
+            (9, 0, 0, Some(1), true),
+            (9, 1, 2, Some(1), true),
+            (9, 1, 3, Some(1), false),
+            (9, 1, 0, Some(1), false),
+            (9, 0, 0, None, false),
+            (2, 1, 9, Some(1), true),
+            (0, 0, 0, None, true),
         ] {
-            let report = json!({"waiting_blocks": blocks, "waiting_bytes": bytes, "counted_for": counted_for});
-            let effects = preview_copies(0, 2 * GIB, report.clone()).unwrap();
-            assert_eq!(effects.contains("both may not fit"), warns, "{report}");
+            let report =
+                json!({"waiting_blocks": blocks, "waiting_bytes": backlog_gib * GIB, "counted_for": counted_for});
+            let others = OtherBuckets {
+                planned_bytes: 0,
+                switched_bytes: switched_gib * GIB,
+            };
+            let error = preview_copies(others, 2 * GIB, report.clone()).err();
+            assert_eq!(error.is_none(), fits, "{switched_gib} GiB, {report}");
+            assert!(error.is_none_or(|error| error.contains("retry when")));
         }
     }
 }

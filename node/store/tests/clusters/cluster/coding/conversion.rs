@@ -119,6 +119,18 @@ fn node_reports_no_backlog_only_after_its_return_to_copies() {
 }
 
 #[test]
+fn bucket_is_formerly_coded_only_after_a_switch_back_to_copies() {
+    Simulation::run(9, |simulation| async move {
+        let cluster = Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await;
+        for (is_coded, expected) in [(false, 0), (true, 0), (false, 1), (true, 0)] {
+            cluster.set_coded(is_coded).await;
+            let buckets = cluster.nodes[1].store.formerly_coded_buckets().await.unwrap();
+            assert_eq!(buckets.len(), expected);
+        }
+    });
+}
+
+#[test]
 fn full_disks_convert_with_their_reserve_and_keep_fragments_if_copies_do_not_fit() {
     Simulation::run(5, |simulation| async move {
         let (cluster, body) = (
