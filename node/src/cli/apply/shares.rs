@@ -59,13 +59,12 @@ pub(super) fn plan(declared: &DeclaredState, current: &CurrentState, steps: &mut
 /// Prints the effects of the changes of redundancy, and fails if the copies of all these buckets would not fit.
 pub(super) async fn preview(node: &mut Client, steps: &[Edit], current: &CurrentState) -> CliResult {
     let changes_layout = steps.iter().any(|step| step.layout_change().is_some());
-    let mut returning: BTreeSet<String> = steps
-        .iter()
-        .filter_map(|step| match step {
-            Edit::SetRedundancy(name, BucketRedundancy::Copies) => Some(name.clone()),
-            _ => None,
-        })
-        .collect();
+    let mut returning = BTreeSet::new();
+    for step in steps {
+        if let Edit::SetRedundancy(name, BucketRedundancy::Copies) = step {
+            returning.insert(name.clone());
+        }
+    }
     for step in steps {
         let Edit::SetRedundancy(name, redundancy) = step else {
             continue;
