@@ -289,7 +289,10 @@ impl Conversion<'_> {
                 binary_size(free)
             );
             let message = match needed > free {
-                true => format!("full copies would not fit{scope}: {space}; add a disk or a node, or delete data"),
+                true => format!(
+                    "full copies would not fit{scope}: {space}; add a disk or a node, or delete data and wait until its \
+                     space is free"
+                ),
                 false => format!(
                     "full copies may not fit{scope}: {space}, but an earlier return to copies needs up to {}; retry when \
                      `trellis status` shows nothing waiting for conversion",
