@@ -29,6 +29,7 @@ mod left_out;
 mod local_reads;
 mod lost_rows;
 mod machines;
+mod misplaced_blocks;
 mod no_mutants;
 mod notebook;
 mod notifications;

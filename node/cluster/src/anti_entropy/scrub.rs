@@ -366,7 +366,7 @@ impl Scrubber {
     /// error.
     async fn verify_block(&self, block_store: &BlockStore, name: BlockName) -> Option<usize> {
         let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
-        let read_bytes = match block_store.fetch(name).await {
+        let read_bytes = match block_store.scrub(name).await {
             Ok(data) => Some(data.map_or(0, |data| data.len())),
             Err(BlocksError::Damaged {
                 kept: quarantine_path, ..

@@ -20,7 +20,7 @@ mod recent;
 mod subdirectories;
 mod usage;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -55,6 +55,15 @@ const LEAVES: [&str; 16] = [
 ];
 const LEAF_COUNT: usize = 256 * LEAVES.len();
 
+/// Why a file that exists needs a repair.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Defect {
+    /// A read failed. Other ranges may be readable.
+    Unreadable,
+    /// It does not match its name, and could not be quarantined.
+    Corrupt,
+}
+
 /// The blocks on one disk.
 pub(crate) struct BlockDir {
     files: Arc<dyn Files>,
@@ -80,7 +89,7 @@ pub(crate) struct BlockDir {
     failed_reads: Mutex<BTreeSet<BlockName>>,
     /// The blocks whose files exist but could not be read or quarantined at the last attempt. They are not reported as
     /// present, or repair would never replace them.
-    pending_repair: Mutex<BTreeSet<BlockName>>,
+    pending_repair: Mutex<BTreeMap<BlockName, Defect>>,
     /// See [`BlockDir::unsynced`].
     unsynced: Mutex<BTreeSet<BlockName>>,
     /// The I/O error that permanently closed the directory for writing.
@@ -270,9 +279,11 @@ impl BlockDir {
             Err(error @ BlocksError::Unreadable(_)) if error.fault() == Some(StorageFault::NoDescriptors) => {}
             Err(BlocksError::Unreadable(_)) => {
                 self.failed_reads.lock().insert(name);
-                self.pending_repair.lock().insert(name);
+                self.pending_repair.lock().entry(name).or_insert(Defect::Unreadable);
             }
-            Err(BlocksError::Closed(_)) => _ = self.pending_repair.lock().insert(name),
+            Err(BlocksError::Closed(_) | BlocksError::Full { .. }) => {
+                self.pending_repair.lock().insert(name, Defect::Corrupt);
+            }
             Ok(None) | Err(_) => _ = self.pending_repair.lock().remove(&name),
         }
         result
@@ -329,7 +340,7 @@ impl BlockDir {
     }
 
     pub(crate) fn size(&self, name: BlockName) -> Result<Option<u64>, BlocksError> {
-        if self.pending_repair.lock().contains(&name) {
+        if self.pending_repair.lock().contains_key(&name) {
             return Err(BlocksError::Unreadable(
                 "an earlier read of the block failed".to_owned(),
             ));

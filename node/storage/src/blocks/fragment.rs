@@ -41,8 +41,7 @@ pub fn common_prefix(name: &BlockName) -> &[u8] {
 
 /// Whether `content` is the block or the fragment with this name.
 pub fn is_intact(name: BlockName, content: &[u8]) -> bool {
-    // A user can upload a fragment's file, which is then an ordinary block with another name.
-    match FragmentFile::parse(content).filter(|file| name_of(file.block, file.fragment) == name) {
+    match FragmentFile::parse_as(name, content) {
         Some(file) => file.is_intact(),
         None => hash_block(content) == name,
     }
@@ -85,6 +84,12 @@ impl<'a> FragmentFile<'a> {
             data,
             hashes,
         })
+    }
+
+    /// Like [`Self::parse`], for the fragment with this name. A user can upload a fragment's file, which is then an
+    /// ordinary block with another name.
+    pub(super) fn parse_as(name: BlockName, content: &'a [u8]) -> Option<Self> {
+        Self::parse(content).filter(|file| name_of(file.block, file.fragment) == name)
     }
 
     /// Whether `data` matches its hash.

@@ -212,6 +212,10 @@ pub trait Blocks: Send + Sync {
     fn put(&self, block: Block) -> Boxed<'_, Result<(), BlocksError>>;
     /// Reads the block and verifies its hash. Returns `None` if it is absent.
     fn get(&self, name: BlockName) -> Boxed<'_, Result<Option<Bytes>, BlocksError>>;
+    /// Like [`get`](Self::get), and also binds the checksums of an intact file to its name if they are not yet bound.
+    fn scrub(&self, name: BlockName) -> Boxed<'_, Result<Option<Bytes>, BlocksError>> {
+        self.get(name)
+    }
     /// Reads the range `within`, truncated to the length of the block. The data is verified by chunk checksums or by
     /// the hash.
     fn read_within(&self, name: BlockName, within: Range<usize>) -> Boxed<'_, Result<Option<Bytes>, BlocksError>> {

@@ -165,6 +165,10 @@ impl Blocks for BlockFiles {
         Box::pin(self.run(&self.reads, move |disks| disks.get(name)))
     }
 
+    fn scrub(&self, name: BlockName) -> Boxed<'_, Result<Option<Bytes>, BlocksError>> {
+        Box::pin(self.run(&self.reads, move |disks| disks.scrub(name)))
+    }
+
     fn read_within(&self, name: BlockName, within: Range<usize>) -> Boxed<'_, Result<Option<Bytes>, BlocksError>> {
         Box::pin(self.run(&self.reads, move |disks| disks.read_within(name, &within)))
     }

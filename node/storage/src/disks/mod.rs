@@ -115,7 +115,10 @@ impl Disks {
             _ => self.holders(name),
         };
         candidates.extend(self.targets(name));
-        put_into_first(&candidates, block).unwrap_or_else(|| Err(self.offline_error(name)))
+        let stored = put_into_first(&candidates, block);
+        // The put may have quarantined an open file.
+        self.open_blocks.remove(name);
+        stored.unwrap_or_else(|| Err(self.offline_error(name)))
     }
 
     /// Fails unless at least one disk accepts writes.
@@ -139,6 +142,10 @@ impl Disks {
 
     pub(crate) fn get(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
         self.search(name, |dir| dir.get(name))
+    }
+
+    pub(crate) fn scrub(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
+        self.search(name, |dir| dir.scrub(name))
     }
 
     pub(crate) fn read_within(&self, name: BlockName, within: &Range<usize>) -> Result<Option<Bytes>, BlocksError> {
@@ -186,7 +193,11 @@ impl Disks {
             match read(dir) {
                 Ok(None) => {}
                 Ok(value) => return Ok(value),
-                Err(error) => failure = failure.or(Some(error)),
+                Err(error) => {
+                    // A quarantined file stays readable while it is open.
+                    self.open_blocks.remove(name);
+                    failure = failure.or(Some(error));
+                }
             }
         }
         match failure {

@@ -43,6 +43,12 @@ impl OpenBlocks {
         }
     }
 
+    /// Closes the file of one block. Closing may block, so the lock is released first.
+    pub(super) fn remove(&self, name: BlockName) {
+        let closed = self.blocks.lock().remove(&name);
+        drop(closed);
+    }
+
     /// Closes all files, because a removed file occupies space while it is open. Closing may block, so the lock is
     /// released first.
     pub(super) fn close(&self) {

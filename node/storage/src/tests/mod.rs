@@ -15,6 +15,7 @@ mod failed_sync;
 mod faulty;
 mod index;
 mod inode_order;
+mod misplaced;
 mod power_cut;
 mod pressure;
 mod reclaim;

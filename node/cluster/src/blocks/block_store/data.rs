@@ -14,6 +14,11 @@ impl BlockStore {
         self.inner.blocks.get(name).await
     }
 
+    /// See [`trellis_storage::Blocks::scrub`].
+    pub(crate) async fn scrub(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
+        self.inner.blocks.scrub(name).await
+    }
+
     /// The verified bytes of the block in the range `within`, or `None` if it is not stored here.
     pub async fn fetch_within(&self, name: BlockName, within: Range<usize>) -> Result<Option<Bytes>, BlocksError> {
         self.inner.blocks.read_within(name, within).await

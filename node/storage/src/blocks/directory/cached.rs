@@ -42,7 +42,7 @@ struct Buffer {
 impl BlockDir {
     /// See [`crate::Blocks::cached`]. Compressed blocks are left to the disk threads, which decompress them.
     pub(crate) fn cached(&self, name: BlockName, length: usize, within: &Range<usize>) -> Option<CachedBlock> {
-        if within.is_empty() || within.end > length || self.unsynced().contains(&name) {
+        if within.is_empty() || within.end > length || !self.may_trust_checksums(name) {
             return None;
         }
         let checksums = self.checksums.get(name)?;

@@ -13,12 +13,15 @@ use super::BlockName;
 /// The memory of each of the two generations.
 const GENERATION_BYTES: usize = 2 << 20;
 /// The approximate memory of an entry without its checksums.
-const ENTRY_BYTES: usize = 64;
+const ENTRY_BYTES: usize = 72;
+
+/// The start of a name, which identifies the block, and its end, which distinguishes the copy and the fragments. A
+/// collision only causes a failed check, and then a read that verifies the hash.
+type Key = (u64, u16);
 
 #[derive(Default)]
 struct Generation {
-    /// The checksums by the start of a block's hash. A collision only causes a failed check, and then an ordinary read.
-    blocks: BTreeMap<u64, Arc<[u8]>>,
+    blocks: BTreeMap<Key, Arc<[u8]>>,
     bytes: usize,
 }
 
@@ -38,6 +41,14 @@ impl ChecksumCache {
         Some(checksums)
     }
 
+    /// Whether the checksums of the block or of one of its fragments are cached.
+    pub(super) fn has_any_file_of(&self, name: BlockName) -> bool {
+        let (block, _) = key_of(name);
+        let has_any =
+            |generation: &Generation| generation.blocks.range((block, 0)..=(block, u16::MAX)).next().is_some();
+        self.generations().iter().any(has_any)
+    }
+
     pub(super) fn insert(&self, name: BlockName, checksums: &[u8]) {
         let [newer, older] = &mut *self.generations();
         if newer.bytes >= GENERATION_BYTES {
@@ -53,9 +64,9 @@ impl ChecksumCache {
     }
 }
 
-fn key_of(name: BlockName) -> u64 {
-    let [a, b, c, d, e, f, g, h, ..] = name.0;
-    u64::from_le_bytes([a, b, c, d, e, f, g, h])
+fn key_of(name: BlockName) -> Key {
+    let [a, b, c, d, e, f, g, h, .., y, z] = name.0;
+    (u64::from_le_bytes([a, b, c, d, e, f, g, h]), u16::from_le_bytes([y, z]))
 }
 
 #[cfg(test)]

@@ -3,30 +3,60 @@
 //! The checksums of a block's chunks are stored in an extended attribute, so they do not affect the file's content. If
 //! the attribute is unsupported, was dropped by a copy, or does not match, the entire block is verified against its
 //! hash, as it is when it is received, replicated or scrubbed.
+//!
+//! The checksums move with their file, so the attribute ends with a *tag* that binds them to the name of the block or
+//! fragment. Earlier releases ignore the tag, and write attributes without one. Those are trusted until a scrub has
+//! verified the file and added the tag.
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{BLOCK_MAX_BYTES, BlockDir, BlockName, BlocksError, Form};
-use crate::files::OpenFor;
+use super::{BLOCK_MAX_BYTES, BlockDir, BlockName, BlocksError, Defect, Form};
+use crate::blocks::fragment::FragmentFile;
+use crate::files::{FileHandle, OpenFor};
 
 /// The smallest unit that is read and verified.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 pub(super) const CHECKSUM_BYTES: usize = 4;
+/// Less than a checksum, so that the length of an attribute shows whether it has a tag. With a longer tag or a second
+/// attribute, the checksums of a 1 MiB block would no longer fit into a 256-byte inode, and would cost a seek.
+const TAG_BYTES: usize = 3;
 
-/// The little-endian CRC-32 of each chunk. The checksums of a 1 MiB block fit into a 256-byte inode. Those of a
-/// larger block are elsewhere on the disk.
+/// The little-endian CRC-32 of each chunk.
 pub(super) fn checksums(data: &[u8]) -> Vec<u8> {
     let chunks = data.chunks(CHUNK_BYTES);
     chunks.flat_map(|chunk| crc32fast::hash(chunk).to_le_bytes()).collect()
 }
 
+/// The end of the name, in which a block and all its fragments differ.
+fn tag(name: &BlockName) -> &[u8] {
+    &name.0[name.0.len() - TAG_BYTES..]
+}
+
+/// The checksums for range reads of a verified file. No range includes a fragment's trailer, so a chunk with nothing
+/// else is omitted. That leaves space for the tag in the inode of a 1 MiB fragment.
+fn file_checksums(name: BlockName, content: &[u8]) -> Vec<u8> {
+    let data = FragmentFile::parse_as(name, content).map_or(content, |file| file.data);
+    checksums(&content[..data.len().next_multiple_of(CHUNK_BYTES).min(content.len())])
+}
+
+fn encode_attribute(name: BlockName, checksums: &[u8]) -> Vec<u8> {
+    [checksums, tag(&name)].concat()
+}
+
+/// The checksums in an attribute, unless it is bound to another name.
+fn decode_attribute(name: BlockName, attribute: &[u8]) -> Option<&[u8]> {
+    let (checksums, stored_tag) = attribute.split_at(attribute.len() - attribute.len() % CHECKSUM_BYTES);
+    (stored_tag.is_empty() || stored_tag == tag(&name)).then_some(checksums)
+}
+
 impl BlockDir {
     /// Reads the range `within`, truncated to the length of the block.
     pub(crate) fn read_within(&self, name: BlockName, within: Range<usize>) -> Result<Option<Bytes>, BlocksError> {
-        if !self.unsynced().contains(&name) {
+        if self.may_trust_checksums(name) {
             for form in Form::ALL {
                 match self.read_verified_range(name, form, &within) {
                     Ok(Some(data)) => {
@@ -39,13 +69,27 @@ impl BlockDir {
             }
         }
         let Some(data) = self.get(name)? else { return Ok(None) };
-        self.restore_checksums(name, &data);
+        self.restore_attribute(name, &self.cache_checksums(name, &data), || true);
         Ok(Some(data.slice(clamped(&within, data.len()))))
     }
 
-    /// Whether the block has been read or written recently.
+    /// See [`crate::Blocks::scrub`]. It bypasses the checksum cache, from which it would evict the blocks in use.
+    pub(crate) fn scrub(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
+        let Some(data) = self.get(name)? else { return Ok(None) };
+        // An attribute can need space, and those of all blocks could use up the disk's reserve.
+        let has_space = || self.free_bytes().is_ok_and(|free| free > 0);
+        self.restore_attribute(name, &encode_attribute(name, &file_checksums(name, &data)), has_space);
+        Ok(Some(data))
+    }
+
+    /// Whether a read may skip the hash. A file that is known to be corrupt can still match checksums without a tag.
+    pub(super) fn may_trust_checksums(&self, name: BlockName) -> bool {
+        !self.unsynced().contains(&name) && self.pending_repair.lock().get(&name) != Some(&Defect::Corrupt)
+    }
+
+    /// Whether the block or one of its fragments has been read or written recently.
     pub(crate) fn is_recently_used(&self, name: BlockName) -> bool {
-        self.checksums.get(name).is_some()
+        self.checksums.has_any_file_of(name)
     }
 
     /// See [`crate::Blocks::load_metadata`]. All inodes are loaded before the first attribute, because the file system
@@ -61,9 +105,7 @@ impl BlockDir {
     /// Reads a range. Returns `None` unless the chunk checksums confirm it.
     fn read_verified_range(&self, name: BlockName, form: Form, within: &Range<usize>) -> io::Result<Option<Bytes>> {
         let file = self.files.open(&self.path(name, form), OpenFor::Read)?;
-        // On a file system without attributes, only the first range of a block has to verify its hash.
-        let cached = || self.checksums.get(name).map(|checksums| checksums.to_vec());
-        let Some(checksums) = file.checksums()?.or_else(cached) else {
+        let Some(checksums) = self.expected_checksums(name, file.as_ref())? else {
             return Ok(None);
         };
         let first_chunk = within.start / CHUNK_BYTES;
@@ -91,22 +133,39 @@ impl BlockDir {
         Ok(is_valid.then(|| data.slice(clamped(&within, data.len()))))
     }
 
-    /// Stores the chunk checksums of a block whose hash was verified. If that fails, the next read verifies the hash
-    /// again.
-    fn restore_checksums(&self, name: BlockName, data: &[u8]) {
-        let checksums = self.cache_checksums(name, data);
+    /// The checksums that `file` must match. Cached ones take precedence, because they do not move with a file. On a
+    /// file system without attributes, only the first range of a block therefore has to verify its hash.
+    fn expected_checksums(&self, name: BlockName, file: &dyn FileHandle) -> io::Result<Option<Arc<[u8]>>> {
+        if let Some(cached) = self.checksums.get(name) {
+            return Ok(Some(cached));
+        }
+        let attribute = file.checksums()?;
+        Ok(attribute.and_then(|attribute| decode_attribute(name, &attribute).map(Arc::from)))
+    }
+
+    /// Stores the attribute of a block whose hash was verified, unless its file already has it.
+    ///
+    /// The attribute describes the name, so it can never confirm a wrong file, even if the file was replaced meanwhile.
+    /// It needs no sync and may fail: the file then keeps its old attribute, and the next scrub retries.
+    fn restore_attribute(&self, name: BlockName, attribute: &[u8], has_space: impl Fn() -> bool) {
+        if self.check_open().is_err() {
+            return;
+        }
         for form in Form::ALL {
-            if let Ok(file) = self.files.open(&self.path(name, form), OpenFor::Write) {
-                let _ = file.set_checksums(&checksums);
+            if let Ok(file) = self.files.open(&self.path(name, form), OpenFor::Write)
+                && file.checksums().ok().flatten().as_deref() != Some(attribute)
+                && has_space()
+            {
+                let _ = file.set_checksums(attribute);
             }
         }
     }
 
-    /// Computes the chunk checksums of a verified block, and keeps them for reads from the page cache.
+    /// Computes the chunk checksums of a verified block, and keeps them for later reads. Returns its attribute.
     pub(super) fn cache_checksums(&self, name: BlockName, data: &[u8]) -> Vec<u8> {
-        let checksums = checksums(data);
+        let checksums = file_checksums(name, data);
         self.checksums.insert(name, &checksums);
-        checksums
+        encode_attribute(name, &checksums)
     }
 }
 
@@ -117,7 +176,6 @@ fn clamped(within: &Range<usize>, length: usize) -> Range<usize> {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::sync::Arc;
 
     use proptest::prelude::{ProptestConfig, prop_assert_eq, proptest};
 
@@ -160,6 +218,7 @@ mod tests {
             let within = from..from + length;
             let expected = data.slice(clamped(&within, bytes));
             for _ in ["as it was stored", "with restored checksums"] {
+                let dir = open(&home, packing);
                 prop_assert_eq!(dir.read_within(block.name(), within.clone()).unwrap(), Some(expected.clone()));
             }
         }
