@@ -16,6 +16,7 @@ mod checksum_cache;
 mod chunks;
 mod faults;
 pub(crate) mod inode_order;
+mod quarantine;
 mod recent;
 mod subdirectories;
 mod usage;
@@ -36,7 +37,7 @@ use super::{BLOCK_MAX_BYTES, Block, BlockName, BlockNames, BlocksError};
 use crate::data_dir::OpenError;
 use crate::direct::DirectWriter;
 use crate::fault::StorageFault;
-use crate::files::{Files, OpenFor, force_dir_sync, is_temporary, parent};
+use crate::files::{Files, OpenFor, force_dir_sync, is_temporary};
 use crate::write_progress::{WriteCounter, WriteProgress};
 use cached::Buffers;
 use checksum_cache::ChecksumCache;
@@ -72,6 +73,8 @@ pub(crate) struct BlockDir {
     packing: Packing,
     /// Held while subdirectories are created.
     creating_dirs: Mutex<()>,
+    /// Held while a corrupt file is checked again and moved.
+    quarantining: Mutex<()>,
     /// Whether a write has found that a file or a directory was removed externally.
     may_lack_dirs: AtomicBool,
     writes: WriteCounter,
@@ -114,6 +117,7 @@ impl BlockDir {
             min_free_bytes,
             packing,
             creating_dirs: Mutex::default(),
+            quarantining: Mutex::default(),
             may_lack_dirs: AtomicBool::new(false),
             writes: WriteCounter::default(),
             syncs: DirSyncs::default(),
@@ -199,8 +203,8 @@ impl BlockDir {
         if self.files.size(&path).map_err(read_error)?.is_none() {
             return Ok(false);
         }
-        let content = match self.read(&path) {
-            Ok(content) => content.and_then(|content| form.unpack(content)),
+        let content = match self.read(block.name(), form) {
+            Ok(content) => content,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             // After a temporary error the file may well be intact. It is not rewritten, because a failed rewrite would
             // remove it.
@@ -210,21 +214,25 @@ impl BlockDir {
                 return Ok(false);
             }
         };
-        if content.as_deref() == Some(block.data()) {
+        let is_valid = |data: &[u8]| data == block.data();
+        if content.as_deref().is_some_and(is_valid) {
             return Ok(true);
         }
-        match self.quarantine(block.name(), form) {
-            Ok(_) | Err(BlocksError::Damaged { .. }) => Ok(false),
+        match self.quarantine(block.name(), form, is_valid) {
+            Ok(intact) => Ok(intact.is_some()),
+            Err(BlocksError::Damaged { .. }) => Ok(false),
             Err(error) => Err(error),
         }
     }
 
-    /// Reads a file. Returns `None` if it exceeds the maximum block size.
-    fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
-        let file = self.files.open(path, OpenFor::Read)?;
+    /// Reads and decodes a file. Returns `None` if it is not valid in this form, or exceeds the maximum block size.
+    fn read(&self, name: BlockName, form: Form) -> io::Result<Option<Vec<u8>>> {
+        let file = self.files.open(&self.path(name, form), OpenFor::Read)?;
         let bytes = usize::try_from(file.size()?).unwrap_or(usize::MAX);
-        let is_within_limit = bytes <= BLOCK_MAX_BYTES;
-        is_within_limit.then(|| file.read_at(0, bytes)).transpose()
+        if bytes > BLOCK_MAX_BYTES {
+            return Ok(None);
+        }
+        Ok(form.unpack(file.read_at(0, bytes)?))
     }
 
     fn write(&self, block: &Block) -> Result<(), BlocksError> {
@@ -301,38 +309,14 @@ impl BlockDir {
         }
         let mut first_error = None;
         for form in Form::ALL {
-            match self.read(&self.path(name, form)) {
-                Ok(content) => match content.and_then(|content| form.unpack(content)) {
-                    Some(data) if is_intact(name, &data) => return Ok(Some(Bytes::from(data))),
-                    Some(_) | None => return self.quarantine(name, form),
-                },
+            match self.read(name, form) {
+                Ok(Some(data)) if is_intact(name, &data) => return Ok(Some(Bytes::from(data))),
+                Ok(_) => return self.quarantine(name, form, |data| is_intact(name, data)),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => first_error = first_error.or(Some(read_error(error))),
             }
         }
         first_error.map_or(Ok(None), Err)
-    }
-
-    /// Moves a corrupt file to `damaged/`, from which it is never served.
-    fn quarantine(&self, name: BlockName, form: Form) -> Result<Option<Bytes>, BlocksError> {
-        self.check_open()?;
-        let (path, quarantined) = (self.path(name, form), self.unique_path(QUARANTINE_DIR, name, form));
-        // An operator may have removed that directory.
-        let created = self.files.create_dir(parent(&quarantined));
-        match created.and_then(|()| self.files.rename(&path, &quarantined)) {
-            // Another reader has already moved it.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(self.handle_write_error(error)),
-            // The file may no longer have the length with which it was counted.
-            Ok(()) => self.usage.lock().invalidate(name),
-        }
-        self.sync(parent(&quarantined))?;
-        self.sync(parent(&path))?;
-        tracing::error!(%name, kept = %quarantined.display(), "corrupt block found on disk");
-        Err(BlocksError::Damaged {
-            name,
-            kept: quarantined,
-        })
     }
 
     pub(crate) fn has(&self, name: BlockName) -> Result<bool, BlocksError> {
