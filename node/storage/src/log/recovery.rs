@@ -23,6 +23,7 @@ use super::format::{
     SegmentHeader,
 };
 use super::parity::{CorruptRecord, Rebuilt};
+use super::tail::seal_header;
 use super::{Segment, segment_number, segment_path};
 use crate::data_dir::OpenError;
 use crate::files::{FileHandle, Files, OpenFor};
@@ -68,7 +69,7 @@ impl Recovered {
 /// How the last segment ends.
 #[derive(Default)]
 struct Ending {
-    /// The last group and its offset.
+    /// The last group and its offset, unless it is corrupt.
     group: Option<(u64, GroupHeader, Bytes)>,
     /// Whether that group is known to be durable. Earlier groups always are, or it would not have been written.
     is_sealed: bool,
@@ -150,7 +151,7 @@ pub(crate) fn make_end_durable(files: &dyn Files, dir: &Path, recovered: &mut Re
         return Ok(());
     };
     if !recovered.ending.is_sealed {
-        let rewritten = reader.rewrite(last, &recovered.ending)?;
+        let rewritten = reader.rewrite(last, &recovered.ending, recovered.last + 1)?;
         recovered.segments.insert(number, Arc::new(rewritten));
     }
     Ok(())
@@ -371,16 +372,18 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Replaces the last segment with a new file that has the same groups.
-    fn rewrite(&self, old: &Segment, ending: &Ending) -> Result<Segment, OpenError> {
+    /// Replaces the last segment with a new file that has the same groups. `next` is the position after them.
+    fn rewrite(&self, old: &Segment, ending: &Ending, next: u64) -> Result<Segment, OpenError> {
         let temp_path = self.dir.join(TEMP_SEGMENT_FILE);
         let file = self.io(self.files.open(&temp_path, OpenFor::Create))?;
-        let written = copy(old, ending, file.as_ref()).and_then(|()| file.sync_data());
+        let written = copy(old, ending, next, file.as_ref()).and_then(|end| file.sync_data().map(|()| end));
         if written.is_err() {
             // The file may have used the last free space. If the removal fails, the next start retries it.
             let _ = self.files.remove(&temp_path);
         }
-        self.io(written)?;
+        // The rename destroys the old file, so the new one must first be complete and durable.
+        let end = self.io(written)?;
+        assert_eq!(end, old.used(), "the copy of a segment has all its groups");
         let path = segment_path(self.dir, old.header.segment);
         self.io(self.files.rename(&temp_path, &path))?;
         self.io(self.files.sync_dir(self.dir))?;
@@ -408,17 +411,15 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Copies a segment. Its header and last group may have existed only in the page cache, and may since have been
-/// evicted, so they are written from the verified copies in memory.
-fn copy(segment: &Segment, ending: &Ending, to: &dyn FileHandle) -> io::Result<()> {
+/// Copies a segment, and returns the end of its last group. Its header and last group may have existed only in the page
+/// cache, and may since have been evicted, so they are written from the verified copies in memory.
+fn copy(segment: &Segment, ending: &Ending, next: u64, to: &dyn FileHandle) -> io::Result<u64> {
     to.reserve(segment.used())?;
     to.write_at(0, &segment.header.encode())?;
-    let Some((last, header, payload)) = &ending.group else {
-        return Ok(());
-    };
+    let durable_end = ending.group.as_ref().map_or(segment.used(), |(last, ..)| *last);
     let mut offset = SEGMENT_HEADER_BYTES as u64;
-    while offset < *last {
-        let chunk = usize::try_from(last - offset).map_or(COPY_BYTES, |left| left.min(COPY_BYTES));
+    while offset < durable_end {
+        let chunk = usize::try_from(durable_end - offset).map_or(COPY_BYTES, |left| left.min(COPY_BYTES));
         let data = segment.file.read_at(offset, chunk)?;
         if data.len() < chunk {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -426,6 +427,13 @@ fn copy(segment: &Segment, ending: &Ending, to: &dyn FileHandle) -> io::Result<(
         to.write_at(offset, &data)?;
         offset += chunk as u64;
     }
-    to.write_at(offset, &header.encode(&segment.header.salt))?;
-    to.write_at(offset + GROUP_HEADER_BYTES as u64, payload)
+    if let Some((_, header, payload)) = &ending.group {
+        to.write_at(offset, &header.encode(&segment.header.salt))?;
+        to.write_at(offset + GROUP_HEADER_BYTES as u64, payload)?;
+        offset += (GROUP_HEADER_BYTES + payload.len()) as u64;
+    } else if offset > SEGMENT_HEADER_BYTES as u64 {
+        // The last group is corrupt. Only the unfinished append after it proved that it was durable, so a seal must.
+        to.write_at(offset, &seal_header(next).encode(&segment.header.salt))?;
+    }
+    Ok(offset)
 }

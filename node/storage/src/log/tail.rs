@@ -216,13 +216,7 @@ impl Tail {
         if end + GROUP_HEADER_BYTES as u64 > self.reserved {
             return Ok(());
         }
-        let header = GroupHeader {
-            first: self.next,
-            kind: GroupKind::Seal,
-            payload_bytes: 0,
-            payload_sum: 0,
-            parity_bytes: 0,
-        };
+        let header = seal_header(self.next);
         self.segment
             .file
             .write_at(end, &header.encode(&self.segment.header.salt))
@@ -250,6 +244,17 @@ impl Tail {
         self.segment = log.add_segment(header, reserve_step(self.segment_bytes))?;
         self.reserved = self.segment.file.size()?;
         Ok(())
+    }
+}
+
+/// The seal of a log whose next position is `next`.
+pub(super) fn seal_header(next: u64) -> GroupHeader {
+    GroupHeader {
+        first: next,
+        kind: GroupKind::Seal,
+        payload_bytes: 0,
+        payload_sum: 0,
+        parity_bytes: 0,
     }
 }
 

@@ -209,6 +209,29 @@ fn a_flipped_bit_anywhere_in_the_log_affects_one_body_at_most() {
 }
 
 #[test]
+fn a_corrupt_commit_before_a_torn_one_affects_only_its_body() {
+    let (disk, engine, state) = filled_store(3, 1000);
+    let path = &segments(&disk)[0];
+    let crashed = copy(&disk);
+    engine.apply(vec![put("torn", vec![9; 1000])]).unwrap();
+    finish_work(&engine);
+    // The power fails when only the start of that commit is on the disk.
+    let data = content(&disk, path);
+    let torn_at = data.windows(64).position(|run| run == [9; 64]).unwrap();
+    let file = crashed.open(path, OpenFor::Write).unwrap();
+    file.write_at(0, &data[..torn_at]).unwrap();
+    overwrite(&crashed, 3, 10);
+    let crashed = copy(&crashed);
+    let (engine, _) = open_engine(&crashed, config()).unwrap();
+    assert_eq!(corrupt_rows(&engine, &state), [body_key(3)]);
+    assert_eq!(engine.get(b"torn").unwrap().value, None);
+    for steps in 0..=crashed.steps() {
+        let (engine, _) = open_engine(&crashed.after_power_cut(steps, Loss::Everything, 1), config()).unwrap();
+        assert_eq!(corrupt_rows(&engine, &state), [body_key(3)], "{steps} steps");
+    }
+}
+
+#[test]
 fn corruption_of_unknown_rows_prevents_a_start_unless_the_index_has_them() {
     let (disk, engine, state) = filled_store(3, 1000);
     let crashed = copy(&disk);
