@@ -152,6 +152,11 @@ impl BlockDir {
         self.files.sync_dir(&incoming)
     }
 
+    /// The path of the directory.
+    pub(crate) fn root(&self) -> &Path {
+        &self.dir
+    }
+
     /// The file system of the directory.
     pub(crate) fn files(&self) -> &Arc<dyn Files> {
         &self.files
@@ -245,11 +250,12 @@ impl BlockDir {
             }
             // The checksums only speed up reads, so a failure is harmless.
             let _ = file.set_checksums(&self.cache_checksums(block.name(), block.data()));
+            // A put gets here only if any existing file is unreadable. Even so, that file is replaced only by one that
+            // is complete and durable, and a file in the other form is removed after that.
             file.sync_data()?;
             self.unsynced().insert(block.name());
             self.files.rename(&incoming, &self.path(block.name(), form))?;
             self.usage.lock().add(block.name(), data.len() as u64);
-            // The block may also have an unreadable file in the other form (raw or compressed).
             self.remove_if_exists(&self.path(block.name(), form.other()))
         });
         match written {
@@ -446,6 +452,7 @@ impl BlockDir {
     /// detect that its directory entry exists only in the page cache.
     fn sync_new(&self, name: BlockName) -> Result<(), BlocksError> {
         self.sync_block(name).inspect_err(|_| {
+            // Nothing relies on this file, because an unsynced block is reported as absent.
             for form in Form::ALL {
                 if let Err(error) = self.remove_counted(name, form) {
                     tracing::warn!(%name, %error, "cannot remove a block that failed to sync");

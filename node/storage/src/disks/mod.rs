@@ -250,7 +250,11 @@ impl Disks {
             (_, Some(_)) => self.copy_to_first(name, &targets)?,
         };
         let Some(target) = destination else { return Ok(()) };
+        // The put comes first, and has written or compared the target's file and synced it. A crash therefore leaves
+        // two files instead of none.
         for holder in holders.iter().filter(|holder| !Arc::ptr_eq(holder, &target)) {
+            // A disk that went offline is not opened again while `holders` refers to it.
+            assert_ne!(holder.root(), target.root(), "a move keeps the file on its target");
             holder.remove(name)?;
         }
         Ok(())

@@ -217,7 +217,9 @@ impl Engine {
         if sweep_key.is_some() {
             return Ok(Cleaning::Copying(Copying { sweep_key, ..copying }));
         }
+        // The barrier is read after the last copy, because it must also cover the writes for which rows were skipped.
         let barrier = self.table.lock().dirty.visible();
+        assert!(copying.copied <= barrier, "a segment outlasts the commit of its copies");
         Ok(Cleaning::Copied {
             segment: copying.segment,
             barrier,
@@ -314,6 +316,7 @@ impl Engine {
         if indexed < barrier && !(is_stalled && segment.live() == 0 && is_continued()) {
             return Ok(None);
         }
+        // This is an error instead of an assertion, because corruption can hide a row from the cleaner.
         if segment.live() != 0 {
             return Err(self.fail(format!(
                 "log segment {number} is still needed after cleaning; this is a bug"

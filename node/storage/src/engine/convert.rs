@@ -50,6 +50,7 @@ impl Engine {
                 step => return step,
             },
         };
+        // The conversion removes nothing itself: the old records become garbage once their durable copies are indexed.
         self.with_index(|index| index.record_conversion(next))?;
         Ok(Step::Worked)
     }

@@ -3,6 +3,8 @@
 //! Only the oldest segment can be removed, so reaching the garbage of a segment means copying the live rows of all
 //! older ones. A *pass* starts when the log has enough garbage to justify that, and ends with the segment after which
 //! little garbage remains. Copies create no [garbage](Segment::garbage), so one pass never causes another.
+//!
+//! A pass only decides when cleaning starts. It never relaxes the conditions for removing a segment.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -88,6 +88,7 @@ impl Index {
         let numbers = table_numbers(&runs);
         let mut listed_paths: BTreeSet<_> = numbers.iter().map(|number| self.dir.table(*number)).collect();
         listed_paths.insert(self.dir.path.join(MANIFEST_FILE));
+        // The sync above has made this manifest durable, so no crash can bring back one that lists the other files.
         for name in files.list(&self.dir.path)? {
             let path = self.dir.path.join(name);
             if !listed_paths.contains(&path) {
@@ -101,7 +102,8 @@ impl Index {
         Ok(())
     }
 
-    /// Empties the index, and removes its files.
+    /// Empties the index, and removes its files. Their order does not matter, because a manifest with a missing table
+    /// causes a rebuild too.
     pub(crate) fn clear(&self) -> io::Result<()> {
         *self.manifest() = None;
         self.set_unconverted(0..0);

@@ -109,14 +109,22 @@ impl Index {
         let checkpoint = self.manifest();
         // Checkpoints may have appended runs in the meantime.
         let mut runs = self.layers().runs.to_vec();
+        let before = table_numbers(&runs);
         merge.advance(&mut runs, written, next);
+        let remaining = table_numbers(&runs);
+        let obsolete = &before - &remaining;
+        assert!(
+            obsolete.is_subset(&table_numbers(inputs)),
+            "a merge drops only tables that it has read"
+        );
+        // The new tables are durable before the manifest lists them, and the old ones are removed after it has stopped
+        // listing them, so a crash leaves all tables of either manifest. Readers keep removed tables open.
         self.write_manifest(checkpoint.as_ref(), &runs)?;
         writer.keep();
-        let remaining = table_numbers(&runs);
         self.layers_mut().runs = runs.into();
         drop(checkpoint);
-        for number in table_numbers(inputs).difference(&remaining) {
-            self.dir.files.remove(&self.dir.table(*number))?;
+        for number in obsolete {
+            self.dir.files.remove(&self.dir.table(number))?;
         }
         Ok(())
     }

@@ -133,6 +133,8 @@ impl<'a> RunWriter<'a> {
 
 impl Drop for RunWriter<'_> {
     fn drop(&mut self) {
+        // These tables hold nothing that is not also in the memtable or in the inputs of a merge. If a manifest lists
+        // them although its write has failed, the next start rebuilds the index.
         for number in &self.created {
             // If this fails, the next start removes the file.
             let _ = self.index.dir.files.remove(&self.index.dir.table(*number));

@@ -259,6 +259,13 @@ impl Log {
     /// Durably removes the oldest segment. This must finish before the next one is removed: a gap in the chain would be
     /// reported as damage, and a row could outlive its removal. It can be retried after a temporary fault.
     pub(crate) fn remove_oldest(&self, segment: u64) -> io::Result<()> {
+        let chain: Vec<_> = self.segments.read().values().take(2).cloned().collect();
+        assert!(
+            matches!(&chain[..], [oldest, _] if oldest.header.segment == segment && oldest.live() == 0),
+            "only the oldest segment is removed, once it has a successor and no live rows"
+        );
+        // The record comes first, because a start would otherwise take the removal for a loss. The segment leaves the
+        // chain last, so that a retry still finds it.
         self.extent.record(|extent| extent.oldest = segment + 1)?;
         match self.files.remove(&segment_path(&self.dir, segment)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -281,6 +288,10 @@ impl Log {
     /// Durably creates an empty segment with `reserve` bytes preallocated, and adds it to the chain.
     fn add_segment(&self, header: SegmentHeader, reserve: u64) -> Result<Arc<Segment>, AppendError> {
         let path = segment_path(&self.dir, header.segment);
+        assert!(
+            self.segment(header.segment).is_none(),
+            "a segment that may be removed here is not in the chain, so it has no commits"
+        );
         // An earlier attempt may have left its file behind, because the file system had become read-only.
         if self.newest_created.load(Ordering::Relaxed) == header.segment && self.files.size(&path)?.is_some() {
             self.files.remove(&path)?;

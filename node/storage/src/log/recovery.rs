@@ -285,7 +285,7 @@ impl<'a> Reader<'a> {
                 found: format,
                 known: SEGMENT_FORMAT,
             }),
-            // Groups are written only after the header is durable.
+            // Groups are written only after the header is durable, and this file has only zeros in their place.
             Err(BadHeader::Torn) if may_be_torn && self.is_zero(file.as_ref(), SEGMENT_HEADER_BYTES as u64)? => {
                 self.io(self.files.remove(&path))?;
                 self.io(self.files.sync_dir(self.dir))?;

@@ -233,6 +233,7 @@ impl Tail {
         if end < self.segment_bytes && self.segment.header.segment != self.ended {
             return Ok(());
         }
+        // The shorter length is recorded first, because a start would otherwise take the truncation for a loss.
         self.is_recorded = false;
         self.record(log, end)?;
         // Release the unused preallocated space. Later writes use it, so a power failure must not take it back.
