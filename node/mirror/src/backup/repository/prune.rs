@@ -80,6 +80,8 @@ impl Repository {
                 .push("the repository has no snapshots, so nothing was deleted".to_owned());
             return Ok(report);
         };
+        // The files are listed before the records that decide about them. A backup writes its start record before its
+        // first file, so every listed file of a running backup is then protected.
         let inventory = self.inventory(&[CATALOGUE, PACKS, RETIRED, RECORDS]).await?;
         if !inventory.lost_runs(&self.records().await?).is_empty() {
             let message = "nothing was deleted, because the newest snapshot is missing; run `trellis backup check`";
@@ -96,7 +98,13 @@ impl Repository {
             .snapshots
             .into_iter()
             .partition(|snapshot| is_damaged || kept.contains(&snapshot.id));
+        assert!(
+            report.removed.iter().all(|snapshot| snapshot.id != newest),
+            "every retention keeps the newest snapshot"
+        );
 
+        // Records are deleted before files, so that an interrupted prune leaves no snapshot without its data. The roots
+        // are listed in between: a backup either finds that its base is gone, or its start record is in this listing.
         let (records, usages) = if dry_run {
             let records = predict(&records, &report.removed);
             let usages = self.read_roots(&records).await?.ok_or_else(|| self.busy())?;
@@ -109,6 +117,10 @@ impl Repository {
         if !kept.iter().all(|run| records.confirms((*run, Kind::Snapshot))) {
             return Err(self.busy());
         }
+        assert!(
+            current.keys().all(|file| usages.contains_key(file)),
+            "the newest snapshot is a root, so none of its files is garbage"
+        );
         let garbage = garbage(&inventory, &records, &usages, newest);
         (report.files, report.bytes) = (garbage.len() as u64, garbage.iter().map(|(_, size)| size).sum());
         if dry_run {
@@ -159,9 +171,16 @@ impl Repository {
                 ));
             }
         }
+        // This listing follows the cancellations, so a run's records become obsolete only if its cancellation exists.
+        // They are deleted before the old snapshots, because a start record without its snapshot is a running backup.
         let mut obsolete = self.records().await?.obsolete();
         obsolete.extend(report.removed.iter().map(|snapshot| (snapshot.id, Kind::Snapshot)));
-        for record in obsolete {
+        for record @ (_, kind) in obsolete {
+            assert_ne!(
+                kind,
+                Kind::Cancellation,
+                "a cancelled backup may still write its snapshot"
+            );
             self.destination.delete(&record_name(record)).await?;
         }
         Ok(())

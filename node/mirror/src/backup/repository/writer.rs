@@ -244,8 +244,13 @@ impl Run {
             .ok_or_else(cancelled)
     }
 
-    /// Deletes a record that is no longer needed. If the access key may not delete, a prune does it later.
+    /// Deletes a record that is no longer needed. If the access key may not delete, a prune does it later. The record
+    /// that replaces it must have been published, because a prune could otherwise find neither and delete their files.
     async fn discard(&self, kind: Kind) {
+        assert!(
+            matches!(kind, Kind::Start | Kind::Checkpoint(_)),
+            "only a prune deletes a snapshot"
+        );
         if kind != Kind::Checkpoint(0) {
             let _ = self
                 .0
