@@ -114,7 +114,8 @@ impl Repository {
             self.list_roots().await?
         };
         // Otherwise, a store that omits files from a listing would cause the loss of their data.
-        if !kept.iter().all(|run| records.confirms((*run, Kind::Snapshot))) {
+        let is_listed = |snapshot: &Summary| records.confirms((snapshot.id, Kind::Snapshot));
+        if !report.kept.iter().all(is_listed) {
             return Err(self.busy());
         }
         assert!(
