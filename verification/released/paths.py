@@ -1,5 +1,8 @@
 """Writes Rust files that name every public path and member of a release's libraries. `.ci/public-api` checks them.
 
+The files also have an exhaustive pattern for each type that allows one, because a new field or variant breaks the literals
+and matches of other programs.
+
 In a checkout of the release, let rustdoc describe the workspace, and then run this script:
 
     RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS='-Z unstable-options --output-format json --document-hidden-items' \\
@@ -15,6 +18,8 @@ from pathlib import Path
 from typing import Any
 
 LIBRARIES = ["spec", "model", "s3api", "node"]
+# Every new rule of a protocol adds a variant to this enum.
+GROWING_ENUMS = {"trellis_spec::flaw::Flaw"}
 Json = dict[str, Any]
 
 
@@ -37,6 +42,10 @@ class Item:
     @property
     def name(self) -> str:
         return str(self.data["name"])
+
+    @property
+    def is_exhaustive(self) -> bool:
+        return "non_exhaustive" not in self.data["attrs"]
 
     def related(self, ids: list[int | None]) -> list["Item"]:
         """The items with these IDs. Rustdoc omits private ones."""
@@ -91,7 +100,7 @@ class Workspace:
                 continue
             if item.kind == "module":
                 yield from self.lines(f"{path}::{identifier(name)}", item)
-            elif statements := " ".join(members(item)):
+            elif statements := " ".join([*members(item), *exhaustive_patterns(f"{path}::{name}", item)]):
                 yield f"const _: fn() = || {{ use {path}::{name} as T; {statements} }};"
 
 
@@ -137,6 +146,41 @@ def members(item: Item) -> Iterator[str]:
         yield f"|x| matches!(x, {' | '.join(patterns)});"
     if names:
         yield " ".join(f"T::{identifier(name)};" for name in sorted(set(names)))
+
+
+def exhaustive_pattern(path: str, item: Item) -> str | None:
+    """The pattern of a structure or variant without `..`, or `None` if other crates cannot write one."""
+    kind = item.inner["kind"]
+    if not item.is_exhaustive:
+        return None
+    if not isinstance(kind, dict):
+        return path
+    if "tuple" in kind:
+        return None if None in kind["tuple"] else f"{path}({', '.join('_' for _ in kind['tuple'])})"
+    if next(iter(kind.values()))["has_stripped_fields"]:
+        return None
+    return f"{path} {{ {', '.join(f'{field}: _' for field in fields(item))} }}"
+
+
+def exhaustive_patterns(path: str, item: Item) -> Iterator[str]:
+    """Statements that fail if the type, which is called `T`, gains a field, a variant or `#[non_exhaustive]`.
+
+    A structure's pattern fails in the same cases as its literal.
+    """
+    if item.kind == "struct" and (pattern := exhaustive_pattern("T", item)):
+        yield f"|x: &{inferred(item)}| {{ let {pattern} = x; }};"
+    if item.kind == "enum" and path not in GROWING_ENUMS:
+        arms = [
+            exhaustive_pattern(f"T::{variant.name}", variant) or f"T::{variant.name} {{ .. }}"
+            for variant in item.related(item.inner["variants"])
+        ]
+        # The variants of a non-exhaustive enum still cannot gain fields.
+        if not item.is_exhaustive:
+            arms.append("_")
+        # The compiler finds missing variants only in a body whose types it can infer, so this is a generic function.
+        names = [f"P{index}" for index in range(inferred(item).count("_"))]
+        parameters = f"<{', '.join(names)}>" if names else ""
+        yield f"fn exhaustive{parameters}(x: T{parameters}) {{ match x {{ {' '.join(f'{arm} => {{}}' for arm in arms)} }} }}"
 
 
 def main() -> None:
