@@ -14,6 +14,7 @@ use trellis_spec::layout::{Forced, Knowledge, Layout};
 use trellis_spec::quorum::NodeId;
 
 use super::messages::join_short_ids;
+use super::shares::adoption::warnings;
 use super::{Tolerance, election_error, internal_error, known_nodes, newest};
 use crate::error::{AdminError, admin_error};
 use crate::plan::draft_forced;
@@ -43,6 +44,9 @@ pub struct AdoptionReport {
     /// The failures that the cluster survives once the nodes have exchanged their data.
     #[serde(default)]
     pub tolerance: Tolerance,
+    /// With an erasure code or a witness: the risk of unreadable objects, and how to return to the backups.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// Reports the effects of an adoption, and commits it if the request confirms it.
@@ -70,6 +74,7 @@ pub async fn adopt(context: &AdminContext, request: Adopt) -> Result<AdoptionRep
         rejected: ids(&nodes.rejected),
         offline: ids(&nodes.offline),
         tolerance: Tolerance::after_migration(&next, &nodes.offline, &context.relayed_links()),
+        warnings: warnings(knowledge, &(&nodes.rejected | &nodes.offline), request.confirm),
     })
 }
 

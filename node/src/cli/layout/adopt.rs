@@ -9,8 +9,9 @@ use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::output::short_id;
 
 const EFFECTS: &str = "\
-Each object, bucket and access key gets the newest state that any node has.
+Each object, bucket and access key gets the newest metadata that any node has.
   - Changes since the backups ARE LOST, unless a node that was not restored has them.
+  - An object is unreadable if the data of its newest version is missing. It does not return to an older version.
   - Objects, keys and permissions that were deleted since the backups may reappear.
   - Retention periods and legal holds may return to their state in the backups.
   - Lifecycle rules are paused until you confirm them, because they may be outdated.
@@ -57,18 +58,24 @@ fn format_report(report: &AdoptionReport, request: &adopt::Adopt, options: &str)
             list(&report.offline)
         ),
     };
-    let (version, rejected) = (report.version, list(&report.rejected));
+    let mut effects = format!("{EFFECTS}{offline}");
+    for warning in &report.warnings {
+        effects.push_str("\n\n");
+        effects.push_str(warning);
+    }
+    let version = report.version;
+    let rejected = list(&report.rejected);
     if request.confirm {
         let next = match report.offline.is_empty() {
             true => format!("trellis wait{options}"),
             false => "trellis layout force --help".to_owned(),
         };
-        return format!("Layout {version} adopts the nodes {rejected}.\n\n{EFFECTS}{offline}\n\nNext: {next}");
+        return format!("Layout {version} adopts the nodes {rejected}.\n\n{effects}\n\nNext: {next}");
     }
     let tolerance = tolerance(&report.tolerance);
     let flag = if request.allow_offline { " --allow-offline" } else { "" };
     format!(
-        "Rejected as older copies: {rejected}.\n\n{EFFECTS}{offline}\n{tolerance}\nNothing has changed yet. If the current directory of \
+        "Rejected as older copies: {rejected}.\n\n{effects}\n{tolerance}\nNothing has changed yet. If the current directory of \
          one of these nodes still exists, start that instead. Otherwise run:\n  trellis layout adopt{flag} --yes-lose-data{options}"
     )
 }

@@ -1,6 +1,7 @@
 //! The operator's view of the erasure code and the witness, with which some replicas keep less than a full copy
 //! ([`trellis_spec::share`]).
 
+pub(super) mod adoption;
 mod changes;
 mod report;
 pub(super) mod rules;

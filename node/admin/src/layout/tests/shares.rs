@@ -8,7 +8,7 @@ use trellis_spec::share::Code;
 use super::capacity::sizes_of;
 use super::*;
 use crate::layout::messages::short_id;
-use crate::layout::shares::rules;
+use crate::layout::shares::{adoption, rules};
 use crate::plan::UnrecoverableBlocks;
 
 const GIB: u64 = 1 << 30;
@@ -267,4 +267,16 @@ fn stated_tolerance_is_the_most_nodes_that_a_forced_layout_can_lose_harmlessly()
         [2..=3, 1..=2].map(|lost| unrecoverable(&knowledge, lost).only_witness.len()),
         [0, 64]
     );
+}
+
+#[test]
+fn adoption_warning_counts_the_partitions_whose_newer_blocks_are_missing() {
+    let warning = |changes: &[Value], rejected: &[u8]| {
+        let rejected = rejected.iter().map(|number| name(*number).id()).collect();
+        adoption::warnings(&Fixture::after(changes).knowledge, &rejected, false).join("\n")
+    };
+    assert_eq!(warning(&[tag(1, "copies")], &[1, 2]), "");
+    assert!(warning(&[code("2+1")], &[1, 3]).contains("too few in 64 of 64 partitions"));
+    assert!(warning(&[witness(3)], &[1, 2]).contains("too few in 64 of 64 partitions"));
+    assert!(warning(&[witness(3)], &[1, 3]).contains("suffice"));
 }
