@@ -1,4 +1,4 @@
-"""Tests erasure codes and a witness on real processes, whose nodes are killed and destroyed.
+"""Tests erasure codes and a witness on real processes, whose nodes are killed, destroyed and restored.
 
     PYTHONPATH=verification/upgrades python3 verification/coding target/debug/trellis 2+1 witness
 """
@@ -17,9 +17,10 @@ from pathlib import Path
 from client import Request
 from contents import BUCKET, MIB, Contents
 from nodes import TIMEOUT_S, Binary, Node, Stuck, Violation, until
+from restore import DISASTERS, Restore
 from sites import CODES, Sites, block_files
 
-SCENARIOS = [*CODES, "witness"]
+SCENARIOS = [*CODES, "witness", *DISASTERS]
 # The space that the block files may use beyond (k+m)/k, as a multiple of the data's size.
 OVERHEAD_MAX = 0.05
 KILL_ATTEMPTS = 5
@@ -178,6 +179,8 @@ def main() -> int:
             try:
                 if scenario == "witness":
                     run_witness(sites)
+                elif scenario in DISASTERS:
+                    Restore(sites, DISASTERS[scenario]).run()
                 else:
                     Coding(sites, scenario).run()
             except (Violation, Stuck) as error:

@@ -89,6 +89,7 @@ class Sites(Cluster):
         witness.start(self.new)
         self.nodes.append(witness)
         until("the layout has a witness", lambda: (first.query("layout", "show").get("coding") or {}).get("witness"))
+        witness.id = witness.must("node", "id").strip()
         self.wait_until_in_sync()
         return witness
 
