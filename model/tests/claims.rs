@@ -132,6 +132,7 @@ claim_tests! {
     read_modes,
     version_pages,
     lost_values,
+    handover,
     cleanup,
     healing,
     lost_rows,

@@ -892,6 +892,18 @@ flaws! {
     CorruptRowBlocksPromises,
     /// Beside a corrupt row of its key, a version's row promises only ballots above that of the current row.
     LonePromiseBelowCurrent,
+    /// A node that has left a partition keeps its copy of a block that the owners do not have intact.
+    BlocksDroppedOnAnnouncement,
+    /// A former owner removes a row only on the evidence of the current owners.
+    RowsDroppedOnAnnouncement,
+    /// A former owner keeps a body that an owner has lost, even if the owner's row has changed otherwise.
+    LostBodyTakenForReplaced,
+    /// A former owner keeps a row for which the owners have only a placeholder.
+    PlaceholderTakenForReplacement,
+    /// While an owner is silent, a former owner removes a row only if a quorum is entirely ahead of it or behind it.
+    MixedEvidenceTrusted,
+    /// A placeholder for lost metadata proves no version dead.
+    PlaceholderProvesDead,
 }
 
 /// Selects the guards that are removed from the protocols.

@@ -22,6 +22,7 @@
 //! |---|---|---|
 //! | [`register`] | Reads, writes and compare-and-swap on one row | C1 to C5, C15, `lost-rows` |
 //! | [`layout`] | Reconfiguration and placement | C6 to C8, C13, `full-replicas`, `adoption` |
+//! | [`handover`] | Removal of the rows that a node no longer serves | `handover` |
 //! | [`healing`] | Layouts that restore redundancy without an operator | `healing` |
 //! | [`recovery`] | Reconciling buckets after a forced layout | C13 |
 //! | [`tombstone`] | Purging deleted rows | C9 |
@@ -87,6 +88,7 @@ pub mod digest;
 pub mod events;
 pub mod flaw;
 pub mod gate;
+pub mod handover;
 pub mod healing;
 pub mod hold;
 pub mod incarnation;

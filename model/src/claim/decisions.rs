@@ -178,6 +178,30 @@ pub(super) fn lost_values() -> Claim {
     }
 }
 
+pub(super) fn handover() -> Claim {
+    let size = |script, states| Size {
+        about: "a former owner",
+        ..size(Topic::Tenures, script, states)
+    };
+    let mutant = |flaw, script| mutant(flaw, Topic::Tenures, script);
+    Claim {
+        name: "handover",
+        sentence: "A former owner never removes the last intact copy of a block, or of an inline body that a quorum \
+                   can name. It keeps a row whose metadata the owners have lost, and no node collects that row's blocks. \
+                   It removes the row once the owners need nothing.",
+        source: "own",
+        sizes: vec![size("h:WCHGB", 8_756), size("hl:WCH", 892)],
+        mutants: vec![
+            mutant(Flaw::BlocksDroppedOnAnnouncement, "h:B"),
+            mutant(Flaw::RowsDroppedOnAnnouncement, "h:CH"),
+            mutant(Flaw::LostBodyTakenForReplaced, "h:WCH"),
+            mutant(Flaw::PlaceholderTakenForReplacement, "h:CH"),
+            mutant(Flaw::MixedEvidenceTrusted, "hl:WCH"),
+            mutant(Flaw::PlaceholderProvesDead, "h:CG"),
+        ],
+    }
+}
+
 pub(super) fn cleanup() -> Claim {
     Claim {
         name: "cleanup",

@@ -114,6 +114,7 @@ pub fn all() -> Vec<Claim> {
         decisions::read_modes(),
         decisions::version_pages(),
         decisions::lost_values(),
+        decisions::handover(),
         decisions::cleanup(),
         decisions::healing(),
         decisions::lost_rows(),

@@ -24,13 +24,18 @@ use crate::quorum::{NodeId, ReplicaSets};
 use crate::register::{
     Accepted, Attempt, Fetch, Input, Read, ReadOutcome, Reply, RoundRequest, Settle, SettleOutcome, Step, Value,
 };
-use crate::row::{Address, BlockReference, Bucket, Row, VersionId, bucket_of};
+use crate::row::{Address, BlockName, BlockReference, Bucket, Object, Row, VersionId, bucket_of};
 use crate::stamp::{Incarnation, Stamp};
 
 /// A value that can refer to the blocks of an object version.
 pub trait RefersToBlocks: Value {
     /// Whether the value refers to the blocks of `version`.
     fn names(&self, version: VersionId) -> bool;
+
+    /// Whether the value stands for [lost metadata](crate::register::loss), which may have referred to any version.
+    fn is_placeholder(&self) -> bool {
+        false
+    }
 }
 
 impl RefersToBlocks for Row {
@@ -42,6 +47,12 @@ impl RefersToBlocks for Row {
         let part = self.part().map(|part| part.version);
         let annotation = self.annotation().map(|annotation| annotation.text.version);
         log.or(part).or(annotation) == Some(version)
+    }
+
+    /// A placeholder is recognised by its body, which no content has, because a client can change its tags.
+    fn is_placeholder(&self) -> bool {
+        let is_unknown = |object: &Object| object.version == VersionId::default();
+        self.object().is_some_and(is_unknown) && self.body_digest() == Some(BlockName::default())
     }
 }
 
@@ -95,7 +106,7 @@ pub enum Finding<V> {
     Dead(Dead),
     /// The version is current, and this value refers to it.
     Alive(Accepted<V>),
-    /// The inquiry is inconclusive: no quorum replied in time, or a closed gate blocked it.
+    /// The inquiry is inconclusive: no quorum replied in time, a closed gate blocked it, or the row is a placeholder.
     Unreached,
 }
 
@@ -169,6 +180,11 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
 
     /// Evaluates the row's value. `chosen` is on a majority under the ballot that it carries.
     fn evaluate(&mut self, chosen: Option<Accepted<V>>) -> InquiryStep<V> {
+        let live = chosen.as_ref().and_then(|chosen| chosen.content.live());
+        // A former owner may still have the lost row, which is of no use without its blocks.
+        if live.is_some_and(V::is_placeholder) && !R::lacks(Flaw::PlaceholderProvesDead) {
+            return Step::Done(Finding::Unreached);
+        }
         let is_past_deadline = chosen
             .as_ref()
             .is_some_and(|chosen| chosen.ballot.time > self.subject.until);

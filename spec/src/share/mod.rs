@@ -15,7 +15,7 @@
 //!   from before and after a conversion ([`read_rounds`]).
 //! - *Layout changes.* A new owner rebuilds its share ([`is_synced_with`]). A layout with shares replaces its
 //!   predecessors only when all its owners are synced ([`Certificate`](crate::layout::Certificate)). A former owner keeps
-//!   its fragments of a lost block ([`may_release`]).
+//!   its pieces of a block that the owners cannot read ([`may_release`]).
 
 mod access;
 mod conversion;

@@ -31,10 +31,15 @@ pub fn is_remnant<R: Rules>(found: Pieces, have_sources_replied: bool) -> bool {
 }
 
 /// Whether a node that has left a partition may drop the reference of a version that is not known to be dead. `stored`
-/// are its own pieces of the block, and `found` those of the owners that refer to the block. A sync finishes without a
-/// [lost](is_lost) block, whose remaining fragments can still restore it together with the disk of a failed node.
+/// are its own pieces of the block, and `found` those that owners with the same reference have just verified. A sync
+/// finishes without a [lost](is_lost) block, and a disk can fail after it. Even a single fragment can still restore the
+/// block together with the disk of a failed node.
 pub fn may_release<R: Rules>(stored: Pieces, found: Pieces) -> bool {
-    stored.fragments().next().is_none() || found.decodes() || R::lacks(Flaw::LastFragmentsReleased)
+    let flaw = match stored.fragments().next() {
+        Some(_) => Flaw::LastFragmentsReleased,
+        None => Flaw::BlocksDroppedOnAnnouncement,
+    };
+    stored.is_empty() || found.decodes() || R::lacks(flaw)
 }
 
 /// Whether `me`, which is synced for the layout `synced`, may skip the references whose digests match those of its

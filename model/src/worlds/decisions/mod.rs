@@ -11,6 +11,7 @@ mod backup;
 mod completion;
 mod emptiness;
 mod grace;
+mod handover;
 mod healing_guards;
 mod healing_timers;
 mod idle;
@@ -70,13 +71,39 @@ impl Findings {
     }
 }
 
-/// Defines [`Topic`], and the state that holds the [`System`] of any topic.
+/// Defines [`Topic`]. It is released, and cannot get more variants, so each further system shares a topic, and is
+/// selected by the first letter of the initial state.
 macro_rules! topics {
-    ($($(#[doc = $doc:literal])+ $topic:ident: $system:ty,)+) => {
+    (
+        $($(#[doc = $doc:literal])+ $topic:ident: $system:ty,)+
+        ;
+        $($added:ident: $added_system:ty = ($shared:ident, $letter:literal),)+
+    ) => {
         /// The subject of a world.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Topic {
             $($(#[doc = $doc])+ $topic,)+
+        }
+
+        impl Topic {
+            fn system(self, initial: &str) -> SystemKind {
+                match self {
+                    $(Topic::$shared if initial.starts_with($letter) => SystemKind::$added,)+
+                    $(Topic::$topic => SystemKind::$topic,)+
+                }
+            }
+        }
+
+        systems! { $($topic: $system,)+ $($added: $added_system,)+ }
+    };
+}
+
+/// Defines the state that holds any [`System`].
+macro_rules! systems {
+    ($($topic:ident: $system:ty,)+) => {
+        #[derive(Clone, Copy, Debug)]
+        enum SystemKind {
+            $($topic,)+
         }
 
         #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -84,28 +111,28 @@ macro_rules! topics {
             $($topic($system),)+
         }
 
-        impl Topic {
+        impl SystemKind {
             fn initial(self, initial: &str, actors: usize) -> AnySystem {
                 match self {
-                    $(Topic::$topic => AnySystem::$topic(<$system>::new(initial, actors)),)+
+                    $(SystemKind::$topic => AnySystem::$topic(<$system>::new(initial, actors)),)+
                 }
             }
 
             fn role(self, letter: char) -> (&'static str, usize) {
                 match self {
-                    $(Topic::$topic => <$system>::role(letter),)+
+                    $(SystemKind::$topic => <$system>::role(letter),)+
                 }
             }
 
             fn invariants(self) -> &'static [&'static str] {
                 match self {
-                    $(Topic::$topic => <$system>::INVARIANTS,)+
+                    $(SystemKind::$topic => <$system>::INVARIANTS,)+
                 }
             }
 
             fn witnesses(self) -> &'static [&'static str] {
                 match self {
-                    $(Topic::$topic => <$system>::WITNESSES,)+
+                    $(SystemKind::$topic => <$system>::WITNESSES,)+
                 }
             }
         }
@@ -159,12 +186,14 @@ topics! {
     LostValues: lost_values::Sources,
     /// Backups and prunes of one repository.
     Backup: backup::Repository,
+    ;
+    Handover: handover::Owners = (Tenures, 'h'),
 }
 
 /// A topic, a script, and the guard that is missing, if any.
 #[derive(Clone, Debug)]
 pub struct DecisionWorld {
-    topic: Topic,
+    kind: SystemKind,
     initial: String,
     actors: Vec<char>,
     missing_guard: Option<Flaw>,
@@ -190,7 +219,7 @@ impl DecisionWorld {
     pub(crate) fn new(topic: Topic, script: &str, missing_guard: Option<Flaw>) -> Self {
         let (initial, actors) = script.split_once(':').unwrap_or(("", script));
         DecisionWorld {
-            topic,
+            kind: topic.system(initial),
             initial: initial.to_owned(),
             actors: actors.chars().collect(),
             missing_guard,
@@ -205,11 +234,11 @@ impl DecisionWorld {
     }
 
     fn holds<const INDEX: usize>(&self, state: &State) -> bool {
-        state.findings.violated != Some(self.topic.invariants()[INDEX])
+        state.findings.violated != Some(self.kind.invariants()[INDEX])
     }
 
     fn is_witnessed<const INDEX: usize>(&self, state: &State) -> bool {
-        state.findings.witnessed == Some(self.topic.witnesses()[INDEX])
+        state.findings.witnessed == Some(self.kind.witnesses()[INDEX])
     }
 }
 
@@ -220,14 +249,14 @@ impl Model for DecisionWorld {
     fn init_states(&self) -> Vec<State> {
         select_rules(self.missing_guard);
         vec![State {
-            system: self.topic.initial(&self.initial, self.actors.len()),
+            system: self.kind.initial(&self.initial, self.actors.len()),
             findings: Findings::default(),
         }]
     }
 
     fn actions(&self, _: &State, actions: &mut Vec<Action>) {
         for (actor, letter) in self.actors.iter().enumerate() {
-            let (_, choices) = self.topic.role(*letter);
+            let (_, choices) = self.kind.role(*letter);
             actions.extend((0..choices).map(|choice| Action { actor, choice }));
         }
     }
@@ -256,8 +285,8 @@ impl Model for DecisionWorld {
             Self::is_witnessed::<2>,
             Self::is_witnessed::<3>,
         ];
-        let always = self.topic.invariants().iter().enumerate();
-        let sometimes = self.topic.witnesses().iter().enumerate();
+        let always = self.kind.invariants().iter().enumerate();
+        let sometimes = self.kind.witnesses().iter().enumerate();
         let always = always.map(|(index, &name)| Property::always(name, invariants[index]));
         let sometimes = sometimes.map(|(index, &name)| Property::sometimes(name, witnesses[index]));
         always.chain(sometimes).collect()
@@ -269,7 +298,7 @@ const CLUSTER: Party = Party::Node('C');
 impl Narrated for DecisionWorld {
     fn lifelines(&self, state: &State) -> Vec<Lifeline> {
         let actor = |(index, letter): (usize, &char)| {
-            Lifeline::new(Party::client(index), format!("{} {index}", self.topic.role(*letter).0))
+            Lifeline::new(Party::client(index), format!("{} {index}", self.kind.role(*letter).0))
         };
         let cluster = Lifeline::new(CLUSTER, "cluster").with_facts(state.system.facts());
         self.actors.iter().enumerate().map(actor).chain([cluster]).collect()
