@@ -144,6 +144,7 @@ impl Visitor<'_> {
             let _permit = coordinator.replica.disk_permit().await;
             store.restore(block).await?;
         }
+        // The copy is durable by now, and is verified again under the block's lock before the fragments are deleted.
         let _permit = coordinator.replica.disk_permit().await;
         store.discard_fragments(name).await?;
         Ok(Pieces::COPY)
@@ -168,6 +169,10 @@ impl Visitor<'_> {
 
     /// Replaces the copies of all owners with their shares.
     async fn convert(&self, name: BlockName, listed: &[BlockReference]) -> Result<(), ConversionPause> {
+        assert!(
+            (1..=REFERENCES_MAX).contains(&listed.len()),
+            "a conversion lists all references, so that each owner can detect one that needs its copy"
+        );
         let mut confirmations = Confirmations::new(self.place.sets.members());
         let mut pause = ConversionPause::Behind(self.coordinator.me());
         for (node, reply) in self.request_all(name, ShareRequest::Cut(listed.to_vec())).await {
@@ -183,6 +188,8 @@ impl Visitor<'_> {
             self.request_all(name, ShareRequest::Undo).await;
             return Err(pause);
         }
+        // Every owner has persisted its share before the first one deletes its copy, so any subset of the trims leaves
+        // the block readable. Each owner rejects its trim if the view or its references have changed since.
         let replies = self
             .request_all(name, ShareRequest::Trim(listed.to_vec(), self.settings.hash))
             .await;

@@ -71,6 +71,7 @@ async fn collect_ranges(
                 .live()
                 .and_then(Row::bucket)
             {
+                // A closed gate can reopen, so only the bucket's row, read from a quorum, shows that its items are dead.
                 replica.items().discard_items(context, keys, &bucket.state).await?;
             }
         }

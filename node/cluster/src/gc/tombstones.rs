@@ -307,6 +307,7 @@ impl TombstoneGc {
         recorded::record_purge_decisions(self.coordinator.replica.recorder(), place, &decisions);
         let (purgeable, incomplete): (Vec<PurgeDecision>, Vec<PurgeDecision>) =
             decisions.into_iter().partition(|row| row.goes);
+        // Each replica purges only the tombstone with the reported stamp, so a write since the report is not affected.
         let purgeable = purgeable.into_iter().map(|row| (row.key, row.tombstone)).collect();
         let progress = self.purge_everywhere(place, purgeable).await;
         if !all_replied || progress == Progress::Blocked {
@@ -330,6 +331,7 @@ impl TombstoneGc {
         others.retain(|node| *node != me);
         let purge_request = Call::Forget(purgeable);
         let replies = self.request(place, &others, &purge_request).await;
+        // This node's tombstones go last, because they make it repeat the purge if another replica has missed it.
         let has_confirmed = |node: &NodeId| matches!(replies.get(node), Some(CallReply::Forgotten(_)));
         if !others.iter().all(has_confirmed) {
             return Progress::Blocked;

@@ -203,6 +203,11 @@ impl Collector {
             }
             return Ok(());
         }
+        // The tombstone is unconditional, which is safe only for a row whose key no live version can use again.
+        assert!(
+            row.needed_by().is_some(),
+            "only the parts, pages and annotations of a dead version are deleted by the collector"
+        );
         let (target, op) = (Target::of(address), OpId(coordinator.env.random_id()));
         let is_removed = coordinator.allows_deletion()
             && coordinator
