@@ -24,6 +24,7 @@ pub mod folder;
 mod former_names;
 pub mod gc;
 pub mod gossip;
+mod handover;
 pub mod health;
 pub mod inventory;
 pub mod layouts;
@@ -75,6 +76,7 @@ pub use health::format::{
     OlderNode, UnreadyNode, in_use, is_format_harmless, may_store_format, nodes_too_old_for_layout,
     nodes_unready_for_format, nodes_unready_for_version, older_nodes,
 };
+pub use health::handover::handover_of;
 pub use health::local::{read_stale, stale_system_table};
 pub use health::lost::{LostObject, LostObjects, lost_objects};
 pub use health::lost_rows::LostRow;
@@ -90,6 +92,7 @@ pub use inventory::conversion::{ConversionPause, ConversionReport};
 pub use inventory::copy_counter::CopyCounter;
 pub use inventory::corrupt::CorruptRows;
 pub use inventory::disks::{DiskContents, DiskProbe, DiskReport, DiskState};
+pub use inventory::handover::HandoverReport;
 pub use inventory::lost::LostBlocks;
 pub use inventory::recovery::RecoveryStage;
 pub use inventory::repair_state::{RepairState, ReplicaReport};

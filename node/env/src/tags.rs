@@ -32,6 +32,8 @@ pub mod message {
         GREETING = b'g';
         /// A query about a node's health. The reply starts with the same tag.
         CONDITION = b'h';
+        /// A request of a node that [hands over](trellis_spec::handover) data, or for data that it has kept.
+        HANDOVER = b'H';
         /// A query for which of the sender's unreachable peers are running.
         CONNECTIVITY = b'm';
         /// Layout gossip, a layout election, or a query for the state of a node's replicas.

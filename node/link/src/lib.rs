@@ -61,7 +61,7 @@ pub use roster::{AddressConflict, LaneState, LaneStatus, PeerStatus};
 pub use traffic::{Flow, Progress, RateEstimate, Traffic};
 
 /// The newest link version, which determines the messages that nodes can exchange.
-pub const VERSION: u16 = 20;
+pub const VERSION: u16 = 21;
 /// The oldest supported link version, which is that of the first release.
 pub const FIRST_VERSION: u16 = 7;
 /// The first link version in which nodes report their health to each other.
@@ -120,6 +120,8 @@ pub const SINCE_LARGE_BLOCKS: u16 = 18;
 const SINCE_RELAYED_CONNECTIONS: u16 = 19;
 /// The first link version in which a layout can have an erasure code or a witness.
 pub const SINCE_SHARES: u16 = 20;
+/// The first link version in which owners verify their data for a former owner, and fetch lost content from it.
+pub const SINCE_HANDOVER: u16 = 21;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]

@@ -29,7 +29,8 @@ const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0
 
 /// The supported link versions, newest first, which are negotiated by ALPN (RFC 7301). Releases without ALPN use
 /// version 7.
-const VERSIONS: [(u16, &[u8]); 14] = [
+const VERSIONS: [(u16, &[u8]); 15] = [
+    (21, b"trellis/21"),
     (20, b"trellis/20"),
     (19, b"trellis/19"),
     (18, b"trellis/18"),

@@ -1,6 +1,6 @@
 //! Repairs the rows that the row store lists as corrupt, from the other replicas.
 //!
-//! A corrupt inline body is copied from any replica that holds the same value. Otherwise the row is settled above this
+//! A corrupt inline body is copied from any replica or former owner that has it. Otherwise the row is settled above this
 //! replica's ceiling: the other replicas determine the value, and this one accepts it like any write. A row of a
 //! deleted bucket is replaced by a tombstone. Rows that cannot be repaired stay listed, and are reported until they
 //! are overwritten or deleted.
@@ -29,6 +29,7 @@ use crate::coordinator::routing::place::{Place, Spread, Target};
 use crate::coordinator::{Contention, Coordinator};
 use crate::health::absence::absent_nodes;
 use crate::inventory::corrupt::{CorruptRows, LOST_ROWS_MAX, LostRows};
+use crate::replica::handover::ContentId;
 use crate::replica::items::tables::{ITEM_TABLES, item_of};
 use crate::replica::rows::corrupt::{Corrupt, register_of};
 
@@ -63,10 +64,12 @@ pub(super) async fn run(coordinator: &Coordinator) {
     }
 }
 
-/// The last change of the layouts, and the nodes that are offline.
-fn circumstances(coordinator: &Coordinator) -> (Position, Vec<NodeId>) {
+/// The last change of the layouts, the nodes that do not reply, and those that are connected, including former owners.
+fn circumstances(coordinator: &Coordinator) -> (Position, Vec<NodeId>, Vec<NodeId>) {
     let offline = coordinator.replica.repairs().contact.unreachable(|_| true);
-    (coordinator.layouts().now().written_at, offline)
+    let mut connected = coordinator.calls.other_nodes();
+    connected.retain(|node| coordinator.is_connected(*node));
+    (coordinator.layouts().now().written_at, offline, connected)
 }
 
 /// The number of listed rows, or `None` if one has been overwritten or removed. It reads only this node's copies.
@@ -240,7 +243,7 @@ async fn update_fence(coordinator: &Coordinator, place: &Place, key: &RowKey) {
     }
 }
 
-/// Requests the row from one replica after the other, until one supplies its body.
+/// Requests the row from one replica after the other, and then from former owners, until one supplies its body.
 async fn restore_body(
     coordinator: &Coordinator,
     place: &Place,
@@ -262,7 +265,16 @@ async fn restore_body(
             return Ok(true);
         }
     }
-    Ok(false)
+    let head = replica
+        .read(|| replica.cells().load(epoch, key, Fetch::Head))
+        .await?
+        .value;
+    let Some(digest) = head.accepted.and_then(|head| head.content.live()?.body_digest()) else {
+        return Ok(false);
+    };
+    // A failure leaves the row listed, so it is retried.
+    let restored = coordinator.restore_from_former_owners(place, ContentId::Body(key.clone(), digest));
+    Ok(restored.await.unwrap_or(false))
 }
 
 /// Describes a corrupt row for operators, with the name of its bucket if that can be read.

@@ -20,6 +20,7 @@ use crate::coordinator::items::ItemClient;
 use crate::coordinator::routing::place::Spread;
 use crate::replica::digest::BETWEEN_STEPS;
 use crate::replica::fencing::{ReplicaError, RequestContext};
+use crate::replica::handover::ContentId;
 use crate::replica::items::tables::{ITEM_TABLES, split_value_key};
 
 /// Audits all items of a partition and repairs them if possible. Returns whether any item was corrupt.
@@ -105,7 +106,8 @@ async fn restore_value(
     let place = coordinator.place_of(partition, Spread::Majorities);
     let copies = coordinator.item_copies(&place, key).await;
     let Some(intact) = (copies.into_values().flatten()).find(|value| value.dot == dot && value.is_complete()) else {
-        return Ok(());
+        let content = ContentId::Value(key.clone(), dot);
+        return coordinator.restore_from_former_owners(&place, content).await.map(drop);
     };
     let items = coordinator.replica.items();
     (items.adopt_values(place.sync_context(), key, &[intact], SpaceClass::Upkeep)).await

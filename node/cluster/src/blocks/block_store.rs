@@ -9,6 +9,7 @@ mod corrupt;
 mod data;
 mod error;
 mod free_space;
+mod handover;
 mod pieces;
 mod shares;
 
@@ -17,8 +18,7 @@ use std::sync::{Arc, OnceLock};
 use trellis_env::Env;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::block::{
-    Data, Dead, DropOutcome, ReferenceState, StoreEvent, StorePayload, StoreReply, StoreStep, drop_if_dead,
-    drop_reference, removable,
+    Data, Dead, DropOutcome, ReferenceState, StoreEvent, StorePayload, StoreReply, StoreStep, drop_if_dead, removable,
 };
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::layout::Partition;
@@ -41,6 +41,7 @@ use crate::trace::Recorder;
 use free_space::SpaceTracker;
 
 pub(crate) use error::BlockStoreError;
+pub(crate) use handover::VerifiedBlock;
 pub(crate) use shares::BlockState;
 
 /// The result of an attempt to delete a block.
@@ -223,46 +224,6 @@ impl BlockStore {
         Ok(!references.is_empty())
     }
 
-    /// Drops all references of a partition that this node has left, and stops if `may_leave` becomes false. The data is
-    /// deleted after the grace period, so this also stops if `grace_start_us` returns no time.
-    pub async fn leave(
-        &self,
-        partition: Partition,
-        grace_start_us: impl Fn() -> Option<u64>,
-        may_leave: impl Fn() -> bool + Clone + Send + Sync + 'static,
-    ) -> Result<(), BlockStoreError> {
-        const STEP_REFERENCES: usize = 256;
-        loop {
-            let (references, _, _) = self.inner.references.page_after(partition, None, STEP_REFERENCES)?;
-            let Some(now_us) = grace_start_us().filter(|_| !references.is_empty()) else {
-                return Ok(());
-            };
-            if !self.release(partition, references, now_us, may_leave.clone()).await? {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Like [`Self::leave`], for only these references. Returns `false` if it has stopped.
-    pub(crate) async fn release(
-        &self,
-        partition: Partition,
-        references: Vec<BlockReference>,
-        now_us: u64,
-        may_leave: impl Fn() -> bool + Send + Sync + 'static,
-    ) -> Result<bool, BlockStoreError> {
-        let inner = self.inner.clone();
-        self.run_to_completion("leave a partition", async move {
-            for reference in &references {
-                if !inner.leave(partition, reference, now_us, &may_leave).await? {
-                    return Ok(false);
-                }
-            }
-            Ok(true)
-        })
-        .await
-    }
-
     /// Drops a reference whose version is proven dead. No read of that version has started since `since_us`.
     pub(crate) async fn drop_reference(
         &self,
@@ -372,6 +333,11 @@ impl Inner {
         let _lock = self.lock(reference.block).await;
         let has_others = read(&*self.rows, || self.references.has_others(partition, reference)).await?;
         let dropped = drop_if_dead(reference, proof, has_others, now_us);
+        assert!(
+            dropped == DropOutcome::Kept || proof.subject().version == reference.version,
+            "a reference is dropped only with a proof about its version"
+        );
+        // The block is queued first, because a crash after the drop would otherwise leave its copy unconverted.
         if dropped == DropOutcome::Gone {
             // This may have been the only reference that needed a copy.
             self.queue_change(reference.block, true, SpaceClass::Upkeep).await?;
@@ -411,36 +377,6 @@ impl Inner {
         }
     }
 
-    /// Drops a reference of a partition that this node has left. `may_leave` is evaluated under the lock that also
-    /// guards new references, so a reference that arrives under a newer layout is added afterwards.
-    async fn leave(
-        &self,
-        partition: Partition,
-        reference: &BlockReference,
-        now_us: u64,
-        may_leave: &(impl Fn() -> bool + Sync),
-    ) -> Result<bool, BlockStoreError> {
-        self.rows.ready().await.map_err(CellsError::from)?;
-        let _lock = self.lock(reference.block).await;
-        if !may_leave() {
-            return Ok(false);
-        }
-        let has_others = read(&*self.rows, || self.references.has_others(partition, reference)).await?;
-        let outcome = drop_reference(has_others, now_us);
-        read(&*self.rows, || self.remove(partition, reference, outcome)).await?;
-        self.record(&reference.block, || {
-            Record::Released(ReleaseStep {
-                partition,
-                reference: reference.clone(),
-                why: Release::Left,
-                others: has_others,
-                now_us,
-                dropped: outcome,
-            })
-        });
-        Ok(true)
-    }
-
     /// Deletes a block's data if the rules allow it. The removal of the last reference must be durable first, because a
     /// crash could otherwise restore a reference that has no data.
     async fn delete(
@@ -466,6 +402,11 @@ impl Inner {
         if !is_removable {
             return Ok(DeleteOutcome::Kept);
         }
+        // The lock keeps new references out until the files are gone. An upload then finds no data, and sends it.
+        assert!(
+            matches!(state.value, ReferenceState::Marked(_)),
+            "only a block without references is deleted"
+        );
         self.durable(state.written_at).await?;
         match self
             .remove_pieces(block, collected::<NodeRules>(self.assignment(block).possible))
@@ -475,6 +416,7 @@ impl Inner {
             Err(BlocksError::Away { .. } | BlocksError::Closed(_)) => return Ok(DeleteOutcome::Kept),
             removed => removed?,
         }
+        // The mark is removed last, so that a crash leaves no file that the collector cannot find.
         self.references.unmark(partition, block)?;
         Ok(DeleteOutcome::Done)
     }

@@ -11,6 +11,7 @@ pub mod blocks;
 mod compat;
 mod date;
 pub(crate) mod fetching;
+pub(crate) mod former_owners;
 pub mod items;
 pub(crate) mod placing;
 pub(crate) mod quorum;

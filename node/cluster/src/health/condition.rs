@@ -39,6 +39,8 @@ pub enum Inquiry {
     Lost(u64),
     /// A query for the node's observation for automatic re-replication, which has a separate reply ([`super::healing`]).
     Healing,
+    /// A query for the data that the node has kept as a former owner, which has a separate reply ([`super::handover`]).
+    Handover,
     /// A query for the node's traffic history, which has a separate reply ([`super::traffic`]).
     Traffic,
     /// A query for the keys that the node has recorded as missing after this one, which has a separate reply
@@ -128,6 +130,7 @@ impl StatusServer<'_> {
             Inquiry::LostRows(after) => self.lost_rows_page(after.as_ref()),
             Inquiry::Healing => self.healing_reply().await,
             Inquiry::Bulletin { reload } => self.bulletin_reply(reload),
+            Inquiry::Handover => self.handover_reply(),
             Inquiry::Traffic => self.traffic_reply(),
             Inquiry::Condition | Inquiry::Probe | Inquiry::Missed(_) | Inquiry::MissedBy(..) => {
                 encode_status(&self.handle_inquiry(inquiry).await)

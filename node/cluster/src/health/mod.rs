@@ -9,6 +9,7 @@ pub mod bulletin;
 pub mod census;
 pub mod condition;
 pub mod format;
+pub mod handover;
 pub mod healing;
 pub(crate) mod local;
 pub mod lost;

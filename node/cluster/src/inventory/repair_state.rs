@@ -23,6 +23,7 @@ use super::copy_counter::CopyCounter;
 use super::corrupt::Unrepaired;
 use super::disk_share::DiskShare;
 use super::due::{Due, Priority};
+use super::handover::HandoverState;
 use super::healing::HealingState;
 use super::misses::Misses;
 use super::reclaimable::ReclaimableSpace;
@@ -87,6 +88,8 @@ pub struct RepairState {
     pub copies: Copies,
     /// The conversion of blocks between copies and shares.
     pub(crate) conversion: ConversionState,
+    /// The data of partitions that this node has left.
+    pub(crate) handover: HandoverState,
     /// The peers that this node has failed to reach.
     pub contact: Contact,
     /// The peers that have rejected a request for lack of space, and have not been found to have space since.

@@ -14,6 +14,7 @@ mod date;
 pub(crate) mod digest;
 pub(crate) mod fencing;
 mod formats;
+pub(crate) mod handover;
 mod holds;
 pub mod items;
 mod page_slots;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use trellis_env::Boxed;
 use trellis_env::tags::message::{
-    BANDWIDTH, CHANGES, CONDITION, EVENTS, GARBAGE, GOSSIP, GREETING, HOLD, RECALL, RELEASE, SECRET, SHARES,
+    BANDWIDTH, CHANGES, CONDITION, EVENTS, GARBAGE, GOSSIP, GREETING, HANDOVER, HOLD, RECALL, RELEASE, SECRET, SHARES,
     STORE_FROM, USAGE, WATCHES,
 };
 use trellis_link::{Keychain, Message, PeerId, Service, VERSION};
@@ -72,6 +72,16 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
         Some((&SHARES, request)) => match decode(request) {
             Ok(call) => {
                 let (reply, body) = replica.serve_share_call(call, message.body).await;
+                Message {
+                    body,
+                    ..message_of(&reply)
+                }
+            }
+            Err(error) => reject_malformed(from, &error),
+        },
+        Some((&HANDOVER, request)) => match decode(request) {
+            Ok(call) => {
+                let (reply, body) = replica.serve_handover(call, message.body).await;
                 Message {
                     body,
                     ..message_of(&reply)

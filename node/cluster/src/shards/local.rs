@@ -6,13 +6,20 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use trellis_env::seeded::NodeRules;
 use trellis_env::{Boxed, boxed};
-use trellis_spec::row::BucketId;
+use trellis_spec::row::{BucketId, RowKey};
+use trellis_spec::shard::{Fence, TABLES, row_range};
 
 use crate::changes::Changes;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::coordinator::Coordinator;
+use crate::handover::Handover;
 use crate::inventory::workers::Worker;
+use crate::replica::handover::Subject;
+
+/// The number of rows that are removed in one batch, under the partition's lock.
+const BATCH_ROWS: usize = 128;
 
 /// A bucket that is large or has been split, and whose ID hashes to one of this node's partitions.
 #[derive(Debug, Clone, Copy)]
@@ -59,31 +66,87 @@ pub fn requested_moves(coordinator: &Coordinator) -> Changes {
 pub async fn remove_departed_rows(coordinator: &Coordinator) {
     let mut fences = coordinator.replica.shards.fences.subscribe();
     let interval = Duration::from_millis(coordinator.limits.shard_interval_ms);
+    let shortest_delay = Duration::from_millis(coordinator.limits.sync_pause_ms).min(interval);
+    let mut retry_delay = shortest_delay;
     loop {
         coordinator.pause_until_reconciled(Worker::Sharding).await;
         fences.mark_unchanged();
+        let mut is_finished = true;
         for epoch in epochs(coordinator) {
             match remove_departed_in(coordinator, epoch).await {
-                Err(error) if !error.is_stopping() => {
+                Ok(is_clean) => is_finished &= is_clean,
+                Err(error) if error.is_stopping() => {}
+                Err(error) => {
                     let partition = epoch.partition.0;
                     tracing::warn!(partition, %error, "cannot remove rows that have moved to another shard; retrying");
                 }
-                Ok(()) | Err(_) => {}
             }
         }
-        let _ = coordinator.env.timeout(interval, fences.changed()).await;
+        // The move waits for the removal, so the first retries come soon.
+        let delay = if is_finished { interval } else { retry_delay };
+        let has_changed = coordinator.env.timeout(delay, fences.changed()).await.is_ok();
+        retry_delay = match is_finished || has_changed {
+            true => shortest_delay,
+            false => (retry_delay * 2).min(interval),
+        };
     }
 }
 
-async fn remove_departed_in(coordinator: &Coordinator, epoch: PartitionEpoch) -> Result<(), CellsError> {
-    let replica = &coordinator.replica;
-    for fence in replica.shards().fences(epoch)? {
-        if !replica.shards().is_clean(epoch, &fence) {
+/// Returns whether no departed row is left.
+async fn remove_departed_in(coordinator: &Coordinator, epoch: PartitionEpoch) -> Result<bool, CellsError> {
+    let shards = coordinator.replica.shards();
+    let mut is_finished = true;
+    for fence in shards.fences(epoch)? {
+        if shards.is_clean(epoch, &fence) {
+            continue;
+        }
+        if hand_over_departed(coordinator, epoch, &fence).await? {
             let throttle = || -> Boxed<'_, ()> { Box::pin(coordinator.throttle_steps(1)) };
-            replica.shards().remove_departed(epoch, &fence, throttle).await?;
+            shards.finish_removal(epoch, &fence, throttle).await?;
+        } else {
+            is_finished = false;
         }
     }
-    Ok(())
+    Ok(is_finished)
+}
+
+/// Removes the departed rows that their new shard does not need, and returns whether those were all. The fence shows
+/// that a move has finished, but this replica may have been offline since, and may now have the last intact copy.
+#[boxed]
+async fn hand_over_departed<'a>(
+    coordinator: &'a Coordinator,
+    epoch: PartitionEpoch,
+    fence: &'a Fence,
+) -> Result<bool, CellsError> {
+    let (replica, handover) = (&coordinator.replica, Handover::new(coordinator));
+    let Some(departed) = fence.removable_keys::<NodeRules>() else {
+        return Ok(true);
+    };
+    for table in TABLES {
+        let (mut from, to) = row_range(table, fence.shard, &departed);
+        loop {
+            let keys = replica
+                .read(|| replica.cells().keys(epoch, &from, &to, BATCH_ROWS))
+                .await?;
+            let Some(last) = keys.last() else { break };
+            from = [last, &[0][..]].concat();
+            let subjects = keys.into_iter().map(Subject::Row).collect();
+            let removable = handover.check_rows(epoch, subjects, Some(fence.bucket)).await?;
+            let keys: Vec<RowKey> = removable.into_iter().filter_map(Subject::into_row).collect();
+            // The remaining pages would wait for the same owners.
+            if !coordinator.allows_deletion() || keys.is_empty() && handover.is_waiting() {
+                return Ok(false);
+            }
+            if !keys.is_empty() {
+                replica.cells().ready().await?;
+                replica
+                    .read(|| replica.shards().remove_departed(epoch, fence, &keys))
+                    .await?;
+            }
+            coordinator.throttle_steps(1).await;
+        }
+    }
+    Ok(handover.report().is_complete())
 }
 
 fn epochs(coordinator: &Coordinator) -> Vec<PartitionEpoch> {

@@ -77,8 +77,13 @@ impl BlockStore {
             let Some(pieces) = trimmed::<NodeRules, _>(&inner.local(name, &state), view, &listed) else {
                 return Ok(false);
             };
-            // If the requester's settings are stale, the entry makes this node rebuild its copy.
             let assignment = inner.assignment(name);
+            assert!(
+                (pieces & assignment.share.into()).is_empty() || assignment.view != view,
+                "a trim keeps this node's share"
+            );
+            // If the requester's settings are stale, the entry makes this node rebuild its copy. It is durable before the
+            // files are deleted, because nothing else would find the block after a crash.
             let baseline = inner.conversions.baseline(assignment.partition).await?;
             let is_final = assignment.is_plain() || baseline.is_some_and(|baseline| baseline.settings == settings);
             if !is_final {
@@ -96,9 +101,12 @@ impl BlockStore {
             let stored = inner.files(name).await.pieces;
             let is_verified = stored != Pieces::COPY && inner.verify(name).await == Data::Verified;
             let verified = if is_verified { Pieces::COPY } else { Pieces::NONE };
-            Ok(inner
-                .remove_pieces(name, redundant::<NodeRules>(stored, verified))
-                .await?)
+            let fragments = redundant::<NodeRules>(stored, verified);
+            assert!(
+                !fragments.has_copy() && (fragments.is_empty() || stored.has_copy() || is_verified),
+                "fragments are discarded only beside a copy, which stays"
+            );
+            Ok(inner.remove_pieces(name, fragments).await?)
         })
     }
 

@@ -276,7 +276,7 @@ impl ItemWriter<'_> {
     }
 
     /// Applies an offer regardless of the gate. A corrupt item row is replaced even if the offer changes nothing.
-    fn offer(
+    pub(super) fn offer(
         &mut self,
         key: &RowKey,
         rows: &ItemRows<Blob>,

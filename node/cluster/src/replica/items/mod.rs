@@ -8,6 +8,7 @@
 
 mod audit;
 mod change_logs;
+mod handover;
 pub(crate) mod message;
 mod pull;
 mod rejections;

@@ -82,7 +82,7 @@ impl Tables<'_> {
     }
 
     pub(super) fn value_key(self, item: &[u8], dot: Dot) -> Bytes {
-        self.key(ITEM_VALUES, &[item, &dot_bytes(dot)].concat())
+        value_key(self.epoch, item, dot)
     }
 
     pub(super) fn run_key(self, run: &Run) -> Bytes {
@@ -302,6 +302,11 @@ impl Tables<'_> {
         let value = causal::Replica::new(runs.into(), generation);
         Ok(Versioned { value, written_at })
     }
+}
+
+/// The physical key of a value row.
+pub(crate) fn value_key(epoch: PartitionEpoch, item: &[u8], dot: Dot) -> Bytes {
+    physical(ITEM_VALUES, epoch, &[item, &dot_bytes(dot)].concat())
 }
 
 fn dot_bytes(dot: Dot) -> [u8; DOT_BYTES] {

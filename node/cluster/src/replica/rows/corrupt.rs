@@ -349,7 +349,12 @@ impl RowRepair<'_> {
         body.map_or(Ok(false), |body| self.store_body(epoch, key, &body).map(|()| true))
     }
 
-    fn store_body(&self, epoch: PartitionEpoch, key: &[u8], body: &Blob) -> Result<(), CellsError> {
+    pub(in crate::replica) fn store_body(
+        &self,
+        epoch: PartitionEpoch,
+        key: &[u8],
+        body: &Blob,
+    ) -> Result<(), CellsError> {
         let body = Change::Put(Bytes::copy_from_slice(body));
         let batch = vec![(physical(INLINE_BODIES, epoch, key), body)];
         Ok(self

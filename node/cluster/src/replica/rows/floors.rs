@@ -18,7 +18,7 @@ use trellis_spec::peer::CallReply;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Row, RowKey, is_purgeable};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::tombstone::{SyncActivity, floor_after_purge, may_purge, report};
+use trellis_spec::tombstone::{SyncActivity, floor_after_purge, may_purge, report, tombstone_ballot};
 use trellis_spec::trace::{PurgeContext, PurgedRow, RaisedFloor, Record, ReportStep};
 use trellis_storage::{Position, Versioned};
 
@@ -188,6 +188,10 @@ impl RowReplica<'_> {
             let cell = self.replica.cells().load(epoch, key, Fetch::Head)?;
             let raised = floor_after_purge::<Row, NodeRules>(&cell.value, floor, *tombstone);
             if let Some(raised) = raised.filter(|_| is_allowed) {
+                assert!(
+                    tombstone_ballot(&cell.value).is_some_and(|ballot| ballot <= raised),
+                    "only a tombstone is purged, and the watermark then rejects every write that it would have"
+                );
                 floor = raised;
                 purged.push((key, *tombstone));
             }

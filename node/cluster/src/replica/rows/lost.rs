@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::INLINE_BODIES;
+use trellis_spec::block::RefersToBlocks;
 use trellis_spec::register::loss::replacement;
 use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
 use trellis_spec::row::{self, BlockName, Body, Inline, Object, Row, VersionedKey, gate_of};
@@ -60,6 +61,11 @@ pub(crate) fn placeholder(key: &[u8], ballot: Stamp, now_ms: u64) -> Option<Acce
 
 pub(crate) fn is_placeholder(value: &Accepted<Row>) -> bool {
     value.op == PLACEHOLDER
+}
+
+/// Whether the value stands for lost metadata. A client may have changed the tags or the lock of the placeholder.
+pub(crate) fn stands_for_lost_metadata(value: &Accepted<Row>) -> bool {
+    value.content.live().is_some_and(Row::is_placeholder)
 }
 
 impl RowRepair<'_> {

@@ -6,13 +6,13 @@ use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::DISAGREEMENTS;
 use trellis_spec::row::RowKey;
-use trellis_spec::shard::{Fence, TABLES, row_range};
+use trellis_spec::shard::{Fence, object_key_of, shard_of_row};
 use trellis_storage::{Change, SpaceClass};
 
 use super::ShardReplica;
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
 
-/// The number of rows that are removed in one batch, under the partition's lock.
+/// The number of marks that are removed in one batch.
 const BATCH_ROWS: usize = 128;
 
 impl ShardReplica<'_> {
@@ -22,8 +22,28 @@ impl ShardReplica<'_> {
         fence.removable_keys::<NodeRules>().is_none() || clean.get(&(epoch, fence.shard)) == Some(&fence.version)
     }
 
-    /// Removes all departed rows of a locally stored fence, and awaits `throttle` after each batch.
-    pub(crate) async fn remove_departed<'a>(
+    /// Removes departed rows. The caller must have [evidence](trellis_spec::handover) that they are not needed.
+    pub(crate) fn remove_departed(
+        &self,
+        epoch: PartitionEpoch,
+        fence: &Fence,
+        keys: &[RowKey],
+    ) -> Result<(), CellsError> {
+        let departed = fence.removable_keys::<NodeRules>();
+        for key in keys {
+            let has_departed = departed.as_ref().is_some_and(|span| span.contains(&object_key_of(key)));
+            assert!(
+                has_departed && shard_of_row(key) == Some(fence.shard),
+                "only rows beyond the end of a shard are removed without a tombstone"
+            );
+        }
+        let mut writer = self.replica.cells.lock(epoch.partition);
+        keys.iter().for_each(|key| self.replica.record_replacement(epoch, key));
+        writer.remove(epoch, keys)
+    }
+
+    /// Removes the marks of the departed keys, once all their rows are gone, and awaits `throttle` after each batch.
+    pub(crate) async fn finish_removal<'a>(
         &self,
         epoch: PartitionEpoch,
         fence: &Fence,
@@ -32,17 +52,6 @@ impl ShardReplica<'_> {
         let Some(departed) = fence.removable_keys::<NodeRules>() else {
             return Ok(());
         };
-        for table in TABLES {
-            let (mut from, to) = row_range(table, fence.shard, &departed);
-            loop {
-                self.replica.cells.ready().await?;
-                let keys = self.replica.cells.keys(epoch, &from, &to, BATCH_ROWS)?;
-                let Some(last) = keys.last() else { break };
-                from.clone_from(last);
-                self.replica.read(|| self.remove_rows(epoch, &keys)).await?;
-                throttle().await;
-            }
-        }
         let marks = physical(DISAGREEMENTS, epoch, &fence.shard.0);
         let from = [&marks[..], &departed.from].concat();
         loop {
@@ -57,11 +66,5 @@ impl ShardReplica<'_> {
         let mut clean = self.replica.shards.clean.lock();
         clean.insert((epoch, fence.shard), fence.version);
         Ok(())
-    }
-
-    fn remove_rows(&self, epoch: PartitionEpoch, keys: &[RowKey]) -> Result<(), CellsError> {
-        let mut writer = self.replica.cells.lock(epoch.partition);
-        keys.iter().for_each(|key| self.replica.record_replacement(epoch, key));
-        writer.remove(epoch, keys)
     }
 }

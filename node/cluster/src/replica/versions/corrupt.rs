@@ -23,7 +23,7 @@ use crate::replica::cells::body_digest;
 use crate::replica::cells::writer::{Mark, RowChange, Writer};
 
 /// The other row that can hold the same inline body as this one, whose head is `head`.
-pub(in crate::replica) fn row_with_copy(row: &[u8], head: &Row) -> Option<RowKey> {
+pub(crate) fn row_with_copy(row: &[u8], head: &Row) -> Option<RowKey> {
     // The shard number does not affect the keys of rows, so 0 is passed.
     let (key, row) = VersionedKey::of_row(row, 0)?;
     let other = match row {

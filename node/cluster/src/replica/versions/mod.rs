@@ -5,7 +5,7 @@
 //! (`docs/design/versioning.md`).
 
 pub(crate) mod convert;
-pub(super) mod corrupt;
+pub(crate) mod corrupt;
 pub(crate) mod keys;
 mod listing;
 

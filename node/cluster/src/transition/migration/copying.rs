@@ -100,7 +100,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         let coordinator = self.coordinator;
         let mut others = self.sources.pull_nodes();
         others.retain(|node| *node != coordinator.me() && coordinator.is_connected(*node));
-        others.extend(self.former_owners());
+        others.extend(self.retired_owners());
         let sources = coordinator.rank_sources(others, |_| true);
         let bytes = accepted.content.live().map_or(0, Row::inline_bytes);
         let mut fetch = coordinator

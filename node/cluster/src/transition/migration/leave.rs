@@ -1,74 +1,163 @@
-//! Deletes the data of partitions that this node has left, including data from before it re-entered a partition.
+//! Removes the data of partitions that this node has left, including data from before it re-entered a partition.
+//!
+//! The announcements of the owners only start a [handover](trellis_spec::handover). Each row and each block is removed
+//! on their evidence, and the rest is checked again later.
 //!
 //! A partition's *epoch* is the layout in which this node last became its replica.
 
+mod blocks;
+mod rows;
+mod schedule;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_spec::layout::{LayoutVersion, Partition};
+use trellis_spec::layout::{LayoutVersion, Partition, retains_permanently};
 use trellis_spec::peer::Peer;
-use trellis_spec::share::Pieces;
 use trellis_spec::trace::{ClearedStep, Record};
 
 use super::{Interrupted, Migrator};
-use crate::common::keyspace::PartitionEpoch;
+use crate::common::keyspace::{CellsError, PartitionEpoch};
+use crate::handover::Handover;
+use crate::inventory::handover::HandoverReport;
 use crate::layouts::LayoutSnapshot;
-
-/// The number of rows that are removed in one batch. It bounds the delay for client requests.
-const BATCH_ROWS: usize = 100;
+pub(super) use schedule::Rechecks;
 
 impl Migrator {
-    /// Deletes the rows and block references that this node no longer needs to keep.
-    pub async fn leave(&self) -> Result<(), Interrupted> {
-        let snapshot = self.coordinator.layouts().now();
-        self.clear_obsolete_epochs(&snapshot).await?;
-        let newest = snapshot.peer.knowledge.newest();
-        let mut result = Ok(());
-        for partition in newest.into_iter().flat_map(|newest| newest.block_partitions()) {
-            let layouts = self.coordinator.layouts().clone();
-            // A newer layout may assign the partition to this node again at any time.
-            let current = layouts.now();
-            let block_store = self.coordinator.replica.block_store();
-            if may_leave(&current, partition) && block_store.has_any(partition)? {
-                // The grace period of the blocks needs a confirmed clock. A later run tries again.
-                if self.coordinator.check_clock().await.is_err() {
+    /// Leaves partitions whenever the knowledge of layouts changes or a recheck is due. Never returns.
+    pub(super) async fn keep_leaving(&self) {
+        let (env, limits) = (&self.coordinator.env, &self.coordinator.limits);
+        let mut changes = self.coordinator.layouts().changes();
+        let retry_delay = Duration::from_millis(limits.sync_pause_ms);
+        let idle_delay = Duration::from_millis(limits.repair_pause_ms);
+        loop {
+            changes.mark_unchanged();
+            let has_failed = !self.try_to_leave().await;
+            // Runs continue while idle, to remove data that arrived after its partition was deleted.
+            let next_run = env.clock.monotonic() + if has_failed { retry_delay } else { idle_delay };
+            while let Some(remaining) = next_run
+                .checked_sub(env.clock.monotonic())
+                .filter(|time| !time.is_zero())
+            {
+                let delay = if self.rechecks.is_empty() {
+                    remaining
+                } else {
+                    retry_delay
+                };
+                let has_changed = env.timeout(delay, changes.changed()).await.is_ok();
+                if has_changed || self.rechecks.is_any_due(&self.coordinator) {
                     break;
                 }
-                self.record_cleared(&current, partition, None);
-                let grace_start_us = || self.coordinator.replica.grace_start_us();
-                let may_leave = move || may_leave(&layouts.now(), partition);
-                match current.peer.knowledge.possible_pieces(current.peer.me, partition) {
-                    Pieces::COPY => block_store.leave(partition, grace_start_us, may_leave).await?,
-                    possible => match self.leave_coded(partition, possible, may_leave).await {
-                        // The owners of the other partitions may be available.
-                        Err(Interrupted::Unreached) => result = Err(Interrupted::Unreached),
-                        left => left?,
-                    },
+            }
+        }
+    }
+
+    /// Like [`Self::leave`], and returns whether it succeeded.
+    pub(super) async fn try_to_leave(&self) -> bool {
+        // A restored directory may have the last copy of a partition that the node has left since the backup.
+        if let Some(trust) = self.coordinator.replica.peer_trust()
+            && !trust.is_accepted().await
+        {
+            return false;
+        }
+        let result = self.leave().await;
+        if let Err(error) = &result
+            && !matches!(error, Interrupted::Unreached | Interrupted::ViewChanged)
+        {
+            tracing::warn!(%error, "cannot yet remove the data of partitions that this node has left");
+        }
+        result.is_ok()
+    }
+
+    /// Removes the rows and blocks that this node no longer needs to keep.
+    #[boxed]
+    pub async fn leave(&self) -> Result<(), Interrupted> {
+        let (coordinator, state) = (&*self.coordinator, &self.coordinator.replica.repairs().handover);
+        let snapshot = coordinator.layouts().now();
+        let mut reports = BTreeMap::new();
+        let mut due = Vec::new();
+        for epoch in self.former_epochs(&snapshot).await? {
+            let mut report = HandoverReport::default();
+            if self.may_leave(&snapshot, epoch) {
+                report = self
+                    .rechecks
+                    .last_report(epoch)
+                    .unwrap_or_else(HandoverReport::checking);
+                due.push(epoch);
+            } else if retains_permanently(&snapshot.peer.knowledge, snapshot.peer.me, epoch.partition) {
+                report.is_retained = true;
+            } else {
+                report.awaits_sync = true;
+            }
+            reports.insert(epoch, report);
+        }
+        state.set_all(snapshot.newest(), reports);
+        self.rechecks.retain_due(coordinator, &mut due);
+        // After a forced layout, a row can look absent or dead only because the shard map has been rolled back. The
+        // grace period of dead blocks needs a confirmed clock.
+        if !due.is_empty() && (!coordinator.allows_deletion() || coordinator.check_clock().await.is_err()) {
+            return Err(Interrupted::Unreached);
+        }
+        let mut result = Ok(());
+        for epoch in due {
+            let handover = Handover::new(coordinator);
+            let outcome = match coordinator.replica.is_block_partition(epoch.partition) {
+                true => self.leave_blocks(&handover, epoch.partition).await,
+                false => self.leave_rows(&handover, epoch).await,
+            };
+            let mut report = handover.report();
+            match outcome {
+                Ok(()) => {}
+                Err(error @ (Interrupted::ViewChanged | Interrupted::Unreached)) => return Err(error),
+                // The other partitions may not be affected.
+                Err(error) => {
+                    report.error = Some(error.to_string());
+                    result = Err(error);
                 }
             }
+            self.rechecks.record(coordinator, epoch, &report);
+            state.set(epoch, report);
         }
         result
     }
 
-    async fn clear_obsolete_epochs(&self, snapshot: &LayoutSnapshot) -> Result<(), Interrupted> {
-        let cells = self.coordinator.replica.cells();
+    /// The epochs that have data, although the newest layout does not assign them to this node.
+    async fn former_epochs(&self, snapshot: &LayoutSnapshot) -> Result<Vec<PartitionEpoch>, CellsError> {
+        let Peer { me, knowledge } = &snapshot.peer;
+        let (replica, Some(newest)) = (&self.coordinator.replica, knowledge.newest()) else {
+            return Ok(Vec::new());
+        };
+        let mut epochs = Vec::new();
         let mut from = PartitionEpoch {
             partition: Partition(0),
             entered: LayoutVersion(0),
         };
-        while let Some(epoch) = cells.next_epoch(from)? {
-            if is_obsolete(snapshot, epoch) {
-                tracing::info!(
-                    ?epoch,
-                    "removing the rows of a partition that is no longer assigned to this node"
-                );
-                self.record_cleared(snapshot, epoch.partition, Some(epoch.entered));
-                let clear = || cells.lock(epoch.partition).clear(epoch, BATCH_ROWS);
-                while self.coordinator.replica.read(clear).await? > 0 {
-                    cells.ready().await?;
-                }
+        while let Some(epoch) = replica.read(|| replica.cells().next_epoch(from)).await? {
+            let has_reentered = knowledge.entered(*me, epoch.partition) > Some(epoch.entered);
+            if has_reentered || !newest.holds(*me, epoch.partition) {
+                epochs.push(epoch);
             }
-            from = following_epoch(epoch);
+            from = PartitionEpoch {
+                entered: epoch.entered.next(),
+                ..epoch
+            };
         }
-        Ok(())
+        for partition in newest.block_partitions() {
+            let has_left = knowledge.entered(*me, partition).is_some() && !newest.holds(*me, partition);
+            if has_left && replica.read(|| replica.block_store().has_any(partition)).await? {
+                epochs.push(PartitionEpoch::of_blocks(partition));
+            }
+        }
+        Ok(epochs)
+    }
+
+    fn may_leave(&self, snapshot: &LayoutSnapshot, epoch: PartitionEpoch) -> bool {
+        match self.coordinator.replica.is_block_partition(epoch.partition) {
+            true => is_droppable(snapshot, epoch.partition),
+            false => is_obsolete(snapshot, epoch),
+        }
     }
 
     fn record_cleared(&self, snapshot: &LayoutSnapshot, partition: Partition, entered: Option<LayoutVersion>) {
@@ -82,7 +171,7 @@ impl Migrator {
     }
 }
 
-/// Whether the rows of a partition's epoch may be deleted.
+/// Whether the layouts allow removing the rows of a partition's epoch.
 fn is_obsolete(snapshot: &LayoutSnapshot, epoch: PartitionEpoch) -> bool {
     let Peer { me, knowledge } = &snapshot.peer;
     snapshot
@@ -90,19 +179,11 @@ fn is_obsolete(snapshot: &LayoutSnapshot, epoch: PartitionEpoch) -> bool {
         .is_obsolete::<NodeRules>(knowledge, *me, epoch.partition, epoch.entered)
 }
 
-/// Whether the block references of a partition may be dropped.
-fn may_leave(snapshot: &LayoutSnapshot, partition: Partition) -> bool {
+/// Whether the layouts allow dropping the block references of a partition.
+fn is_droppable(snapshot: &LayoutSnapshot, partition: Partition) -> bool {
     let Peer { me, knowledge } = &snapshot.peer;
     snapshot
         .announcements()
         .droppable::<NodeRules>(knowledge, *me, partition)
         .is_some()
-}
-
-/// The first epoch that can follow this one.
-fn following_epoch(epoch: PartitionEpoch) -> PartitionEpoch {
-    PartitionEpoch {
-        partition: epoch.partition,
-        entered: epoch.entered.next(),
-    }
 }

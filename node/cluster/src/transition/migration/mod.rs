@@ -18,7 +18,6 @@ mod entering;
 mod error;
 pub(crate) mod items;
 mod leave;
-mod leave_coded;
 mod own_page;
 pub(crate) mod rate_limiter;
 mod rows;
@@ -73,7 +72,7 @@ pub struct Migrator {
     gatekeeper: Arc<dyn Gatekeeper>,
     rate_limiter: Arc<RateLimiter>,
     retry_schedule: RetrySchedule,
-    rechecks: leave_coded::Rechecks,
+    rechecks: leave::Rechecks,
     /// Keeps a sync and a repair of one partition apart, because both would fetch the same data.
     partition_locks: Arc<Mutex<BTreeMap<Partition, Arc<tokio::sync::Mutex<()>>>>>,
     counter: Arc<CopyCounter>,
@@ -101,7 +100,7 @@ impl Migrator {
             gatekeeper,
             rate_limiter: Arc::default(),
             retry_schedule: RetrySchedule::default(),
-            rechecks: Mutex::default(),
+            rechecks: leave::Rechecks::default(),
             partition_locks: Arc::default(),
             counter: Arc::default(),
             worker: Worker::Migration,
@@ -115,7 +114,7 @@ impl Migrator {
             gatekeeper: self.gatekeeper.clone(),
             rate_limiter: self.rate_limiter.clone(),
             retry_schedule: RetrySchedule::default(),
-            rechecks: Mutex::default(),
+            rechecks: leave::Rechecks::default(),
             partition_locks: self.partition_locks.clone(),
             counter,
             worker,
@@ -142,7 +141,7 @@ impl Migrator {
     /// Runs forever. The gates and purge watermarks of all partitions are copied ahead of the rows, because clients
     /// wait for them.
     pub async fn run(self) {
-        futures_util::future::join(self.keep_open(), self.keep_synced()).await;
+        futures_util::future::join3(self.keep_open(), self.keep_synced(), self.keep_leaving()).await;
     }
 
     /// Syncs whenever the knowledge of layouts changes, and retries remaining work after a delay.
@@ -155,9 +154,8 @@ impl Migrator {
         );
         loop {
             changes.mark_unchanged();
-            let remaining = self.work().await;
+            let remaining = self.sync_due().await;
             let changed = changes.changed();
-            // Runs continue while idle, to remove data that arrived after its partition was deleted.
             let delay = if remaining == 0 { idle } else { delay };
             let _ = self.coordinator.env.timeout(delay, changed).await;
         }
@@ -166,6 +164,11 @@ impl Migrator {
     /// Syncs the partitions that are due, and deletes those that this node has left. Returns the number of failed
     /// tasks.
     pub async fn work(&self) -> usize {
+        self.sync_due().await + usize::from(!self.try_to_leave().await)
+    }
+
+    /// Syncs the partitions that are due, and returns the number of those that failed.
+    async fn sync_due(&self) -> usize {
         let due = due(&self.coordinator.layouts().now());
         self.begin(&due);
         let syncs = futures_util::stream::iter(due.clone()).map(|partition| self.sync(partition));
@@ -175,20 +178,8 @@ impl Migrator {
             // No partition has been compared under the new layout, including those that earlier runs synced.
             compare_now(&self.coordinator.replica);
         }
-        let mut remaining = due.len() - synced;
+        let remaining = due.len() - synced;
         self.end(&due, remaining);
-        // A restored directory may have the last copy of a partition that the node has left since the backup.
-        if let Some(trust) = self.coordinator.replica.peer_trust()
-            && !trust.is_accepted().await
-        {
-            return remaining + 1;
-        }
-        if let Err(error) = self.leave().await {
-            if !matches!(error, Interrupted::Unreached | Interrupted::ViewChanged) {
-                tracing::warn!(%error, "cannot yet remove the data of partitions that this node has left");
-            }
-            remaining += 1;
-        }
         remaining
     }
 
@@ -419,7 +410,7 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
     /// The connected nodes that owned the partition in the last retired layout, and are no longer sources. A layout
     /// retires as soon as a majority is synced, but its owners keep their data until this node is synced too. They
     /// are optional sources of blocks and inline bodies.
-    fn former_owners(&self) -> Vec<NodeId> {
+    fn retired_owners(&self) -> Vec<NodeId> {
         let (coordinator, pulled) = (self.coordinator, self.sources.pull_nodes());
         let snapshot = coordinator.layouts().now();
         if !is_due(&snapshot, self.place.partition) {

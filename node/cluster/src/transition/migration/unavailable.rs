@@ -17,7 +17,7 @@ pub(super) struct UnavailableBlock {
     /// The nodes that did not reply, and may have the block.
     pub(crate) unreachable: Vec<NodeId>,
     /// The nodes that replied that they cannot read it.
-    pub(super) failing: Vec<NodeId>,
+    pub(crate) failing: Vec<NodeId>,
 }
 
 impl UnavailableBlock {

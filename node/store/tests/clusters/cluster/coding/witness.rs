@@ -1,5 +1,6 @@
 //! Two storage nodes and a witness.
 
+use trellis_env::tags::table::BLOCK_REFERENCES;
 use trellis_s3api::error::StoreError;
 use trellis_spec::share::Code;
 
@@ -95,9 +96,13 @@ fn former_owner_that_returns_as_the_witness_deletes_its_uncollected_copies_and_f
                 cluster.set_coded(true).await;
                 cluster.await_files(&simulation, &body, true).await;
             }
+            // The node drops its references, but cannot delete the files of an unavailable disk.
+            cluster.nodes[2].durable.blocks.set_away(true);
             cluster.change_code(&simulation, &[0, 1, 3], None).await;
             simulation.sleep(10 * SECOND).await;
+            cluster.nodes[2].durable.blocks.set_away(false);
             assert_eq!(cluster.nodes[2].durable.blocks.names().len(), 3);
+            assert!(cluster.physical_rows(2, BLOCK_REFERENCES).is_empty());
             // The references arrive only after the converter has scanned the empty partitions.
             for source in [0, 1, 3] {
                 cluster.nodes[source].durable.blocks.set_seek_time(SECOND / 4);

@@ -203,3 +203,22 @@ fn a_value_whose_entry_is_corrupt_too_is_copied_or_reported_but_not_omitted() {
         });
     }
 }
+
+#[test]
+fn former_owner_restores_a_lost_value_but_no_replaced_one() {
+    Simulation::run(1, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 4, 3).await;
+        cluster.insert_items(&simulation, &["a", "b"]).await;
+        cluster.replace_offline_node(&simulation).await;
+        cluster.replace_item(1, "b", None).await;
+        (1..4).for_each(|node| cluster.corrupt_first_row(node, ITEM_VALUES, corrupt()));
+        simulation.sleep(MINUTE).await;
+        assert_eq!(cluster.lost_items(1).await, [("a".to_owned(), true)]);
+
+        cluster.start_former_owner(&simulation).await;
+        assert_eq!(texts(&cluster.read_item(1, "a").await.unwrap()), ["value of a"]);
+        assert!((1..4).all(|node| cluster.has_value(node, "a") && !cluster.has_value(node, "b")));
+        assert!(cluster.handover().await.is_complete());
+        assert_eq!(cluster.item_rows(0), []);
+    });
+}

@@ -1,4 +1,5 @@
-//! A node that leaves a partition keeps its blocks for the grace period, because downloads may still need them.
+//! A node that leaves a partition keeps the blocks of dead versions for the grace period, because the owners may not
+//! have them, and downloads may still need them.
 
 use std::time::Duration;
 
@@ -16,20 +17,30 @@ fn clock_that_is_behind_does_not_shorten_the_grace_period() {
         let limits = Limits {
             collect_pause_ms: 2_000,
             collect_grace_ms: GRACE.as_secs() * 1000,
+            upload_valid_s: 30,
             ..Limits::default()
         };
         let cluster = Cluster::start_with_replicas(&simulation, 4, 3, 3, limits).await;
+        let start_collector = |node: usize| {
+            let collector = Box::pin(Collector::new(cluster.nodes[node].coordinator.clone()).run());
+            cluster.nodes[node].process.env().spawner.spawn("collector", collector);
+        };
         let body = Bytes::from(vec![1; INLINE_MAX_BYTES + 1]);
         cluster.put(1, "object", &body).await.unwrap();
-        let former_owner = &cluster.nodes[0];
-        let collector = Box::pin(Collector::new(former_owner.coordinator.clone()).run());
-        former_owner.process.env().spawner.spawn("collector", collector);
+        cluster.delete(1, "object").await.unwrap();
+        (1..4).for_each(start_collector);
+        simulation.sleep(4 * GRACE).await;
+        assert!(cluster.nodes[1].durable.blocks.names().is_empty());
 
+        let former_owner = &cluster.nodes[0];
         former_owner.process.jump_clock(-4 * YEAR_US);
         cluster.elect_owners(1, &[2, 3, 4]).await;
         cluster.await_transition(&simulation, 1).await;
         simulation.sleep(GRACE / 4).await;
         former_owner.process.jump_clock(4 * YEAR_US);
+        simulation.sleep(GRACE / 4).await;
+        assert!(cluster.handover().await.is_complete());
+        start_collector(0);
         simulation.sleep(GRACE / 2).await;
         assert_eq!(former_owner.durable.blocks.names().len(), 1);
 

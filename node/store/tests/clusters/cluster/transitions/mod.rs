@@ -8,6 +8,7 @@ mod bandwidth;
 mod forces;
 mod full_disk;
 mod grace;
+mod handover;
 mod left_out;
 mod losses;
 mod lost_gates;

@@ -1,0 +1,85 @@
+//! The data that this node still has of partitions that it has left, and the reasons.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use trellis_locks::Mutex;
+use trellis_spec::layout::LayoutVersion;
+use trellis_spec::quorum::NodeId;
+
+use crate::common::keyspace::PartitionEpoch;
+
+/// Why a node still has data that it no longer serves. The default is that it has none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HandoverReport {
+    /// Whether some data has not been checked yet.
+    pub is_checking: bool,
+    /// Whether some owner has not finished its sync.
+    pub awaits_sync: bool,
+    /// Whether some data is kept permanently, because a forced layout may have lost it.
+    pub is_retained: bool,
+    /// The owners whose evidence is missing, because they are offline, fail, or run an earlier release.
+    pub silent: BTreeSet<NodeId>,
+    /// The number of block references, inline bodies and K2V values whose content the owners do not have intact.
+    pub needed: u64,
+    /// The number of rows and K2V values whose metadata the owners have lost.
+    pub unidentified: u64,
+    /// Describes the first of the needed or unidentified data.
+    pub example: Option<String>,
+    /// The error of the last check.
+    pub error: Option<String>,
+}
+
+impl HandoverReport {
+    /// Whether the node has handed over all its data.
+    pub fn is_complete(&self) -> bool {
+        *self == HandoverReport::default()
+    }
+
+    /// The report about data that has not been checked.
+    pub(crate) fn checking() -> Self {
+        HandoverReport {
+            is_checking: true,
+            ..HandoverReport::default()
+        }
+    }
+
+    pub(crate) fn add(&mut self, other: &HandoverReport) {
+        self.is_checking |= other.is_checking;
+        self.awaits_sync |= other.awaits_sync;
+        self.is_retained |= other.is_retained;
+        self.silent.extend(&other.silent);
+        self.needed += other.needed;
+        self.unidentified += other.unidentified;
+        self.example = self.example.take().or_else(|| other.example.clone());
+        self.error = self.error.take().or_else(|| other.error.clone());
+    }
+}
+
+/// The reports about each epoch, and the newest layout under which the epochs were listed.
+#[derive(Debug, Default)]
+pub(crate) struct HandoverState(Mutex<(LayoutVersion, BTreeMap<PartitionEpoch, HandoverReport>)>);
+
+impl HandoverState {
+    /// Replaces all reports.
+    pub(crate) fn set_all(&self, layout: LayoutVersion, reports: BTreeMap<PartitionEpoch, HandoverReport>) {
+        *self.0.lock() = (layout, reports);
+    }
+
+    pub(crate) fn set(&self, epoch: PartitionEpoch, report: HandoverReport) {
+        self.0.lock().1.insert(epoch, report);
+    }
+
+    /// The sum of all reports. It is not complete unless the epochs were listed under the `newest` layout.
+    pub(crate) fn report(&self, newest: LayoutVersion) -> HandoverReport {
+        let (layout, reports) = &*self.0.lock();
+        let mut total = HandoverReport {
+            is_checking: *layout != newest,
+            ..HandoverReport::default()
+        };
+        reports.values().for_each(|report| total.add(report));
+        total
+    }
+}

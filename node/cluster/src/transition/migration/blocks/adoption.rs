@@ -1,0 +1,179 @@
+//! Adopts one pulled reference: stores it with the data that this node needs, or determines whether the sync must wait.
+
+use trellis_env::seeded::NodeRules;
+use trellis_spec::peer::CallReply;
+use trellis_spec::quorum::NodeId;
+use trellis_spec::row::BlockReference;
+use trellis_spec::share::{Pieces, Share, is_lost, is_remnant, is_synced_with};
+use trellis_storage::{Block, SpaceClass};
+
+use super::PendingReference;
+use super::search::Search;
+use crate::blocks::block_store::{BlockStore, BlockStoreError};
+use crate::coordinator::shares::Storage;
+use crate::gc::blocks::is_dead;
+use crate::health::missing_blocks::is_live_reference;
+use crate::transition::migration::unavailable::UnavailableBlock;
+use crate::transition::migration::{Interrupted, PartitionSync, Purpose, Scope};
+
+impl<S: Scope> PartitionSync<'_, S> {
+    /// Stores a reference, and fetches its data if necessary. Returns the block if it is needed and unavailable.
+    pub(super) async fn adopt(
+        &self,
+        pending: PendingReference,
+        reporters: &[NodeId],
+    ) -> Result<Option<UnavailableBlock>, Interrupted> {
+        let PendingReference { reference, holders } = pending;
+        let block_store = self.block_store();
+        // The reference is checked before the data, because data that has a reference cannot be deleted between the two
+        // checks.
+        let permit = self.coordinator.replica.disk_permit().await;
+        let refers = block_store.refers(self.place.partition, &reference)?;
+        let pieces = block_store.pieces(reference.block).await;
+        drop(permit);
+        let Some(needed) = self.missing_share(&reference, pieces, refers).await? else {
+            return Ok(None);
+        };
+        // Avoids fetching data that cannot be stored. A reference without data, such as that of an upload that full
+        // disks rejected, needs no space for a block.
+        block_store.check_open()?;
+        let has_holders = !holders.is_empty();
+        if !block_store.may_fetch() && has_holders {
+            return Err(Interrupted::Full);
+        }
+        let mut search = Search::new(self, &reference, needed);
+        if search.fetch(holders, reporters).await? {
+            return Ok(None);
+        }
+        let is_promised = has_holders && !is_beyond_repair(&search, reporters);
+        let Search {
+            unreachable, failing, ..
+        } = search;
+        let unavailable = UnavailableBlock {
+            reference,
+            unreachable,
+            failing,
+        };
+        self.adopt_without_data(unavailable, refers, is_promised).await
+    }
+
+    /// The data that must be fetched for a reference, given the pieces that this node has and whether it `refers` to
+    /// the block for that version. If none must be, the reference is stored or dead when this returns.
+    async fn missing_share(
+        &self,
+        reference: &BlockReference,
+        pieces: Pieces,
+        refers: bool,
+    ) -> Result<Option<Share>, Interrupted> {
+        let Some(needed) = self.needed(reference, pieces, refers).await else {
+            return Ok(None);
+        };
+        let is_here = is_synced_with::<NodeRules>(pieces, needed);
+        if refers && is_here || !refers && self.is_dead_in_repair(reference).await {
+            return Ok(None);
+        }
+        // Data from an earlier layout may be deleted before the reference is stored, and is then fetched.
+        let is_complete = is_here
+            && (self.store_reference(reference, None).await? == CallReply::Stored
+                || needed != Share::Copy && self.block_store().has_verified_share(reference.block).await);
+        Ok((!is_complete).then_some(needed))
+    }
+
+    /// Stores the reference of a block that no node has supplied, and returns the block if the sync must wait for it.
+    /// `is_promised` is whether a source has reported data that may still be there.
+    async fn adopt_without_data(
+        &self,
+        block: UnavailableBlock,
+        refers: bool,
+        is_promised: bool,
+    ) -> Result<Option<UnavailableBlock>, Interrupted> {
+        let reference = &block.reference;
+        // The holders may have deleted the data since they reported their references.
+        if is_dead(self.coordinator, reference).await {
+            return Ok(None);
+        }
+        // A reference without data is valid. Data that no node of a majority has was never acknowledged, unless a disk
+        // lost it. In that case the row refers to it, and an unreachable node may still have it. A repair must detect
+        // every such loss.
+        match self.store_reference(reference, None).await {
+            Err(error) if refers && error.is_full() => {}
+            stored => _ = stored?,
+        }
+        let may_others_have_it = !block.unreachable.is_empty() || !block.failing.is_empty();
+        let is_missing = is_promised
+            || match S::PURPOSE {
+                Purpose::Repair => may_others_have_it || is_live_reference(self.coordinator, reference).await,
+                Purpose::Transition => may_others_have_it && is_live_reference(self.coordinator, reference).await,
+            };
+        if is_missing && !is_promised {
+            tracing::warn!(
+                name = %reference.block, owner = ?reference.owner,
+                "no reachable node has a referenced block; waiting until the other nodes respond or are declared \
+                 lost, or the object is deleted or overwritten"
+            );
+        }
+        Ok(is_missing.then_some(block))
+    }
+
+    /// The data that this node needs for a reference, given the pieces that it has and whether it `refers` to the block
+    /// for that version. Returns `None` if the version turns out to be dead.
+    async fn needed(&self, reference: &BlockReference, pieces: Pieces, refers: bool) -> Option<Share> {
+        let (coordinator, snapshot) = (self.coordinator, self.coordinator.layouts().now());
+        let layout = snapshot.peer.knowledge.layout(self.place.view.hi);
+        let share = layout.and_then(|layout| layout.share(coordinator.me(), self.place.partition));
+        let Some(share @ Share::Fragment(_)) = share else {
+            return Some(share.unwrap_or(Share::Copy));
+        };
+        // A copy satisfies any bucket. An unreadable one is rewritten, because it would prevent the conversion.
+        if pieces.has_copy() || self.block_store().has_unreadable_copy(reference.block).await {
+            return Some(Share::Copy);
+        }
+        // A repair announces nothing, so it can leave the return to copies to the converter.
+        if S::PURPOSE == Purpose::Repair && refers && pieces.contains(share) {
+            return Some(share);
+        }
+        match coordinator.storage_of(reference).await {
+            Storage::Unknown if is_dead(coordinator, reference).await => None,
+            Storage::Unknown | Storage::Copies => Some(share.needed(false)),
+            Storage::Deleted | Storage::Coded => Some(share.needed(true)),
+        }
+    }
+
+    /// Stores a reference, and its data if it is supplied. Only a transition may use the reserve of the row store.
+    pub(super) async fn store_reference(
+        &self,
+        reference: &BlockReference,
+        block: Option<Block>,
+    ) -> Result<CallReply, BlockStoreError> {
+        let class = match S::PURPOSE {
+            Purpose::Transition => SpaceClass::Migration,
+            Purpose::Repair => SpaceClass::New,
+        };
+        let block_store = self.block_store();
+        block_store
+            .store_within(self.place.partition, reference.clone(), block, class)
+            .await
+    }
+
+    /// Whether a repair must skip this missing reference, because its version is dead.
+    async fn is_dead_in_repair(&self, reference: &BlockReference) -> bool {
+        S::PURPOSE == Purpose::Repair && is_dead(self.coordinator, reference).await
+    }
+
+    fn block_store(&self) -> BlockStore {
+        self.coordinator.replica.block_store().clone()
+    }
+}
+
+/// Whether the fragments that a failed search has found are too few, so that a source's report of data promises nothing.
+fn is_beyond_repair<S: Scope>(search: &Search<'_, S>, reporters: &[NodeId]) -> bool {
+    let mut silent = search.unreachable.iter().chain(&search.failing).peekable();
+    let have_all_replied = silent.peek().is_none();
+    // A repair can spread fragments of a failed upload, which must not make a transition wait for a minority. If a disk
+    // has lost a fragment instead, the row is live, and the sync still waits.
+    let have_sources_replied = !silent.any(|node| reporters.contains(node));
+    // The owners keep the fragments of a lost block, and the repair reports it.
+    search.may_be_coded
+        && (is_lost::<NodeRules>(search.found, have_all_replied)
+            || is_remnant::<NodeRules>(search.found, have_sources_replied))
+}
