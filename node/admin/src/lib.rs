@@ -93,6 +93,7 @@ pub use status::peers::links::{LinkStatus, StatusReport, Uplink};
 pub use status::peers::mismatch::{ClusterSetting, SettingMismatch};
 pub use status::peers::nodes::{describe_address_conflict, find_nodes, names};
 pub use status::peers::relays::RelayedLinkStatus;
+pub use status::redundancy::former_owners::FormerOwner;
 pub use status::redundancy::healing::{HealingChange, HealingGuard, HealingReport, PendingHealing};
 pub use status::redundancy::shares::SharesStatus;
 pub use status::storage::disks::{DiskMonitor, Disks};

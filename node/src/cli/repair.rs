@@ -127,9 +127,11 @@ fn format_lost(lost: &LostObjects) -> String {
         ));
     }
     lines.push(
-        "\nFirst bring back any offline node or missing disk. If the disk of a removed node is readable, run \
-         `trellis repair import-blocks`. Restore the objects from a backup, or delete them, only if \
-         they are still listed then. For an incomplete multipart upload, upload the parts again, or abort it by its upload ID."
+        "\nFirst bring back any offline node or missing disk. That includes a node that was removed or replaced, but \
+         upgrade it before you start it, because 0.3.0 and earlier then erase their data. If only its disk is readable, \
+         or it was declared lost, run `trellis repair import-blocks`. Restore the objects from a backup, or delete them, \
+         only if they are still listed then. For an incomplete multipart upload, upload the parts again, or abort it by \
+         its upload ID."
             .to_owned(),
     );
     lines.join("\n")
@@ -150,7 +152,8 @@ fn format_corrupt(report: &LossReport) -> Option<String> {
         lines.push("  and more, which will be listed once these are restored or deleted".to_owned());
     }
     lines.push(
-        "If a node is offline, start it first. Otherwise overwrite objects and items from a backup, or delete them; see \
+        "If a node is offline, start it first. Upgrade a removed or replaced node before that, because 0.3.0 and earlier \
+         then erase their data. Otherwise overwrite objects and items from a backup, or delete them; see \
          docs/operate/corrupt-files.md."
             .to_owned(),
     );

@@ -63,7 +63,7 @@ Example:
   trellis layout remove 0123abcd
 
 The change is staged on the queried node, and takes effect with `trellis layout apply`.
-Keep a removed node running until `trellis layout history` shows no migration in progress.")]
+Keep a removed node running until `trellis status` shows that it has handed over all its data.")]
 pub(in crate::cli) struct Remove {
     /// The node: its ID, a unique prefix of its ID, or its name in `trellis status`.
     node: String,

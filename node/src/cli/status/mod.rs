@@ -73,6 +73,7 @@ impl Status {
                 serving: json["serving"].as_bool().unwrap_or(json["health"]["state"] == "well"),
                 healing: Option::deserialize(&json["healing"])?,
                 shares: Option::deserialize(&json["shares"])?,
+                former_owners: Option::deserialize(&json["former_owners"])?.unwrap_or_default(),
                 protection: Option::deserialize(&json["protection"])?,
                 relayed_links: Option::deserialize(&json["relayed_links"])?.unwrap_or_default(),
             };
@@ -133,6 +134,8 @@ fn to_text(report: &StatusReport, options: &str) -> String {
             without_role(node, options)?
         ))
     });
+    let former_owners = report.former_owners.iter();
+    let former_owners = former_owners.map(|node| format!("\n{}: {}", names.with_id(&node.id), node.summary));
     format!(
         "node     {id} {zone}, trellis {version}, up {uptime}{next_step}
 data     {directory}
@@ -142,7 +145,7 @@ replicas {copies}{shares}{work}{moves}{limit}{healing}
 storage  log {log}, index {index}, blocks {blocks}; {free} free (excluding a reserve of {min_free}), {accepted_writes}; start {start}{reclaimable}{block_directories}
 uploads  {uploads}{webhooks}{upgrade}
 
-{nodes}{problems}{unassigned}
+{nodes}{problems}{unassigned}{former_owners}
 
 {disks}",
         id = short_id(&status.id),
@@ -150,6 +153,7 @@ uploads  {uploads}{webhooks}{upgrade}
         uptime = format_duration(status.uptime_seconds),
         next_step = next_step.map_or_else(String::new, |next_step| format!("\n         it {next_step}")),
         unassigned = unassigned.collect::<String>(),
+        former_owners = former_owners.collect::<String>(),
         directory = status.data_folder,
         health = health(&status.overall),
         protection = report.protection.as_ref().map_or_else(String::new, protection),

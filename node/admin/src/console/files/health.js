@@ -14,7 +14,9 @@ import { bytes, shortId, some } from "./text.js";
  * @typedef {{ folder: string, holds: string, size_bytes: number | null, free_bytes: number | null, state: string, why: string | null }} Disk
  * @typedef {{ id: string, told: "told" | "older-version" | "no-answer", disks: Disk[] }} NodeDisks
  * @typedef {{ state: "done" | "moving" } | { state: "copying", shares: number } | { state: "waiting", nodes: string[] }} Transition
+ * @typedef {{ id: string, is_empty: boolean, summary: string }} FormerOwner
  * @typedef {{ id: string, version: string, uptime_seconds: number, overall: { state: Verdict, problems: Problem[] }, nodes: Node[], disks: NodeDisks[],
+ *   former_owners?: FormerOwner[],
  *   health: { state: "well" | "unwell" },
  *   copies: { state: "full" | "lacking", partitions: number, partitions_below: number, worst_missing: number, missing: Missing,
  *     seconds_left: number | null },

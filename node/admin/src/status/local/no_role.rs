@@ -29,7 +29,7 @@ pub enum NoRole {
     LeftOut,
     /// The node was removed, but a layout in which it stores data is still active.
     Leaving,
-    /// The node was removed and is no longer needed.
+    /// The node was removed, and no active layout includes it.
     Removed,
     /// The node was removed or left out, and may hold data that was lost when a layout was forced.
     Kept,
@@ -85,9 +85,8 @@ impl NoRole {
                  `trellis layout history{options}` shows no migration in progress"
             ),
             NoRole::Removed => format!(
-                "was removed from the layout and has no partitions: once `trellis status{options}` shows that all \
-                 replicas are in sync, stop it and delete its directories. Keep them while any data is lost, because \
-                 they may be needed to restore it. To add it again, run: {assign}"
+                "was removed from the layout and has no partitions: once `trellis status{options}` shows that it has \
+                 handed over all its data, stop it and delete its directories. To add it again, run: {assign}"
             ),
             // The node must be stopped, because its garbage collector would delete the blocks whose rows were lost.
             NoRole::Kept => {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join3;
+use futures_util::future::join4;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::bandwidth::throughput::Throughput;
 use trellis_cluster::folder::NodeName;
@@ -11,6 +11,7 @@ use trellis_spec::quorum::NodeId;
 use crate::status::context::AdminContext;
 use crate::status::context::report::Assembled;
 use crate::status::peers::relays::{RelayedLinkStatus, relayed_links};
+use crate::status::redundancy::former_owners::FormerOwner;
 use crate::status::redundancy::healing::HealingReport;
 use crate::status::redundancy::shares::SharesStatus;
 use crate::status::verdict::protection::Protection;
@@ -40,6 +41,8 @@ pub struct StatusReport {
     pub relayed_links: Vec<RelayedLinkStatus>,
     /// The state of erasure coding or of the witness. Null if the cluster uses neither.
     pub shares: Option<SharesStatus>,
+    /// The removed nodes that are connected, and whether they still have data.
+    pub former_owners: Vec<FormerOwner>,
 }
 
 /// The links of a node.
@@ -86,7 +89,9 @@ impl AdminContext {
 
     async fn report_with(&self, status: impl Future<Output = Assembled>, healing_max_age: Duration) -> StatusReport {
         let healing = self.healing(healing_max_age);
-        let ((status, votes, shares), uplink, healing) = join3(status, self.uplink(), healing).await;
+        let former_owners = Box::pin(self.former_owners());
+        let ((status, votes, shares), uplink, healing, former_owners) =
+            join4(status, self.uplink(), healing, former_owners).await;
         let serving = self.serving_with(&votes).await.serving;
         StatusReport {
             protection: Some(self.protection(&status, &votes)),
@@ -96,6 +101,7 @@ impl AdminContext {
             serving,
             healing,
             shares,
+            former_owners,
         }
     }
 

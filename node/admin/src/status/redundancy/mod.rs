@@ -1,6 +1,7 @@
 //! The replication of the data, and the work that restores or changes it.
 
 pub mod copies;
+pub(crate) mod former_owners;
 pub(crate) mod healing;
 pub(crate) mod shares;
 pub(crate) mod survey;

@@ -11,7 +11,7 @@ import { Staged } from "./staged.js";
 /**
  * @typedef {import("../health.js").Node} Node
  * @typedef {import("./cluster.js").Layout} Layout
- * @typedef {{ old: Node, layout: Layout, reload: () => Promise<void> }} StepProps
+ * @typedef {{ old: Node, layout: Layout, handover?: import("../health.js").FormerOwner, reload: () => Promise<void> }} StepProps
  */
 
 const STEPS = [
@@ -37,6 +37,7 @@ export function Replacement({ path, status }) {
   const layout = loaded.value;
   const old = layout?.nodes.find((node) => id && node.id.startsWith(id));
   const step = layout ? currentStep(old, layout) : -1;
+  const handover = status.value?.former_owners?.find((node) => node.id === old?.id);
   // A node can be replaced while only uploads fail, which may be what restores them.
   const isUnavailable = status.value?.health.state === "unwell";
   return html`
@@ -53,7 +54,7 @@ export function Replacement({ path, status }) {
         ${STEPS.map(
           ({ title, view }, index) => html`<li key=${title} aria-current=${index === step ? "step" : null}>
             <h2>${title} ${index < step && html`<span class="tag">done</span>`}</h2>
-            ${index === step && !isUnavailable && html`<${view} old=${old} layout=${layout} reload=${loaded.reload} />`}
+            ${index === step && !isUnavailable && html`<${view} old=${old} layout=${layout} handover=${handover} reload=${loaded.reload} />`}
           </li>`,
         )}
       </ol>
@@ -101,9 +102,10 @@ function Copy({ old, layout }) {
 }
 
 /** @param {StepProps} props */
-function Forget({ old, reload }) {
+function Forget({ old, handover, reload }) {
   const { isBusy, error, act } = useAction();
   const forget = () => admin("POST", "/v1/nodes/forget", { node: old.id }).then(reload);
+  if (handover && !handover.is_empty) return html`<p class="notice warning">The old node ${handover.summary}.</p>`;
   return html`<section class="card">
     <p>All data has been copied. ${isUp(old) ? "Stop the old node, then remove it" : "Remove the old node"} from the list of nodes.</p>
     ${old.no_role === "kept" && html`<p class="notice warning">Keep its disks: they may hold data that was lost when a layout was forced.</p>`}
