@@ -9,18 +9,18 @@ use std::fmt::{self, Display, Formatter};
 
 use trellis_node::cluster::decode;
 use trellis_node::storage::{Rows, RowsError};
-use trellis_spec::causal::Entry;
+use trellis_spec::causal::{Dot, Entry};
 use trellis_spec::layout::{Knowledge, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::Cell;
+use trellis_spec::register::{Cell, OpId};
 use trellis_spec::row::{Blob, Block, BlockName, Body, Row, VersionId};
 
 /// The table of the rows.
 pub(crate) const ROWS: u8 = b'h';
 /// The table of the bodies of small objects.
-const INLINE_BODIES: u8 = b'i';
+pub(crate) const INLINE_BODIES: u8 = b'i';
 /// The table of the values of K2V items.
-const ITEM_VALUES: u8 = b'V';
+pub(crate) const ITEM_VALUES: u8 = b'V';
 /// The table of the purge watermarks.
 pub(crate) const PURGE_WATERMARKS: u8 = b'f';
 /// The tables of block references, and of the marks on blocks whose last reference was removed. Both are always stored
@@ -28,6 +28,11 @@ pub(crate) const PURGE_WATERMARKS: u8 = b'f';
 pub(crate) const REFERENCES: u8 = b'r';
 const MARKS: u8 = b'm';
 const BLOCK_TABLES_VERSION: LayoutVersion = LayoutVersion(1);
+/// The prefixes of the records of the layouts, and of the oldest active layout of each partition.
+pub(crate) const LAYOUT_CONTENTS: &[u8] = b"lc";
+pub(crate) const OLDEST_LAYOUTS: &[u8] = b"lo";
+/// The operation ID of the value that replaces a row whose metadata is lost.
+pub(crate) const PLACEHOLDER: OpId = OpId(*b"metadata is lost");
 /// The position of the partition in a physical key, which starts with the table's tag, the partition, and the layout
 /// version at which the node entered it.
 const PARTITION: std::ops::Range<usize> = 1..3;
@@ -57,6 +62,12 @@ pub(crate) fn reference(partition: Partition, block: BlockName, version: Version
 /// The key of the mark of a block that has no reference left.
 pub(crate) fn mark(partition: Partition, block: BlockName) -> Vec<u8> {
     physical(MARKS, partition, BLOCK_TABLES_VERSION, &block.0)
+}
+
+/// The key of the K2V value with this dot, in the item of the value `key`. Neither key has the physical prefix.
+pub(crate) fn sibling_value(key: &[u8], dot: Dot) -> Vec<u8> {
+    let dot = [dot.by.0.to_be_bytes(), dot.number.to_be_bytes()].concat();
+    [&key[..key.len() - dot.len()], &dot].concat()
 }
 
 fn physical(table: u8, partition: Partition, entered: LayoutVersion, key: &[u8]) -> Vec<u8> {

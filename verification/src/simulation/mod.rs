@@ -12,7 +12,8 @@
 //!    same value through every node, even while any one node is down. Finally, a cluster that reports itself as healthy
 //!    must survive the failures that it states.
 //!
-//! The checkers in [`crate::history`] validate the responses from all phases.
+//! The checkers in [`crate::history`] validate the responses from all phases, and another check covers
+//! every removal of data.
 //!
 //! The nodes are those that the binary runs, from the object store down to the rules of `trellis-spec`. Only the
 //! network, disks, clocks and randomness are simulated. Every random choice is drawn from one seed, so the same seed
@@ -37,6 +38,7 @@ mod lifecycle;
 mod reads;
 mod records;
 mod relays;
+mod removals;
 mod sabotage;
 pub mod scenario;
 mod shards;
@@ -310,7 +312,7 @@ impl World {
         let sim = SimHandle::new(simulation, setup.forced.clone());
         let params = Params::draw(&sim, setup);
         let (counters, journal) = (Counters::default(), Journal::new(simulation));
-        let cluster = SimulatedCluster::new(simulation, &params, setup.sabotage, recording, &counters);
+        let cluster = SimulatedCluster::new(simulation, &params, setup.sabotage, recording, &journal, &counters);
         World {
             sim,
             params,

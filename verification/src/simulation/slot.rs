@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU16;
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_node::cluster::{DiskReport, Limits, PeerLogs};
 use trellis_node::link::{Service, VERSION};
-use trellis_node::storage::{MemoryBlockDisk, MemoryBlocks, MemoryDisk, Rows};
+use trellis_node::storage::{Blocks, MemoryBlockDisk, MemoryDisk, Rows};
 use trellis_node::store::assembly::AssembledNode;
 use trellis_node::testing::simulation::SimulatedNode;
 use trellis_spec::layout::Member;
@@ -50,7 +50,7 @@ pub(super) struct Process {
     pub(super) service: Option<Arc<dyn Service>>,
     pub(super) row_store: Option<Arc<dyn Rows>>,
     /// The block store, from which fault injectors pick blocks to corrupt.
-    pub(super) blocks: Option<Arc<MemoryBlocks>>,
+    pub(super) blocks: Option<Arc<dyn Blocks>>,
 }
 
 impl Slot {

@@ -8,6 +8,7 @@ mod disks;
 mod impairments;
 mod machines;
 mod secrets;
+mod stores;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -19,9 +20,7 @@ use trellis_node::cluster::{
 };
 use trellis_node::env::Env;
 use trellis_node::link::{Message, PeerId, Service, VERSION};
-use trellis_node::storage::{
-    Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows, OpenError, OpenReport, Rows,
-};
+use trellis_node::storage::{Blocks, MemoryBlockDisk, MemoryDisk, Rows};
 use trellis_node::store::ClusterStore;
 use trellis_node::store::assembly::{AssembledNode, NodeBuilder, NodeParts};
 use trellis_node::testing::network::{Faults, SimulatedNetwork};
@@ -38,9 +37,11 @@ use super::config::profile::Damage;
 use super::faults::older_peers::{FIRST_FORMAT, LimitedNetwork};
 use super::interceptor::Interceptor;
 use super::records::counters::Counters;
+use super::records::journal::Journal;
 use super::records::outages::{Impairment, Outages};
 use super::records::recording::Recording;
 use super::records::traffic::CountingService;
+use super::removals::Removals;
 use super::sabotage::{MessageSabotage, Sabotage};
 use super::shards::Balancers;
 use super::slot::{Process, Slot};
@@ -50,10 +51,6 @@ pub(super) use secrets::SecretFiles;
 const NAMES: [&str; 10] = [
     "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten",
 ];
-/// The shortest time that a flush takes.
-const FLUSH_MIN: Duration = Duration::from_micros(100);
-/// The minimum duration of a block write.
-const BLOCK_WRITE_TIME: Duration = Duration::from_millis(2);
 
 /// The nodes of a run.
 pub(crate) struct SimulatedCluster {
@@ -75,6 +72,7 @@ pub(crate) struct SimulatedCluster {
     message_sabotage: MessageSabotage,
     recording: Recording,
     counters: Counters,
+    removals: Removals,
     slots: Vec<Slot>,
     balancers: Balancers,
     /// A node whose clock is always correct.
@@ -102,12 +100,13 @@ impl SimulatedCluster {
         params: &Params,
         sabotage: Sabotage,
         recording: &Recording,
+        journal: &Journal,
         counters: &Counters,
     ) -> Self {
         let first_layout = |members: &[Member]| {
             initial(members.to_vec(), params.replicas, params.partitions).expect("each node has its own zone")
         };
-        let mut cluster = Self::stopped(simulation, params, counters, first_layout);
+        let mut cluster = Self::stopped(simulation, params, journal, counters, first_layout);
         (cluster.sabotage, cluster.recording) = (sabotage, recording.clone());
         cluster.message_sabotage = MessageSabotage::new(sabotage);
         if let Some(older) = &params.older_peers {
@@ -131,8 +130,9 @@ impl SimulatedCluster {
         first_layout: impl FnOnce(&[Member]) -> Layout,
         limits: Vec<Limits>,
         interceptor: &Interceptor,
+        journal: &Journal,
     ) -> Self {
-        let mut cluster = Self::stopped(simulation, params, &Counters::default(), first_layout);
+        let mut cluster = Self::stopped(simulation, params, journal, &Counters::default(), first_layout);
         cluster.interceptor = Some(interceptor.clone());
         for (slot, limits) in cluster.slots.iter_mut().zip(limits) {
             slot.limits = limits;
@@ -145,6 +145,7 @@ impl SimulatedCluster {
     fn stopped(
         simulation: &Simulation,
         params: &Params,
+        journal: &Journal,
         counters: &Counters,
         first_layout: impl FnOnce(&[Member]) -> Layout,
     ) -> Self {
@@ -168,6 +169,7 @@ impl SimulatedCluster {
             message_sabotage: MessageSabotage::default(),
             recording: Recording::off(),
             counters: counters.clone(),
+            removals: Removals::new(journal, counters),
             slots: members.into_iter().zip(NAMES).map(slot).collect(),
             balancers: Balancers::new(params.has(Feature::Shards)),
             reference_clock: simulation.node("reference"),
@@ -211,7 +213,7 @@ impl SimulatedCluster {
         self.slots[index].machine().blocks
     }
 
-    pub(crate) fn blocks(&self, index: usize) -> Option<Arc<MemoryBlocks>> {
+    pub(crate) fn blocks(&self, index: usize) -> Option<Arc<dyn Blocks>> {
         self.slots[index].process().blocks.clone()
     }
 
@@ -317,12 +319,7 @@ impl SimulatedCluster {
         self.row_disk(index).cut_power_or_kill(self.simulation.draw(u64::MAX));
         let env = node.env();
         let (rows, open_report) = self.open_rows(index, &env);
-        let rows: Arc<dyn Rows> = self.sabotage.wrap_rows(Arc::new(rows), &env, self.sabotage_one_in);
-        let blocks = Arc::new(MemoryBlocks::open(
-            &self.block_disk(index),
-            env.clone(),
-            BLOCK_WRITE_TIME,
-        ));
+        let blocks = self.open_blocks(index, &env);
         let parts = NodeParts {
             id: self.id(index),
             key: self.peer(index),
@@ -386,43 +383,6 @@ impl SimulatedCluster {
                 node.meet(&others);
             }
         }
-    }
-
-    /// Opens a node's row store. If that fails because the disk is corrupt or full, repairs the disk and retries. If
-    /// files are damaged permanently, replaces the machine instead.
-    fn open_rows(&self, index: usize, env: &Env) -> (MemoryRows, OpenReport) {
-        let disk = &self.row_disk(index);
-        // Opening a simulated disk copies all of its rows in one scan, which would start over after every miss.
-        disk.set_cold_cache(None);
-        let flush = Flush::After {
-            least: FLUSH_MIN,
-            most: FLUSH_MIN + self.simulation.draw_duration(self.flush_max),
-        };
-        let (rows, open_report) = MemoryRows::open(disk, env.clone(), flush).unwrap_or_else(|error| {
-            self.counters.count(match error {
-                OpenError::Damaged { .. } => "a node did not start on a damaged log",
-                OpenError::Io { .. } => "a node did not start on a full disk",
-                OpenError::Locked { .. }
-                | OpenError::Newer { .. }
-                | OpenError::Older { .. }
-                | OpenError::BlockFolder(_) => "a node did not start",
-            });
-            if self.has_decaying_files(index) && matches!(error, OpenError::Damaged { .. }) {
-                self.install_new_machine(index);
-            }
-            disk.restore_flipped_bits();
-            disk.set_full(false);
-            MemoryRows::open(&self.row_disk(index), env.clone(), flush).expect("the disk has been repaired")
-        });
-        // Clear any corruption that did not prevent the store from opening.
-        disk.restore_flipped_bits();
-        let backup = self.slots[index].backup().take();
-        if backup.is_some_and(|backup| backup.restore_layouts(&rows)) {
-            self.counters.count("a corrupt layout record was restored");
-        }
-        self.free_space_for_first_start(index, &rows);
-        self.cool_disk(index, env);
-        (rows, open_report)
     }
 
     /// Whether a node is up, and has learned that its peers reject its data as outdated, so that it must not serve.

@@ -14,7 +14,8 @@ use trellis_node::testing::keychain::{Keychain, KeychainState, KeychainStore, Sa
 use trellis_node::testing::simulation::SimulatedNode;
 use trellis_spec::secret::History;
 
-use super::{BLOCK_WRITE_TIME, FLUSH_MIN, SimulatedCluster};
+use super::SimulatedCluster;
+use super::stores::{BLOCK_WRITE_TIME, FLUSH_MIN};
 use crate::simulation::slot::Machine;
 
 const FIRST_SECRET: [u8; 32] = [7; 32];

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use trellis_node::storage::{Blocks, FileDamage, Flush, MemoryRows, Rows, StoreFile};
+use trellis_node::storage::{FileDamage, Flush, MemoryRows, Rows, StoreFile};
 
 use super::relayout;
 use super::replacement::{self, VICTIM};
@@ -155,7 +155,7 @@ async fn damage_block(world: &World) {
     }
     let name = *world.sim.pick(&names);
     let is_damaged = match world.sim.percent(50) {
-        true => disk.corrupt(name),
+        true => world.cluster.corrupt_block(VICTIM, name),
         false => disk.lose(name),
     };
     if is_damaged {

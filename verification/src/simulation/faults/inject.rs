@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
 use serde::Deserialize;
-use trellis_node::storage::Blocks;
 use trellis_node::testing::network::Faults;
 
 use super::replacement::{self, VICTIM};
@@ -341,7 +340,7 @@ async fn corrupt_block(world: &World) {
         return;
     };
     let name = (!names.found.is_empty()).then(|| *world.sim.pick(&names.found));
-    if let Some(name) = name.filter(|name| world.cluster.block_disk(VICTIM).corrupt(*name)) {
+    if let Some(name) = name.filter(|name| world.cluster.corrupt_block(VICTIM, *name)) {
         count_damage(world, VICTIM, name);
         world.journal.record_fault(Feature::Corruption);
         world.counters.count("a block was corrupted");

@@ -74,6 +74,9 @@ impl Store {
 
 /// Destroys the body or the metadata of a write on every running node.
 pub(super) fn destroy(world: &World, key: &Key, write: &Write, loss: Loss) {
+    if loss == Loss::Body {
+        world.cluster.removals().record_damaged_value(&write.body);
+    }
     for node in 0..world.cluster.len() {
         if loss == Loss::Body {
             world.cluster.row_disk(node).damage_value(&write.body);
@@ -82,7 +85,7 @@ pub(super) fn destroy(world: &World, key: &Key, write: &Write, loss: Loss) {
             for copy in store.copies(key).iter().filter(|copy| copy.object.etag == write.etag) {
                 let head = Bytes::from(stored::row(copy.partition, copy.entered, &copy.row));
                 let batch = vec![(head.clone(), Change::Put(Bytes::from_static(CORRUPT_VALUE)))];
-                let applied = store.rows.apply_within(batch, SpaceClass::Upkeep);
+                let applied = (world.cluster.removals()).inject(|| store.rows.apply_within(batch, SpaceClass::Upkeep));
                 // Like compaction, the read lists the row as corrupt.
                 assert!(applied.is_ok() && store.rows.get(&head).is_err(), "{applied:?}");
             }

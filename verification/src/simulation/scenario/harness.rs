@@ -96,8 +96,15 @@ impl Harness {
         let params = Params::for_scenario(nodes, plan.replicas, inspects_disks, limits::shared_limits(plan));
         let limits = (0..nodes).map(|node_index| limits::node_limits(plan, node_index));
         let first_layout = |members: &[Member]| layouts::first_layout(plan, &params, members);
-        let cluster = SimulatedCluster::for_scenario(simulation, &params, first_layout, limits.collect(), &interceptor);
         let (journal, counters) = (Journal::new(simulation), Counters::default());
+        let cluster = SimulatedCluster::for_scenario(
+            simulation,
+            &params,
+            first_layout,
+            limits.collect(),
+            &interceptor,
+            &journal,
+        );
         let world = World {
             sim,
             params,

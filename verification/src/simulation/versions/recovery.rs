@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use trellis_node::cluster::decode;
-use trellis_node::storage::Blocks;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::lock::{Bypass, LockChange};

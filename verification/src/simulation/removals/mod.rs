@@ -1,0 +1,248 @@
+//! Checks that no node removes the last intact copy of a version that the cluster's rows name.
+//!
+//! Every node's stores are [wrapped](stores), so the check covers any code that removes or replaces data. It mirrors
+//! the rows of all machines, including stopped and removed ones, and uses none of the nodes' rules for deletion. It
+//! never reads through a row store, draws a random number or waits, so it does not change a run.
+
+mod blocks;
+mod items;
+mod owners;
+mod rows;
+mod stores;
+mod versions;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use trellis_locks::Mutex;
+use trellis_node::storage::{BlockName, MemoryDisk};
+use trellis_spec::quorum::NodeId;
+
+use super::backup::LAYOUTS;
+use super::records::counters::Counters;
+use super::records::journal::Journal;
+use super::slot::Machine;
+use crate::stored;
+use blocks::BlockDisks;
+use items::Items;
+use owners::{Owners, Place};
+use rows::{Piece, RowCopies};
+use versions::{Version, Versions};
+
+pub(super) use stores::{WatchedBlocks, WatchedRows};
+
+/// The most losses of each kind that a run reports.
+const REPORTS_MAX: usize = 3;
+
+/// The new value of a key of a row store, or `None` if the key is removed.
+type Write = (Bytes, Option<Bytes>);
+
+/// The check of one run. Clones share their state.
+#[derive(Clone)]
+pub(crate) struct Removals {
+    state: Arc<Mutex<State>>,
+    journal: Journal,
+    counters: Counters,
+}
+
+#[derive(Default)]
+struct State {
+    machines: BTreeMap<NodeId, MirroredStore>,
+    owners: Owners,
+    rows: RowCopies,
+    items: Items,
+    blocks: BlockDisks,
+    /// Whether the current writes are an injected fault.
+    is_injecting: bool,
+    /// The number of losses of each kind.
+    losses: BTreeMap<&'static str, usize>,
+}
+
+/// The row store of one machine.
+#[derive(Default)]
+struct MirroredStore {
+    /// The index of the node.
+    index: usize,
+    /// The value of every [mirrored](is_mirrored) key that the store has ever had.
+    values: BTreeMap<Bytes, Option<Bytes>>,
+}
+
+/// Whether the check depends on a key of a row store.
+fn is_mirrored(key: &[u8]) -> bool {
+    matches!(
+        key.first(),
+        Some(&(stored::ROWS | stored::INLINE_BODIES | stored::ITEM_VALUES | LAYOUTS))
+    )
+}
+
+impl Removals {
+    pub(crate) fn new(journal: &Journal, counters: &Counters) -> Self {
+        Removals {
+            state: Arc::default(),
+            journal: journal.clone(),
+            counters: counters.clone(),
+        }
+    }
+
+    /// Reads the disks of a machine whose row store has just been opened. They can have lost writes, or be restored.
+    pub(super) fn attach(&self, index: usize, machine: &Machine) {
+        let (state, node) = (&mut *self.state.lock(), machine.member.id);
+        let store = state.machines.entry(node).or_default();
+        store.index = index;
+        state.blocks.attach(node, machine.blocks.clone());
+        state.reload(node, &machine.rows);
+    }
+
+    /// Runs a fault that writes to row stores. Its removals are not checked.
+    pub(crate) fn inject<T>(&self, fault: impl FnOnce() -> T) -> T {
+        self.state.lock().is_injecting = true;
+        let result = fault();
+        self.state.lock().is_injecting = false;
+        result
+    }
+
+    /// Records that a fault has damaged this value in the log of every machine.
+    pub(crate) fn record_damaged_value(&self, damaged: &Bytes) {
+        let state = &mut *self.state.lock();
+        for node in Vec::from_iter(state.machines.keys().copied()) {
+            let values = state.machines[&node].values.iter();
+            let copies = values.filter(|(_, value)| value.as_ref() == Some(damaged));
+            let writes = Vec::from_iter(copies.map(|(key, _)| (key.clone(), None)));
+            state.apply(node, &writes);
+        }
+    }
+
+    /// Records that a fault has altered a file with this name on some disk.
+    pub(crate) fn record_damaged_file(&self, file: BlockName) {
+        self.state.lock().blocks.suspect(file);
+    }
+
+    /// Checks a batch that a node has applied.
+    fn check_batch(&self, node: NodeId, writes: &[Write]) {
+        let state = &mut *self.state.lock();
+        let effects = state.apply(node, writes);
+        if state.is_injecting || effects.removals == 0 {
+            return;
+        }
+        self.counters.add("removals: a row was checked", effects.removals);
+        for version in effects.lost_versions {
+            let subject = format!("of {}", state.describe(&version));
+            self.report(state, node, "a row", &subject);
+        }
+        for value in effects.lost_values {
+            self.report(state, node, "a K2V value", &value.escape_ascii().to_string());
+        }
+    }
+
+    fn has_intact_file(&self, node: NodeId, file: BlockName) -> bool {
+        self.state.lock().blocks.is_intact(node, file)
+    }
+
+    /// Checks the removal of an intact file, which has just taken effect.
+    fn check_file(&self, node: NodeId, file: BlockName) {
+        let state = &mut *self.state.lock();
+        self.counters.count("removals: a block or a fragment was checked");
+        let Some(block) = state.rows.listed_block(file) else {
+            return;
+        };
+        if !state.blocks.has_lost(block, file) {
+            return;
+        }
+        self.counters.count("removals: the last copy of a block was checked");
+        let versions = state.versions();
+        let mut named = versions.named_users(&Piece::Block(block)).into_iter();
+        if let Some(version) = named.find(|version| versions.is_readable(version, Some(block))) {
+            let subject = format!("{block} of {}", state.describe(&version));
+            self.report(state, node, "a block", &subject);
+        }
+    }
+
+    fn report(&self, state: &mut State, node: NodeId, kind: &'static str, subject: &str) {
+        let index = state.machines[&node].index;
+        let losses = state.losses.entry(kind).or_default();
+        *losses += 1;
+        if *losses <= REPORTS_MAX {
+            let problem = format!("node {index} has removed the last intact copy of {kind} {subject}");
+            self.journal.fail(problem);
+        }
+    }
+}
+
+/// What a batch has removed.
+struct Effects {
+    /// The number of intact rows and K2V values.
+    removals: usize,
+    /// The named versions that were readable, and no longer are.
+    lost_versions: Vec<Version>,
+    /// The keys of the named K2V values that have lost their last copy.
+    lost_values: Vec<Vec<u8>>,
+}
+
+impl State {
+    fn versions(&self) -> Versions<'_> {
+        Versions {
+            owners: &self.owners,
+            rows: &self.rows,
+            blocks: &self.blocks,
+        }
+    }
+
+    /// Names a version, and lists the remaining copies of its row.
+    fn describe(&self, version: &Version) -> String {
+        let copies = self.rows.of(&version.key).map(|(place, copy)| {
+            let role = if self.owners.includes(place) {
+                "owner"
+            } else {
+                "former owner"
+            };
+            format!("\n  node {} ({role}): {copy}", self.machines[&place.node].index)
+        });
+        format!("{version}{}", copies.collect::<String>())
+    }
+
+    fn reload(&mut self, node: NodeId, disk: &MemoryDisk) {
+        let changed = |(key, value): (&Bytes, &Option<Bytes>)| {
+            let durable = disk.durable(key);
+            (durable != *value).then(|| (key.clone(), durable))
+        };
+        let writes = Vec::from_iter(self.machines[&node].values.iter().filter_map(changed));
+        self.apply(node, &writes);
+    }
+
+    /// Applies a batch to the mirror of a machine.
+    fn apply(&mut self, node: NodeId, writes: &[Write]) -> Effects {
+        let (mut rows, mut values) = (rows::Changes::new(), items::Changes::new());
+        for (physical, value) in writes {
+            if physical[0] == LAYOUTS {
+                self.owners.observe(physical, value.as_deref());
+                continue;
+            }
+            let (partition, entered, key) = stored::parse(physical).expect("the key has a partition");
+            let place = Place {
+                node,
+                partition,
+                entered,
+            };
+            match physical[0] {
+                stored::ITEM_VALUES => self.items.stage(&mut values, (key, place), value.as_deref()),
+                table => self.rows.stage(&mut rows, (key, place), table, value.as_ref()),
+            }
+            let store = self.machines.get_mut(&node).expect("the machine is attached");
+            store.values.insert(physical.clone(), value.clone());
+        }
+
+        let versions = self.versions();
+        let (removed_rows, mut lost_versions) = versions.at_risk(&rows);
+        let is_in_use = |bucket| versions.bucket_row(bucket).is_some();
+        let (removed_values, lost_values) = self.items.losses(&values, &self.owners, is_in_use);
+        self.rows.commit(rows, &self.owners);
+        self.items.commit(values);
+        lost_versions.retain(|version| !self.versions().is_readable(version, None));
+        Effects {
+            removals: removed_rows + removed_values,
+            lost_versions,
+            lost_values,
+        }
+    }
+}

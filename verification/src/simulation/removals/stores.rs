@@ -1,0 +1,152 @@
+//! The wrappers of a node's stores, which report every change to the [check](Removals).
+
+use std::future::poll_fn;
+
+use bytes::Bytes;
+use trellis_node::env::Boxed;
+use trellis_node::storage::{
+    Batch, Block, BlockName, BlockNames, Blocks, BlocksError, MemoryBlocks, MemoryRows, Position, Rows, RowsError,
+    SpaceClass, StorageFault, Urgency, Verification, Versioned, WriteAdmission,
+};
+use trellis_node::testing::shares::fragment;
+use trellis_spec::quorum::NodeId;
+
+use super::{Removals, is_mirrored};
+
+pub(in crate::simulation) struct WatchedRows {
+    pub(in crate::simulation) rows: MemoryRows,
+    pub(in crate::simulation) node: NodeId,
+    pub(in crate::simulation) removals: Removals,
+}
+
+pub(in crate::simulation) struct WatchedBlocks {
+    pub(in crate::simulation) blocks: MemoryBlocks,
+    pub(in crate::simulation) node: NodeId,
+    pub(in crate::simulation) removals: Removals,
+}
+
+impl Rows for WatchedRows {
+    fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
+        self.apply_within(batch, SpaceClass::New)
+    }
+
+    fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
+        let mirrored = batch.iter().filter(|(key, _)| is_mirrored(key));
+        let writes = Vec::from_iter(mirrored.map(|(key, change)| (key.clone(), change.clone().into_value())));
+        let position = self.rows.apply_within(batch, class)?;
+        self.removals.check_batch(self.node, &writes);
+        Ok(position)
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
+        self.rows.get(key)
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Bytes)>>, RowsError> {
+        self.rows.scan(from, to, limit)
+    }
+
+    fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<Bytes>>, RowsError> {
+        self.rows.keys(from, to, limit)
+    }
+
+    fn ready(&self) -> Boxed<'_, Result<(), RowsError>> {
+        self.rows.ready()
+    }
+
+    fn starts(&self) -> u64 {
+        self.rows.starts()
+    }
+
+    fn durable_so_far(&self) -> Position {
+        self.rows.durable_so_far()
+    }
+
+    fn taking(&self) -> WriteAdmission {
+        self.rows.taking()
+    }
+
+    fn fault(&self) -> Option<StorageFault> {
+        self.rows.fault()
+    }
+
+    fn verify(&self, pass: &mut Verification) -> Result<Option<u64>, RowsError> {
+        self.rows.verify(pass)
+    }
+
+    fn format(&self) -> u32 {
+        self.rows.format()
+    }
+
+    fn enter_format(&self, format: u32) -> Result<(), RowsError> {
+        self.rows.enter_format(format)
+    }
+
+    fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> Boxed<'_, ()> {
+        self.rows.run_blocking(job)
+    }
+
+    fn durable(&self, position: Position) -> Boxed<'_, Result<(), RowsError>> {
+        self.rows.durable(position)
+    }
+}
+
+impl WatchedBlocks {
+    /// Runs a write that can destroy a file. Other tasks run while it waits, so the file is compared around each poll.
+    async fn watch<T>(&self, file: BlockName, mut write: Boxed<'_, T>) -> T {
+        let is_intact = || self.removals.has_intact_file(self.node, file);
+        poll_fn(|context| {
+            let was_intact = is_intact();
+            let poll = write.as_mut().poll(context);
+            if was_intact && !is_intact() {
+                self.removals.check_file(self.node, file);
+            }
+            poll
+        })
+        .await
+    }
+}
+
+impl Blocks for WatchedBlocks {
+    fn remove(&self, name: BlockName) -> Boxed<'_, Result<(), BlocksError>> {
+        Box::pin(self.watch(name, self.blocks.remove(name)))
+    }
+
+    fn put(&self, block: Block) -> Boxed<'_, Result<(), BlocksError>> {
+        // The store does not hash data that the node claims to have verified.
+        let name = block.name();
+        if !self.removals.has_intact_file(self.node, name) || fragment::is_intact(name, block.data()) {
+            return self.blocks.put(block);
+        }
+        self.removals.record_damaged_file(name);
+        Box::pin(self.watch(name, self.blocks.put(block)))
+    }
+
+    fn name(&self, data: Bytes, urgency: Urgency) -> Boxed<'_, Result<Block, BlocksError>> {
+        self.blocks.name(data, urgency)
+    }
+
+    fn get(&self, name: BlockName) -> Boxed<'_, Result<Option<Bytes>, BlocksError>> {
+        self.blocks.get(name)
+    }
+
+    fn has(&self, name: BlockName) -> Boxed<'_, Result<bool, BlocksError>> {
+        self.blocks.has(name)
+    }
+
+    fn size(&self, name: BlockName) -> Boxed<'_, Result<Option<u64>, BlocksError>> {
+        self.blocks.size(name)
+    }
+
+    fn list(&self, after: Option<BlockName>, limit: usize) -> Boxed<'_, Result<BlockNames, BlocksError>> {
+        self.blocks.list(after, limit)
+    }
+
+    fn check_open(&self) -> Result<(), BlocksError> {
+        self.blocks.check_open()
+    }
+
+    fn is_disk_away(&self) -> bool {
+        self.blocks.is_disk_away()
+    }
+}

@@ -1,0 +1,191 @@
+//! Which versions the surviving cluster's rows name, and whether all disks together can supply them.
+
+use std::collections::BTreeSet;
+use std::fmt::{self, Display, Formatter};
+use std::sync::Arc;
+
+use trellis_node::cluster::shard_map_in;
+use trellis_spec::flaw::Sound;
+use trellis_spec::register::Accepted;
+use trellis_spec::row::{Address, BlockName, BucketId, BucketState, Row, RowKey, VersionedKey};
+use trellis_spec::shard::ShardMap;
+use trellis_spec::version::{RowId, State};
+
+use super::blocks::BlockDisks;
+use super::owners::Owners;
+use super::rows::{Changes, Piece, RowCopies, RowCopy, needs};
+
+/// A version that must stay readable.
+pub(super) struct Version {
+    /// The key of its row.
+    pub(super) key: RowKey,
+    pieces: Vec<Piece>,
+    /// Whether the owners have lost the metadata of the row, so that an operator needs this older value.
+    is_behind_loss: bool,
+}
+
+pub(super) struct Versions<'a> {
+    pub(super) owners: &'a Owners,
+    pub(super) rows: &'a RowCopies,
+    pub(super) blocks: &'a BlockDisks,
+}
+
+fn newest<'a>(values: impl Iterator<Item = &'a Arc<Accepted<Row>>>) -> Option<&'a Arc<Accepted<Row>>> {
+    values.max_by_key(|value| value.ballot)
+}
+
+impl Versions<'_> {
+    /// Counts the intact rows that a batch would remove, and returns the named, readable versions that may need them.
+    /// A row that gets a newer value no longer needs its earlier one, because a client has replaced it.
+    pub(super) fn at_risk(&self, changes: &Changes) -> (usize, Vec<Version>) {
+        let (mut removals, mut versions, mut overwritten) = (0, Vec::new(), BTreeSet::new());
+        for ((key, place), new) in changes {
+            let Some(old) = self.rows.at(key, place) else { continue };
+            if let (Some(old), Some(new)) = (old.value(), new.value())
+                && new.ballot > old.ballot
+                && id_of_object(new) != id_of_object(old)
+            {
+                overwritten.insert(key);
+            }
+            let Some(piece) = old.piece(key).filter(|piece| new.piece(key).as_ref() != Some(piece)) else {
+                continue;
+            };
+            removals += 1;
+            let mut others = self.rows.of(key).filter(|(other, _)| other.node != place.node);
+            if !others.any(|(_, copy)| copy.piece(key).as_ref() == Some(&piece)) {
+                versions.extend(self.named_users(&piece));
+            }
+        }
+        versions.retain(|version| !overwritten.contains(&version.key) && self.is_readable(version, None));
+        (removals, versions)
+    }
+
+    /// The named versions whose rows have needed a piece, directly or through pages and parts.
+    pub(super) fn named_users(&self, piece: &Piece) -> Vec<Version> {
+        let named = |key: &RowKey| match VersionedKey::of_row(key, 0) {
+            Some((object, RowId::Version(_))) => self.named_in(key, &object),
+            // The current row only repeats the row of a version.
+            Some((_, RowId::Current)) => Vec::new(),
+            None => self.named_users(&Piece::Row(key.clone())),
+        };
+        let mut versions = Vec::from_iter(self.rows.users(piece).flat_map(named));
+        versions.retain(|version| version.pieces.iter().any(|listed| self.includes(listed, piece)));
+        versions
+    }
+
+    /// Whether the disks together have all pieces of a version. The block `assumed` counts as present.
+    pub(super) fn is_readable(&self, version: &Version, assumed: Option<BlockName>) -> bool {
+        version.pieces.iter().all(|piece| self.has(piece, assumed))
+    }
+
+    /// The owners' newest row of a bucket, unless the bucket is deleted.
+    pub(super) fn bucket_row(&self, bucket: BucketId) -> Option<&Row> {
+        let value = newest(self.at_owners(&Address::bucket(bucket).key).filter_map(RowCopy::value))?;
+        let row = value.content.live()?;
+        (row.bucket()?.state != BucketState::Deleted).then_some(row)
+    }
+
+    /// The versions that one row of an object key names. There are several while a write has reached only a minority.
+    fn named_in(&self, key: &[u8], object: &VersionedKey) -> Vec<Version> {
+        let version = |pieces, is_behind_loss| Version {
+            key: key.to_vec(),
+            pieces,
+            is_behind_loss,
+        };
+        let is_chosen = |row: &&Row| {
+            let is_current = |current: &Row| current.version().map(|it| it.stamp) == row.version().map(|it| it.stamp);
+            row.version().is_none_or(|version| version.state == State::Live)
+                || self
+                    .candidates(&object.row(RowId::Current).key)
+                    .into_iter()
+                    .any(is_current)
+        };
+        let candidates = self.candidates(key).into_iter().filter(is_chosen);
+        let mut versions = Vec::from_iter(candidates.map(|row| version(needs(row), false)));
+        if self.has_lost_metadata(key) {
+            let old = newest(self.rows.of(key).filter_map(|(_, copy)| copy.value()));
+            versions.extend(
+                old.and_then(|old| id_of_object(old))
+                    .map(|old| version(vec![old], true)),
+            );
+        }
+        versions.retain(|_| self.is_served(object));
+        versions
+    }
+
+    /// The live values of a row that an owner has, and that no quorum has superseded.
+    fn candidates(&self, key: &[u8]) -> Vec<&Row> {
+        let values = self.at_owners(key).filter_map(RowCopy::value);
+        let current = values.filter(|value| !self.rows.is_superseded(key, value));
+        let mut rows = Vec::from_iter(current.filter_map(|value| value.content.live()));
+        rows.sort_unstable();
+        rows.dedup();
+        rows
+    }
+
+    /// Whether the owners' newest value of a row is a placeholder, or they have only corrupt copies.
+    fn has_lost_metadata(&self, key: &[u8]) -> bool {
+        let heads = self
+            .at_owners(key)
+            .filter_map(|copy| Some((copy.head.as_ref()?.ballot, copy)));
+        match heads.max_by_key(|(ballot, _)| *ballot) {
+            Some((_, copy)) => copy.value().is_none(),
+            None => self.at_owners(key).any(|copy| copy.is_corrupt),
+        }
+    }
+
+    /// Whether the bucket of a key exists, and its shard map routes the key to the shard whose ID it has.
+    fn is_served(&self, object: &VersionedKey) -> bool {
+        let bucket = self.rows.bucket_of(object.bucket);
+        self.bucket_row(bucket).is_some_and(|row| {
+            let map = shard_map_in(row).unwrap_or_else(|| ShardMap::single(bucket));
+            map.route::<Sound>(&object.key).shard == object.bucket
+        })
+    }
+
+    fn at_owners<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = &'a RowCopy> + use<'a> {
+        let copies = self.rows.of(key).filter(|(place, _)| self.owners.includes(place));
+        copies.map(|(_, copy)| copy)
+    }
+
+    fn has(&self, piece: &Piece, assumed: Option<BlockName>) -> bool {
+        match piece {
+            Piece::Block(block) => assumed == Some(*block) || self.blocks.has(*block),
+            Piece::Object(_) => (self.rows.users(piece)).any(|key| {
+                self.rows
+                    .of(key)
+                    .any(|(_, copy)| copy.piece(key).as_ref() == Some(piece))
+            }),
+            Piece::Row(key) => {
+                (self.listed_in(key)).is_some_and(|listed| listed.iter().all(|piece| self.has(piece, assumed)))
+            }
+        }
+    }
+
+    /// Whether `piece` is `wanted`, or lists it directly or indirectly.
+    fn includes(&self, piece: &Piece, wanted: &Piece) -> bool {
+        let lists = |key| (self.listed_in(key).iter().flatten()).any(|listed| self.includes(listed, wanted));
+        piece == wanted || matches!(piece, Piece::Row(key) if lists(key))
+    }
+
+    /// The pieces that a part or a page lists, if any disk has its row intact.
+    fn listed_in(&self, key: &[u8]) -> Option<Vec<Piece>> {
+        self.rows.of(key).find_map(|(_, copy)| copy.intact()).map(needs)
+    }
+}
+
+/// The piece that identifies the object in a value, if it has one.
+fn id_of_object(value: &Accepted<Row>) -> Option<Piece> {
+    Some(Piece::Object(value.content.live()?.object()?.version))
+}
+
+impl Display for Version {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let (object, row) = VersionedKey::of_row(&self.key, 0).expect("the row is that of a version");
+        write!(f, "the key \"{}\", {row:?}", object.key.escape_ascii())?;
+        f.write_str(match self.is_behind_loss {
+            true => ", whose metadata the owners have lost",
+            false => ", which the owners' rows name",
+        })
+    }
+}
