@@ -6,11 +6,17 @@ pub mod fuzzing;
 #[doc(hidden)]
 pub mod ports;
 
+/// The steps of `trellis layout adopt`.
+#[doc(hidden)]
+pub mod adoption {
+    pub use trellis_cluster::transition::adoption::{adopt, are_irreplaceable, find_restored_nodes};
+}
+
 /// The page cache of a simulated disk.
 pub mod disk {
-    #[doc(hidden)]
-    pub use trellis_storage::CORRUPT_VALUE;
     pub use trellis_storage::ColdCache;
+    #[doc(hidden)]
+    pub use trellis_storage::{CORRUPT_VALUE, corrupt_key};
 }
 
 /// The problems and the tolerance that a simulated node reports.

@@ -28,6 +28,7 @@ mod clients;
 mod cluster;
 mod config;
 mod dates;
+mod disasters;
 mod faults;
 mod healing;
 mod inspection;
@@ -197,6 +198,10 @@ async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run
     }
     if let Some(plan) = world.params.lasting {
         Box::pin(lasting::run(&world, plan)).await;
+        return conclude(setup, &simulation, &world, &workloads);
+    }
+    if world.params.has_disasters {
+        Box::pin(disasters::run(&world)).await;
         return conclude(setup, &simulation, &world, &workloads);
     }
     relays::install_routers(&world);

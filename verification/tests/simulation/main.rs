@@ -10,6 +10,7 @@
 mod busy;
 mod clusters;
 mod dates_and_snapshots;
+mod disasters;
 mod features;
 mod healing;
 mod k2v;

@@ -169,7 +169,7 @@ impl SimulatedCluster {
             message_sabotage: MessageSabotage::default(),
             recording: Recording::off(),
             counters: counters.clone(),
-            removals: Removals::new(journal, counters),
+            removals: Removals::new(simulation, journal, counters),
             slots: members.into_iter().zip(NAMES).map(slot).collect(),
             balancers: Balancers::new(params.has(Feature::Shards)),
             reference_clock: simulation.node("reference"),

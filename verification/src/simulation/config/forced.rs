@@ -15,6 +15,7 @@ use trellis_spec::share::Code;
 
 use super::params::ClockSkew;
 use super::profile::{Damage, Pace};
+use crate::simulation::disasters::{Destruction, Disaster, Fate, Phase};
 use crate::simulation::faults::decay::Target;
 use crate::simulation::faults::inject::{DiskFault, LinkFault};
 use crate::simulation::faults::moment::Moment;
@@ -162,7 +163,7 @@ pub(crate) enum Choice {
     Remedy,
     /// Whether a node stays dead.
     DeadNode,
-    /// Whether a node misses the last writes, in a run without small disks.
+    /// Whether a node misses the last writes, before a disaster or in a run without small disks.
     LaggingNode,
     /// The number of objects that lose every copy.
     LostRows,
@@ -182,6 +183,20 @@ pub(crate) enum Choice {
     LayoutScheme,
     /// Whether the operator sets a bucket to coded, rather than to copies.
     BucketCoded,
+    /// The number of disasters in a run.
+    Disasters,
+    /// A disaster: death, retirement, majority or restore.
+    Disaster,
+    /// What becomes of a node that dies in a disaster: returns-early, returns, stopped or destroyed.
+    Fate,
+    /// How many times a disaster destroys data.
+    Destructions,
+    /// The data that it destroys: blocks, block-disk, bodies, metadata or values.
+    Destruction,
+    /// When it destroys data, relative to the migration: before, during or after.
+    DestructionPhase,
+    /// The percentage of the copies of that data that survive.
+    SparedPercent,
 }
 
 /// The forced choices of a run, and the forced limits of its nodes.
@@ -213,6 +228,11 @@ impl Choice {
             Choice::HealingScenario | Choice::Restarts | Choice::SmallDisks | Choice::LostRows => {
                 parse::<u8>(text).map(drop)
             }
+            Choice::Disaster => parse::<Disaster>(text).map(drop),
+            Choice::Fate => parse::<Fate>(text).map(drop),
+            Choice::Destruction => parse::<Destruction>(text).map(drop),
+            Choice::DestructionPhase => parse::<Phase>(text).map(drop),
+            Choice::Disasters | Choice::Destructions | Choice::SparedPercent => parse::<u8>(text).map(drop),
             Choice::DateErrorYears => parse::<i8>(text).map(drop),
             Choice::Keys | Choice::LastingWrites | Choice::OlderVersion => parse::<NonZeroU16>(text).map(drop),
             Choice::Replicas

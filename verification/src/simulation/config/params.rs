@@ -19,7 +19,7 @@ use super::setup::{FaultClass, Setup};
 use super::sim::SimHandle;
 use crate::simulation::faults::older_peers::OlderPeers;
 use crate::simulation::sabotage::Sabotage;
-use crate::simulation::{busy, healing, lasting, relays, uplinks};
+use crate::simulation::{busy, disasters, healing, lasting, relays, uplinks};
 
 /// The maximum duration of a flush on fast, ordinary and slow disks.
 const FLUSHES_MAX: [Duration; 3] = [
@@ -92,6 +92,8 @@ pub(crate) struct Params {
     pub(crate) heals: bool,
     /// The [faults that do not end](lasting), if the run has those instead of random ones.
     pub(crate) lasting: Option<lasting::Plan>,
+    /// Whether the run has [disasters] instead of random faults.
+    pub(crate) has_disasters: bool,
     /// Whether a [snapshot](crate::simulation::snapshots) includes the node's memory.
     pub(crate) restores_memory: bool,
     /// The forced rate of a sabotage that triggers randomly.
@@ -197,6 +199,9 @@ impl Params {
         if setup.profile == FaultProfile::Lasting {
             lasting::adjust(sim, &mut params);
         }
+        if setup.profile == FaultProfile::Disasters {
+            disasters::adjust(sim, &mut params);
+        }
         match setup.sabotage {
             Sabotage::FalseReports => {
                 // Frequent anti-entropy repair would fix the rows before any client noticed.
@@ -245,6 +250,7 @@ impl Params {
             relays: 0,
             heals: false,
             lasting: None,
+            has_disasters: false,
             restores_memory: false,
             sabotage_one_in: None,
         }
@@ -408,7 +414,10 @@ impl Params {
 
     /// The number of nodes in the first layout. The others have no role until an operator adds them.
     pub(crate) fn first_members(&self) -> usize {
-        self.nodes - self.lasting.map_or(0, lasting::Plan::spare_nodes)
+        match self.has_disasters {
+            true => self.nodes - disasters::SPARE_NODES,
+            false => self.nodes - self.lasting.map_or(0, lasting::Plan::spare_nodes),
+        }
     }
 
     /// Whether faults of this class are injected.

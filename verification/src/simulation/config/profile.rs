@@ -63,6 +63,9 @@ pub enum FaultProfile {
     Relays,
     /// Erasure codes on up to seven nodes, with any other features.
     Coding,
+    /// Faults beyond the tolerance: nodes die and return, and data is destroyed on several nodes. An operator replaces,
+    /// forces and adopts. Uses three to seven nodes, and two spare ones.
+    Disasters,
 }
 
 /// The sizes and timings of a run. Each is described at the [`FaultProfile`] of the same name.
@@ -195,6 +198,12 @@ impl FaultProfile {
                 required: &[Shards],
                 optional: &[Feature::Coding, Feature::Witness],
                 nodes: &[3, 4, 3, 5, 3, 4, 6, 5],
+                ..ORDINARY
+            },
+            FaultProfile::Disasters => Filter {
+                required: &[],
+                optional: &[Shards, Feature::Coding, Feature::Witness],
+                nodes: &[3, 4, 3, 5],
                 ..ORDINARY
             },
             FaultProfile::Coding => Filter {

@@ -44,14 +44,14 @@ pub(crate) enum Kind {
 
 /// An object or an item.
 #[derive(Clone)]
-pub(super) struct Key {
+pub(crate) struct Key {
     pub(super) kind: Kind,
-    pub(super) bucket: BucketInfo,
+    pub(crate) bucket: BucketInfo,
     pub(super) name: String,
     /// The acknowledged writes since the last deletion, oldest first.
-    pub(super) writes: Vec<Write>,
+    pub(crate) writes: Vec<Write>,
     /// The bodies of the failed writes, which can still take effect.
-    pub(super) failed: Vec<Bytes>,
+    pub(crate) failed: Vec<Bytes>,
     /// The part that the last write has lost, if any.
     pub(super) loss: Option<Loss>,
     /// Whether the key was written after the faults began.
@@ -60,11 +60,11 @@ pub(super) struct Key {
 
 /// An acknowledged write.
 #[derive(Clone)]
-pub(super) struct Write {
-    pub(super) body: Bytes,
+pub(crate) struct Write {
+    pub(crate) body: Bytes,
     /// Empty for an item.
-    pub(super) etag: String,
-    version: Option<VersionId>,
+    pub(crate) etag: String,
+    pub(crate) version: Option<VersionId>,
 }
 
 impl Kind {
@@ -75,7 +75,7 @@ impl Kind {
     }
 }
 
-pub(super) fn origin() -> Origin {
+pub(crate) fn origin() -> Origin {
     Origin {
         caller: caller(),
         invocation: None,
@@ -83,7 +83,7 @@ pub(super) fn origin() -> Origin {
 }
 
 /// Sends a request through a node.
-pub(super) async fn send<T, F>(world: &World, node: usize, request: impl FnOnce(ClusterStore) -> F) -> Result<T, String>
+pub(crate) async fn send<T, F>(world: &World, node: usize, request: impl FnOnce(ClusterStore) -> F) -> Result<T, String>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, StoreError>> + Send + 'static,
@@ -119,6 +119,18 @@ pub(super) async fn list(
 }
 
 impl Key {
+    pub(crate) fn new(kind: Kind, bucket: BucketInfo, name: String) -> Self {
+        Key {
+            kind,
+            bucket,
+            name,
+            writes: Vec::new(),
+            failed: Vec::new(),
+            loss: None,
+            is_recent: true,
+        }
+    }
+
     /// The writes that must be readable.
     pub(super) fn intact_writes(&self) -> &[Write] {
         let first = match self.kind.has_versions() {
@@ -185,7 +197,7 @@ impl Key {
         Ok(())
     }
 
-    fn object_key(&self) -> ObjectKey {
+    pub(crate) fn object_key(&self) -> ObjectKey {
         ObjectKey::parse(self.name.clone()).expect("the key is short")
     }
 
@@ -196,7 +208,7 @@ impl Key {
         }
     }
 
-    async fn put(self, store: ClusterStore, body: Bytes, until: Timestamp) -> Result<Write, StoreError> {
+    pub(crate) async fn put(self, store: ClusterStore, body: Bytes, until: Timestamp) -> Result<Write, StoreError> {
         let bucket = store.bucket(&self.bucket.name).await?;
         if self.kind == Kind::Item {
             let (key, token, value) = (self.item_key(), None, Some(body.clone()));
@@ -218,7 +230,11 @@ impl Key {
         Ok(Write { body, etag, version })
     }
 
-    async fn get(self, store: ClusterStore, version: Option<VersionId>) -> Result<Option<Bytes>, StoreError> {
+    pub(crate) async fn get(
+        self,
+        store: ClusterStore,
+        version: Option<VersionId>,
+    ) -> Result<Option<Bytes>, StoreError> {
         let (bucket, key) = (store.bucket(&self.bucket.name).await?, &self.object_key());
         if self.kind == Kind::Item {
             let item = store.read_item(&bucket, &self.item_key()).await?;
@@ -234,7 +250,7 @@ impl Key {
         }
     }
 
-    async fn remove(self, store: ClusterStore) -> Result<(), StoreError> {
+    pub(crate) async fn remove(self, store: ClusterStore) -> Result<(), StoreError> {
         let bucket = store.bucket(&self.bucket.name).await?;
         if self.kind == Kind::Item {
             let (key, value) = (self.item_key(), None);

@@ -4,9 +4,9 @@
 //! every intact object must regain all its replicas. A lost row may be unavailable, but never absent or outdated.
 
 mod copies;
-mod keys;
+pub(super) mod keys;
 mod plan;
-mod workload;
+pub(super) mod workload;
 
 use std::time::Duration;
 
@@ -102,7 +102,7 @@ fn running_nodes(world: &World) -> Vec<usize> {
         .collect()
 }
 
-fn running_node(world: &World) -> usize {
+pub(super) fn running_node(world: &World) -> usize {
     *world.sim.pick(&running_nodes(world))
 }
 

@@ -58,15 +58,9 @@ impl<'a> Workload<'a> {
 
     fn add_key(&mut self, kind: Kind) -> &mut Key {
         let index = self.keys.len();
-        self.keys.push(Key {
-            kind,
-            bucket: self.buckets[kind as usize].clone(),
-            name: format!("{}-{index:04}", self.world.sim.below(10)),
-            writes: Vec::new(),
-            failed: Vec::new(),
-            loss: None,
-            is_recent: true,
-        });
+        let name = format!("{}-{index:04}", self.world.sim.below(10));
+        self.keys
+            .push(Key::new(kind, self.buckets[kind as usize].clone(), name));
         &mut self.keys[index]
     }
 
@@ -168,7 +162,7 @@ impl<'a> Workload<'a> {
     }
 }
 
-async fn create_bucket(world: &World, kind: Kind) -> Result<BucketInfo, String> {
+pub(crate) async fn create_bucket(world: &World, kind: Kind) -> Result<BucketInfo, String> {
     let name = BucketName::parse(&format!("{kind:?}").to_lowercase()).expect("the name is valid");
     let create = |store: ClusterStore| async move {
         let bucket = store.create_bucket(&origin(), &name).await?;
@@ -185,7 +179,7 @@ async fn create_bucket(world: &World, kind: Kind) -> Result<BucketInfo, String> 
     send(world, 0, create).await
 }
 
-async fn split(world: &World, bucket: &BucketInfo) -> Result<(), String> {
+pub(crate) async fn split(world: &World, bucket: &BucketInfo) -> Result<(), String> {
     let (target, middle) = (bucket.clone(), ObjectKey::parse("5").expect("the key is short"));
     let request = |store: ClusterStore| async move { Ok(store.split_shard(&target, Some(&middle)).await) };
     send(world, 0, request).await?.map_err(|error| error.to_string())?;

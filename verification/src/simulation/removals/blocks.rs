@@ -19,6 +19,10 @@ impl BlockDisks {
         self.disks.insert(node, disk);
     }
 
+    pub(super) fn detach(&mut self, node: NodeId) {
+        self.disks.remove(&node);
+    }
+
     pub(super) fn suspect(&mut self, file: BlockName) {
         self.suspects.insert(file);
     }

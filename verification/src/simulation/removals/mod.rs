@@ -13,10 +13,12 @@ mod versions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_locks::Mutex;
 use trellis_node::storage::{BlockName, MemoryDisk};
+use trellis_node::testing::simulation::Simulation;
 use trellis_spec::quorum::NodeId;
 
 use super::backup::LAYOUTS;
@@ -34,6 +36,9 @@ pub(super) use stores::{WatchedBlocks, WatchedRows};
 
 /// The most losses of each kind that a run reports.
 const REPORTS_MAX: usize = 3;
+/// For how long a node may act on replies from before a disaster. No protocol can rule out that other copies are
+/// destroyed while the replies that confirm them are in flight.
+const EVIDENCE_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The new value of a key of a row store, or `None` if the key is removed.
 type Write = (Bytes, Option<Bytes>);
@@ -42,6 +47,7 @@ type Write = (Bytes, Option<Bytes>);
 #[derive(Clone)]
 pub(crate) struct Removals {
     state: Arc<Mutex<State>>,
+    simulation: Simulation,
     journal: Journal,
     counters: Counters,
 }
@@ -64,6 +70,8 @@ struct State {
 struct MirroredStore {
     /// The index of the node.
     index: usize,
+    /// The time of the last disaster since the node started.
+    disaster_at: Option<Duration>,
     /// The value of every [mirrored](is_mirrored) key that the store has ever had.
     values: BTreeMap<Bytes, Option<Bytes>>,
 }
@@ -77,9 +85,10 @@ fn is_mirrored(key: &[u8]) -> bool {
 }
 
 impl Removals {
-    pub(crate) fn new(journal: &Journal, counters: &Counters) -> Self {
+    pub(crate) fn new(simulation: &Simulation, journal: &Journal, counters: &Counters) -> Self {
         Removals {
             state: Arc::default(),
+            simulation: simulation.clone(),
             journal: journal.clone(),
             counters: counters.clone(),
         }
@@ -89,9 +98,23 @@ impl Removals {
     pub(super) fn attach(&self, index: usize, machine: &Machine) {
         let (state, node) = (&mut *self.state.lock(), machine.member.id);
         let store = state.machines.entry(node).or_default();
-        store.index = index;
+        (store.index, store.disaster_at) = (index, None);
         state.blocks.attach(node, machine.blocks.clone());
         state.reload(node, &machine.rows);
+    }
+
+    /// Records that faults beyond the tolerance have just destroyed data.
+    pub(crate) fn record_disaster(&self) {
+        for store in self.state.lock().machines.values_mut() {
+            store.disaster_at = Some(self.simulation.now());
+        }
+    }
+
+    /// Records that the disks of a stopped machine no longer exist.
+    pub(crate) fn destroy(&self, node: NodeId) {
+        let state = &mut *self.state.lock();
+        state.blocks.detach(node);
+        state.reload(node, &MemoryDisk::new());
     }
 
     /// Runs a fault that writes to row stores. Its removals are not checked.
@@ -159,7 +182,10 @@ impl Removals {
     }
 
     fn report(&self, state: &mut State, node: NodeId, kind: &'static str, subject: &str) {
-        let index = state.machines[&node].index;
+        let MirroredStore { index, disaster_at, .. } = state.machines[&node];
+        if disaster_at.is_some_and(|time| self.simulation.now() - time <= EVIDENCE_AGE_MAX) {
+            return self.counters.count("removals: a removal coincided with a disaster");
+        }
         let losses = state.losses.entry(kind).or_default();
         *losses += 1;
         if *losses <= REPORTS_MAX {

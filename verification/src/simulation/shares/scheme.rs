@@ -113,6 +113,7 @@ pub(crate) fn draw_code(world: &World) -> Code {
     let (sim, params) = (&world.sim, &world.params);
     let width_max = match params.lasting {
         Some(_) => params.first_members(),
+        None if params.has_disasters => params.first_members(),
         None if params.heals => WIDTH_MIN.into(),
         None => (params.nodes - usize::from(params.has(Feature::Shards))).max(WIDTH_MIN.into()),
     };
