@@ -25,3 +25,49 @@ fn operator_replaces_forces_and_adopts() {
         "removals: the last copy of a block was checked",
     ]);
 }
+
+/// A node dies and is replaced. All owners then lose some data, of which the returning node has the last copies.
+fn replaced_node_returns(destruction: &str) -> String {
+    format!(
+        "{COPIES} {ONE_DISASTER} disaster=death destructions=1 destruction={destruction} destruction-phase=after \
+         spared-percent=0"
+    )
+}
+
+#[test]
+fn returning_node_keeps_the_last_copies_of_blocks() {
+    Runs::forced([&replaced_node_returns("blocks")]).assert_pass_with(&[
+        "disasters: a block or a fragment was destroyed",
+        "disasters: a removed node returned",
+        "removals: a block or a fragment was checked",
+    ]);
+}
+
+#[test]
+fn returning_node_keeps_the_last_copies_of_rows() {
+    let [bodies, metadata, values] = ["bodies", "metadata", "values"].map(replaced_node_returns);
+    Runs::forced([&bodies, &metadata, &values]).assert_pass_with(&[
+        "disasters: an inline body was destroyed",
+        "disasters: the metadata of a row was destroyed",
+        "disasters: a K2V value was destroyed",
+        "disasters: a removed node returned",
+    ]);
+}
+
+#[test]
+fn blocks_that_are_dropped_on_an_announcement_are_detected() {
+    let runs = Runs::forced([&replaced_node_returns("blocks")]);
+    runs.assert_bug_detected("blocks-dropped-on-announcement", &["the last intact copy of a block"]);
+}
+
+#[test]
+fn rows_that_are_dropped_on_an_announcement_are_detected() {
+    for (destruction, violation) in [
+        ("bodies", "which the owners' rows name"),
+        ("metadata", "whose metadata the owners have lost"),
+        ("values", "the last intact copy of a K2V value"),
+    ] {
+        let runs = Runs::forced([&replaced_node_returns(destruction)]);
+        runs.assert_bug_detected("rows-dropped-on-announcement", &[violation]);
+    }
+}
