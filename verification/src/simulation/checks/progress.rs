@@ -105,13 +105,20 @@ impl Check<'_> {
         all_layouts.all(|layouts| has_majorities(&layouts.knowledge(), is_healthy))
     }
 
-    /// Whether a transition to a layout with shares needs the faulty node. Claim C8 excludes that case.
+    /// Whether a transition to a layout with shares needs the faulty node. Claim C8 excludes that case. The node may be
+    /// synced without being able to announce it, so only the knowledge of the others counts.
     fn is_awaited(&self) -> bool {
-        let (cluster, (newest, node)) = (&self.world.cluster, relayout::newest_layout(self.world));
-        let knowledge = cluster.layouts(node).expect("the node is up").knowledge();
+        let (cluster, (newest, _)) = (&self.world.cluster, relayout::newest_layout(self.world));
+        let others = Vec::from_iter(
+            self.healthy()
+                .filter_map(|node| Some(cluster.layouts(node)?.knowledge())),
+        );
         let is_faulty = |id| cluster.index_of(id).is_none_or(|node| node == self.faulty);
         let waits = |partition| {
-            knowledge.view(partition).lo < newest.version && newest.replicas(partition).into_iter().any(is_faulty)
+            others
+                .iter()
+                .all(|knowledge| knowledge.view(partition).lo < newest.version)
+                && newest.replicas(partition).into_iter().any(is_faulty)
         };
         newest.has_shares() && newest.block_partitions().any(waits)
     }

@@ -78,7 +78,7 @@ impl<'a> Workload<'a> {
                 key.write(world).await?;
                 keys.push(key);
             }
-            let can_spread = world.params.first_members() > layout.replication_factor.into();
+            let can_spread = (layout.assignment.iter().flatten()).any(|node| !layout.assignment[0].contains(node));
             if kind == Kind::Sharded && can_spread && world.params.has(Feature::Shards) {
                 split(world, &bucket).await?;
             }
