@@ -904,6 +904,10 @@ flaws! {
     MixedEvidenceTrusted,
     /// A placeholder for lost metadata proves no version dead.
     PlaceholderProvesDead,
+    /// A replica with an intact head that abstains from a survey's prepare has not lost the row.
+    AbstentionTakenForLoss,
+    /// A removed replica does not replace an intact head with a placeholder.
+    PlaceholderReplacesValue,
 }
 
 /// Selects the guards that are removed from the protocols.

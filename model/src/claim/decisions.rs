@@ -291,13 +291,13 @@ pub(super) fn lost_rows() -> Claim {
         sentence: "An acknowledged row is never read or listed as absent or older, unless a layout is forced, however \
                    many of its replicas are corrupt. A value is declared lost only if no remaining replica has an \
                    intact copy. The row can then be settled, unless that would expose or replace \
-                   another replica's value.",
+                   another replica's value. A removed replica keeps its row behind a placeholder.",
         source: "own",
         sizes: vec![
-            size("2xx:WXLSR", 346),
-            size("xxx:WXLSR", 6_451),
-            size("rxx:WXLSR", 3_285),
-            size("rfxx:WXLSR", 6_054),
+            size("2xx:WXLSR", 344),
+            size("xxx:WXLSR", 6_304),
+            size("rxx:WXLSR", 3_375),
+            size("rfxx:WXLSR", 5_822),
         ],
         mutants: vec![
             mutant(Flaw::LostBeforeAllReplied, "x:WXL"),
@@ -310,6 +310,8 @@ pub(super) fn lost_rows() -> Claim {
             mutant(Flaw::UnstoredPromiseTrusted, "rx:WXR"),
             mutant(Flaw::CorruptPromiseForgotten, "xxx:WXR"),
             mutant(Flaw::LossDiscardsPromise, "xxx:WXR"),
+            mutant(Flaw::AbstentionTakenForLoss, "rfxx:WXL"),
+            mutant(Flaw::PlaceholderReplacesValue, "rxx:WXLS"),
         ],
     }
 }

@@ -56,6 +56,18 @@ pub(crate) fn single_layout() -> Fencing {
     *FENCING
 }
 
+/// The inputs of epoch fencing for a replica that the second of two active layouts has removed.
+pub(crate) fn leaving_replica() -> Fencing {
+    static FENCING: LazyLock<Fencing> = LazyLock::new(|| {
+        let mut views = layout_knowledge(2, &[vec![0], vec![1]], None).into_iter();
+        let (view, knowledge) = views
+            .find(|(view, _)| view.lo < view.hi)
+            .expect("there are two layouts");
+        fencing(knowledge.fencing_state(NodeId(1), PARTITION), view, true)
+    });
+    *FENCING
+}
+
 /// One replica's state for one request. It holds the gate, the floor and the fence that the request makes it adopt.
 #[derive(Clone)]
 pub(crate) struct KeyStore<'a, P> {

@@ -7,12 +7,17 @@
 
 use alloc::collections::BTreeMap;
 
+use super::OpId;
 use super::cell::{Accepted, Cell, Value};
 use super::corrupt::{restores, substitute};
 use super::message::{Purpose, Request};
 use crate::flaw::{Flaw, Rules};
+use crate::layout::FencingState;
 use crate::quorum::{NodeId, ReplicaSet, ReplicaSets, Verdict, Vote, majority};
 use crate::stamp::Stamp;
+
+/// The operation ID of all placeholders.
+pub const PLACEHOLDER: OpId = OpId(*b"metadata is lost");
 
 /// A replica's reply about the part of a row that is corrupt on the requesting replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -61,6 +66,35 @@ pub fn promised_ceiling<V, R: Rules>(request: &Request<V>) -> Option<Stamp> {
         return None;
     };
     (!R::lacks(Flaw::CorruptPromiseForgotten)).then(|| Stamp::new(ballot.time.saturating_sub(1), 0))
+}
+
+/// The replies to a survey's prepare that count as promises, given the replies to the `reads` of the head before it.
+///
+/// A replica also abstains from a prepare if the row's body, or another row of its key, is corrupt. Its head is then
+/// intact and has promised nothing, so the survey waits for that repair.
+pub fn promises<V, R: Rules>(
+    reads: &BTreeMap<NodeId, Holding<V>>,
+    mut prepares: BTreeMap<NodeId, Holding<V>>,
+) -> BTreeMap<NodeId, Holding<V>> {
+    prepares.retain(|node, reply| {
+        let has_intact_head = matches!(reads.get(node), Some(Holding::Intact(_)));
+        !(has_intact_head && matches!(reply, Holding::Corrupt)) || R::lacks(Flaw::AbstentionTakenForLoss)
+    });
+    prepares
+}
+
+/// Whether a replica in this `state` abstains from a change, because a placeholder would replace the last copy of a row.
+///
+/// A removed replica can return with the row while its layout is still active. It [keeps the row](crate::handover) until a
+/// client replaces the placeholder. The remaining replicas have all replied to the survey, so any value of theirs is from a
+/// later write that has failed.
+pub fn destroys_last_copy<V: Value, R: Rules>(state: FencingState, before: &Cell<V>, after: &Cell<V>) -> bool {
+    let is_placeholder = |value: &Accepted<V>| value.op == PLACEHOLDER;
+    let is_intact = |value: &Accepted<V>| !is_placeholder(value) && value.content.live().is_some();
+    after.accepted.as_ref().is_some_and(is_placeholder)
+        && before.accepted.as_ref().is_some_and(is_intact)
+        && state.tenure().is_some_and(|tenure| tenure.last < state.view().hi)
+        && !R::lacks(Flaw::PlaceholderReplacesValue)
 }
 
 /// The row that replaces a corrupt head after a survey under `ballot`. The `ceiling` may include a higher promise to the
@@ -154,8 +188,8 @@ mod tests {
 
     use super::*;
     use crate::flaw::Sound;
+    use crate::register::Content;
     use crate::register::tests::Text;
-    use crate::register::{Content, OpId};
 
     fn value(time: u64, op: u8) -> Accepted<Text> {
         Accepted {

@@ -14,6 +14,7 @@
 //! | Gate | [`gate`](crate::gate) | The replica adopts the gate of a versioned request. The gate can then reject a change. |
 //! | Corruption | [`corrupt`](crate::register::corrupt) | The replica abstains, or serves from the row's substitute. |
 //! | Rule | [`serve_row`](crate::peer::serve_row) or [`KeyRows::serve`](crate::version::KeyRows::serve) | None. |
+//! | Loss | [`destroys_last_copy`] | The replica abstains. |
 //!
 //! The step reads the replica's state through a [`Store`], and changes nothing. Its caller holds the partition's lock,
 //! and then does one of three things:
@@ -53,6 +54,7 @@ use alloc::boxed::Box;
 
 use crate::flaw::{Flaw, Rules};
 use crate::layout::{Admitted, Refusal, is_open};
+use crate::register::loss::destroys_last_copy;
 use crate::shard::{Fence, Header};
 use crate::stamp::Stamp;
 
@@ -77,7 +79,7 @@ pub fn serve<S: Store, R: Rules>(
         return Err(Rejection::Resharded(Box::new(fence.clone())).into());
     }
     let (target, fence) = (request.target, fence.as_ref());
-    Ok(match request.operation {
+    let served = match request.operation {
         Operation::Enter => Served::unchanged(Reply::Entered),
         Operation::Row(request) => row::serve::<S, R>(store, &admitted, target, request)?,
         Operation::Key(carried, request) => key::serve::<S, R>(store, carried, request)?,
@@ -86,7 +88,12 @@ pub fn serve<S: Store, R: Rules>(
             let mover = mover.map(|(_, version)| version);
             copy::serve::<S, R>(store, &admitted, target, (value, mover), fence)?
         }
-    })
+    };
+    let mut changes = (served.transaction.iter()).flat_map(|transaction| transaction.changes.as_slice());
+    if changes.any(|change| destroys_last_copy::<_, R>(request.fencing.state, &change.before, &change.after)) {
+        return Err(Rejection::CORRUPT.into());
+    }
+    Ok(served)
 }
 
 /// The first two stages of [`serve`], which also apply to requests about ranges, digests and blocks. `openness` is

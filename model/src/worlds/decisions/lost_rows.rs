@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use trellis_spec::gate::GateState;
 use trellis_spec::quorum::{NodeId, ReplicaSets, majority};
 use trellis_spec::register::corrupt::{raised_ceiling, restores, substitute};
-use trellis_spec::register::loss::{Holding, Loss, Survey};
+use trellis_spec::register::loss::{self, Holding, Loss, Survey, promised_ceiling, promises};
 use trellis_spec::register::{
     Accepted, Attempt, Audience, Cell, Content, Fetch, OpId, Purpose, Read, ReadOutcome, Reply, Request, Settle,
     SettleOutcome, Step,
@@ -31,7 +31,7 @@ use trellis_spec::stamp::Stamp;
 
 use super::{Action, Findings, System};
 use crate::operations::value::{Body, OpIndex, RowValue, writer};
-use crate::worlds::key_store::single_layout;
+use crate::worlds::key_store::{leaving_replica, single_layout};
 use crate::worlds::row_store::RowStore;
 use crate::worlds::rules::MutantRules;
 
@@ -39,6 +39,8 @@ const NOT_OLDER: &str = "an acknowledged row is not read as absent or older with
 const NO_COPY: &str = "a value is declared lost only if no remaining replica has it";
 const KEEPS_CHOSEN: &str = "a write that is known to have failed does not replace an intact value";
 const KEEPS_BODY: &str = "settling a head keeps the intact bodies of its value";
+const KEEPS_HEAD: &str = "a placeholder does not replace the intact head of a removed replica";
+const NO_HEAD: &str = "a placeholder is stored only if no remaining replica has an intact head";
 const UNBLOCKS: &str = "after the surveys, the row can be settled unless that needs an operator";
 const FENCES: &str = "no older write succeeds after a survey has led to a placeholder";
 const BODY_LOST: &str = "a body is declared lost";
@@ -65,6 +67,8 @@ struct Replica {
     cell: Cell<RowValue>,
     /// The corruption that is neither repaired nor declared lost.
     damage: Option<Damage>,
+    /// Whether the operator has removed the replica.
+    is_leaving: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -88,7 +92,10 @@ fn id(node: usize) -> NodeId {
 fn object(op: OpIndex, ballot: Stamp, body: Body) -> Accepted<RowValue> {
     Accepted {
         ballot,
-        op: OpId([op.0 + 1; 16]),
+        op: match op {
+            PLACEHOLDER => loss::PLACEHOLDER,
+            _ => OpId([op.0 + 1; 16]),
+        },
         base: None,
         content: Content::Value(RowValue::Object(op, body)),
     }
@@ -106,6 +113,11 @@ impl Replica {
         (self.cell.accepted.as_ref()).is_some_and(|value| !value.content.is_whole())
     }
 
+    /// Whether the head of a client's write is intact here.
+    fn has_head(&self) -> bool {
+        writer(self.cell.accepted.as_ref()).is_some_and(|write| write != PLACEHOLDER)
+    }
+
     /// The write whose body is intact here.
     fn intact_write(&self) -> Option<OpIndex> {
         writer(self.cell.accepted.as_ref()).filter(|_| !self.is_bodiless())
@@ -118,9 +130,12 @@ impl Replica {
             is_sole_replica: self.is_bodiless() && self.damage.is_none(),
             ..RowStore::new(&self.cell, GateState::default())
         };
-        let served = store
-            .serve::<MutantRules>(single_layout(), Operation::Row(request))
-            .ok()?;
+        let fencing = if self.is_leaving {
+            leaving_replica()
+        } else {
+            single_layout()
+        };
+        let served = store.serve::<MutantRules>(fencing, Operation::Row(request)).ok()?;
         for change in served
             .transaction
             .iter()
@@ -157,6 +172,9 @@ impl Replica {
 
     /// The reply to a survey. A placeholder counts as a corrupt head.
     fn holding(&mut self, request: &Request<RowValue>) -> Holding<RowValue> {
+        if let Some((ceiling, promised)) = self.ceiling().zip(promised_ceiling::<_, MutantRules>(request)) {
+            self.damage = Some(Damage::Head(ceiling.max(promised)));
+        }
         match (self.serve(request), self.cell.accepted.clone()) {
             (Some(Reply::Row { .. } | Reply::Promise { .. }), value) if writer(value.as_ref()) != Some(PLACEHOLDER) => {
                 Holding::Intact(value)
@@ -219,10 +237,16 @@ impl Row {
         request: &Request<RowValue>,
         silent: Option<usize>,
     ) -> Option<Loss> {
-        let nodes = self.without(silent);
-        let replies: BTreeMap<_, _> = nodes
-            .map(|node| (id(node), self.replicas[node].holding(request)))
-            .collect();
+        let mut query = |request| -> BTreeMap<_, _> {
+            let nodes = self.without(silent);
+            nodes
+                .map(|node| (id(node), self.replicas[node].holding(request)))
+                .collect()
+        };
+        let replies = match matches!(request, Request::Prepare { .. }) {
+            true => promises::<_, MutantRules>(&query(&Request::Read(Fetch::Head)), query(request)),
+            false => query(request),
+        };
         let survey = Survey {
             sets: &self.sets(),
             remaining: &Vec::from_iter(self.without(self.departed(silent)).map(id)),
@@ -273,6 +297,8 @@ impl Row {
             }
             Loss::Row => {
                 findings.require(NO_COPY, self.copies(self.acknowledged, departed) == 0);
+                let has_head = self.without(departed).any(|other| self.replicas[other].has_head());
+                findings.require(NO_HEAD, !has_head);
                 findings.witness(ROW_LOST, true);
                 self.replicas[node].cell = Cell {
                     promised: ballot,
@@ -322,6 +348,10 @@ impl Row {
         let write = writer(Some(&value));
         self.check_result(Some(&value), findings);
         findings.require(KEEPS_BODY, self.copies(write, None) >= before.copies(write, None));
+        let keeps_head = |(old, new): (&Replica, &Replica)| {
+            !(old.is_leaving && old.has_head()) || writer(new.cell.accepted.as_ref()) != Some(PLACEHOLDER)
+        };
+        findings.require(KEEPS_HEAD, before.replicas.iter().zip(&self.replicas).all(keeps_head));
         self.acknowledge(write);
         self.is_settled = true;
         Some(value)
@@ -362,13 +392,26 @@ impl Row {
 }
 
 impl System for Row {
-    const INVARIANTS: &[&str] = &[NOT_OLDER, NO_COPY, KEEPS_CHOSEN, KEEPS_BODY, UNBLOCKS, FENCES];
+    const INVARIANTS: &[&str] = &[
+        NOT_OLDER,
+        NO_COPY,
+        NO_HEAD,
+        KEEPS_CHOSEN,
+        KEEPS_BODY,
+        KEEPS_HEAD,
+        UNBLOCKS,
+        FENCES,
+    ];
     const WITNESSES: &[&str] = &[BODY_LOST, ROW_LOST, RESTORED, SETTLED_LOST];
 
     fn new(initial: &str, _: usize) -> Self {
         let nodes = OLD_NODES + usize::from(initial.contains('r')) - usize::from(initial.contains('2'));
+        let replica = |node| Replica {
+            is_leaving: node == C && initial.contains('r'),
+            ..Replica::default()
+        };
         Row {
-            replicas: vec![Replica::default(); nodes],
+            replicas: (0..nodes).map(replica).collect(),
             is_forced: initial.contains('f'),
             corruptions_left: initial.matches('x').count(),
             is_settled: false,

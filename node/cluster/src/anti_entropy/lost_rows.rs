@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use trellis_env::boxed;
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
-use trellis_spec::register::loss::{Holding, Loss, Survey};
+use trellis_spec::register::loss::{Holding, Loss, Survey, promises};
 use trellis_spec::register::{Accepted, Fetch, Purpose, Request};
 use trellis_spec::row::{Row, RowKey, VersionedKey};
 use trellis_spec::stamp::Stamp;
@@ -86,10 +86,11 @@ pub(super) async fn resolve(
         })
     };
     // Promises preempt writers, so they are requested only if the reads indicate a loss.
-    if loss_of_head(replies).is_none() {
+    if loss_of_head(replies.clone()).is_none() {
         return Ok(false);
     }
-    let Some(loss) = loss_of_head(query(Request::Prepare { ballot, purpose }).await) else {
+    let prepares = query(Request::Prepare { ballot, purpose }).await;
+    let Some(loss) = loss_of_head(promises::<_, NodeRules>(&replies, prepares)) else {
         return Ok(false);
     };
     replica

@@ -6,13 +6,13 @@ use trellis_spec::gate::GateState;
 use trellis_spec::listing::unreadable::{listed_instead, stand_in};
 use trellis_spec::listing::{Listing, ListingStep, ReplyFilter, Scanned};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
-use trellis_spec::register::loss::{Holding, Loss, Survey, counts_unstored, promised_ceiling, replacement};
+use trellis_spec::register::loss::{Holding, Loss, Survey, counts_unstored, replacement};
 use trellis_spec::register::{Accepted, Fetch, Purpose, Reply, Request};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::page::list_unreadable;
 use trellis_spec::version::{Snapshot, Version, VersionId, Window};
 
-use super::{Damage, FENCES, Findings, PLACEHOLDER, Replica, Row, id, object};
+use super::{FENCES, Findings, PLACEHOLDER, Replica, Row, id, object};
 use crate::operations::value::{Body, OpIndex, RowValue};
 use crate::worlds::rules::MutantRules;
 
@@ -86,9 +86,6 @@ impl Row {
             let before = self.replicas[node].clone();
             let prepare = Request::Prepare { ballot, purpose };
             let holding = self.replicas[node].holding(&prepare);
-            if let Some((ceiling, promised)) = before.ceiling().zip(promised_ceiling::<_, MutantRules>(&prepare)) {
-                self.replicas[node].damage = Some(Damage::Head(ceiling.max(promised)));
-            }
             if full & (1 << node) != 0 && holding != Holding::Corrupt {
                 self.replicas[node] = before;
                 unstored.push((id(node), holding));
@@ -113,6 +110,7 @@ impl Row {
             let replaced = replica.ceiling().map(|ceiling| Replica {
                 cell: replacement::<_, MutantRules>(None, Stamp::new(SURVEY_TIME - 2, 1), ceiling),
                 damage: None,
+                is_leaving: replica.is_leaving,
             });
             match node != id(me) && (accepts(replica.clone()) || replaced.is_some_and(accepts)) {
                 true => Vote::Yes,

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::INLINE_BODIES;
 use trellis_spec::block::RefersToBlocks;
-use trellis_spec::register::loss::replacement;
-use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
+use trellis_spec::register::loss::{PLACEHOLDER, replacement};
+use trellis_spec::register::{Accepted, Cell, Content, Fetch};
 use trellis_spec::row::{self, BlockName, Body, Inline, Object, Row, VersionedKey, gate_of};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{RowId, Version};
@@ -21,9 +21,6 @@ use crate::replica::cells::loss_marker;
 use crate::replica::cells::writer::{Mark, RowChange};
 use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::replica::versions::convert::row_of;
-
-/// The operation ID of all placeholders.
-const PLACEHOLDER: OpId = OpId(*b"metadata is lost");
 
 /// The metadata that clients see in place of corrupt metadata.
 pub(crate) fn unknown_object(now_ms: u64) -> Object {
