@@ -3,6 +3,7 @@
 //! A partition's *epoch* is the layout in which this node last became its replica.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -149,10 +150,10 @@ impl Handover<'_> {
         let mut buckets: BTreeMap<BucketId, Option<Row>> = BTreeMap::new();
         for mut candidate in candidates {
             if let (Some(bucket), Subject::Row(key)) = (candidate.moved_in.take(), &mut candidate.subject) {
-                if !buckets.contains_key(&bucket) {
+                if let Entry::Vacant(entry) = buckets.entry(bucket) {
                     let target = Target::of(Address::bucket(bucket));
                     let found = self.coordinator.read_row(&target, Fetch::Head).await;
-                    buckets.insert(bucket, found.ok().and_then(|found| found.into_live()));
+                    entry.insert(found.ok().and_then(|found| found.into_live()));
                 }
                 let Some(row) = &buckets[&bucket] else {
                     self.report.lock().is_checking = true;

@@ -58,28 +58,47 @@ impl HandoverReport {
     }
 }
 
-/// The reports about each epoch, and the newest layout under which the epochs were listed.
 #[derive(Debug, Default)]
-pub(crate) struct HandoverState(Mutex<(LayoutVersion, BTreeMap<PartitionEpoch, HandoverReport>)>);
+pub(crate) struct HandoverState(Mutex<Reports>);
+
+#[derive(Debug, Default)]
+struct Reports {
+    /// The newest layout under which the epochs were listed.
+    layout: LayoutVersion,
+    epochs: BTreeMap<PartitionEpoch, HandoverReport>,
+    /// The members that were offline when the last pass found no quorum.
+    offline: BTreeSet<NodeId>,
+}
 
 impl HandoverState {
     /// Replaces all reports.
-    pub(crate) fn set_all(&self, layout: LayoutVersion, reports: BTreeMap<PartitionEpoch, HandoverReport>) {
-        *self.0.lock() = (layout, reports);
+    pub(crate) fn set_all(&self, layout: LayoutVersion, epochs: BTreeMap<PartitionEpoch, HandoverReport>) {
+        let mut reports = self.0.lock();
+        reports.layout = layout;
+        reports.epochs = epochs;
     }
 
     pub(crate) fn set(&self, epoch: PartitionEpoch, report: HandoverReport) {
-        self.0.lock().1.insert(epoch, report);
+        self.0.lock().epochs.insert(epoch, report);
+    }
+
+    /// Records the members whose absence has prevented the last pass, if any.
+    pub(crate) fn set_offline(&self, offline: BTreeSet<NodeId>) {
+        self.0.lock().offline = offline;
     }
 
     /// The sum of all reports. It is not complete unless the epochs were listed under the `newest` layout.
     pub(crate) fn report(&self, newest: LayoutVersion) -> HandoverReport {
-        let (layout, reports) = &*self.0.lock();
+        let reports = self.0.lock();
         let mut total = HandoverReport {
-            is_checking: *layout != newest,
+            is_checking: reports.layout != newest,
             ..HandoverReport::default()
         };
-        reports.values().for_each(|report| total.add(report));
+        reports.epochs.values().for_each(|report| total.add(report));
+        if total.is_checking && !reports.offline.is_empty() {
+            total.is_checking = false;
+            total.silent.extend(&reports.offline);
+        }
         total
     }
 }

@@ -9,13 +9,14 @@ mod blocks;
 mod rows;
 mod schedule;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::{LayoutVersion, Partition, retains_permanently};
 use trellis_spec::peer::Peer;
+use trellis_spec::quorum::NodeId;
 use trellis_spec::trace::{ClearedStep, Record};
 
 use super::{Interrupted, Migrator};
@@ -56,19 +57,29 @@ impl Migrator {
 
     /// Like [`Self::leave`], and returns whether it succeeded.
     pub(super) async fn try_to_leave(&self) -> bool {
-        // A restored directory may have the last copy of a partition that the node has left since the backup.
-        if let Some(trust) = self.coordinator.replica.peer_trust()
-            && !trust.is_accepted().await
-        {
-            return false;
-        }
-        let result = self.leave().await;
+        let replica = &self.coordinator.replica;
+        let result = match replica.peer_trust() {
+            // A restored directory may have the last copy of a partition that the node has left since the backup.
+            Some(trust) if !trust.is_accepted().await => Err(Interrupted::Unreached),
+            Some(_) | None => self.leave().await,
+        };
+        replica.repairs().handover.set_offline(match result {
+            Err(Interrupted::Unreached) => self.offline_members(),
+            Ok(()) | Err(_) => BTreeSet::new(),
+        });
         if let Err(error) = &result
             && !matches!(error, Interrupted::Unreached | Interrupted::ViewChanged)
         {
             tracing::warn!(%error, "cannot yet remove the data of partitions that this node has left");
         }
         result.is_ok()
+    }
+
+    fn offline_members(&self) -> BTreeSet<NodeId> {
+        let snapshot = self.coordinator.layouts().now();
+        let newest = snapshot.peer.knowledge.newest();
+        let members = newest.iter().flat_map(|newest| &newest.members).map(|member| member.id);
+        members.filter(|node| !self.coordinator.is_connected(*node)).collect()
     }
 
     /// Removes the rows and blocks that this node no longer needs to keep.

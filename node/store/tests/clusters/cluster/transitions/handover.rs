@@ -214,6 +214,48 @@ fn row_behind_a_placeholder_is_kept_but_not_restored() {
 }
 
 #[test]
+fn placeholder_does_not_replace_the_row_of_a_node_that_returns_during_the_migration() {
+    Simulation::run(11, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 4, 3).await;
+        cluster.put(0, "object", &SMALL).await.unwrap();
+        cluster.put(0, "obstacle", &SMALL).await.unwrap();
+        simulation.sleep(MINUTE).await;
+        cluster.nodes[0].process.crash();
+        cluster.corrupt_named(&[1, 2], HEADS, "object");
+        // This row has no quorum without node 0, so the first layout stays active.
+        cluster.corrupt_named(&[1], HEADS, "obstacle");
+        cluster.elect_members(1, &[2, 3, 4]).await;
+        simulation.sleep(2 * MINUTE).await;
+        cluster.start_former_owner(&simulation).await;
+        cluster.await_transition(&simulation, 1).await;
+        simulation.sleep(2 * MINUTE).await;
+        assert_eq!(cluster.get(1, "obstacle").await, Ok(SMALL));
+        assert_eq!(cluster.handover().await.unidentified, 1);
+        assert_eq!(cluster.keys_named(0, INLINE_BODIES, "object").len(), 1);
+
+        cluster.delete(1, "object").await.unwrap();
+        simulation.sleep(3 * MINUTE).await;
+        cluster.assert_handed_over().await;
+    });
+}
+
+#[test]
+fn former_owner_without_a_quorum_names_the_offline_owners() {
+    Simulation::run(12, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 4, 3).await;
+        cluster.put(0, "object", &large(1)).await.unwrap();
+        cluster.replace_offline_node(&simulation).await;
+        let offline = [2, 3].map(|owner| {
+            cluster.nodes[owner].process.crash();
+            cluster.nodes[owner].member.id
+        });
+        cluster.start_former_owner(&simulation).await;
+        let report = cluster.handover().await;
+        assert_eq!((report.silent, report.is_checking), (offline.into(), false));
+    });
+}
+
+#[test]
 fn blocks_behind_a_placeholder_are_kept_until_the_object_is_deleted() {
     Simulation::run(10, |simulation| async move {
         let limits = Limits {
