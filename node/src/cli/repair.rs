@@ -129,7 +129,8 @@ fn format_lost(lost: &LostObjects) -> String {
     lines.push(
         "\nFirst bring back any offline node or missing disk. That includes a node that was removed or replaced, but \
          upgrade it before you start it, because 0.3.0 and earlier then erase their data. If only its disk is readable, \
-         or it was declared lost, run `trellis repair import-blocks`. Restore the objects from a backup, or delete them, \
+         or it was declared lost, run `trellis repair import-blocks`. That also finds intact files in a node's `damaged` \
+         directory. Restore the objects from a backup, or delete them, \
          only if they are still listed then. For an incomplete multipart upload, upload the parts again, or abort it by \
          its upload ID."
             .to_owned(),

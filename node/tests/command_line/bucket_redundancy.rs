@@ -144,4 +144,13 @@ fn import_restores_a_lost_block_and_skips_other_files() {
     assert_eq!(query(&import), expected);
     assert!(s3.send(&owner, "GET /photos/cat", "").body == content);
     assert_eq!(query(&import)["not_needed"], 2);
+
+    let misplaced = disk
+        .path()
+        .join(format!("damaged/{}-0", BlockName::of(b"another block")));
+    fs::create_dir(misplaced.parent().unwrap()).unwrap();
+    fs::rename(block_file(disk.path(), &content), misplaced).unwrap();
+    fs::remove_file(block_file(&data_dir, &content)).unwrap();
+    assert_eq!(query(&import), expected);
+    assert!(s3.send(&owner, "GET /photos/cat", "").body == content);
 }

@@ -13,7 +13,9 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use trellis_admin::{BlockImport, IMPORT_BLOCK_PATH, ImportOutcome};
+use trellis_storage::blocks::QUARANTINE_DIR;
 use trellis_storage::blocks::packing::Form;
+use trellis_storage::fragment::FragmentFile;
 use trellis_storage::{BLOCK_MAX_BYTES, BlockName, fragment};
 
 use crate::cli::CliResult;
@@ -59,8 +61,11 @@ impl ImportBlocks {
         let roots = block_directories(&self.directories)?;
         self.admin.with_node(async |mut node| {
             let (mut summary, mut progress) = (Summary::default(), Progress::new());
+            let mut quarantined = list_quarantined(&roots, &mut summary);
             for number in 0..SUBDIRECTORIES {
-                let files = list(&roots, number, &mut summary);
+                let mut files = list(&roots, number, &mut summary);
+                files.extend(quarantined.remove(&number).unwrap_or_default());
+                files.sort();
                 for files in files.chunk_by(|(a, _), (b, _)| fragment::common_prefix(a) == fragment::common_prefix(b)) {
                     let Some(request) = read_block(files, &mut summary) else {
                         continue;
@@ -132,7 +137,7 @@ fn block_directories(directories: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     Ok(roots)
 }
 
-/// The block files in one subdirectory of all disks, ordered by name.
+/// The block files in one subdirectory of all disks.
 fn list(roots: &[PathBuf], number: u64, summary: &mut Summary) -> Vec<BlockFile> {
     let mut files = Vec::new();
     for root in roots {
@@ -151,7 +156,26 @@ fn list(roots: &[PathBuf], number: u64, summary: &mut Summary) -> Vec<BlockFile>
             summary.skip(&directory, &error);
         }
     }
-    files.sort();
+    files
+}
+
+/// The files in the `damaged` directories, by the subdirectory of their content. A misplaced file is intact under that name.
+fn list_quarantined(roots: &[PathBuf], summary: &mut Summary) -> BTreeMap<u64, Vec<BlockFile>> {
+    let mut files: BTreeMap<u64, Vec<BlockFile>> = BTreeMap::new();
+    // The directory may not exist.
+    let directories = roots
+        .iter()
+        .filter_map(|root| fs::read_dir(root.join(QUARANTINE_DIR)).ok());
+    for path in directories.flatten().flatten().map(|entry| entry.path()) {
+        let contents = read_contents(&path).inspect_err(|error| summary.skip(&path, error));
+        for content in contents.into_iter().flatten() {
+            let as_fragment = FragmentFile::parse(&content).filter(FragmentFile::is_intact);
+            let fragment_name = as_fragment.map(|file| fragment::name_of(file.block, file.fragment));
+            let name = fragment_name.unwrap_or_else(|| BlockName::of(&content));
+            let subdirectory = u64::from(u16::from_be_bytes([name.0[0], name.0[1]]) >> 4);
+            files.entry(subdirectory).or_default().push((name, path.clone()));
+        }
+    }
     files
 }
 
@@ -169,11 +193,14 @@ fn read_block(files: &[BlockFile], summary: &mut Summary) -> Option<BlockImport>
 }
 
 fn read_file(name: BlockName, path: &Path) -> io::Result<Vec<u8>> {
-    let mut content = Vec::new();
-    File::open(path)?
-        .take(BLOCK_MAX_BYTES as u64)
-        .read_to_end(&mut content)?;
-    let form = path.extension().map_or(Form::Raw, |_| Form::Zstd);
-    let data = form.unpack(content).filter(|data| fragment::is_intact(name, data));
+    let data = read_contents(path)?.find(|data| fragment::is_intact(name, data));
     data.ok_or_else(|| io::Error::other("the file is corrupt"))
+}
+
+/// The content of a file in each form that it can have. The suffix of a misplaced file does not show its form.
+fn read_contents(path: &Path) -> io::Result<impl Iterator<Item = Vec<u8>> + use<>> {
+    let mut file = Vec::new();
+    File::open(path)?.take(BLOCK_MAX_BYTES as u64).read_to_end(&mut file)?;
+    let forms = [Form::Zstd, Form::Raw].into_iter();
+    Ok(forms.filter_map(move |form| form.unpack(file.clone())))
 }

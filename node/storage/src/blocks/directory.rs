@@ -47,7 +47,8 @@ use recent::RecentBlocks;
 use usage::Usage;
 
 const INCOMING_DIR: &str = "incoming";
-const QUARANTINE_DIR: &str = "damaged";
+/// The subdirectory to which corrupt and misplaced files are moved.
+pub const QUARANTINE_DIR: &str = "damaged";
 /// Created and removed again to force the next sync of a directory to write it.
 const SCRATCH_FILE: &str = "folder.new";
 /// The second-level directories, each named by one hexadecimal digit.

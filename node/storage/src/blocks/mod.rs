@@ -19,6 +19,7 @@ pub use trellis_spec::row::BlockName;
 
 use crate::disks::walk::BlockWalk;
 use crate::fault::StorageFault;
+pub use directory::QUARANTINE_DIR;
 pub use directory::cached::CachedBlock;
 use hashing::hash_block;
 
