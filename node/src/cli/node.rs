@@ -101,7 +101,7 @@ pub(super) struct Replace {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example: a node was replaced, and is no longer running
-  trellis layout history                          check that no migration is in progress
+  trellis status                                  keep its disks if a migration is in progress, or data is lost
   trellis node forget 0123abcd")]
 pub(super) struct Forget {
     /// The node to forget: its ID, a unique prefix of its ID, or its name in `trellis status`.

@@ -107,7 +107,8 @@ impl Proposal<'_> {
             let (id, options, sudo) = (short_id(&old), options(self.data_dir), sudo());
             print_line(format!(
                 "This node replaces node {id}. To finish:\n  1. Wait until the data has been copied: {sudo}trellis wait{options}\n  \
-                 2. Stop the old node if it is still running, then run: {sudo}trellis node forget {id}{options}"
+                 2. If the old node is still running, stop it once it has handed over all its data: {sudo}trellis status{options}\n  \
+                 3. Remove it from the list of nodes: {sudo}trellis node forget {id}{options}"
             ));
         }
         Ok(())

@@ -151,8 +151,8 @@ impl AdminContext {
         let warning = |key: PeerId| {
             format!(
                 "node {key:.16} was removed from the layout, but has connected again, and has full access to the \
-                 cluster. Stop it or give it a role. If the machine is not under your control, run `trellis node \
-                 revoke {key:.16}` (docs/operate/stolen-machine.md)"
+                 cluster. If it is yours, let it hand over all its data, and then stop it or give it a role. If the \
+                 machine is not under your control, run `trellis node revoke {key:.16}` (docs/operate/stolen-machine.md)"
             )
         };
         removed.into_iter().map(warning).collect()

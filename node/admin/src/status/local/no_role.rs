@@ -82,11 +82,12 @@ impl NoRole {
             ),
             NoRole::Leaving => format!(
                 "was removed from the layout, but is needed until its data has been migrated: keep it running until \
-                 `trellis layout history{options}` shows no migration in progress"
+                 `trellis status{options}` shows that it has handed over all its data"
             ),
             NoRole::Removed => format!(
                 "was removed from the layout and has no partitions: once `trellis status{options}` shows that it has \
-                 handed over all its data, stop it and delete its directories. To add it again, run: {assign}"
+                 handed over all its data, stop it and delete its directories. Keep them while any data is lost, \
+                 because they may be needed to restore it. To add it again, run: {assign}"
             ),
             // The node must be stopped, because its garbage collector would delete the blocks whose rows were lost.
             NoRole::Kept => {

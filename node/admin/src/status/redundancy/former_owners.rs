@@ -42,7 +42,7 @@ impl AdminContext {
                 summary: summary(report.as_ref(), &nodes),
             })
         };
-        let queries: Vec<_> = nodes.iter().map(|node| query(node)).collect();
+        let queries: Vec<_> = nodes.iter().map(query).collect();
         join_all(queries).await.into_iter().flatten().collect()
     }
 }
