@@ -1,6 +1,7 @@
 // Erasure coding and the witness, in the console of a healthy cluster of three nodes.
 
 import { portray } from "./browser.mjs";
+import { tools } from "./tools.mjs";
 
 export async function checkCoding(page, address) {
   const dialog = page.getByRole("dialog");
@@ -27,6 +28,7 @@ export async function checkCoding(page, address) {
   await button("Create").click();
   await page.getByText("This folder is empty.").waitFor();
   await page.getByRole("link", { name: "Settings", exact: true }).click();
+  await tools(page, address).unfold("Redundancy");
   await button("Use erasure coding…").click();
   await dialog.getByText("the loss of 1 node instead of 2").waitFor();
   await portray(page, "coding");

@@ -7,7 +7,7 @@ import { tools } from "./tools.mjs";
 
 /** The checks, which run in order. @param {import("playwright-core").Page} page @param {string} address @param {string} run */
 export function consistencyChecks(page, address, run) {
-  const { dialog, button, card, go, s3 } = tools(page, address);
+  const { dialog, button, card, go, s3, unfold } = tools(page, address);
   const details = (/** @type {string} */ bucket) =>
     page.evaluate(async (bucket) => (await import("./session.js")).admin("GET", `/v1/buckets/${bucket}`), bucket);
 
@@ -22,6 +22,7 @@ export function consistencyChecks(page, address, run) {
       await s3("PUT", bucket);
       const initial = (await details(bucket)).consistency;
       await go(`/buckets/${bucket}/settings`);
+      await unfold("Read mode");
       await form.getByLabel("Mode of GET and HEAD").selectOption("bounded");
       await form.getByLabel("Staleness bound in seconds").fill("300");
       await form.getByLabel("Offline period").fill("36");
@@ -60,7 +61,7 @@ export function consistencyChecks(page, address, run) {
 
       await page.getByRole("link", { name: "Settings" }).click();
       await card("Content addressing").getByText("Objects cannot be deleted.").waitFor();
-      for (const absent of ["Enable versioning", "Empty…"]) assert.equal(await button(absent).count(), 0, absent);
+      for (const absent of ["Versioning", "Empty bucket"]) assert.equal(await card(absent).count(), 0, absent);
     },
   };
 }

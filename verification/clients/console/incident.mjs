@@ -11,7 +11,7 @@ import { tools } from "./tools.mjs";
  */
 export function incidentChecks(browser, page, address, run) {
   const [FOREIGN, OWN] = [`foreign-${run}`, `own-${run}`];
-  const { dialog, closed, button, card, go, s3 } = tools(page, address);
+  const { dialog, closed, button, card, go, s3, unfold } = tools(page, address);
   /** Calls a function of one of the console's own modules in a tab. */
   const invoke = (tab, module, name, ...parameters) =>
     tab.evaluate(
@@ -73,6 +73,7 @@ export function incidentChecks(browser, page, address, run) {
       assert.deepEqual(text.match(/(?<=<(ID|Days)>)[^<]*/g).sort(), ["90", "kept"]);
       assert.equal(headers["x-amz-transition-default-minimum-object-size"], "varies_by_storage_class");
 
+      await unfold("CORS rules", "Website hosting", "Bucket policy", "Object Lock");
       await button("Add rule…", card("CORS rules")).click();
       await dialog.getByLabel("Allowed origins").fill("https://example.org");
       await button("Save", dialog).click();
@@ -106,6 +107,7 @@ export function incidentChecks(browser, page, address, run) {
       await go("/buckets");
       await row(FOREIGN).getByText("and 2 noncurrent versions, 3 K2V items").waitFor();
       await go(`/buckets/${FOREIGN}/settings`);
+      await unfold("Delete K2V items");
       await button("Delete items…").click();
       await dialog.getByLabel("name of the bucket").fill(OWN);
       await button("Delete items", dialog).click();
@@ -192,7 +194,7 @@ export function incidentChecks(browser, page, address, run) {
       await page.keyboard.press("Escape");
       const pages = [
         [`${OWN}/items`, "This bucket has no K2V items."],
-        [`${OWN}/settings`, "Enable encryption"],
+        [`${OWN}/settings`, "Usage and quota"],
         [`${FOREIGN}/objects`, "no permissions"],
         [`${FOREIGN}/items`, "no permissions"],
         [`${FOREIGN}/settings`, "Lifecycle rules"],

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 
 import { portray, signedIn } from "./browser.mjs";
+import { tools } from "./tools.mjs";
 
 const ODD = '<img src=x onerror=alert(1)> ../a+b&c?#%2F "ü"';
 const BINARY = Buffer.from([0, 255, 128, 65]);
@@ -31,8 +32,7 @@ export function itemChecks(browser, page, address, run) {
   return {
     "browse K2V items: counts, pages, conflicts, tombstones and binary values": async () => {
       await invoke("./s3.js", "call", "PUT", `/${BUCKET}`);
-      await page.goto(`${address}#/buckets/${BUCKET}`);
-      await page.getByRole("link", { name: "K2V items" }).click();
+      await page.goto(`${address}#/buckets/${BUCKET}/items`);
       await page.getByText("This bucket has no K2V items.").waitFor();
       await insert([
         ...Array.from({ length: 30 }, (_, index) => ["log", String(100 + index), `entry ${index}`]),
@@ -83,11 +83,7 @@ export function itemChecks(browser, page, address, run) {
 
     "K2V items require read permission": async () => {
       await page.goto(`${address}#/buckets/${BUCKET}/sharing`);
-      await button("New key for this bucket").click();
-      await page.getByLabel("Name").fill("item reader");
-      await button("Create key").click();
-      const key = await dialog.getByLabel("Access key").inputValue();
-      const secret = await dialog.getByLabel("Secret key").inputValue();
+      const { key, secret } = await tools(page, address).shareWithApplication("item reader");
       await button("Done").click();
       const reader = await signedIn(browser, address, { key, secret });
       await reader.page.getByRole("link", { name: BUCKET }).click();

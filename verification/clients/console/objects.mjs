@@ -46,7 +46,7 @@ async function recordClip(kind) {
 /** The checks, which run in order. @param {import("playwright-core").Page} page @param {string} address @param {string} run */
 export function objectChecks(page, address, run) {
   const [BUCKET, OTHER] = [`objects-${run}`, `other-${run}`];
-  const { dialog, closed, button, go, s3, reloadWith } = tools(page, address);
+  const { dialog, closed, button, go, s3, reloadWith, unfold } = tools(page, address);
   const open = (prefix = "") => go(`/buckets/${BUCKET}?prefix=${encodeURIComponent(prefix)}`);
   /** @param {Record<string, string>} objects @param {Record<string, string>} [headers] */
   const put = (objects, headers) =>
@@ -345,6 +345,7 @@ export function objectChecks(page, address, run) {
 
     "empty a bucket after typing its name": async () => {
       await go(`/buckets/${BUCKET}/settings`);
+      await unfold("Empty bucket");
       await button("Empty…").click();
       await dialog.getByText("This cannot be undone.").waitFor();
       await dialog.getByLabel("name of the bucket").fill(OTHER);

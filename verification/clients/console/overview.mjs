@@ -90,6 +90,35 @@ export async function checkFullDisk(page, address) {
   await page.unrouteAll({ behavior: "wait" });
 }
 
+/** Checks that the console adds no advice to that of the node, and returns to the overview.
+ * @param {Page} page The overview of a cluster that has no quorum, because nodes are unreachable. @param {string} address
+ */
+export async function checkOutageAdvice(page, address) {
+  const json = await (await page.waitForResponse("**/v1/status")).json();
+  const offline = json.nodes.find(({ state }) => state !== "this-node");
+  const problem = { code: "node-unreachable", severity: "error", kind: "node-unreachable", node: offline.id };
+  json.overall.problems = [
+    { ...problem, summary: "node <b> is unreachable", action: "run `trellis status` on it" },
+    { ...problem, summary: "a problem without an action", action: null },
+  ];
+  json.nodes.push({ ...offline, id: "ab".repeat(32), name: "spare", role: "none", state: "connected", zone: "" });
+  await page.route("**/v1/status", (route) => route.fulfill({ json }));
+  await page.getByText("1 other node without a role.").waitFor();
+  const shown = await page.locator(".verdict li").allInnerTexts();
+  assert.deepEqual(
+    shown.map((text) => text.trim()),
+    ["error Node <b> is unreachable.\nRun trellis status on it.", "error A problem without an action."],
+  );
+  assert.equal(await page.locator(".verdict + h2 + .zones").count(), 1, "the nodes follow the verdict");
+  assert.doesNotMatch(await page.locator("main").textContent(), /layout (force|remove)/);
+
+  await page.goto(`${address}#/cluster/replace/${offline.id}`);
+  await page.getByText("cannot be replaced while the cluster is unavailable").waitFor();
+  assert.doesNotMatch(await page.locator("main").textContent(), /layout (force|remove)/);
+  await page.unrouteAll({ behavior: "wait" });
+  await page.getByRole("link", { name: "Overview", exact: true }).click();
+}
+
 /** Sets and removes a scheduled limit, and returns to the overview. @param {Page} page @param {string} address */
 export async function checkBandwidth(page, address) {
   const { go } = tools(page, address);

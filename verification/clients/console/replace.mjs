@@ -9,7 +9,14 @@ import { join } from "node:path";
 
 import { portray, signedIn } from "./browser.mjs";
 import { checkCoding } from "./coding.mjs";
-import { checkBandwidth, checkFullDisk, checkHealing, checkTrafficAndMap, checkWebsiteUrl } from "./overview.mjs";
+import {
+  checkBandwidth,
+  checkFullDisk,
+  checkHealing,
+  checkOutageAdvice,
+  checkTrafficAndMap,
+  checkWebsiteUrl,
+} from "./overview.mjs";
 
 const WAIT = { timeout: 60_000 };
 
@@ -144,13 +151,12 @@ export async function loseAndReplace(browser, program) {
     const late = await signedIn(browser, first.console, { key, secret });
     for (const tab of [page, late.page]) {
       await verdict("Unavailable", tab);
-      for (const zone of ["cellar", "office"])
-        await tab.getByText(new RegExp(`Node ${zone} .* is unreachable`)).waitFor();
-      await tab.getByText("Start the node or check its network").first().waitFor();
+      for (const zone of ["cellar", "office"]) await tab.locator(".verdict li", { hasText: zone }).first().waitFor();
     }
     await late.page.getByText(/The graphs omit the traffic of .*office \(no response\)/).waitFor();
     await page.locator(".zone", { hasText: "office" }).locator(".sign.bad").waitFor();
     await portray(page, "outage");
+    await checkOutageAdvice(page, first.console);
     cellar.start();
     await verdict("Degraded");
     await late.page.getByRole("link", { name: "Buckets" }).click();
@@ -182,7 +188,8 @@ export async function loseAndReplace(browser, program) {
       await verdict("Healthy");
       await page.getByText("3 of 3 replicas in sync").waitFor();
     };
-    await page.getByRole("link", { name: "Replace this node" }).click();
+    await page.getByRole("link", { name: "Cluster", exact: true }).click();
+    await button("Replace…", page.locator(".nodes tr", { hasText: "office" })).click();
     await button("Create join command").click();
     const command = await page.getByLabel("Command").inputValue();
     assert.ok(command.includes(`--s3 ${office.s3.replace("http://", "")}`), "the command keeps the listen addresses");

@@ -9,7 +9,7 @@ export function settingChecks(page, address, run) {
   const BUCKET = `settings-${run}`;
   const S3 = process.env.AWS_ENDPOINT_URL;
   const key = { "Access key": process.env.AWS_ACCESS_KEY_ID };
-  const { dialog, closed, button, card, go, s3 } = tools(page, address);
+  const { dialog, closed, button, card, go, s3, unfold } = tools(page, address);
   const setting = async (/** @type {string} */ name) => (await s3("GET", BUCKET, "", { query: { [name]: "" } })).text;
   const rule = (/** @type {string} */ text) => page.getByRole("listitem").filter({ hasText: text });
   /** @param {Record<string, string>} fields The values by label. */
@@ -35,6 +35,7 @@ export function settingChecks(page, address, run) {
       await s3("PUT", BUCKET);
       for (const name of ["logs/a", "pub*/a b+ü", "public/a"]) await s3("PUT", BUCKET, name, { body: name });
       await go(`/buckets/${BUCKET}/settings`);
+      await unfold("Lifecycle rules");
       await button("Add rule…", card("Lifecycle rules")).click();
       await fill({ "Rule name": "<b>logs", "Key prefix": "logs/", "Days until objects": "30" });
       await button("Save", dialog).click();
@@ -83,6 +84,7 @@ export function settingChecks(page, address, run) {
       const headers = { origin: "https://app.example.org", "access-control-request-method": "PUT" };
       const preflight = async () => (await fetch(`${S3}/${BUCKET}/x`, { method: "OPTIONS", headers })).status;
       await go(`/buckets/${BUCKET}/settings`);
+      await unfold("CORS rules");
       await button("Add rule…", card("CORS rules")).click();
       await fill({ "Allowed origins": "app.example.org" });
       await button("Save", dialog).click();
@@ -140,6 +142,7 @@ export function settingChecks(page, address, run) {
     "add and remove an alias": async () => {
       const alias = `alias-${run}.example.org`;
       await go(`/buckets/${BUCKET}/settings`);
+      await unfold("Aliases");
       await page.getByLabel("New alias").fill(alias);
       await button("Add alias").click();
       await button(`Remove ${alias}`).waitFor();
@@ -152,6 +155,7 @@ export function settingChecks(page, address, run) {
 
     "the node accepts every policy template": async () => {
       await go(`/buckets/${BUCKET}/settings`);
+      await unfold("Bucket policy");
       await addTemplate("Public read and list", { "Key prefix": "a/" });
       await addTemplate("Read access for one key", key);
       await addTemplate("Upload access for one key", key);
@@ -170,6 +174,7 @@ export function settingChecks(page, address, run) {
       // The key also owns whatever earlier suites left, so only a lower bound on its buckets is known.
       for (let index = 0; index < 5; index++) await s3("PUT", `spare-${index}-${run}`);
       await go(`/buckets/${BUCKET}/settings`);
+      await unfold("Bucket policy");
       await addTemplate("Read access for one key", key);
       try {
         await savePolicy();
@@ -185,6 +190,7 @@ export function settingChecks(page, address, run) {
 
     "an object that a template makes public has a permanent URL": async () => {
       await go(`/buckets/${BUCKET}/settings`);
+      await unfold("Bucket policy");
       await addTemplate("Public read", { "Key prefix": "pub*/" });
       await savePolicy();
       await go(`/buckets/${BUCKET}?prefix=pub*%2F`);

@@ -1,4 +1,4 @@
-// Giving another person access: "Share with someone", and the examples of policies.
+// Giving a person, an application or an existing key access: "Share with someone", and the examples of policies.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -119,6 +119,42 @@ export function sharingChecks(browser, page, address, run) {
       assert.deepEqual((await admin("GET", `/v1/buckets/${BUCKET}`)).quota, { bytes: 2 ** 20, objects: 7 });
     },
 
+    "one button also shares with an application and with an existing key, without changing the quota": async () => {
+      const name = `recipients-${run}`;
+      const recipient = (label) => dialog.getByRole("radio", { name: label }).check();
+      await s3("PUT", name);
+      const existing = await admin("POST", "/v1/keys", { name, creates_buckets: false });
+      await go(`/buckets/${name}/sharing`);
+      await button("Share with someone").click();
+      assert.deepEqual(await page.locator("main .bar button").allTextContents(), ["Share with someone"]);
+      await dialog.getByLabel("read, write and delete").check();
+      await field("Quota").waitFor();
+      await portray(page, "share-person");
+      await recipient("an application");
+      await field("Name of the application").fill("gallery");
+      assert.equal(await field("Quota").count(), 0);
+      const application = await share();
+      assert.equal(await field("S3 endpoint").inputValue(), process.env.AWS_ENDPOINT_URL);
+      await done();
+
+      await button("Share with someone").click();
+      await recipient("an existing key");
+      const keys = dialog.getByRole("combobox", { name: "Access key" });
+      await keys.getByRole("option", { name }).waitFor({ state: "attached" });
+      assert.equal(await keys.getByRole("option", { name: application.key }).count(), 0);
+      assert.equal(await dialog.locator("form").evaluate((form) => form.checkValidity()), false);
+      await keys.selectOption(existing.id);
+      await portray(page, "share-existing");
+      await button("Share", dialog).click();
+      await closed();
+      await page.getByRole("row", { name: existing.id }).waitFor();
+
+      const { rights, quota, bucket_keys: bucketKeys } = await admin("GET", `/v1/buckets/${name}`);
+      const granted = Object.fromEntries(rights.map(({ key, writes }) => [key, writes]));
+      assert.deepEqual(granted, { [application.key]: true, [existing.id]: false });
+      assert.deepEqual([quota.bytes, bucketKeys], [null, [application.key]]);
+    },
+
     "an owner who is not an operator can share, and learns that the bucket has no quota": async () => {
       const name = `owner-${run}`;
       const { id, secret } = await admin("POST", "/v1/keys", { name, creates_buckets: true });
@@ -127,6 +163,7 @@ export function sharingChecks(browser, page, address, run) {
         await tab.goto(`${address}#/buckets/${name}/sharing`);
         await button("Share with someone", tab).click();
         await tab.getByLabel("Name of the person").fill("guest");
+        assert.equal(await tab.getByRole("radio", { name: "an existing key" }).count(), 0);
         await tab.getByLabel("read, write and delete").check();
         await tab.getByText("Only an operator can set a quota.").waitFor();
         await button("Share", tab).click();

@@ -17,6 +17,8 @@ import { searchChecks } from "./search.mjs";
 import { settingChecks } from "./settings.mjs";
 import { sharingChecks } from "./sharing.mjs";
 import { checkSources } from "./sources.mjs";
+import { tools } from "./tools.mjs";
+import { unusedChecks } from "./unused.mjs";
 import { versionChecks } from "./versions.mjs";
 
 const { CLIENTS, CONSOLE, TRELLIS, RUN, AWS_ACCESS_KEY_ID: key, AWS_SECRET_ACCESS_KEY: secret } = process.env;
@@ -40,6 +42,7 @@ if (!CONSOLE) {
 const browser = await open();
 const { page, errors } = await signedIn(browser, CONSOLE, { key, secret });
 const go = (place) => page.goto(`${CONSOLE}#${place}`);
+const { shareWithApplication, unfold } = tools(page, CONSOLE);
 const dialog = page.getByRole("dialog");
 const button = (name, within = page) => within.getByRole("button", { name, exact: true });
 const row = (name) => page.getByRole("row").filter({ hasText: name });
@@ -89,13 +92,7 @@ const checks = {
 
   "make a key for a friend that sees this bucket alone": async () => {
     await page.getByRole("link", { name: "Sharing" }).click();
-    await button("New key for this bucket").click();
-    await page.getByLabel("Name").fill("Anna <b>");
-    await button("Create key").click();
-    const friend = {
-      key: await dialog.getByLabel("Access key").inputValue(),
-      secret: await dialog.getByLabel("Secret key").inputValue(),
-    };
+    const friend = await shareWithApplication("Anna <b>");
     await portray(page, "key");
     await button("Done").click();
     await row("Anna <b>").waitFor();
@@ -176,6 +173,7 @@ const checks = {
 
   "encrypt new files": async () => {
     await go(`/buckets/${BUCKET}/settings`);
+    await unfold("Encryption");
     await button("Enable encryption").click();
     const card = page.locator("section").filter({ has: page.getByRole("heading", { name: "Encryption" }) });
     await card.getByText("enabled", { exact: true }).waitFor();
@@ -192,6 +190,7 @@ const checks = {
       await button("Save", card).click();
     };
     await go(`/buckets/${BUCKET}/settings`);
+    await unfold("Website hosting", "Bucket policy");
     await button("Enable website…").click();
     await dialog.getByText("every object in this bucket").waitFor();
     await portray(page, "website");
@@ -219,6 +218,7 @@ const checks = {
 
   "say what the server says": async () => {
     await go(`/buckets/${BUCKET}/settings`);
+    await unfold("Delete bucket");
     await button("Delete bucket…").click();
     await button("Delete", dialog).click();
     await dialog.getByRole("alert").getByText("not empty").waitFor();
@@ -238,6 +238,8 @@ const checks = {
   ...sharingChecks(browser, page, CONSOLE, RUN),
 
   ...itemChecks(browser, page, CONSOLE, RUN),
+
+  ...unusedChecks(browser, page, CONSOLE, RUN),
 
   ...consistencyChecks(page, CONSOLE, RUN),
 
@@ -268,7 +270,7 @@ const checks = {
     const viewport = page.viewportSize();
     await page.setViewportSize({ width: 360, height: 780 });
     for (const [place, name] of [
-      [`/buckets/${BUCKET}/sharing`, "Bucket"],
+      [`/buckets/${BUCKET}/shards`, "Bucket"],
       ["/identity/check", "Identity"],
     ]) {
       await go(place);

@@ -18,6 +18,23 @@ export function tools(page, address) {
     /** @param {string} name */
     card: (name) => page.locator("section").filter({ has: page.getByRole("heading", { name }) }),
 
+    /** Opens cards of the settings that must be folded. @param {string[]} titles */
+    async unfold(...titles) {
+      for (const name of titles) await page.locator("details:not([open])").getByRole("heading", { name }).click();
+    },
+
+    /** Creates a key in the Sharing tab, and leaves the dialog with its secret open. @param {string} name */
+    async shareWithApplication(name) {
+      await page.getByRole("button", { name: "Share with someone" }).click();
+      await dialog.getByRole("radio", { name: "an application" }).check();
+      await dialog.getByLabel("Name of the application").fill(name);
+      await dialog.getByRole("button", { name: "Share", exact: true }).click();
+      return {
+        key: await dialog.getByLabel("Access key").inputValue(),
+        secret: await dialog.getByLabel("Secret key").inputValue(),
+      };
+    },
+
     /** Opens a page with fresh state, which is faster than reloading all scripts. @param {string} place */
     async go(place) {
       await page.goto(`${address}#/buckets`);

@@ -23,7 +23,7 @@ export function versionChecks(browser, page, address, run) {
     await version(count).waitFor({ state: "detached" });
   };
 
-  const { s3, reloadWith } = tools(page, address);
+  const { s3, reloadWith, shareWithApplication, unfold } = tools(page, address);
   const put = (key, body, headers) => s3("PUT", BUCKET, key, { body, headers });
   const get = async (key) => (await s3("GET", BUCKET, key)).text;
   const setting = async (bucket, name) => (await s3("GET", bucket, "", { query: { [name]: "" } })).text;
@@ -151,11 +151,7 @@ export function versionChecks(browser, page, address, run) {
     "a read-only key sees versions but no actions": async () => {
       await s3("DELETE", BUCKET, "many-more");
       await go(`${BUCKET}/sharing`);
-      await button("New key for this bucket").click();
-      await dialog.getByLabel("Name").fill("reader");
-      await button("Create key").click();
-      const key = await dialog.getByLabel("Access key").inputValue();
-      const secret = await dialog.getByLabel("Secret key").inputValue();
+      const { key, secret } = await shareWithApplication("reader");
       const { page: tab, errors } = await signedIn(browser, address, { key, secret });
       await tab.getByRole("link", { name: BUCKET }).click();
       await showDeleted(tab);
@@ -176,9 +172,10 @@ export function versionChecks(browser, page, address, run) {
       const warning = (name) => card(name).getByText("but not s3:DeleteObjectVersion");
       const save = async (text) => {
         await page.getByRole("textbox", { name: "Bucket policy" }).fill(text);
-        await card("Bucket policy").locator("form button").click();
+        await button("Save", card("Bucket policy")).click();
       };
       await go(`${BUCKET}/settings`);
+      await unfold("Bucket policy");
       await save(JSON.stringify({ Statement }));
       for (const name of ["Bucket policy", "Versioning"]) await warning(name).waitFor();
       const policy = JSON.stringify({ Id: 0, Statement }).replace('"Id":0', '"Id":2024.10');
@@ -259,6 +256,7 @@ export function versionChecks(browser, page, address, run) {
       await button("Suspend…").click();
       await button("Suspend", dialog).click();
       await card("Versioning").getByText("suspended", { exact: true }).waitFor();
+      await unfold("Object Lock");
       await button("Enable Object Lock…").click();
       await button("Enable permanently").click();
       const lock = card("Object Lock");
@@ -280,6 +278,7 @@ export function versionChecks(browser, page, address, run) {
     "emptying a bucket deletes all versions, but not locked ones": async () => {
       await put("locked", "under the default retention");
       await go(`${BUCKET}/settings`);
+      await unfold("Empty bucket");
       await button("Empty…").click();
       await dialog.getByLabel("name of the bucket").fill(BUCKET);
       await button("Empty bucket", dialog).click();

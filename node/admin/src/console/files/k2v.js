@@ -29,6 +29,13 @@ export async function call(method, bucket, query, body = "") {
 export const listPartitions = (bucket, { prefix, start }) =>
   call("GET", bucket, { limit: String(PAGE_PARTITIONS), ...(prefix && { prefix }), ...(start && { start }) });
 
+/** Whether the bucket has an item. The node reads no index for a bucket that has never had one. @param {string} bucket */
+export async function hasItems(bucket) {
+  const { partitionKeys, nextStart } = await call("GET", bucket, { limit: "1" });
+  // A page can be empty although more keys follow.
+  return partitionKeys.length > 0 || Boolean(nextStart);
+}
+
 /** A page of the items of one partition key (ReadBatch).
  * @param {string} bucket @param {Range & { partitionKey: string, conflictsOnly: boolean, tombstones: boolean }} search
  * @returns {Promise<{ items: Item[], nextStart: string | null }>}

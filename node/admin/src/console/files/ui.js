@@ -1,7 +1,7 @@
 // What all pages are made of.
 
 import { codePoint, duration, pieces, some } from "./text.js";
-import { useCallback, useEffect, useMemo, useRef, useState } from "./vendor/hooks.mjs";
+import { useCallback, useEffect, useLayoutEffect, useMemo, useRef, useState } from "./vendor/hooks.mjs";
 import htm from "./vendor/htm.mjs";
 import { h } from "./vendor/preact.mjs";
 
@@ -127,6 +127,23 @@ export const SaveButton = ({ isBusy, isDone, label = "Save" }) =>
 
 /** What went wrong, in the words of the server. @param {{ error: Error | null | undefined }} props */
 export const Problem = ({ error }) => error && html`<p class="problem" role="alert">${error.message}</p>`;
+
+/** A card of a settings page, which starts folded unless its setting is in use. It opens when the setting comes into use or
+ * an error occurs. Only the user folds it again, so that a form does not disappear when it is saved.
+ * @param {{ title: string, tag?: any, isInUse?: boolean, error?: Error | null, children?: any }} props
+ */
+export function SettingCard({ title, tag, isInUse = false, error, children }) {
+  const details = useRef(/** @type {HTMLDetailsElement | null} */ (null));
+  useLayoutEffect(() => {
+    if (details.current && (isInUse || error)) details.current.open = true;
+  }, [isInUse, error]);
+  return html`<section class="card setting">
+    <details ref=${details}>
+      <summary><h3>${title} ${tag}</h3></summary>
+      ${children}
+    </details>
+  </section>`;
+}
 
 /** A name that others chose. It stays text, and what cannot be seen in it is shown by its number. @param {{ text: string }} props */
 export const Name = ({ text }) =>

@@ -1,7 +1,7 @@
 // The additional names of a bucket.
 
 import { admin } from "../session.js";
-import { FormDialog, html, Problem, useAction, useDialog } from "../ui.js";
+import { FormDialog, html, Problem, SettingCard, useAction, useDialog } from "../ui.js";
 
 /** Only operators can change aliases.
  * @param {{ bucket: import("./buckets.js").BucketSummary, canEdit: boolean, reload: () => Promise<void> }} props
@@ -19,8 +19,7 @@ export function Aliases({ bucket, canEdit, reload }) {
       await reload();
     });
   };
-  return html`<section class="card">
-    <h3>Aliases</h3>
+  return html`<${SettingCard} title="Aliases" isInUse=${bucket.aliases.length > 0} error=${error}>
     <p class="hint">An alias is another name for this bucket, such as the domain of its website.</p>
     <ul class="rules">
       ${bucket.aliases.map(
@@ -45,5 +44,5 @@ export function Aliases({ bucket, canEdit, reload }) {
         <p>Clients and links that use this name stop working. No objects are deleted.</p>
       <//>`
     }
-  </section>`;
+  <//>`;
 }

@@ -25,6 +25,7 @@ import { LockWarning } from "./versioning.js";
  *   consistency: import("./consistency.js").Consistency, content_addressing: import("./consistency.js").Addressing | null }} BucketSummary
  * @typedef {BucketSummary & { id: string, website_scope: "bucket" | "policy", website_url: string | null, policy_warnings: string[],
  *   versioning: "enabled" | "suspended" | null, bucket_keys: string[], disabled_keys: string[], erasure_code?: string | null,
+ *   is_sharded?: boolean,
  *   object_lock: { default_retention: import("./versioning.js").DefaultRetention | null } | null }} BucketDetails
  */
 

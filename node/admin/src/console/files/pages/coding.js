@@ -2,7 +2,7 @@
 
 import { admin } from "../session.js";
 import { bytes, sentence } from "../text.js";
-import { FormDialog, html, Problem, useAction, useDialog } from "../ui.js";
+import { FormDialog, html, Problem, SettingCard, useAction, useDialog } from "../ui.js";
 
 /**
  * @typedef {{ erasure_code: string | null, usable_bytes: number | null, witness: string | null, notes: string[] }} Coding
@@ -29,8 +29,7 @@ export function Redundancy({ bucket, canEdit, reload }) {
     await admin("POST", path, request);
     await reload();
   };
-  return html`<section class="card">
-    <h3>Redundancy</h3>
+  return html`<${SettingCard} title="Redundancy" isInUse=${isCoded} error=${error}>
     <p class="figure">${isCoded && code ? `Coded ${code}` : "Full copies"}</p>
     <p class="hint">
       Erasure coding uses less space than full copies, but survives fewer failures.
@@ -46,7 +45,7 @@ export function Redundancy({ bucket, canEdit, reload }) {
         <p class="hint">The bucket stays available. The overview shows the progress of the conversion.</p>
       <//>`
     }
-  </section>`;
+  <//>`;
 }
 
 /** The entries for a layout's list of facts. @param {{ coding?: Coding, name: (id: string) => string }} props */

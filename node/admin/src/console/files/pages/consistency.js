@@ -2,7 +2,7 @@
 
 import { admin } from "../session.js";
 import { some } from "../text.js";
-import { Checkbox, html, Problem, SaveButton, useAction } from "../ui.js";
+import { Checkbox, html, Problem, SaveButton, SettingCard, useAction } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 
 /**
@@ -48,8 +48,9 @@ export function ReadMode({ bucket: { name, consistency }, reload }) {
       await reload();
     });
   };
-  return html`<section class="card">
-    <h3>Read mode ${consistency.mode !== "linearizable" && html`<span class="tag">${consistency.mode}</span>`}</h3>
+  const tag = consistency.mode !== "linearizable" && html`<span class="tag">${consistency.mode}</span>`;
+  const isInUse = consistency.mode !== "linearizable" || consistency.per_request;
+  return html`<${SettingCard} title="Read mode" tag=${tag} isInUse=${isInUse} error=${error}>
     <form onSubmit=${save}>
       <label>
         Mode of GET and HEAD
@@ -63,7 +64,7 @@ export function ReadMode({ bucket: { name, consistency }, reload }) {
       <${Problem} error=${error} />
       <${SaveButton} isBusy=${isBusy} isDone=${isDone} />
     </form>
-  </section>`;
+  <//>`;
 }
 
 /** @param {{ consistency: Consistency, isSigned: boolean, setSigned: (isSigned: boolean) => void }} props */
@@ -92,8 +93,7 @@ function Bounds({ consistency: { max_stale_s, offline_s }, isSigned, setSigned }
 
 /** @param {{ bucket: import("./buckets.js").BucketDetails }} props */
 export function ContentAddressing({ bucket: { name, content_addressing, consistency } }) {
-  return html`<section class="card">
-    <h3>Content addressing <span class="tag">enabled</span></h3>
+  return html`<${SettingCard} title="Content addressing" tag=${html`<span class="tag">enabled</span>`} isInUse=${true}>
     <p class="hint">
       Every key ends in the SHA-256 of its object, and the console names uploaded files accordingly. Versioning, Object Lock and
       multipart uploads are not available.
@@ -104,5 +104,5 @@ export function ContentAddressing({ bucket: { name, content_addressing, consiste
         : html`<p>Objects cannot be deleted. An operator can remove the entire bucket with${" "}
             <code>trellis bucket delete ${name} --purge</code>.</p>`
     }
-  </section>`;
+  <//>`;
 }

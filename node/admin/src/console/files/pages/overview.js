@@ -1,9 +1,9 @@
 // The verdict on the cluster, its problems, and its main figures.
 
 import { describeContent } from "../counts.js";
-import { amount, called, isUp, POLL_SECONDS, VERDICTS, verdictOf } from "../health.js";
+import { amount, isUp, POLL_SECONDS, VERDICTS, verdictOf } from "../health.js";
 import { admin, now } from "../session.js";
-import { bytes, date, duration, percent, sentence, shortId, some } from "../text.js";
+import { bytes, date, duration, percent, sentence, some } from "../text.js";
 import { html, Live, Meter, Names, useLoad } from "../ui.js";
 import { TrafficCharts } from "./traffic.js";
 import { ZoneMap } from "./zones.js";
@@ -45,6 +45,9 @@ export function Overview({ status }) {
       ${
         status.value &&
         html`<${Verdict} status=${status.value} shown=${verdictOf(status)} />
+          <h2 class="section">Zones and nodes <span class="hint">with round-trip times from this node</span></h2>
+          <${ZoneMap} status=${status.value} sources=${traffic.value?.nodes ?? []} />
+          <h2 class="section">Storage</h2>
           ${status.value.overall.state === "degraded" && html`<${Losses} />`}
           <div class="cards quarters">
             <${Totals} usage=${usage} />
@@ -52,9 +55,8 @@ export function Overview({ status }) {
             <${Replication} status=${status.value} />
             <${Nodes} status=${status.value} layout=${layout.value} />
           </div>
+          <${Conversion} status=${status.value} />
           ${status.value.overall.state !== "unavailable" && html`<${Backups} />`}
-          <h2 class="section">Zones and nodes <span class="hint">with round-trip times from this node</span></h2>
-          <${ZoneMap} status=${status.value} sources=${traffic.value?.nodes ?? []} />
           <h2 class="section">Traffic <span class="hint">of the cluster in the last hour</span></h2>
           ${traffic.value && html`<${TrafficCharts} traffic=${traffic.value} nodes=${status.value.nodes} />`}`
       }
@@ -95,10 +97,7 @@ function Losses() {
   return html`<section class="card">
     <h3>Data without an intact copy</h3>
     <${Names} names=${[...new Set(names)]} />
-    <p class="hint">
-      Bring back any offline node first. Otherwise restore this data from a backup, or delete it. For the full list,
-      run <code>trellis repair lost</code>.
-    </p>
+    <p class="hint">For the full list, run <code>trellis repair lost</code>.</p>
   </section>`;
 }
 
@@ -111,31 +110,28 @@ const Totals = ({ usage }) => html`<section class="card">
   </p>
 </section>`;
 
-/** @param {{ status: Status, shown: ReturnType<typeof verdictOf> }} props */
+/** The problems are those of the node, in its words. The console adds no advice, so that it never contradicts the CLI.
+ * @param {{ status: Status, shown: ReturnType<typeof verdictOf> }} props
+ */
 function Verdict({ status, shown }) {
   const { state, problems } = status.overall;
   // Behind a load balancer, an older node may respond, which reports no protection, codes or severities.
   const protection = shown === VERDICTS[state] && status.protection;
-  const idle = status.nodes.filter((node) => node.role === "none" && isUp(node));
-  const isReplaceable = (/** @type {string} */ kind) => kind === "node-unreachable" && status.health.state === "well";
   return html`<section class="card verdict ${shown.style}">
     <h2 role="status"><span aria-hidden="true">${shown.sign}</span> ${shown.title}</h2>
     <p class="hint">${shown.meaning} ${shown !== VERDICTS[state] && `The last known state was ${state}.`}</p>
     ${
-      problems.length + idle.length > 0 &&
+      problems.length > 0 &&
       html`<ul>
         ${problems.map(
-          ({ code, severity = "warning", kind, node, summary, action }) => html`<li key=${summary}>
+          ({ code, severity = "warning", summary, action }) => html`<li key=${summary}>
             <span class="tag ${severity === "warning" ? "warning" : "bad"}" title=${code}>${severity}</span>${" "}
-            <${Message} text=${summary} /> ${action && html`<span class="hint"><${Message} text=${action} /></span>`}
-            ${node && isReplaceable(kind) && html` <a href="#/cluster/replace/${shortId(node)}">Replace this node</a>`}
+            <${Message} text=${summary} /> ${action && html`<span class="hint action"><${Message} text=${action} /></span>`}
           </li>`,
         )}
-        ${idle.map((node) => html`<li key=${node.id}>Node ${called(node)} has no role. <a href="#/cluster">View nodes</a></li>`)}
       </ul>`
     }
     ${protection && html`<p class="hint"><strong>Tolerance:</strong> ${[protection.tolerance.summary, ...protection.notes].join(" ")}</p>`}
-    ${protection && html`<${Conversion} status=${status} />`}
   </section>`;
 }
 
@@ -221,6 +217,7 @@ function Capacity({ status, layout, usage }) {
 function Nodes({ status, layout }) {
   const members = status.nodes.filter(({ role }) => role !== "none");
   const connected = members.filter(isUp).length;
+  const idle = status.nodes.filter((node) => node.role === "none" && isUp(node)).length;
   const { transition } = status.layout;
   const migration =
     transition.state === "waiting"
@@ -230,6 +227,7 @@ function Nodes({ status, layout }) {
     <h3>Nodes</h3>
     <p class="figure">${connected} of ${members.length} connected</p>
     <${Meter} label="Connected nodes" used=${connected} of=${members.length} isGood=${true} />
+    ${idle > 0 && html`<p class="hint">${some(idle, "other node")} without a role.</p>`}
     <p class="hint">${transition.state !== "done" && migration} <a href="#/cluster">View nodes, disks and layout</a></p>
   </section>`;
 }

@@ -1,15 +1,14 @@
 // The settings of a bucket that the console shows, and that only the owner's S3 client can change.
 
 import { parse, read } from "../s3.js";
-import { html, Name } from "../ui.js";
+import { html, Name, SettingCard } from "../ui.js";
 import { Facts } from "./object.js";
 
 /** @param {{ tags: Record<string, string> }} props */
-export const Tags = ({ tags }) => html`<section class="card">
-  <h3>Tags</h3>
+export const Tags = ({ tags }) => html`<${SettingCard} title="Tags" isInUse=${Object.keys(tags).length > 0}>
   <p class="hint">The owner sets tags with an S3 client. ${Object.keys(tags).length === 0 && "This bucket has none."}</p>
   <${Facts} pairs=${Object.entries(tags)} />
-</section>`;
+<//>`;
 
 /** @param {{ text: string | null }} props */
 export function Notifications({ text }) {
@@ -21,8 +20,7 @@ export function Notifications({ text }) {
     );
     return [...events, ...filters].join(", ");
   };
-  return html`<section class="card">
-    <h3>Event notifications</h3>
+  return html`<${SettingCard} title="Event notifications" isInUse=${rules.length > 0}>
     <p class="hint">The owner selects events for webhooks with an S3 client. ${rules.length === 0 && "This bucket sends none."}</p>
     <ul class="rules">
       ${rules.map(
@@ -32,7 +30,7 @@ export function Notifications({ text }) {
         </div></li>`,
       )}
     </ul>
-  </section>`;
+  <//>`;
 }
 
 /** @param {{ bucket: string, configuration: import("../configuration.js").Configuration }} props */
@@ -42,11 +40,10 @@ export function AccessControl({ bucket, configuration: { acl, ownership, public_
     ["Object ownership", ownership ?? "default"],
     ["Public access block", block.join(", ") || "off"],
   ];
-  return html`<section class="card">
-    <h3>ACL and ownership</h3>
+  return html`<${SettingCard} title="ACL and ownership" isInUse=${acl.length > 0 || ownership !== null || block.length > 0}>
     <p class="hint">
       The owner sets these with an S3 client. <a href="#/buckets/${bucket}/sharing">Change permissions or block public access</a>
     </p>
     <${Facts} pairs=${pairs} />
-  </section>`;
+  <//>`;
 }

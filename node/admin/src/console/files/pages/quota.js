@@ -3,7 +3,7 @@
 import { describeContent } from "../counts.js";
 import { admin } from "../session.js";
 import { bytes, parseBytes } from "../text.js";
-import { html, Meter, Name, Problem, SaveButton, useAction, useLoad } from "../ui.js";
+import { html, Meter, Name, Problem, SaveButton, SettingCard, useAction, useLoad } from "../ui.js";
 import { loadAccess } from "./sharing.js";
 
 /** @param {{ bucket: import("./buckets.js").BucketDetails, canEdit: boolean, reload: () => Promise<void> }} props */
@@ -26,8 +26,7 @@ export function Quota({ bucket, canEdit, reload }) {
       await reload();
     });
   };
-  return html`<section class="card">
-    <h3>Usage and quota</h3>
+  return html`<${SettingCard} title="Usage and quota" isInUse=${true} error=${error ?? access.error}>
     ${usage && html`<p class="figure">${bytes(usage.bytes)}</p><p class="hint">${describeContent([bucket])}</p>`}
     ${usage && quota.bytes > 0 && html`<${Meter} label="Quota usage" used=${usage.bytes} of=${quota.bytes} />`}
     <form onSubmit=${save}>
@@ -41,5 +40,5 @@ export function Quota({ bucket, canEdit, reload }) {
       <${Problem} error=${error ?? access.error} />
       ${canEdit && html`<${SaveButton} isBusy=${isBusy} isDone=${isDone} />`}
     </form>
-  </section>`;
+  <//>`;
 }

@@ -3,7 +3,7 @@
 import { call } from "../s3.js";
 import { admin } from "../session.js";
 import { some } from "../text.js";
-import { FormDialog, html, Name, useDialog, useUnmountSignal } from "../ui.js";
+import { FormDialog, html, Name, SettingCard, useDialog, useUnmountSignal } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { EmptyBucketDialog } from "./delete.js";
 
@@ -15,26 +15,24 @@ import { EmptyBucketDialog } from "./delete.js";
 /** @param {{ bucket: MyBucket, isVersioned: boolean, onDone: () => Promise<void> }} props */
 export function EmptyBucket({ bucket: { name, reads, writes }, isVersioned, onDone }) {
   const { dialog, open, close } = useDialog();
-  return html`<section class="card">
-    <h3>Empty bucket</h3>
+  return html`<${SettingCard} title="Empty bucket">
     <p class="hint">
       Permanently deletes all objects${isVersioned && ", noncurrent versions and delete markers"}.
       ${!(reads && writes) && html` Your key needs <a href="#/buckets/${name}/sharing">read and write access</a> first.`}
     </p>
     <button type="button" class="danger" disabled=${!(reads && writes)} onClick=${() => open({ empty: true })}>Empty…</button>
     ${dialog.empty && html`<${EmptyBucketDialog} bucket=${name} onDone=${onDone} onClose=${close} />`}
-  </section>`;
+  <//>`;
 }
 
 /** @param {ItemProps} props */
 export function DeleteItems({ bucket, onDone }) {
   const { dialog, open, close } = useDialog();
-  return html`<section class="card">
-    <h3>Delete K2V items</h3>
+  return html`<${SettingCard} title="Delete K2V items">
     <p class="hint">Permanently deletes all K2V items. Objects are kept.</p>
     <button type="button" class="danger" onClick=${() => open({ confirm: true })}>Delete items…</button>
     ${dialog.confirm && html`<${DeleteItemsDialog} bucket=${bucket} onDone=${onDone} onClose=${close} />`}
-  </section>`;
+  <//>`;
 }
 
 /** @param {ItemProps & { onClose: () => void }} props */
@@ -70,8 +68,7 @@ export function DeleteBucket({ bucket: { name, owns }, onDone }) {
     location.hash = "/buckets";
     await onDone();
   };
-  return html`<section class="card">
-    <h3>Delete bucket</h3>
+  return html`<${SettingCard} title="Delete bucket">
     <p class="hint">The bucket must be empty. Incomplete multipart uploads are aborted.</p>
     <button type="button" class="danger" onClick=${() => open({ confirm: true })}>Delete bucket…</button>
     ${
@@ -80,5 +77,5 @@ export function DeleteBucket({ bucket: { name, owns }, onDone }) {
         <p>The bucket name becomes available to other users.</p>
       <//>`
     }
-  </section>`;
+  <//>`;
 }

@@ -46,8 +46,7 @@ export function Replacement({ path, status }) {
       ${
         isUnavailable &&
         html`<p class="notice warning">
-          A node cannot be replaced while the cluster is unavailable. Start the unreachable nodes first. If too many have failed
-          permanently, see <code>trellis layout force --help</code>.
+          A node cannot be replaced while the cluster is unavailable. The <a href="#/overview">overview</a> shows the next step.
         </p>`
       }
       <ol class="steps">

@@ -2,7 +2,7 @@
 
 import { call, inXml, parse, read } from "../s3.js";
 import { formatJson } from "../text.js";
-import { html, Name, Problem, SaveButton, useAction, useLoad } from "../ui.js";
+import { html, Name, Problem, SaveButton, SettingCard, useAction, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { nullOn } from "../versions.js";
 import { TemplateDialog } from "./templates.js";
@@ -14,22 +14,21 @@ const ENCRYPTION = { encryption: "" };
 /** @param {{ bucket: import("../main.js").MyBucket, configuration: Configuration }} props */
 export const Encryption = ({ bucket, configuration }) =>
   bucket.owns
-    ? html`<${EncryptionForm} bucket=${bucket.name} />`
+    ? html`<${EncryptionForm} bucket=${bucket.name} blocksCustomerKeys=${configuration.blocks_customer_keys} />`
     : html`<${EncryptionSummary} configuration=${configuration} />`;
 
 /** @param {{ configuration: Configuration }} props */
 const EncryptionSummary = ({ configuration: { encryption, blocks_customer_keys: blocksCustomerKeys } }) =>
-  html`<section class="card">
-    <h3>Encryption ${encryption && html`<span class="tag">enabled</span>`}</h3>
+  html`<${SettingCard} title="Encryption" tag=${encryption && html`<span class="tag">enabled</span>`} isInUse=${Boolean(encryption) || blocksCustomerKeys}>
     <p>
       ${encryption ? html`New objects are encrypted with <${Name} text=${encryption} />.` : "This bucket has no default encryption. The default of the nodes applies, if they have one."}
       ${blocksCustomerKeys && " Customer-provided keys (SSE-C) are rejected."}
     </p>
     <p class="hint">Only the bucket's owner can change its encryption.</p>
-  </section>`;
+  <//>`;
 
-/** @param {{ bucket: string }} props */
-function EncryptionForm({ bucket }) {
+/** @param {{ bucket: string, blocksCustomerKeys: boolean }} props */
+function EncryptionForm({ bucket, blocksCustomerKeys }) {
   const { value, error, reload } = useLoad(async () => {
     const response = await call("GET", `/${bucket}`, { query: ENCRYPTION }).catch(nullOn(404));
     const rule = parse(response?.text ?? "");
@@ -38,7 +37,7 @@ function EncryptionForm({ bucket }) {
   const save = (/** @type {string} */ body) =>
     call(body ? "PUT" : "DELETE", `/${bucket}`, { query: ENCRYPTION, body }).then(reload);
   const { isBusy, isDone, error: failed, act } = useAction();
-  if (!value) return html`<${Problem} error=${error} />`;
+  if (!value) return html`<${SettingCard} title="Encryption" error=${error}><${Problem} error=${error} /><//>`;
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
@@ -50,8 +49,8 @@ function EncryptionForm({ bucket }) {
     const body = `<ServerSideEncryptionConfiguration>${rule}</ServerSideEncryptionConfiguration>`;
     void act(() => save(body));
   };
-  return html`<section class="card">
-    <h3>Encryption ${value.isOn && html`<span class="tag">enabled</span>`}</h3>
+  const tag = value.isOn && html`<span class="tag">enabled</span>`;
+  return html`<${SettingCard} title="Encryption" tag=${tag} isInUse=${value.isOn || blocksCustomerKeys} error=${failed ?? error}>
     <p class="hint">Encrypts new objects at rest. Existing objects are not changed.</p>
     <form onSubmit=${submit}>
       <label>Encryption key <input name="key" placeholder="default key" defaultValue=${value.key} /></label>
@@ -66,7 +65,7 @@ function EncryptionForm({ bucket }) {
         }
       </div>
     </form>
-  </section>`;
+  <//>`;
 }
 
 /** The statements of the saved policy that protect less than they appear to. @param {{ warnings: string[] }} props */
@@ -87,19 +86,19 @@ export function Policy({ bucket: { name: bucket, policy_warnings: warnings }, st
       setDraft((latest) => (latest === draft ? null : latest));
     });
   };
-  return html`<section class="card whole">
-    <div class="row">
-      <h3>Bucket policy ${text !== savedText && html`<span class="tag warning">not saved</span>`}</h3>
-      <span class="push"></span>
-      <button type="button" onClick=${() => setChoosing(true)}>Add from a template…</button>
-    </div>
+  const tag = text !== savedText && html`<span class="tag warning">not saved</span>`;
+  return html`<${SettingCard} title="Bucket policy" tag=${tag} isInUse=${savedText !== ""} error=${error}>
     <p class="hint">A JSON policy in the AWS format. Save an empty text to delete the policy.</p>
     <${PolicyWarnings} warnings=${warnings} />
     <form onSubmit=${submit}>
       <textarea aria-label="Bucket policy" rows=${text ? 14 : 4} spellcheck="false" value=${text} onInput=${(/** @type {any} */ { target }) => setDraft(target.value)}></textarea>
       <${Problem} error=${error} />
-      <${SaveButton} isBusy=${isBusy} isDone=${isDone && draft === null} />
+      <div class="row">
+        <${SaveButton} isBusy=${isBusy} isDone=${isDone && draft === null} />
+        <span class="push"></span>
+        <button type="button" onClick=${() => setChoosing(true)}>Add from a template…</button>
+      </div>
     </form>
     ${isChoosing && html`<${TemplateDialog} bucket=${bucket} policy=${text} onChange=${setDraft} onClose=${() => setChoosing(false)} />`}
-  </section>`;
+  <//>`;
 }

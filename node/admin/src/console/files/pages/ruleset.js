@@ -1,7 +1,7 @@
 // A card that lists the rules of a bucket configuration, with buttons to add, edit and delete them.
 
 import { rulesIn, saveRule } from "../ruleset.js";
-import { FormDialog, html, useDialog } from "../ui.js";
+import { FormDialog, html, SettingCard, useDialog } from "../ui.js";
 
 /** @typedef {{ rule?: Element, save: (xml: string) => Promise<void>, onClose: () => void }} EditorProps */
 
@@ -13,12 +13,7 @@ export function RuleList({ stored, set, title, hint, summary, editor, editorProp
   const rules = rulesIn(stored.text, set);
   const { dialog, open, close } = useDialog();
   const save = (/** @type {string} */ xml) => saveRule(stored, set, dialog.rule, xml);
-  return html`<section class="card whole">
-    <div class="row">
-      <h3>${title}</h3>
-      <span class="push"></span>
-      <button type="button" onClick=${() => open({ edit: true })}>Add rule…</button>
-    </div>
+  return html`<${SettingCard} title=${title} isInUse=${rules.length > 0}>
     <p class="hint">${hint} ${rules.length === 0 && "This bucket has no rules."}</p>
     ${children}
     <ul class="rules">
@@ -30,6 +25,7 @@ export function RuleList({ stored, set, title, hint, summary, editor, editorProp
         </li>`,
       )}
     </ul>
+    <button type="button" onClick=${() => open({ edit: true })}>Add rule…</button>
     ${dialog.edit && html`<${editor} ...${editorProps} rule=${dialog.rule} save=${save} onClose=${close} />`}
     ${
       dialog.remove &&
@@ -37,5 +33,5 @@ export function RuleList({ stored, set, title, hint, summary, editor, editorProp
         <div class="part"><${summary} rule=${dialog.rule} /></div>
       <//>`
     }
-  </section>`;
+  <//>`;
 }

@@ -62,10 +62,12 @@ export function Settings({ me, bucket, mine, refreshMe }) {
     <nav class="row" aria-label="Groups of settings">
       ${Object.keys(groups).map((title, index) => html`<button type="button" class="quiet" onClick=${() => jumpTo(index)}>${title}</button>`)}
     </nav>
-    ${Object.entries(groups).map(
-      ([title, cards], index) => html`<div key=${title} role="group" aria-labelledby="settings-${index}">
-        <h2 class="section" id="settings-${index}" tabindex="-1">${title}</h2>
-        <div class="cards halves">${cards}</div>
-      </div>`,
-    )}`;
+    <div class="cards halves settings">
+      ${Object.entries(groups).map(
+        ([title, cards], index) => html`<div key=${title} role="group" aria-labelledby="settings-${index}">
+          <h2 class="section" id="settings-${index}" tabindex="-1">${title}</h2>
+          ${cards}
+        </div>`,
+      )}
+    </div>`;
 }

@@ -1,18 +1,40 @@
-// Sharing a bucket with another person: a quota, a key for only that bucket, and the settings for their S3 client.
+// Sharing a bucket. A person gets a quota, a key for only that bucket, and the settings for their S3 client. An application
+// gets only such a key, and an existing key gets only the permission.
 
 import { isHere } from "../s3.js";
 import { admin, Refused, who } from "../session.js";
 import { bytes, parseBytes, sentence, shellQuoted } from "../text.js";
-import { Copyable, CopyButton, Dialog, FormDialog, html, Name } from "../ui.js";
+import { Copyable, CopyButton, Dialog, FormDialog, html, Name, Problem, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { BucketNameField, loadBucket } from "./buckets.js";
+import { SecretDialog } from "./sharing.js";
 
 /**
  * @typedef {import("../main.js").Me} Me
  * @typedef {import("../health.js").Status | null} Status
  * @typedef {{ key: import("./sharing.js").KeySecret, bucket: string, writes: boolean, quota: number | null }} Share
+ * @typedef {"person" | "application" | "existing"} Recipient
  */
 
+/** @type {{ name: Recipient, label: string, hint: string, isForOperators?: boolean }[]} */
+const RECIPIENTS = [
+  {
+    name: "person",
+    label: "a person",
+    hint: "Creates a key for only this bucket, and shows the settings for an S3 client on another machine.",
+  },
+  {
+    name: "application",
+    label: "an application",
+    hint: "Creates a key for only this bucket. The bucket's quota does not change.",
+  },
+  {
+    name: "existing",
+    label: "an existing key",
+    hint: "The key keeps its other permissions. The bucket's quota does not change.",
+    isForOperators: true,
+  },
+];
 const WILDCARDS = ["0.0.0.0", "[::]"];
 const HTTPS_BY_ADDRESS = /^https:\/\/([\d.]+|\[.*\])(:|\/|$)/;
 /** Addresses and names that the Internet does not route or resolve. */
@@ -56,18 +78,22 @@ async function createBucket(name, owner) {
   }
 }
 
-/** Without `bucket`, the dialog creates one, which requires an operator. `onChanged` is also called after a failure.
+/** Without `bucket`, the dialog creates one for a person, which requires an operator. `onChanged` is also called after a
+ * failure.
  * @param {{ me: Me, status: Status, bucket?: import("./buckets.js").BucketDetails, onChanged: () => unknown,
  *   onClose: () => void }} props
  */
 export function ShareDialog({ me, status, bucket, onChanged, onClose }) {
+  const [recipient, setRecipient] = useState(/** @type {Recipient} */ ("person"));
   const [writes, setWrites] = useState(!bucket);
   const [created, setCreated] = useState("");
   const [share, setShare] = useState(/** @type {Share | null} */ (null));
   // The field shows a rounded size, which must not replace the exact one.
   const [initialQuota] = useState(/** @type {number | null} */ (bucket?.quota.bytes ?? null));
   const shownQuota = initialQuota === null ? "" : bytes(initialQuota);
-  const setsQuota = me.operator && writes;
+  const isPerson = recipient === "person";
+  const isExisting = recipient === "existing";
+  const setsQuota = isPerson && me.operator && writes;
 
   /** @param {FormData} form */
   const quotaOf = (form) => {
@@ -78,9 +104,10 @@ export function ShareDialog({ me, status, bucket, onChanged, onClose }) {
   };
 
   // The key comes last, so that it never exists without its quota. After a failure, the same form continues.
-  const save = async (/** @type {FormData} */ form) => {
-    const [name, person] = [bucket?.name ?? String(form.get("bucket")).trim(), String(form.get("name")).trim()];
-    if (!person) throw new Error("Enter a name for the key.");
+  const createKey = async (/** @type {FormData} */ form) => {
+    const name = bucket?.name ?? String(form.get("bucket")).trim();
+    const keyName = String(form.get("name")).trim();
+    if (!keyName) throw new Error("Enter a name for the key.");
     const wanted = setsQuota ? quotaOf(form) : null;
     const done = created ? [`The bucket ${name} was created.`] : [];
     let ifUnknown = `The bucket ${name} may have been created. If so, continue in its Sharing tab.`;
@@ -103,7 +130,7 @@ export function ShareDialog({ me, status, bucket, onChanged, onClose }) {
       if (wanted !== null) done.push(`The bucket's quota is ${bytes(wanted)}.`);
       ifUnknown = "A key may have been created, but its secret is lost. If the Sharing tab lists it, revoke it.";
       isKeyRequested = true;
-      const key = await admin("POST", `/v1/buckets/${name}/keys`, { name: person, writes });
+      const key = await admin("POST", `/v1/buckets/${name}/keys`, { name: keyName, writes });
       setShare({ key, bucket: name, writes, quota: wanted ?? quota.bytes ?? null });
     } catch (error) {
       const isUnknown = error instanceof Refused && (error.status === 0 || error.status >= 500);
@@ -114,10 +141,27 @@ export function ShareDialog({ me, status, bucket, onChanged, onClose }) {
     }
   };
 
-  if (share) return html`<${ClientSettings} me=${me} status=${status} share=${share} onClose=${onClose} />`;
-  return html`<${FormDialog} title="Share with someone" button="Share" save=${save} staysOpen=${true} onClose=${onClose}>
-    ${isLocalOnly(me) && html`<${LocalOnlyWarning} />`}
-    <label>Name of the person <input name="name" required autofocus maxlength="200" placeholder="Anna" /></label>
+  const grant = (/** @type {FormData} */ form) => {
+    const request = { key: String(form.get("key")), change: writes ? "allow-write" : "allow-read" };
+    return admin("POST", `/v1/buckets/${bucket?.name}/rights`, request).finally(onChanged);
+  };
+
+  if (share) {
+    return isPerson
+      ? html`<${ClientSettings} me=${me} status=${status} share=${share} onClose=${onClose} />`
+      : html`<${SecretDialog} me=${me} made=${share.key} bucket=${share.bucket} onClose=${onClose} />`;
+  }
+  return html`<${FormDialog} title="Share with someone" button="Share" save=${isExisting ? grant : createKey} staysOpen=${!isExisting} onClose=${onClose}>
+    ${bucket && html`<${RecipientChoice} me=${me} recipient=${recipient} onChange=${setRecipient} />`}
+    ${isPerson && isLocalOnly(me) && html`<${LocalOnlyWarning} />`}
+    ${
+      isExisting
+        ? html`<${ExistingKeyField} bucket=${bucket} />`
+        : html`<label>
+            Name of the ${recipient}
+            <input name="name" required autofocus maxlength="200" placeholder=${isPerson ? "Anna" : "photo-gallery"} />
+          </label>`
+    }
     ${
       bucket
         ? html`<fieldset>
@@ -141,6 +185,33 @@ export function ShareDialog({ me, status, bucket, onChanged, onClose }) {
     }
     ${!bucket && html`<p class="hint">You own the new bucket and can read its objects. To share an existing bucket, open its Sharing tab.</p>`}
   <//>`;
+}
+
+/** @param {{ me: Me, recipient: Recipient, onChange: (recipient: Recipient) => void }} props */
+const RecipientChoice = ({ me, recipient, onChange }) => html`<fieldset class="inline">
+  <legend>Share with</legend>
+  ${RECIPIENTS.filter(({ isForOperators }) => me.operator || !isForOperators).map(
+    ({ name, label }) =>
+      html`<label key=${name}><input type="radio" name="recipient" checked=${name === recipient} onChange=${() => onChange(name)} /> ${label}</label>`,
+  )}
+  <p class="hint">${RECIPIENTS.find(({ name }) => name === recipient)?.hint}</p>
+</fieldset>`;
+
+/** A choice among the keys that have no permission in the bucket. @param {{ bucket: import("./buckets.js").BucketDetails }} props */
+function ExistingKeyField({ bucket }) {
+  const { value, error } = useLoad(() => admin("GET", "/v1/keys"), []);
+  /** @type {{ id: string, name: string }[]} */
+  const keys = value ?? [];
+  const known = [bucket.owner, ...bucket.rights.map(({ key }) => key)];
+  const others = keys.filter(({ id }) => !known.includes(id));
+  return html`<${Problem} error=${error} />
+    <label>
+      Access key
+      <select name="key" required>
+        <option value="">${value && others.length === 0 ? "There is no other key" : "Choose a key"}</option>
+        ${others.map(({ id, name }) => html`<option key=${id} value=${id}>${name} ${id}</option>`)}
+      </select>
+    </label>`;
 }
 
 /** @param {{ me: Me, status: Status, share: Share, onClose: () => void }} props */

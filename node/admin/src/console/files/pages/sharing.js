@@ -25,12 +25,6 @@ export function Sharing({ me, bucket, status }) {
     await admin("POST", `/v1/buckets/${bucket}/rights`, { key, change: how }).finally(reload);
   };
 
-  const invite = async (/** @type {FormData} */ form) => {
-    const friend = { name: String(form.get("name")).trim(), writes: form.get("right") === "allow-write" };
-    open({ made: await admin("POST", `/v1/buckets/${bucket}/keys`, friend) });
-    await reload();
-  };
-
   const setState = (/** @type {string} */ key, /** @type {"disable" | "enable"} */ action) =>
     admin("POST", `/v1/buckets/${bucket}/keys/${key}/${action}`).then(reload);
 
@@ -45,8 +39,6 @@ export function Sharing({ me, bucket, status }) {
     <div class="bar">
       <h2>Permissions</h2>
       <span class="push"></span>
-      ${me.operator && html`<button type="button" onClick=${() => open({ key: true })}>Add existing key</button>`}
-      <button type="button" onClick=${() => open({ friend: true })}>New key for this bucket</button>
       <button type="button" class="primary" onClick=${() => open({ share: true })}>Share with someone</button>
     </div>
     <${Problem} error=${failed ?? error} />
@@ -87,10 +79,7 @@ export function Sharing({ me, bucket, status }) {
     <${PublicAccess} bucket=${value} change=${change} reload=${reload} />
 
     ${dialog.share && html`<${ShareDialog} me=${me} status=${status.value} bucket=${value} onChanged=${reload} onClose=${close} />`}
-    ${dialog.friend && html`<${FriendDialog} invite=${invite} onClose=${close} />`}
     ${dialog.disable && html`<${DisableDialog} name=${dialog.name} save=${() => setState(dialog.disable, "disable")} onClose=${close} />`}
-    ${dialog.key && html`<${KeyDialog} bucket=${value} allow=${change} onClose=${close} />`}
-    ${dialog.made && html`<${SecretDialog} me=${me} made=${dialog.made} bucket=${bucket} onClose=${close} />`}
   `;
 }
 
@@ -172,38 +161,6 @@ export const DisableDialog = ({ name, save, onClose, children }) =>
     <p>Its requests and presigned URLs are rejected until you enable it again. The key keeps its secret and its permissions.</p>
     ${children}
   <//>`;
-
-const Right = () => html`<fieldset>
-  <legend>Permissions</legend>
-  <label><input type="radio" name="right" value="allow-read" checked /> read</label>
-  <label><input type="radio" name="right" value="allow-write" /> read, write and delete</label>
-</fieldset>`;
-
-/** @param {{ invite: (form: FormData) => Promise<void>, onClose: () => void }} props */
-const FriendDialog = ({ invite, onClose }) =>
-  html`<${FormDialog} title="New key for this bucket" button="Create key" save=${invite} onClose=${onClose}>
-    <label>Name <input name="name" required autofocus maxlength="200" placeholder="photo-gallery" /></label>
-    <${Right} />
-    <p class="hint">The key has access only to this bucket.</p>
-  <//>`;
-
-/** @param {{ bucket: BucketSummary, allow: (key: string, change: string) => Promise<void>, onClose: () => void }} props */
-function KeyDialog({ bucket, allow, onClose }) {
-  const { value, error } = useLoad(() => admin("GET", "/v1/keys"), []);
-  const known = [bucket.owner, ...bucket.rights.map(({ key }) => key)];
-  const others = (value ?? []).filter((/** @type {{ id: string }} */ { id }) => !known.includes(id));
-  const save = (/** @type {FormData} */ form) => allow(String(form.get("key")), String(form.get("right")));
-  return html`<${FormDialog} title="Add existing key" button="Add" save=${save} onClose=${onClose}>
-    <${Problem} error=${error} />
-    <label>
-      Access key
-      <select name="key" required>
-        ${others.map((/** @type {{ id: string, name: string }} */ { id, name }) => html`<option value=${id}>${name} ${id}</option>`)}
-      </select>
-    </label>
-    <${Right} />
-  <//>`;
-}
 
 /** The only moment at which a secret is seen.
  * @param {{ me: import("../main.js").Me, made: KeySecret, bucket?: string, onClose: () => void }} props

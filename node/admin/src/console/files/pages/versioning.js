@@ -2,7 +2,7 @@
 
 import { admin } from "../session.js";
 import { some } from "../text.js";
-import { FormDialog, html, Problem, SaveButton, useAction, useDialog } from "../ui.js";
+import { FormDialog, html, Problem, SaveButton, SettingCard, useAction, useDialog } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { ComplianceWarning, ModeSelect } from "./lock.js";
 import { PolicyWarnings } from "./rules.js";
@@ -25,8 +25,8 @@ export function Versioning({ bucket, reload }) {
   const { isBusy, error, act } = useAction();
   const set = (/** @type {"enabled" | "suspended"} */ versioning) =>
     admin("POST", `/v1/buckets/${name}/versioning`, { versioning }).then(reload);
-  return html`<section class="card">
-    <h3>Versioning ${status && html`<span class="tag ${status === "suspended" ? "warning" : ""}">${status}</span>`}</h3>
+  const tag = status && html`<span class="tag ${status === "suspended" ? "warning" : ""}">${status}</span>`;
+  return html`<${SettingCard} title="Versioning" tag=${tag} isInUse=${status !== null || warnings.length > 0} error=${error}>
     <p class="hint">
       Keeps the previous version when an object is overwritten or deleted. Versions use storage until they are deleted.
       ${hasLock ? " Object Lock requires versioning, so it cannot be suspended." : " Once enabled, versioning can be suspended but not disabled."}
@@ -41,7 +41,7 @@ export function Versioning({ bucket, reload }) {
         <p>Existing versions are kept. Objects that are written from now on cannot be recovered after they are overwritten or deleted.</p>
       <//>`
     }
-  </section>`;
+  <//>`;
 }
 
 export const LockWarning = () => html`<p class="notice warning">
@@ -53,12 +53,13 @@ export const LockWarning = () => html`<p class="notice warning">
 export function ObjectLock({ bucket, reload }) {
   const { dialog, open, close } = useDialog();
   const enable = () => setObjectLock(bucket.name, null).finally(reload);
-  return html`<section class="card">
-    <h3>Object Lock ${bucket.object_lock && html`<span class="tag">enabled</span>`}</h3>
+  const action = useAction();
+  const tag = bucket.object_lock && html`<span class="tag">enabled</span>`;
+  return html`<${SettingCard} title="Object Lock" tag=${tag} isInUse=${bucket.object_lock !== null} error=${action.error}>
     <p class="hint">Protects versions from deletion with a retention period or a legal hold.</p>
     ${
       bucket.object_lock
-        ? html`<${DefaultRetentionForm} bucket=${bucket} reload=${reload} />`
+        ? html`<${DefaultRetentionForm} bucket=${bucket} reload=${reload} action=${action} />`
         : html`<button type="button" onClick=${() => open({ enable: true })}>Enable Object Lock…</button>`
     }
     ${
@@ -68,15 +69,15 @@ export function ObjectLock({ bucket, reload }) {
         <p>Existing versions are not locked.${bucket.versioning !== "enabled" && " This also enables versioning."}</p>
       <//>`
     }
-  </section>`;
+  <//>`;
 }
 
-/** @param {Props} props */
-function DefaultRetentionForm({ bucket: { name, object_lock: lock }, reload }) {
+/** @param {Props & { action: ReturnType<typeof useAction> }} props */
+function DefaultRetentionForm({ bucket: { name, object_lock: lock }, reload, action }) {
   const retention = lock?.default_retention;
   const [mode, setMode] = useState(retention?.mode.toUpperCase() ?? "");
   const { dialog, open, close } = useDialog();
-  const { isBusy, isDone, error, act } = useAction();
+  const { isBusy, isDone, error, act } = action;
   const put = (/** @type {DefaultRetention | null} */ next) => act(() => setObjectLock(name, next).then(reload));
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();

@@ -3,7 +3,18 @@
 import { serialize } from "../ruleset.js";
 import { inXml, isHere, parse, read } from "../s3.js";
 import { some } from "../text.js";
-import { Checkbox, FormDialog, html, Name, Problem, SaveButton, useAction, useDialog, useLoad } from "../ui.js";
+import {
+  Checkbox,
+  FormDialog,
+  html,
+  Name,
+  Problem,
+  SaveButton,
+  SettingCard,
+  useAction,
+  useDialog,
+  useLoad,
+} from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { loadBucket } from "./buckets.js";
 
@@ -133,8 +144,8 @@ export function Website({ bucket, stored }) {
     else void act(() => store(body));
   };
   const disable = () => (value.rules.length ? open({ discard: "Disable", body: "" }) : act(() => store("")));
-  return html`<section class="card">
-    <h3>Website hosting ${value.isOn && html`<span class="tag">enabled</span>`}</h3>
+  const tag = value.isOn && html`<span class="tag">enabled</span>`;
+  return html`<${SettingCard} title="Website hosting" tag=${tag} isInUse=${value.isOn} error=${error}>
     ${value.isOn && html`<${WebsiteUrls} bucket=${bucket} />`}
     ${!value.host && html`<${WebsiteScope} bucket=${bucket} />`}
     ${
@@ -158,5 +169,5 @@ export function Website({ bucket, stored }) {
         ${value.isOn && html`<button type="button" disabled=${isBusy} onClick=${disable}>Disable</button>`}
       </div>
     </form>
-  </section>`;
+  <//>`;
 }
