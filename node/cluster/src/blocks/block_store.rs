@@ -61,7 +61,7 @@ pub struct BlockStore {
 }
 
 /// The number of block sizes in one disk lookup. Client reads can be queued behind one such lookup.
-const LOOKUP_BLOCKS: usize = 32;
+pub(crate) const LOOKUP_BLOCKS: usize = 32;
 
 struct Inner {
     references: References,

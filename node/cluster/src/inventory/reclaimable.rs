@@ -8,8 +8,8 @@ use trellis_spec::row::BlockName;
 
 /// Times are rounded up to a multiple of this interval.
 const GRANULARITY_US: u64 = 1_000_000;
-/// The number of blocks from which the average block size is estimated.
-const SAMPLE_BLOCKS: usize = 32;
+/// The number of marked blocks that a round measures. A smaller sample can miss a few large blocks among many small ones.
+const SAMPLE_BLOCKS: usize = 512;
 
 /// Bytes by the time at which they may be deleted, in microseconds of this node's clock.
 pub type ByTime = BTreeMap<u64, u64>;
@@ -37,17 +37,29 @@ pub struct ReclaimableSpace(Mutex<Amounts>);
 /// The reclaimable blocks that the current round has found.
 #[derive(Default)]
 pub struct ReclaimableBlocks {
-    counts: Amounts,
-    pub sample: Vec<BlockName>,
+    bytes: Amounts,
+    /// The first marked blocks, with their due times. Marks are ordered by hash, so this is a random sample.
+    sample: Vec<(u64, BlockName)>,
+    /// The number of the other marked blocks, by their due time.
+    unsampled: BTreeMap<u64, u64>,
 }
 
 impl ReclaimableSpace {
-    /// Replaces the estimate, assuming that each block has the size `block_bytes`.
-    pub fn set(&self, mut blocks: ReclaimableBlocks, block_bytes: u64) {
-        for amount in blocks.counts.values_mut() {
-            *amount = amount.saturating_mul(block_bytes);
+    /// Replaces the estimate. `sizes` has the size of each block of [`ReclaimableBlocks::sample`] that is stored. The
+    /// marked blocks outside the sample are assumed to have its average size.
+    pub fn set(&self, mut blocks: ReclaimableBlocks, sizes: &BTreeMap<BlockName, u64>) {
+        let sample = std::mem::take(&mut blocks.sample);
+        let mut sample_bytes = 0;
+        for (due_us, block) in &sample {
+            let bytes = sizes.get(block).copied().unwrap_or(0);
+            blocks.add_bytes(WaitReason::Grace, *due_us, bytes);
+            sample_bytes += bytes;
         }
-        *self.0.lock() = blocks.counts;
+        let average_bytes = sample_bytes.checked_div(sample.len() as u64).unwrap_or(0);
+        for (due_us, count) in std::mem::take(&mut blocks.unsampled) {
+            blocks.add_bytes(WaitReason::Grace, due_us, count.saturating_mul(average_bytes));
+        }
+        *self.0.lock() = blocks.bytes;
     }
 
     /// The bytes by their due time.
@@ -68,12 +80,28 @@ impl ReclaimableSpace {
 }
 
 impl ReclaimableBlocks {
-    /// Counts `count` blocks that are deleted at `due_us`. `example` is one of them.
-    pub fn add(&mut self, reason: WaitReason, due_us: u64, count: u64, example: BlockName) {
-        let due_us = due_us.div_ceil(GRANULARITY_US).saturating_mul(GRANULARITY_US);
-        *self.counts.entry((due_us, reason)).or_default() += count;
-        if self.sample.len() < SAMPLE_BLOCKS {
-            self.sample.push(example);
+    /// Counts blocks of a known total size that are deleted at `due_us`.
+    pub fn add_bytes(&mut self, reason: WaitReason, due_us: u64, bytes: u64) {
+        if bytes > 0 {
+            *self.bytes.entry((round_up(due_us), reason)).or_default() += bytes;
         }
     }
+
+    /// Counts a block with a deletion mark, whose grace period ends at `due_us`.
+    pub fn add_marked(&mut self, due_us: u64, block: BlockName) {
+        if self.sample.len() < SAMPLE_BLOCKS {
+            self.sample.push((due_us, block));
+        } else {
+            *self.unsampled.entry(round_up(due_us)).or_default() += 1;
+        }
+    }
+
+    /// The marked blocks whose sizes [`ReclaimableSpace::set`] needs.
+    pub fn sample(&self) -> Vec<BlockName> {
+        self.sample.iter().map(|(_, block)| *block).collect()
+    }
+}
+
+fn round_up(time_us: u64) -> u64 {
+    time_us.div_ceil(GRANULARITY_US).saturating_mul(GRANULARITY_US)
 }

@@ -1,12 +1,12 @@
-//! Tracks whether the disks of this node have free space, and estimates the size of blocks.
+//! Tracks whether the disks of this node have free space, and measures the size of blocks.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trellis_spec::peer::CallReply;
 use trellis_storage::{BlockName, WriteAdmission};
 
-use super::{BlockStore, LOOKUP_BLOCKS};
-use crate::blocks::presence::LocalCopy;
+use super::BlockStore;
 use crate::sync::{Mutex, MutexGuard};
 
 impl BlockStore {
@@ -17,13 +17,10 @@ impl BlockStore {
             || self.inner.space.is_low_on_space(self.env.clock.monotonic())
     }
 
-    /// Estimates the size of a block on disk, as the mean size of the first [`LOOKUP_BLOCKS`] of these blocks. Those
-    /// that this node does not store are ignored.
-    pub(crate) async fn average_block_bytes(&self, mut names: Vec<BlockName>) -> Option<u64> {
-        names.truncate(LOOKUP_BLOCKS);
-        let copies = self.inner.look_up(names).await;
-        let sizes: Vec<u64> = copies.into_values().filter_map(LocalCopy::bytes).collect();
-        sizes.iter().sum::<u64>().checked_div(sizes.len() as u64)
+    /// The size on disk of each of these blocks that this node stores. Client reads can wait for the entire lookup.
+    pub(crate) async fn stored_sizes(&self, names: Vec<BlockName>) -> BTreeMap<BlockName, u64> {
+        let copies = self.inner.look_up(names).await.into_iter();
+        copies.filter_map(|(name, copy)| Some((name, copy.bytes()?))).collect()
     }
 }
 

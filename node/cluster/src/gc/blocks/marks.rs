@@ -7,7 +7,6 @@ use futures_util::{StreamExt, stream};
 use super::{CONCURRENCY, Collector, STEP_ROWS};
 use crate::blocks::block_store::{BlockStoreError, DeleteOutcome};
 use crate::blocks::references::MarkedBlock;
-use crate::inventory::reclaimable::WaitReason;
 
 impl Collector {
     pub(super) async fn walk_marks(&mut self) -> Result<(), BlockStoreError> {
@@ -33,8 +32,7 @@ impl Collector {
             let is_due = |marked: &MarkedBlock| due_us(marked) <= now_us || (are_future_due && is_future(marked));
             let (due, not_due): (Vec<MarkedBlock>, Vec<MarkedBlock>) = page.found.into_iter().partition(is_due);
             for marked in not_due {
-                self.reclaimable
-                    .add(WaitReason::Grace, due_us(&marked), 1, marked.block);
+                self.reclaimable.add_marked(due_us(&marked), marked.block);
             }
             let (count, block_store) = (due.len() as u64, self.block_store());
             let (this, block_store) = (&*self, &block_store);

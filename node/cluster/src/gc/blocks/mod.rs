@@ -28,11 +28,11 @@ use futures_util::future::join;
 use trellis_env::boxed;
 use trellis_locks::Mutex;
 use trellis_spec::block::{Dead, UnreadableSince};
-use trellis_spec::row::{Address, VersionId};
+use trellis_spec::row::{Address, BlockName, VersionId};
 use trellis_storage::{Position, Rows};
 
 use super::round::Round;
-use crate::blocks::block_store::{BlockStore, BlockStoreError};
+use crate::blocks::block_store::{BlockStore, BlockStoreError, LOOKUP_BLOCKS};
 use crate::common::amount::Amount;
 use crate::coordinator::Coordinator;
 use crate::inventory::reclaimable::ReclaimableBlocks;
@@ -227,9 +227,19 @@ impl Collector {
 
     async fn publish_reclaimable(&mut self) {
         let blocks = std::mem::take(&mut self.reclaimable);
-        let average_bytes = self.block_store().average_block_bytes(blocks.sample.clone()).await;
-        let bytes = average_bytes.unwrap_or(self.coordinator.limits.block_bytes as u64);
-        self.coordinator.replica.repairs().reclaimable.set(blocks, bytes);
+        let sizes = self.measure(&blocks.sample()).await;
+        self.coordinator.replica.repairs().reclaimable.set(blocks, &sizes);
+    }
+
+    /// The size on disk of each of these blocks that this node stores.
+    #[boxed]
+    async fn measure(&self, blocks: &[BlockName]) -> BTreeMap<BlockName, u64> {
+        let mut sizes = BTreeMap::new();
+        for chunk in blocks.chunks(LOOKUP_BLOCKS) {
+            let _permit = self.disk_permit().await;
+            sizes.extend(self.block_store().stored_sizes(chunk.to_vec()).await);
+        }
+        sizes
     }
 
     fn collected(&self) -> CollectionCounts {

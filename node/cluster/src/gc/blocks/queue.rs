@@ -30,6 +30,23 @@ pub(super) struct Candidate {
     pub wait: Wait,
     /// The number of local blocks that are expected to be freed, and one of them.
     pub blocks: Option<(u64, BlockName)>,
+    /// The size of those blocks. It is stored after the other fields, where earlier releases ignore it, and is `None`
+    /// in their entries.
+    #[serde(skip)]
+    pub bytes: Option<u64>,
+}
+
+impl Candidate {
+    fn encode(&self) -> Bytes {
+        encode(&(self, self.bytes))
+    }
+
+    fn decode(stored: &[u8]) -> Self {
+        match decode::<(Candidate, Option<u64>)>(stored) {
+            Ok((candidate, bytes)) => Candidate { bytes, ..candidate },
+            Err(_) => decode(stored).unwrap_or_default(),
+        }
+    }
 }
 
 /// Why a candidate stays in the queue. The default is a retry in the next round.
@@ -75,12 +92,12 @@ impl Collector {
         for version in versions {
             if !is_dropped || version == ALL_QUEUED || self.has_prefix(&record_key(DEPENDENTS, &version.0))? {
                 let key = record_key(CANDIDATES, &version.0);
-                let queued = || decode::<Candidate>(&self.rows().get(&key).ok()?.value?).ok();
+                let queued = || Some(Candidate::decode(&self.rows().get(&key).ok()?.value?));
                 let candidate = Candidate {
                     is_dropped: is_dropped || queued().is_some_and(|queued| queued.is_dropped),
                     ..Candidate::default()
                 };
-                batch.push((key, Change::Put(encode(&candidate))));
+                batch.push((key, Change::Put(candidate.encode())));
             }
         }
         drop(permit);
@@ -105,7 +122,7 @@ impl Collector {
             from = end_of(last);
             let mut updates = Vec::new();
             for (key, value) in page {
-                let candidate = decode(&value).unwrap_or_default();
+                let candidate = Candidate::decode(&value);
                 updates.extend(version_in(&key).map(|version| self.update(version, candidate, are_all_due)));
             }
             let results: Vec<_> = stream::iter(updates)
@@ -133,30 +150,33 @@ impl Collector {
             old.wait.retry_us <= self.coordinator.due_us() || self.coordinator.is_far_ahead(old.wait.retry_us);
         // While space is short, the grace period is shorter and starts earlier.
         let is_due = old.wait.reason != WaitReason::OpenUpload && (has_expired || self.speed == Speed::Urgent);
-        if !(is_due || is_forced) {
+        // An early check is safe, because the verdict tests every deadline itself.
+        let is_unmeasured = old.blocks.is_some() && old.bytes.is_none();
+        if !(is_due || is_forced || is_unmeasured) {
             return Ok((Some(old), None));
         }
         let key = record_key(CANDIDATES, &version.0);
-        let Some(new) = self.collect_version(version, old.is_dropped).await? else {
+        let Some(new) = self.collect_version(version, old).await? else {
             let mut state = self.state.lock();
             state.dead_since.remove(&version);
             state.replaced_since.remove(&version);
             return Ok((None, Some((key, Change::Remove))));
         };
         // Storing the result of every early check would use up the reserve of a full disk.
-        let change = (has_expired && new != old).then(|| (key, Change::Put(encode(&new))));
+        let must_store = is_unmeasured || (has_expired && new != old);
+        let change = must_store.then(|| (key, Change::Put(new.encode())));
         Ok((Some(new), change))
     }
 
-    fn count_waiting(&mut self, Candidate { wait, blocks, .. }: Candidate) {
+    fn count_waiting(&mut self, Candidate { wait, bytes, .. }: Candidate) {
         if wait.reason != WaitReason::OpenUpload {
             self.idle_at = None;
         }
-        if let Some((count, example)) = blocks {
+        if let Some(bytes) = bytes {
             let check_us = wait.retry_us.max(self.coordinator.due_us());
             let grace_end_us = wait.grace_end_us.unwrap_or(check_us.saturating_add(self.grace_us()));
             self.reclaimable
-                .add(wait.reason, grace_end_us.max(check_us), count, example);
+                .add_bytes(wait.reason, grace_end_us.max(check_us), bytes);
         }
     }
 

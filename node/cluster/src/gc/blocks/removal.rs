@@ -26,6 +26,8 @@ use crate::peers::trust::as_us;
 
 /// The number of index entries that are read at once. It is small, because the first one often decides.
 const STEP_ENTRIES: usize = 32;
+/// The number of blocks of one version that are measured. Most of its blocks have the same size.
+const SAMPLE_BLOCKS: usize = 32;
 
 /// The content of a dependent.
 pub(super) enum Stored {
@@ -40,7 +42,10 @@ struct Check {
     /// The latest verdict, which usually applies to the next dependent too.
     last: Option<(Subject, Verdict)>,
     wait: Option<Wait>,
-    blocks: Option<(u64, BlockName)>,
+    /// The number of local blocks that are expected to be freed.
+    block_count: u64,
+    /// The first of those blocks.
+    sample: Vec<BlockName>,
 }
 
 impl Check {
@@ -48,6 +53,13 @@ impl Check {
     fn wait_for(&mut self, wait: Wait) {
         let waits = self.wait.into_iter().chain([wait]);
         self.wait = waits.min_by_key(|wait| (wait.reason == WaitReason::OpenUpload, wait.retry_us));
+    }
+
+    fn count_block(&mut self, block: BlockName) {
+        self.block_count += 1;
+        if self.sample.len() < SAMPLE_BLOCKS {
+            self.sample.push(block);
+        }
     }
 }
 
@@ -57,10 +69,10 @@ impl Collector {
     pub(super) async fn collect_version(
         &self,
         version: VersionId,
-        is_dropped: bool,
+        old: Candidate,
     ) -> Result<Option<Candidate>, BlockStoreError> {
         let mut check = Check {
-            is_dropped,
+            is_dropped: old.is_dropped,
             ..Check::default()
         };
         let mut from = record_key(DEPENDENTS, &version.0);
@@ -79,14 +91,27 @@ impl Collector {
                 }
             }
             if keys.len() < STEP_ENTRIES {
-                let blocks = check.blocks;
-                return Ok(check.wait.map(|wait| Candidate {
-                    is_dropped,
-                    wait,
-                    blocks,
-                }));
+                return Ok(self.remaining_candidate(old, check).await);
             }
         }
+    }
+
+    /// The candidate that stays in the queue after a check, if any.
+    async fn remaining_candidate(&self, old: Candidate, check: Check) -> Option<Candidate> {
+        let wait = check.wait?;
+        let blocks = check.sample.first().map(|first| (check.block_count, *first));
+        // During an outage, every round checks the candidate again, and must not measure the same blocks each time.
+        let mut bytes = old.bytes.filter(|_| blocks == old.blocks);
+        if blocks.is_some() && bytes.is_none() {
+            let sample_bytes: u64 = self.measure(&check.sample).await.values().sum();
+            bytes = Some(sample_bytes.saturating_mul(check.block_count) / check.sample.len() as u64);
+        }
+        Some(Candidate {
+            is_dropped: check.is_dropped,
+            wait,
+            blocks,
+            bytes,
+        })
     }
 
     /// Returns false if the version's other dependents in this table need no check.
@@ -278,7 +303,7 @@ impl Collector {
                 if let Ok(Some(reference)) = references.get(&dependent)
                     && !references.has_others(dependent.partition, &reference)?
                 {
-                    check.blocks.get_or_insert((0, reference.block)).0 += 1;
+                    check.count_block(reference.block);
                 }
             }
             match keys.get(STEP_ENTRIES - 1) {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use trellis_cluster::Limits;
 use trellis_cluster::inventory::reclaimable::WaitReason;
 use trellis_env::simulation::Simulation;
-use trellis_env::tags::garbage_record::{DEPENDENTS, NOTICES, SWEEP};
+use trellis_env::tags::garbage_record::{CANDIDATES, DEPENDENTS, NOTICES, SWEEP};
 use trellis_env::tags::table::GARBAGE;
 use trellis_link::{PeerId, SINCE_GARBAGE_NOTICES};
 use trellis_storage::Change;
@@ -191,6 +191,48 @@ fn waiting_space_is_reported_with_its_reason() {
         cluster.sleep(SETTLING_TIME).await;
         assert_eq!(waiting(&cluster), [0; 3]);
         assert_eq!(cluster.stored_blocks(&[0]), block_hashes(&shared));
+    });
+}
+
+#[test]
+fn waiting_space_is_exact_for_objects_of_different_sizes() {
+    Simulation::run(5, |simulation| async move {
+        let limits = Limits {
+            upload_least_s: 25,
+            collect_grace_ms: 30_000,
+            ..limits()
+        };
+        let mut cluster = Cluster::start_with(simulation, limits).await;
+        let waiting = |cluster: &Cluster, reason| {
+            let reclaimable = &cluster.stores[0].coordinator.repairs().reclaimable;
+            reclaimable.waiting_for(reason)
+        };
+        let video = [bytes(0, 10), vec![0; 1100]].concat();
+        let photos = (1..=60).map(|seed| vec![seed; 1100]);
+        let mut total_bytes = 0;
+        for (number, body) in photos.chain([video]).enumerate() {
+            cluster.put(&number.to_string(), &body).await.unwrap();
+            cluster.delete(&number.to_string()).await.unwrap();
+            total_bytes += body.len() as u64;
+        }
+        cluster.sleep(5 * SECOND).await;
+        assert_eq!(waiting(&cluster, WaitReason::UploadTimeout), total_bytes);
+
+        // The entries of an earlier release end before the size, which has a tag and two or three bytes here.
+        let rows = cluster.stores[0].coordinator.replica.cells().rows.clone();
+        let without_size = |key: Bytes| {
+            let entry = rows.get(&key).unwrap().value.unwrap();
+            let tag = entry[..entry.len() - 1].iter().rposition(|byte| *byte == 1).unwrap();
+            (key, Change::Put(entry.slice(..tag)))
+        };
+        let batch = cluster.hints(0, Some(CANDIDATES)).into_iter().map(without_size);
+        rows.durable(rows.apply(batch.collect()).unwrap()).await.unwrap();
+        cluster.restart(0);
+        cluster.sleep(5 * SECOND).await;
+        assert_eq!(waiting(&cluster, WaitReason::UploadTimeout), total_bytes);
+
+        cluster.sleep(35 * SECOND).await;
+        assert_eq!(waiting(&cluster, WaitReason::Grace), total_bytes);
     });
 }
 
