@@ -3,6 +3,7 @@
 //! Layout changes are *staged* when an operator has requested them on one node, but has not applied them yet.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use hyper::StatusCode;
 use trellis_cluster::folder::NodeName;
@@ -20,11 +21,14 @@ use super::staged::Staged;
 use super::{Tolerance, conflict, factor, internal_error, known_nodes, newest};
 use crate::error::{AdminError, admin_error};
 use crate::plan::{
-    CapacityCheck, CapacityError, DiskCheck, Draft, DraftError, PartitionSizes, Planned, Planner, RetainedNode,
-    RetainedNodeReason,
+    CapacityCheck, CapacityError, DiskCheck, Draft, DraftError, PartitionSizes, Planned, Planner, RateLimits,
+    RetainedNode, RetainedNodeReason,
 };
 use crate::status::context::AdminContext;
 use crate::status::redundancy::transition::Role;
+
+/// How long a preview waits for the current bandwidth limits, after which it uses the last known ones.
+const LIMITS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Creates a planner that uses the layouts that this node knows, and its connections to other nodes.
 pub(super) fn planner(context: &AdminContext) -> Planner<'_, impl Fn(&Member) -> bool + Sync> {
@@ -119,6 +123,7 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
         stays: retained_message,
         desired_replication_factor: factor::desired_after(desired, before, &planned.draft.next, is_explicit),
         replication_warning,
+        seconds_while_serving: migration_seconds(context, &planned).await.unwrap_or(0),
         ..build_preview(context, &planned)
     };
     let adds_code = current.code().is_none() && planned.draft.next.code().is_some();
@@ -164,15 +169,25 @@ fn lacks_space(Planned { draft, stock: sizes }: &Planned) -> bool {
     matches!(draft.fits(sizes), Err(CapacityError::TooSmall { .. })) || DiskCheck::of(draft, sizes).overflows()
 }
 
-/// Previews a planned layout, including the estimated duration of the migration and the nodes that are not connected.
+/// The estimated duration of the migration, if it is known.
+async fn migration_seconds(context: &AdminContext, Planned { draft, stock: sizes }: &Planned) -> Option<u64> {
+    let coordinator = context.coordinator();
+    let cache = &coordinator.replica.bandwidth.limits;
+    let zones = cache.get(&coordinator.env, LIMITS_TIMEOUT).await;
+    let limits = RateLimits {
+        sync_bytes_per_s: coordinator.limits.sync_busy_bytes_per_s,
+        zones: &zones,
+    };
+    draft.migration_seconds(sizes, &limits, |member| context.is_connected(PeerId(member.key)))
+}
+
+/// Previews a planned layout, including the nodes that are not connected.
 pub(super) fn build_preview(context: &AdminContext, Planned { draft, stock: sizes }: &Planned) -> Preview {
-    let bytes_per_s = context.coordinator().limits.sync_busy_bytes_per_s.max(1);
     let planner = planner(context);
     let unreachable = planner
         .unreachable_nodes(&draft.next)
         .map(|member| NodeName::of(member).to_string());
     let mut preview = Preview {
-        seconds_while_serving: draft.max_bytes_per_node(sizes) / bytes_per_s,
         not_connected: unreachable.collect(),
         tolerance: tolerance_of(context, &draft.next),
         ..draft.preview(sizes)

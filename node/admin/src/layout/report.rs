@@ -242,7 +242,7 @@ pub struct Preview {
     pub moves: u64,
     /// The amount of data that those replicas currently hold.
     pub copies: MigrationSize,
-    /// The estimated duration of the migration under client load, which throttles it.
+    /// The duration of the migration under client load, if links and disks reach the rate limits. 0 if it is unknown.
     pub seconds_while_serving: u64,
     /// The amount of data to copy if all partitions were full.
     pub bytes_to_move_at_most: u64,

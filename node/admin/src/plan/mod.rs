@@ -7,6 +7,7 @@
 mod capacity;
 mod disks;
 pub mod draft;
+mod duration;
 mod footprint;
 pub mod losses;
 mod sizes;
@@ -27,6 +28,7 @@ use trellis_spec::quorum::{NodeId, Verdict, Vote};
 pub use capacity::{CapacityCheck, CapacityError, CapacityShortfall};
 pub use disks::{DiskCheck, LowDisk};
 pub use draft::{Draft, DraftError, draft, draft_forced};
+pub(crate) use duration::RateLimits;
 pub use losses::{BucketLoss, LossOutcome, Losses, losses};
 pub use sizes::{MigrationSize, PartitionSizes};
 pub(crate) use unrecoverable::UnrecoverableBlocks;

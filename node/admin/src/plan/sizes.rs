@@ -187,16 +187,6 @@ impl Draft {
         };
         self.missing(node, sizes).map(size_of).sum()
     }
-
-    /// The largest number of bytes that any node has to copy. It determines the duration of the migration, because
-    /// nodes copy in parallel, and each has its own rate limit.
-    pub(crate) fn max_bytes_per_node(&self, sizes: &PartitionSizes) -> u64 {
-        let members = self.next.members.iter();
-        let bytes = members.map(|member| self.migration_size(member.id, sizes).counted.bytes);
-        // Rebuilding a fragment downloads its entire block.
-        let amplification = self.newest.code().and(self.next.code()).map_or(1, |code| code.data());
-        bytes.max().unwrap_or(0).saturating_mul(amplification.into())
-    }
 }
 
 impl std::iter::Sum for MigrationSize {

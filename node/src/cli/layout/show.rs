@@ -288,7 +288,10 @@ fn moves(preview: &Preview) -> String {
     }
     let time = match preview.seconds_while_serving {
         0 => String::new(),
-        seconds => format!("\ntakes   about {} while clients are served", format_duration(seconds)),
+        seconds => format!(
+            "\ntakes   about {} while clients are served, if links and disks reach the rate limits",
+            format_duration(seconds)
+        ),
     };
     format!("{}{time}", format_migration_size(preview.moves, &preview.copies))
 }

@@ -13,6 +13,7 @@ use super::*;
 use crate::plan::{Draft, DraftError, PartitionSizes, draft_forced};
 
 mod capacity;
+mod duration;
 mod growth;
 mod joins;
 mod relays;
@@ -395,31 +396,6 @@ fn preview_reports_assignments_and_migration_size() {
         .find(|node| node.id == name(3).to_string())
         .unwrap();
     assert_eq!((removed.role, removed.loses, preview.moves), (None, 64, 64));
-}
-
-#[test]
-fn migration_estimate_uses_rows_and_blocks_of_the_busiest_node() {
-    let mut fixture = Fixture::new();
-    for number in [4, 5] {
-        let zone = format!("zone-{number}");
-        fixture.assign(&prefix(number), Some(&zone), Some(STORAGE)).unwrap();
-    }
-    let draft = fixture.draft().unwrap();
-    let count = |bytes| Count {
-        amount: Amount {
-            bytes,
-            ..Amount::default()
-        },
-        ..Count::default()
-    };
-    let rows = draft.newest.row_partitions().map(|partition| (partition, count(10)));
-    let blocks = draft
-        .newest
-        .block_partitions()
-        .map(|partition| (partition, count(1_000)));
-    let sizes = PartitionSizes::of(rows.chain(blocks).collect(), 0);
-    let gains = draft.preview(&sizes).nodes.into_iter().map(|node| node.gains);
-    assert_eq!(draft.max_bytes_per_node(&sizes), gains.max().unwrap() * 1_010);
 }
 
 #[test]
