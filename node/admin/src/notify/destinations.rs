@@ -82,12 +82,24 @@ impl Destination {
     /// Makes one attempt to deliver a message. An empty update is a test or a heartbeat.
     #[boxed]
     pub(super) async fn send(&self, context: &AdminContext, update: &Update) -> Result<(), String> {
-        let url = context
-            .store()
-            .unwrap_secret(&secret_context(&self.id), &self.encrypted_url);
+        let url = self.url(context);
         let url = url.ok_or("this node's cluster secret does not decrypt the URL")?;
         let request = message::request(self.kind, &url, &own_label(context), update)?;
         message::deliver(&context.coordinator().env, request).await
+    }
+
+    /// Whether the network fails to reach the destination. An unusable URL is left for a delivery to report.
+    #[boxed]
+    pub(super) async fn is_unroutable(&self, context: &AdminContext) -> bool {
+        match self.url(context).and_then(|url| message::parse_url(&url).ok()) {
+            Some((uri, _)) => !message::is_routable(&context.coordinator().env, &uri).await,
+            None => false,
+        }
+    }
+
+    fn url(&self, context: &AdminContext) -> Option<String> {
+        let store = context.store();
+        store.unwrap_secret(&secret_context(&self.id), &self.encrypted_url)
     }
 
     fn report(self, failure: Option<DeliveryFailure>) -> DestinationReport {

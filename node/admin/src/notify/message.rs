@@ -1,14 +1,18 @@
 //! The request for each service, and its delivery. No error contains any part of a URL.
 
 use std::cmp::Reverse;
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use hyper::{Method, Request, Uri};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tokio::net::TcpStream;
 use trellis_cluster::events::WebhookConfig;
 use trellis_env::http::{Authorities, HttpClient, HttpError};
 use trellis_env::{Env, blocking};
@@ -158,6 +162,29 @@ pub(super) async fn deliver(env: &Env, request: Request<Bytes>) -> Result<(), St
     }
 }
 
+/// Whether the network reaches the server of a URL. This opens a connection, and sends nothing.
+pub(super) async fn is_routable(env: &Env, uri: &Uri) -> bool {
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    let default_port = if uri.scheme_str() == Some("https") { 443 } else { 80 };
+    let port = uri.port_u16().unwrap_or(default_port);
+    let connect = async {
+        let addresses = tokio::net::lookup_host((host, port)).await.into_iter().flatten();
+        // The attempts are concurrent, because a broken IPv6 route would otherwise use up the timeout.
+        let mut attempts: FuturesUnordered<_> = addresses.map(TcpStream::connect).collect();
+        while let Some(result) = attempts.next().await {
+            // A refusal is a response from the server's machine, and is reported by the delivery.
+            if result
+                .err()
+                .is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
+            {
+                return true;
+            }
+        }
+        false
+    };
+    env.timeout(TIMEOUT, connect).await.unwrap_or(false)
+}
+
 /// Describes an error without the host, which is the secret part of the URL at some services.
 fn describe(error: HttpError) -> String {
     match error {
@@ -303,6 +330,19 @@ mod tests {
             let text = slack_text(&summary);
             assert!(text.len() <= 2000 && text.ends_with(TRUNCATED));
         }
+    }
+
+    #[test]
+    fn server_is_routable_whether_it_accepts_or_refuses_connections() {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        runtime.block_on(async {
+            let env = Env::real();
+            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            let uri = format!("http://{}/", listener.local_addr().unwrap()).parse().unwrap();
+            assert!(is_routable(&env, &uri).await);
+            drop(listener);
+            assert!(is_routable(&env, &uri).await);
+        });
     }
 
     #[test]

@@ -2,11 +2,17 @@
 //!
 //! Every node runs it on the problems that any reachable node sees. The nodes merge their [`Ledger`]s, so each of them can
 //! take over, and report the end of a problem that another has reported.
+//!
+//! A node is *cut off* while it reaches neither some of its peers nor the destination. Its own link is then probably down,
+//! and its view would be false by the time that a message could be delivered. It therefore counts and sends nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+use super::history::History;
+use crate::ProblemCode;
 
 const REMINDER_INTERVAL: Duration = Duration::from_secs(86_400);
 /// Healthchecks accepts five requests per minute.
@@ -14,6 +20,14 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// The end of a problem stays in the ledger for this many versions. A node that returns later causes a duplicate.
 const ENDED_VERSIONS_MAX: u64 = 64;
 const WITNESSES_MAX: usize = 5;
+/// An absence cancels a quarter as much presence, so a problem starts if it is present for over a fifth of the time.
+const ABSENCE_DIVISOR: u32 = 4;
+/// The problems that appear briefly whenever a connection fails or returns. They must be present most of the time.
+const RECONNECTION_PROBLEMS: [ProblemCode; 3] = [
+    ProblemCode::UnderReplicated,
+    ProblemCode::CannotVote,
+    ProblemCode::ConnectionMissing,
+];
 
 /// A problem, as nodes exchange it and JSON destinations receive it. Its fields are text, because a later version can add
 /// codes.
@@ -30,7 +44,7 @@ pub(super) struct Notice {
 }
 
 /// A problem, and some of the nodes that see it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Sighting {
     pub notice: Notice,
     pub witnesses: Vec<String>,
@@ -48,6 +62,12 @@ pub(super) struct Round {
     pub offline: BTreeSet<String>,
     /// Whether cluster-wide records, such as those of backups, are readable.
     pub has_quorum: bool,
+    /// Whether some nodes are offline and the destination is unreachable too.
+    pub is_cut_off: bool,
+    /// How long this round has waited for a route to the destination. The node may have been cut off during that time.
+    pub route_wait: Duration,
+    /// For the ID of each node's problem `migrating`, whether that node makes progress.
+    pub migrations: BTreeMap<String, bool>,
 }
 
 /// The record of the messages to a destination. Its versions are a logical clock.
@@ -91,18 +111,23 @@ pub(super) struct Update {
 #[serde(default)]
 pub(super) struct Shared {
     pub ledger: Ledger,
-    /// Whether the node has run for the destination's delay. A node that keeps restarting would never find a message due.
+    /// Whether the node has run for the destination's delay, and is not cut off. Any other node would find no message due.
     is_steady: bool,
+    /// The intermittent problems that have not ended in this node's history. The sender may have missed their occurrences,
+    /// because it has restarted or is itself the node that keeps going offline.
+    intermittent: BTreeSet<String>,
 }
 
 /// One node's schedule for a destination.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     pub shared: Shared,
-    /// For each problem, the time for which it was present minus the time for which it was absent, between zero and the
-    /// delay. A problem that comes and goes is thus reported once, if it is present most of the time.
-    levels: BTreeMap<String, Duration>,
-    last_round: Duration,
+    /// The last sighting and the history of each open or recent problem, by its ID.
+    histories: BTreeMap<String, (Sighting, History)>,
+    /// The union of [`Shared::intermittent`] of the reachable peers.
+    intermittent_on_peers: BTreeSet<String>,
+    /// The uptime of the previous round, unless the node was cut off in it.
+    last_round: Option<Duration>,
     /// The number of consecutive rounds in which this node has been the sender.
     rounds_as_sender: u64,
     /// The uptime before which this node sends no further reminder or heartbeat, whatever the wall clocks show.
@@ -114,15 +139,17 @@ impl Schedule {
     /// Starts a round with the schedules of the reachable peers. The node that delivered the last message remains the
     /// sender. If that node has failed to deliver or is offline, the node with the next ID takes over.
     pub(super) fn begin(&mut self, round: &Round, delay: Duration, peers: &[(&str, &Shared)]) {
+        self.intermittent_on_peers.clear();
         for (_, peer) in peers {
             self.shared.ledger.merge(&peer.ledger);
+            self.intermittent_on_peers.extend(peer.intermittent.iter().cloned());
         }
-        self.shared.is_steady = round.uptime >= delay;
+        self.shared.is_steady = round.uptime >= delay && !round.is_cut_off;
         let last = &self.shared.ledger.last;
         let had_turn = |node: &str| node < last.node.as_str() || (node == last.node && last.error.is_some());
         let nodes = peers.iter().copied().chain([(round.me.as_str(), &self.shared)]);
         let sender = nodes.min_by_key(|&(node, shared)| (!shared.is_steady, had_turn(node), node));
-        let is_sender = sender.is_some_and(|(node, _)| node == round.me);
+        let is_sender = sender.is_some_and(|(node, _)| node == round.me) && !round.is_cut_off;
         self.rounds_as_sender = if is_sender { self.rounds_as_sender + 1 } else { 0 };
     }
 
@@ -136,48 +163,103 @@ impl Schedule {
 
     /// The message that this node must send now, if any. The caller reports the result to [`Self::finish`].
     pub(super) fn message(&mut self, round: &Round, delay: Duration) -> Option<Update> {
-        self.update_levels(round, delay);
+        if round.is_cut_off {
+            self.suspend();
+            return None;
+        }
+        self.update_histories(round, delay);
         // A new sender waits for one round, in which its predecessor's last message reaches the ledger.
         if self.rounds_as_sender < 2 || self.is_sending {
             return None;
         }
-        let (mut update, mut is_reminder_due) = (Update::default(), false);
-        for (id, level) in &self.levels {
-            match (self.shared.ledger.open(id), round.problems.get(id)) {
-                (None, Some(current)) if *level >= delay => update.started.push(current.clone()),
-                (Some((recorded, _)), None) if level.is_zero() => update.ended.push(recorded.clone()),
-                (Some((recorded, None)), current) => update.started.push(current.unwrap_or(recorded).clone()),
+        let mut update = Update::default();
+        let mut is_reminder_due = false;
+        for (id, (_, history)) in &self.histories {
+            let current = round.problems.get(id).map(|sighting| sighting.qualified(history));
+            match (self.shared.ledger.open(id), current) {
+                // An undelivered record can come from a node that was offline, so it is no evidence of the problem.
+                (None | Some((_, None)), Some(current)) => {
+                    if history.is_due(delay) && !self.follows_reconnections(&current.notice, history) {
+                        update.started.push(current);
+                    }
+                }
                 (Some((_, Some(sent_ms))), Some(current)) => {
                     // A time in the future comes from a wrong clock, and must not suppress reminders until then.
                     is_reminder_due |= Duration::from_millis(round.wall_ms.abs_diff(sent_ms)) >= REMINDER_INTERVAL;
-                    update.ongoing.push(current.clone());
+                    update.ongoing.push(current);
                 }
-                (None, _) | (Some(_), None) => {}
+                (Some((recorded, _)), None) => {
+                    let may_continue = self.intermittent_on_peers.contains(id) || round.may_hide(recorded);
+                    if history.has_ended(delay) && !may_continue {
+                        update.ended.push(recorded.clone());
+                    }
+                }
+                (None, None) => {}
             }
         }
         self.is_sending = update.has_changes() || (is_reminder_due && round.uptime >= self.next_repeat);
         self.is_sending.then_some(update)
     }
 
-    fn update_levels(&mut self, round: &Round, delay: Duration) {
-        let elapsed = round.uptime.saturating_sub(self.last_round);
-        self.last_round = round.uptime;
+    /// Skips a round in which this node is cut off.
+    fn suspend(&mut self) {
+        self.last_round = None;
+        self.shared.intermittent.clear();
+        // After each outage, the node reaches the destination a moment before its peers, and these moments must not add
+        // up. A continuous problem keeps its history, so that it is reported even over a link that keeps failing.
         let ledger = &self.shared.ledger;
-        self.levels.retain(|id, level| {
-            let (open, is_present) = (ledger.open(id), round.problems.contains_key(id));
-            if is_present {
-                *level = delay.min(*level + elapsed);
-            } else if !open.is_some_and(|(sighting, _)| round.may_hide(sighting)) {
-                *level = level.saturating_sub(elapsed);
+        self.histories
+            .retain(|id, (_, history)| history.is_continuous() || ledger.open(id).is_some());
+    }
+
+    fn update_histories(&mut self, round: &Round, delay: Duration) {
+        let last_round = self.last_round.replace(round.uptime).unwrap_or(round.uptime);
+        let elapsed = round.uptime.saturating_sub(last_round + round.route_wait);
+        let ledger = &self.shared.ledger;
+        for (id, record) in &ledger.records {
+            if let Some(sighting) = &record.open {
+                let entry = self.histories.entry(id.clone());
+                entry.or_insert_with(|| (sighting.clone(), History::default()));
             }
-            is_present || open.is_some() || !level.is_zero()
+        }
+        for (id, current) in &round.problems {
+            // A new problem may have appeared just before this round.
+            let elapsed = match self.histories.contains_key(id) {
+                true => elapsed,
+                false => Duration::ZERO,
+            };
+            let (last, history) = self.histories.entry(id.clone()).or_default();
+            last.clone_from(current);
+            history.record_presence(elapsed, delay);
+        }
+        self.shared.intermittent.clear();
+        self.histories.retain(|id, (last, history)| {
+            let recorded = ledger.open(id).map(|(sighting, _)| sighting);
+            if !round.problems.contains_key(id) && !round.may_hide(recorded.unwrap_or(last)) {
+                let divisor = if last.notice.is_reconnection_problem() {
+                    1
+                } else {
+                    ABSENCE_DIVISOR
+                };
+                history.record_absence(elapsed, divisor, delay);
+            }
+            // The pauses of a migration do not add up, because the problem is the time since the last progress.
+            if round.migrations.get(id) == Some(&true) {
+                history.reset_level();
+            }
+            if history.is_intermittent() && !history.has_ended(delay) {
+                self.shared.intermittent.insert(id.clone());
+            }
+            recorded.is_some() || !history.has_expired(delay)
         });
-        for id in ledger.records.keys().filter(|id| ledger.open(id).is_some()) {
-            self.levels.entry(id.clone()).or_insert(delay);
-        }
-        for id in round.problems.keys() {
-            self.levels.entry(id.clone()).or_default();
-        }
+    }
+
+    /// Whether a problem is only the repeated effect of a node that keeps going offline, which is reported itself.
+    fn follows_reconnections(&self, notice: &Notice, history: &History) -> bool {
+        let is_flapping = |(id, (last, _)): (&String, &(Sighting, History))| {
+            last.notice.has_code(ProblemCode::NodeUnreachable) && self.shared.intermittent.contains(id)
+        };
+        history.is_intermittent() && notice.is_reconnection_problem() && self.histories.iter().any(is_flapping)
     }
 
     /// Records the result of the delivery that started in `round`.
@@ -204,7 +286,7 @@ impl Schedule {
                 ledger.records.insert(id, Record { version, open, sent_ms });
             }
         };
-        // An undelivered problem is recorded too, so that it is reported even if it ends before the next delivery.
+        // An undelivered problem is recorded too, so that its end is reported even if its start never is.
         record(update.started, true, is_delivered.then_some(round.wall_ms));
         if is_delivered {
             record(update.ongoing, true, Some(round.wall_ms));
@@ -214,15 +296,53 @@ impl Schedule {
     }
 }
 
+impl Notice {
+    fn has_code(&self, code: ProblemCode) -> bool {
+        self.code == code.name()
+    }
+
+    fn is_reconnection_problem(&self) -> bool {
+        RECONNECTION_PROBLEMS.iter().any(|code| self.has_code(*code))
+    }
+}
+
+impl Sighting {
+    /// The sighting as it is reported, which must not present an intermittent problem as a continuous one.
+    fn qualified(&self, history: &History) -> Sighting {
+        let mut sighting = self.clone();
+        if history.is_intermittent() {
+            sighting.notice.summary.push_str(" (intermittent)");
+        }
+        sighting
+    }
+}
+
 impl Round {
-    /// Adds a problem that a node sees.
-    pub(super) fn add(&mut self, witness: &str, notice: &Notice) {
-        let sighting = self.problems.entry(notice.id.clone()).or_insert_with(|| Sighting {
-            notice: notice.clone(),
-            witnesses: Vec::new(),
-        });
-        if sighting.witnesses.len() < WITNESSES_MAX {
-            sighting.witnesses.push(witness.to_owned());
+    /// Adds the problems that a reachable node sees. [`Self::migrations`] must be complete.
+    pub(super) fn add(&mut self, witness: &str, notices: &[Notice]) {
+        let misses_me =
+            |notice: &Notice| notice.has_code(ProblemCode::NodeUnreachable) && notice.node.as_ref() == Some(&self.me);
+        // This node has just reached the witness, so such a list dates from before their connection.
+        if notices.iter().any(misses_me) {
+            self.offline.insert(witness.to_owned());
+            return;
+        }
+        for notice in notices {
+            let summary = match self.migrations.get(&notice.id) {
+                Some(true) => continue,
+                Some(false) => format!("the migration makes no progress: {}", notice.summary),
+                None => notice.summary.clone(),
+            };
+            let sighting = self.problems.entry(notice.id.clone()).or_insert_with(|| Sighting {
+                notice: Notice {
+                    summary,
+                    ..notice.clone()
+                },
+                witnesses: Vec::new(),
+            });
+            if sighting.witnesses.len() < WITNESSES_MAX {
+                sighting.witnesses.push(witness.to_owned());
+            }
         }
     }
 

@@ -1,11 +1,11 @@
 //! The worker that runs the schedules. Reading the destinations, writing the file and each delivery proceed independently
-//! of its rounds, because any of them can hang.
+//! of its rounds, because any of them can hang. While nodes are offline, a round first tests the route to each destination.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join3;
+use futures_util::future::{join_all, join3};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
@@ -16,11 +16,14 @@ use trellis_locks::Mutex;
 use super::bulletin::{self, Bulletin, board, is_reachable};
 use super::destinations::{self, Destination};
 use super::message::DestinationKind;
+use super::migrations::Migrations;
 use super::schedule::{Ledger, Notice, Round, Schedule, Update};
-use crate::Problem;
 use crate::api::to_json;
-use crate::status::NodeRole;
 use crate::status::context::AdminContext;
+use crate::status::peers::links::node_id;
+use crate::status::redundancy::survey::Survey;
+use crate::status::{NodeRole, NodeStatus};
+use crate::{Problem, ProblemCode};
 
 /// The node's copy of the destinations and ledgers, with which it can send after a restart without a quorum.
 const FILE: &str = "notifications.json";
@@ -46,8 +49,17 @@ struct State {
     /// By the ID of the destination.
     schedules: BTreeMap<String, (Destination, Schedule)>,
     problems: Vec<Notice>,
+    migrations: Migrations,
+    /// The IDs of the destinations from which this node was cut off in the last round.
+    cut_off: BTreeSet<String>,
     has_quorum: bool,
     bulletin_expires: Duration,
+}
+
+/// The result of a test of the route to a destination.
+struct RouteTest {
+    has_failed: bool,
+    duration: Duration,
 }
 
 /// An item of the file.
@@ -102,7 +114,10 @@ impl Worker {
     }
 
     async fn round(self: &Arc<Self>) {
+        // The test comes first, so that the problems are never older than the route that delivers them.
+        let routes = self.test_routes().await;
         let problems = self.context.evaluate().await.problems;
+        let survey = self.context.survey_within(Duration::ZERO).await;
         let (me, nodes) = (self.context.name().to_string(), self.context.nodes());
         if nodes.iter().any(|node| node.id == me && node.role == NodeRole::None) {
             return;
@@ -113,22 +128,30 @@ impl Worker {
         let mut state = self.state.lock();
         state.bulletin_expires = expires;
         state.problems = problems.into_iter().map(|problem| self.notice(problem)).collect();
-        let members = nodes
-            .into_iter()
-            .filter(|node| matches!(node.role, NodeRole::Storage | NodeRole::Gateway));
         let mut round = Round {
             me: me.clone(),
             uptime: self.context.uptime(),
             wall_ms: self.context.now_ms(),
             problems: BTreeMap::new(),
-            offline: members.filter(|node| !is_reachable(node)).map(|node| node.id).collect(),
+            offline: offline_members(&nodes),
             has_quorum: state.has_quorum,
+            is_cut_off: false,
+            route_wait: Duration::ZERO,
+            migrations: survey.map_or_else(BTreeMap::new, |survey| state.observe_migrations(&survey, &nodes)),
         };
-        state.problems.iter().for_each(|notice| round.add(&me, notice));
+        round.add(&me, &state.problems);
         for (node, bulletin) in &peers {
-            bulletin.problems.iter().for_each(|notice| round.add(node, notice));
+            round.add(node, &bulletin.problems);
         }
         for (id, (destination, schedule)) in &mut state.schedules {
+            let mut round = round.clone();
+            if let Some(route) = routes.get(id) {
+                round.is_cut_off = route.has_failed;
+                round.route_wait = route.duration;
+            }
+            // A message about the failure of this destination would be false when it arrives.
+            let own_failure = notice_id(ProblemCode::NotificationFailing, "", &destination.name);
+            round.problems.remove(&own_failure);
             let shared = peers
                 .iter()
                 .filter_map(|(node, bulletin)| Some((node.as_str(), bulletin.schedules.get(id)?)));
@@ -138,15 +161,48 @@ impl Worker {
                 false => schedule.message(&round, destination.delay()),
             };
             if let Some(update) = due {
-                let delivery = self.clone().deliver(destination.clone(), round.clone(), update);
+                let delivery = self.clone().deliver(destination.clone(), round, update);
                 self.env.spawner.spawn("notify", Box::pin(delivery));
             }
         }
         self.publish(&state);
     }
 
+    /// Tests the route to each destination if nodes are offline. The results are by the ID of the destination.
+    async fn test_routes(&self) -> BTreeMap<String, RouteTest> {
+        let mut destinations = Vec::new();
+        if !offline_members(&self.context.nodes()).is_empty() {
+            let state = self.state.lock();
+            destinations.extend(state.schedules.values().map(|(destination, _)| destination.clone()));
+        }
+        // A heartbeat has no content that could be outdated.
+        destinations.retain(|destination| destination.kind != DestinationKind::Heartbeat);
+        let tests = destinations.iter().map(|destination| self.test_route(destination));
+        let results = join_all(tests).await;
+        let mut state = self.state.lock();
+        let previous = std::mem::take(&mut state.cut_off);
+        let mut routes = BTreeMap::new();
+        for (Destination { id, name, .. }, route) in destinations.into_iter().zip(results) {
+            if route.has_failed {
+                if !previous.contains(&id) {
+                    tracing::warn!(destination = %name, "notifications paused: no route to the destination");
+                }
+                state.cut_off.insert(id.clone());
+            }
+            routes.insert(id, route);
+        }
+        routes
+    }
+
+    async fn test_route(&self, destination: &Destination) -> RouteTest {
+        let started = self.env.clock.monotonic();
+        let has_failed = destination.is_unroutable(&self.context).await;
+        let duration = self.env.clock.monotonic().saturating_sub(started);
+        RouteTest { has_failed, duration }
+    }
+
     fn notice(&self, problem: Problem) -> Notice {
-        let (code, node) = (problem.code.name(), problem.node.as_deref().unwrap_or_default());
+        let node = problem.node.as_deref().unwrap_or_default();
         // Another node may send the message, in which "this node" would be misleading.
         let summary = match problem.code.is_local() {
             true => format!(
@@ -157,8 +213,8 @@ impl Worker {
             false => problem.summary,
         };
         Notice {
-            id: format!("{code}/{node:.16}/{}", problem.subject.unwrap_or_default()),
-            code: code.to_owned(),
+            id: notice_id(problem.code, node, &problem.subject.unwrap_or_default()),
+            code: problem.code.name().to_owned(),
             severity: problem.severity.name().to_owned(),
             node: problem.node,
             summary,
@@ -249,7 +305,30 @@ impl Worker {
     }
 }
 
+/// The ID of a problem. `node` and `subject` are empty if it has none.
+fn notice_id(code: ProblemCode, node: &str, subject: &str) -> String {
+    format!("{}/{node:.16}/{subject}", code.name())
+}
+
+/// The IDs of the unreachable nodes of the layout.
+fn offline_members(nodes: &[NodeStatus]) -> BTreeSet<String> {
+    let is_member = |node: &&NodeStatus| matches!(node.role, NodeRole::Storage | NodeRole::Gateway);
+    let offline = nodes.iter().filter(is_member).filter(|node| !is_reachable(node));
+    offline.map(|node| node.id.clone()).collect()
+}
+
 impl State {
+    /// The value of [`Round::migrations`]. It omits the problems with a subject, which report that a migration is blocked.
+    fn observe_migrations(&mut self, survey: &Survey, nodes: &[NodeStatus]) -> BTreeMap<String, bool> {
+        let observe = |node: &NodeStatus| {
+            let id = node_id(node)?;
+            let report = survey.redundancy.nodes.get(&id)?;
+            let makes_progress = self.migrations.observe(id, report, survey.started);
+            Some((notice_id(ProblemCode::Migrating, &node.id, ""), makes_progress))
+        };
+        nodes.iter().filter_map(observe).collect()
+    }
+
     /// The schedule of a destination, which is added if it is new.
     fn schedule_of(&mut self, destination: &Destination) -> &mut Schedule {
         let entry = self.schedules.entry(destination.id.clone());
