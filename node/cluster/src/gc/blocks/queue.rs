@@ -23,28 +23,35 @@ use crate::wire::{decode, encode};
 const CONCURRENT_CHECKS: usize = 64;
 
 /// An entry of the queue. The default is due immediately, and also replaces a corrupt entry.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Candidate {
     /// Whether a replica has reported the version as dropped, so that the local copy of its row is no evidence.
     pub is_dropped: bool,
     pub wait: Wait,
     /// The number of local blocks that are expected to be freed, and one of them.
     pub blocks: Option<(u64, BlockName)>,
-    /// The size of those blocks. It is stored after the other fields, where earlier releases ignore it, and is `None`
-    /// in their entries.
-    #[serde(skip)]
+    /// The size of those blocks. It is `None` in the entries of earlier releases.
     pub bytes: Option<u64>,
 }
 
+/// The fields of a [`Candidate`] that all releases store. The size follows them, where earlier releases ignore it.
+type CommonFields = (bool, Wait, Option<(u64, BlockName)>);
+
 impl Candidate {
     fn encode(&self) -> Bytes {
-        encode(&(self, self.bytes))
+        let common: CommonFields = (self.is_dropped, self.wait, self.blocks);
+        encode(&(common, self.bytes))
     }
 
     fn decode(stored: &[u8]) -> Self {
-        match decode::<(Candidate, Option<u64>)>(stored) {
-            Ok((candidate, bytes)) => Candidate { bytes, ..candidate },
-            Err(_) => decode(stored).unwrap_or_default(),
+        let with_size = decode::<(CommonFields, Option<u64>)>(stored);
+        let fields = with_size.or_else(|_| decode(stored).map(|common| (common, None)));
+        let ((is_dropped, wait, blocks), bytes) = fields.unwrap_or_default();
+        Candidate {
+            is_dropped,
+            wait,
+            blocks,
+            bytes,
         }
     }
 }
