@@ -71,6 +71,7 @@ pub use gc::missing::{find_missing_keys, recheck_missing_keys};
 pub use gc::tombstones::{PurgeCounts, TombstoneGc};
 pub use gossip::{elector_reply, elector_request, gossip_layouts};
 pub use health::absence::absent_nodes;
+pub use health::audits::poll_audits;
 pub use health::condition::{Condition, ConditionReply};
 pub use health::format::{
     OlderNode, UnreadyNode, in_use, is_format_harmless, may_store_format, nodes_too_old_for_layout,
@@ -86,6 +87,7 @@ pub use health::redundancy::{
     Missing, MissingCopies, Redundancy, UnderReplicated, assess_redundancy, survey_redundancy,
 };
 pub use health::traffic::{NodeHistory, TrafficReply, traffic_of_peers};
+pub use health::unreadable::{NeededDisk, UnreadableObjects, possible_holders};
 pub use health::workers::worker_reports;
 pub use inventory::contact::Absence;
 pub use inventory::conversion::{ConversionPause, ConversionReport};
@@ -93,7 +95,7 @@ pub use inventory::copy_counter::CopyCounter;
 pub use inventory::corrupt::CorruptRows;
 pub use inventory::disks::{DiskContents, DiskProbe, DiskReport, DiskState};
 pub use inventory::handover::HandoverReport;
-pub use inventory::lost::LostBlocks;
+pub use inventory::lost::{LostBlocks, PossibleHolders};
 pub use inventory::recovery::RecoveryStage;
 pub use inventory::repair_state::{RepairState, ReplicaReport};
 pub use inventory::traffic::{INTERVAL_MS, INTERVALS, Sample};

@@ -288,10 +288,12 @@ impl Repairer {
         differing_leaves.extend(self.repairs().copies.missing_leaves(partition).iter());
         if differing_leaves.is_empty() {
             self.repairs().copies.lost().remove(&partition);
+            self.repairs().copies.unavailable().remove(&partition);
             self.renew_ledger(&place, started, &difference).await;
             return Some((CheckResult::InSync { age }, false));
         }
-        self.repairs().copies.in_sync().remove(&partition);
+        // The difference is recorded before its repair, which can take days on a slow link.
+        self.repairs().copies.invalidate(&[partition]);
         tracing::debug!(
             ?partition,
             leaves = differing_leaves.count(),

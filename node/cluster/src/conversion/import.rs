@@ -5,14 +5,19 @@ use futures_util::future::join_all;
 use trellis_env::{blocking, boxed};
 use trellis_link::Lane;
 use trellis_spec::peer::CallReply;
+use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{BlockName, Placement};
 use trellis_spec::share::Pieces;
 use trellis_storage::Block;
 use trellis_storage::fragment::{FragmentFile, common_prefix};
 
+use crate::blocks::block_store::{BlockState, VerifiedBlock};
 use crate::coordinator::Coordinator;
 use crate::coordinator::blocks::{BlockError, BlockFailure};
+use crate::coordinator::routing::place::Place;
+use crate::replica::handover::HandoverRequest;
 use crate::replica::shares::ShareRequest;
+use crate::wire::decode;
 
 /// The result of [`import_block`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,14 +47,18 @@ pub async fn import_block(
     let mut owners = place.sets.members();
     owners.retain(|node| coordinator.is_connected(*node));
     let states = join_all(owners.iter().map(|node| coordinator.inspect_block(*node, &place, name))).await;
-    let states: Vec<_> = states.into_iter().flatten().collect();
-    if states
-        .iter()
-        .fold(Pieces::NONE, |all, state| all | state.pieces)
-        .decodes()
-    {
-        return Ok(Imported::NotNeeded);
+    let mut intact = Pieces::NONE;
+    for (node, state) in owners.iter().zip(&states) {
+        // A file can be corrupt without its owner knowing, and an operator deletes the objects that stay lost.
+        if let Some(state) = state {
+            let verified = verified_pieces(coordinator, *node, &place, state).await;
+            intact = intact | verified.unwrap_or(state.pieces);
+        }
+        if intact.decodes() {
+            return Ok(Imported::NotNeeded);
+        }
     }
+    let states: Vec<_> = states.into_iter().flatten().collect();
     if states.iter().all(|state| state.references.is_empty()) {
         let have_all_replied = states.len() == place.sets.members().len();
         return have_all_replied
@@ -86,6 +95,14 @@ pub async fn import_block(
         (false, true) => Err(BlockError::Full),
         (false, false) => Err(BlockError::Unreached),
     }
+}
+
+/// The pieces that an owner has read and found intact. `None` if it has no reference to the block, does not reply, or runs
+/// an earlier release.
+async fn verified_pieces(coordinator: &Coordinator, node: NodeId, place: &Place, state: &BlockState) -> Option<Pieces> {
+    let request = HandoverRequest::Verify(state.references.first()?.block, state.references.clone());
+    let reply = coordinator.call_handover(node, place, request, Bytes::new()).await?;
+    decode(&reply).ok().map(|verified: VerifiedBlock| verified.pieces)
 }
 
 /// The hash of the block, and its intact copy and fragments; `None` if there are none.

@@ -169,7 +169,7 @@ pub(crate) async fn bucket_name(coordinator: &Coordinator, id: BucketId) -> Resu
 /// Whether no client has written or deleted the row. A tombstone without an operation ID does not count, because it
 /// only records that a quorum found the row absent.
 #[boxed]
-async fn is_unwritten(coordinator: &Coordinator, address: Address) -> Result<bool, ClusterError> {
+pub(super) async fn is_unwritten(coordinator: &Coordinator, address: Address) -> Result<bool, ClusterError> {
     let found = coordinator.read_row(&Target::of(address), Fetch::Head).await?;
     Ok(found.live().is_none() && found.accepted.is_none_or(|accepted| accepted.op == OpId::default()))
 }

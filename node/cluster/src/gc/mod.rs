@@ -5,6 +5,7 @@
 
 pub mod blocks;
 pub mod items;
+mod lost_parts;
 pub mod missing;
 mod round;
 pub(crate) mod tombstones;

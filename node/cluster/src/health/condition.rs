@@ -18,6 +18,7 @@ use crate::coordinator::quorum::calls::Calls;
 use crate::inventory::conversion::ConversionReport;
 use crate::inventory::corrupt::LostKey;
 use crate::inventory::disks::{DiskReport, DiskState};
+use crate::inventory::lost::PossibleHolders;
 use crate::inventory::repair_state::assigned_partitions;
 use crate::inventory::workers::WorkProgress;
 use crate::peers::trust::PeerTrust;
@@ -37,10 +38,18 @@ pub enum Inquiry {
     MissedBy(NodeId, Vec<Partition>),
     /// A query for the references to lost blocks, from this index on, which has a separate reply ([`super::lost`]).
     Lost(u64),
+    /// A query for the possible holders of unavailable blocks, which has a separate reply ([`super::unreadable`]).
+    PossibleHolders,
+    /// Like `Lost`, for the blocks that only these nodes may have.
+    Unavailable(PossibleHolders, u64),
+    /// A query whether the node is joining, which has a separate reply ([`super::joining`]).
+    Joining,
     /// A query for the node's observation for automatic re-replication, which has a separate reply ([`super::healing`]).
     Healing,
     /// A query for the data that the node has kept as a former owner, which has a separate reply ([`super::handover`]).
     Handover,
+    /// A query for the result of the node's audit after a forced layout, which has a separate reply ([`super::audits`]).
+    Audit,
     /// A query for the node's traffic history, which has a separate reply ([`super::traffic`]).
     Traffic,
     /// A query for the keys that the node has recorded as missing after this one, which has a separate reply
@@ -125,12 +134,16 @@ impl StatusServer<'_> {
         // An unknown inquiry from a later version is treated as a query for the condition.
         let inquiry = serde_json::from_slice(request).unwrap_or(Inquiry::Condition);
         match inquiry {
-            Inquiry::Lost(from) => self.lost_page(from),
+            Inquiry::Lost(from) => self.lost_page(&PossibleHolders::default(), from),
+            Inquiry::PossibleHolders => self.possible_holders_reply(),
+            Inquiry::Unavailable(holders, from) => self.lost_page(&holders, from),
+            Inquiry::Joining => self.joining_reply(),
             Inquiry::MissingKeys(after) => self.missing_keys_page(after.as_ref()),
             Inquiry::LostRows(after) => self.lost_rows_page(after.as_ref()),
             Inquiry::Healing => self.healing_reply().await,
             Inquiry::Bulletin { reload } => self.bulletin_reply(reload),
             Inquiry::Handover => self.handover_reply(),
+            Inquiry::Audit => self.audit_reply(),
             Inquiry::Traffic => self.traffic_reply(),
             Inquiry::Condition | Inquiry::Probe | Inquiry::Missed(_) | Inquiry::MissedBy(..) => {
                 encode_status(&self.handle_inquiry(inquiry).await)
@@ -178,6 +191,19 @@ impl StatusServer<'_> {
 impl Calls {
     pub(super) fn own_status(&self) -> StatusServer<'_> {
         StatusServer { replica: &self.replica }
+    }
+
+    /// The reply of a node, which may be this one, to an inquiry. An earlier release replies with its condition to those
+    /// that it does not support.
+    pub(super) async fn status_reply(&self, node: NodeId, inquiry: &Inquiry) -> Option<Message> {
+        let request = encode_status(inquiry);
+        if node == self.me {
+            return Some(Box::pin(self.own_status().serve(&request.head[1..])).await);
+        }
+        match self.supports_condition(node) {
+            true => self.send_once(node, request).await,
+            false => None,
+        }
     }
 
     /// Sends an inquiry to a node, without retries.

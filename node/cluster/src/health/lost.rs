@@ -25,6 +25,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::coordinator::routing::place::Target;
 use crate::coordinator::rows::operations::ClusterError;
+use crate::inventory::lost::{LostBlocks, PossibleHolders};
 use crate::wire::{decode, encode};
 
 /// The size limit of the references in one message. The last reference may exceed it.
@@ -80,9 +81,17 @@ struct PageHead {
 }
 
 impl StatusServer<'_> {
-    /// A page of the references to lost blocks, starting at the index `from`.
-    pub(super) fn lost_page(&self, from: u64) -> Message {
-        let references = self.replica.repairs().copies.lost_references();
+    /// A page of the references to the blocks that only `holders` may have, starting at the index `from`.
+    pub(super) fn lost_page(&self, holders: &PossibleHolders, from: u64) -> Message {
+        let copies = &self.replica.repairs().copies;
+        let references = match holders.is_empty() {
+            true => copies.lost_references(),
+            false => {
+                let unavailable = copies.unavailable();
+                let blocks = unavailable.values().filter_map(|blocks| blocks.get(holders));
+                blocks.flat_map(LostBlocks::references).cloned().collect()
+            }
+        };
         let (mut page, mut bytes, mut next) = (Vec::new(), 0, None);
         for (number, reference) in (0..).zip(references).skip(usize::try_from(from).unwrap_or(usize::MAX)) {
             if bytes > PAGE_BYTES {
@@ -104,18 +113,16 @@ impl StatusServer<'_> {
 }
 
 impl Calls {
-    /// The references to lost blocks that a node has recorded. Empty if it does not reply, or does not support the
-    /// query.
-    async fn lost_at(&self, node: NodeId) -> Vec<BlockReference> {
-        if node != self.me && !self.supports_condition(node) {
-            return Vec::new();
-        }
+    /// A node's references to the blocks that only `holders` may have. Empty if it does not reply, or does not support
+    /// the query.
+    async fn lost_at(&self, node: NodeId, holders: &PossibleHolders) -> Vec<BlockReference> {
         let (mut references, mut from) = (Vec::new(), Some(0));
         while let Some(start) = from.take() {
-            let reply = match node == self.me {
-                true => Some(self.own_status().lost_page(start)),
-                false => self.send_once(node, encode_status(&Inquiry::Lost(start))).await,
+            let inquiry = match holders.is_empty() {
+                true => Inquiry::Lost(start),
+                false => Inquiry::Unavailable(holders.clone(), start),
             };
+            let reply = self.status_reply(node, &inquiry).await;
             let Some((head, body)) = reply.and_then(|reply| Some((decode_status::<PageHead>(&reply)?, reply.body)))
             else {
                 break;
@@ -133,12 +140,18 @@ fn decode_references(body: &Bytes) -> Vec<BlockReference> {
 
 /// Lists the objects and uploads that need a block which repairs found on no node. Examines at most `max` of them.
 pub async fn lost_objects(coordinator: &Coordinator, max: usize) -> LostObjects {
+    objects_needing(coordinator, &PossibleHolders::default(), max).await
+}
+
+/// Lists the objects and uploads that need a block which only `holders` may have. Examines at most `max` of them.
+#[boxed]
+pub(super) async fn objects_needing(coordinator: &Coordinator, holders: &PossibleHolders, max: usize) -> LostObjects {
     let snapshot = coordinator.layouts().now();
     let members = snapshot.peer.knowledge.newest().map(|newest| newest.members.clone());
     let queries = members.into_iter().flatten().map(|member| async move {
         let reply = coordinator
             .env
-            .timeout(QUERY_TIMEOUT, coordinator.calls.lost_at(member.id))
+            .timeout(QUERY_TIMEOUT, coordinator.calls.lost_at(member.id, holders))
             .await;
         reply.unwrap_or_default()
     });

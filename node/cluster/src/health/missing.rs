@@ -1,4 +1,4 @@
-//! The report of `trellis repair lost`: lost blocks, corrupt rows without an intact copy, and the rows that forced
+//! The report of `trellis repair lost`: lost and unreadable objects, corrupt rows without an intact copy, and the rows that forced
 //! layouts have lost or may have lost.
 //!
 //! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`).
@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use trellis_env::{Boxed, boxed};
@@ -18,6 +18,7 @@ use trellis_spec::row::{BucketId, VersionedKey};
 use super::condition::{Inquiry, StatusServer, decode_status, encode_status};
 use super::lost::{LostObjects, lost_objects};
 use super::lost_rows::{LostRow, describe_rows, recorded_rows};
+use super::unreadable::{UnreadableObjects, unreadable_objects};
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::gc::missing::{bucket_name, is_missing};
@@ -37,6 +38,9 @@ const CONCURRENT_CHECKS: usize = 64;
 pub struct LossReport {
     #[serde(flatten)]
     pub blocks: LostObjects,
+    /// The objects that are not known to be lost, but need an unreachable node or a missing disk.
+    #[serde(default)]
+    pub unreadable: Vec<UnreadableObjects>,
     /// The objects whose metadata a forced layout has lost, as far as their surviving blocks show. Sorted by bucket and key.
     #[serde(default)]
     pub missing: Vec<MissingObject>,
@@ -138,13 +142,19 @@ impl Calls {
 pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport {
     let is_incomplete =
         coordinator.recovery.now().is_pending() || coordinator.replica.repairs().recovery.report().is_some();
-    let (blocks, rows) = join(lost_objects(coordinator, max), recorded_rows(coordinator)).await;
+    let (blocks, unreadable, rows) = join3(
+        lost_objects(coordinator, max),
+        unreadable_objects(coordinator, max),
+        recorded_rows(coordinator),
+    )
+    .await;
     let buckets = rows.keys().filter_map(LostKey::bucket).collect();
     let corrupt = describe_rows(&rows, &names_of(coordinator, buckets).await);
     let corrupt_is_truncated = rows.len() > LOST_ROWS_MAX;
     if coordinator.recovery.now().forced == LayoutVersion::default() {
         return LossReport {
             blocks,
+            unreadable,
             corrupt,
             corrupt_is_truncated,
             ..LossReport::default()
@@ -176,6 +186,7 @@ pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport 
     missing.sort();
     LossReport {
         blocks,
+        unreadable,
         missing,
         missing_is_truncated,
         affected_buckets,

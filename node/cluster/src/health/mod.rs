@@ -4,6 +4,7 @@
 //! reported so.
 
 pub mod absence;
+pub mod audits;
 pub mod bandwidth;
 pub mod bulletin;
 pub mod census;
@@ -11,6 +12,7 @@ pub mod condition;
 pub mod format;
 pub mod handover;
 pub mod healing;
+pub mod joining;
 pub(crate) mod local;
 pub mod lost;
 pub mod lost_rows;
@@ -21,4 +23,5 @@ pub mod reason;
 pub mod redundancy;
 pub mod time_left;
 pub mod traffic;
+pub mod unreadable;
 pub mod workers;

@@ -6,7 +6,7 @@
 //! or if it missed a write that this node coordinated. The assessment rests on these verifications, never on an empty
 //! repair queue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
@@ -16,8 +16,9 @@ use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 
 use super::condition::{ConditionReply, Inquiry};
+use super::format::in_use;
 use super::reason::{NodeReports, Reason, unsynced_reason};
-use super::time_left::estimate_from_bytes;
+use super::time_left::{estimate_from_bytes, is_repairing_blocks, withhold_partial_estimates};
 use crate::common::amount::Amount;
 use crate::coordinator::Coordinator;
 use crate::gossip::{LayoutRequest, LayoutResponse};
@@ -147,6 +148,18 @@ async fn query_replicas(coordinator: &Coordinator, node: NodeId, is_brief: bool)
     Some(report)
 }
 
+/// The reports of the connected nodes that were removed from the layout, but are replicas until the migration finishes.
+async fn query_leaving_nodes(coordinator: &Coordinator, snapshot: &LayoutSnapshot) -> Vec<(NodeId, ReplicaReport)> {
+    let knowledge = &snapshot.peer.knowledge;
+    let members = in_use(knowledge).flat_map(|layout| &layout.members);
+    let mut nodes: BTreeSet<NodeId> = members.map(|member| member.id).collect();
+    nodes.retain(|node| knowledge.newest().is_some_and(|newest| newest.member(*node).is_none()));
+    nodes.retain(|node| *node == coordinator.me() || coordinator.is_connected(*node));
+    let query = |node| async move { Some((node, query_replicas(coordinator, node, true).await?)) };
+    let reports = join_all(nodes.into_iter().map(query)).await;
+    reports.into_iter().flatten().collect()
+}
+
 /// Adds the sizes of partitions to brief reports.
 async fn add_sizes(coordinator: &Coordinator, reports: &mut BTreeMap<NodeId, ReplicaReport>) {
     let nodes: Vec<NodeId> = reports.keys().copied().collect();
@@ -182,7 +195,9 @@ async fn assess(coordinator: &Coordinator, is_brief: bool) -> Redundancy {
         (member.id, report, condition.unwrap_or(ConditionReply::Nothing))
     });
     let mut reports = NodeReports::default();
-    for (node, report, condition) in join_all(queries).await {
+    let (replies, leaving) = join(join_all(queries), query_leaving_nodes(coordinator, &snapshot)).await;
+    reports.nodes.extend(leaving);
+    for (node, report, condition) in replies {
         reports.nodes.extend(report.map(|report| (node, report)));
         reports.conditions.insert(node, condition);
     }
@@ -227,6 +242,7 @@ pub fn combine_reports(snapshot: &LayoutSnapshot, mut reports: NodeReports) -> R
         .collect();
     let mut groups = group_by_node(&affected, &reports.nodes);
     estimate_from_bytes(&mut groups, &mut reports.conditions);
+    withhold_partial_estimates(&mut groups, &mut reports);
     let storage_nodes = reports.nodes.values().filter(|report| report.partitions > 0);
     let until = storage_nodes.map(|report| report.whole_until_us).min();
     Redundancy {
@@ -254,11 +270,13 @@ pub fn under_replicated(
         .into_iter()
         .filter_map(|node| {
             let reason = unsynced_reason(reports, newest, node, partition)?;
-            Some((
-                node,
-                reason,
-                estimate_missing(snapshot, node, reason, partition, &reports.nodes),
-            ))
+            // After a disk was replaced, most partitions wait for their first comparison behind the repair of others.
+            let likely_reason = match reason == Reason::Starting && is_repairing_blocks(reports, node) {
+                true => Reason::Comparing,
+                false => reason,
+            };
+            let missing = estimate_missing(snapshot, node, likely_reason, partition, &reports.nodes);
+            Some((node, reason, missing))
         })
         .collect();
     (!replicas.is_empty()).then_some(UnderReplicated { partition, replicas })

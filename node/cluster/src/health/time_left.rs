@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use trellis_spec::quorum::NodeId;
 
 use super::condition::ConditionReply;
-use super::reason::Reason;
+use super::reason::{NodeReports, Reason};
 use super::redundancy::MissingCopies;
 use crate::common::amount::Amount;
 use crate::inventory::workers::Worker;
@@ -15,7 +15,10 @@ use crate::inventory::workers::Worker;
 /// The workers that copy data, and the reasons for missing data that each of them resolves.
 const COPIERS: [(Worker, &[Reason]); 2] = [
     (Worker::Migration, &[Reason::Syncing]),
-    (Worker::Comparison, &[Reason::Missed, Reason::Comparing]),
+    (
+        Worker::Comparison,
+        &[Reason::Missed, Reason::Comparing, Reason::Starting],
+    ),
 ];
 
 /// Replaces the estimates of the nodes that are copying blocks.
@@ -41,6 +44,28 @@ pub fn estimate_from_bytes(groups: &mut [MissingCopies], conditions: &mut BTreeM
                     };
                 }
             }
+        }
+    }
+}
+
+/// Whether a node's anti-entropy repair has had to copy blocks since the node started.
+pub(super) fn is_repairing_blocks(reports: &NodeReports, node: NodeId) -> bool {
+    (reports.nodes.get(&node)).is_some_and(|report| report.repaired.blocks > 0)
+}
+
+/// Removes the estimates of the nodes that are repairing blocks, and have yet to count some partitions. Those estimates
+/// would cover only the first few partitions of a rebuild.
+pub(super) fn withhold_partial_estimates(groups: &mut [MissingCopies], reports: &mut NodeReports) {
+    for group in groups {
+        let is_repairing = is_repairing_blocks(reports, group.node);
+        let report = reports.nodes.get(&group.node).filter(|_| is_repairing);
+        let condition = reports.conditions.get_mut(&group.node);
+        let (Some(report), Some(ConditionReply::Condition(condition))) = (report, condition) else {
+            continue;
+        };
+        if (condition.uncompared.iter()).any(|partition| !report.held.contains_key(partition)) {
+            group.left_s = None;
+            condition.work.retain(|work| work.worker != Worker::Comparison.name());
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A *leaf* is one hash range of a partition's digest tree (`docs/design/anti-entropy.md`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trellis_locks::{Mutex, MutexGuard};
@@ -10,7 +10,7 @@ use trellis_spec::digest::leaves::LeafSet;
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::row::BlockReference;
 
-use super::lost::LostBlocks;
+use super::lost::{LostBlocks, UnavailableBlocks};
 use crate::common::amount::{Amount, Count};
 use crate::layouts::LayoutSnapshot;
 
@@ -21,15 +21,20 @@ type Table<T> = Mutex<BTreeMap<Partition, T>>;
 pub struct Copies {
     /// The partitions that were in sync at their last check.
     in_sync: Table<SyncCheck>,
+    /// The partitions that were in sync when a layout assigned them to other nodes. They are no longer compared, but
+    /// this node stays their replica until the migration has finished.
+    left_in_sync: Mutex<BTreeSet<Partition>>,
     /// The last known size of each partition.
     sizes: Table<Count>,
-    /// The partitions that have been compared since the process started, successfully or not, and whether a lack of
+    /// The partitions that have been found to be in sync, or to differ, since the process started, and whether a lack of
     /// space prevented the repair.
     compared: Table<bool>,
     /// The leaves of each partition of blocks that have references without data, usually from interrupted uploads.
     missing_leaves: Table<LeafSet>,
     /// Blocks that the last repair found at no node.
     lost: Table<LostBlocks>,
+    /// Blocks that the last repair or sync could not read, and that an offline node or disk may have.
+    unavailable: Table<UnavailableBlocks>,
     /// Objects whose data a forced layout has lost, by the partition of their rows.
     unreadable: Table<LostBlocks>,
 }
@@ -56,9 +61,18 @@ impl Copies {
         self.in_sync().contains_key(&partition)
     }
 
-    /// Records that these partitions are no longer known to be in sync.
+    /// Whether a partition that is now assigned to other nodes was in sync, and has lost nothing since.
+    pub(crate) fn was_left_in_sync(&self, partition: Partition) -> bool {
+        self.is_in_sync(partition) || self.left_in_sync.lock().contains(&partition)
+    }
+
+    /// Records that these partitions may be missing data. The status reports them until a repair has succeeded.
     pub fn invalidate(&self, partitions: &[Partition]) {
-        self.in_sync().retain(|partition, _| !partitions.contains(partition));
+        for partition in partitions {
+            self.in_sync().remove(partition);
+            self.left_in_sync.lock().remove(partition);
+            self.compared.lock().entry(*partition).or_default();
+        }
     }
 
     /// Records the leaves of a partition of blocks that have references without data.
@@ -135,6 +149,19 @@ impl Copies {
         self.lost.lock()
     }
 
+    /// Replaces the unavailable blocks of a partition.
+    pub(crate) fn record_unavailable(&self, partition: Partition, blocks: UnavailableBlocks) {
+        match blocks.is_empty() {
+            true => self.unavailable.lock().remove(&partition),
+            false => self.unavailable.lock().insert(partition, blocks),
+        };
+    }
+
+    /// The unavailable blocks of each partition.
+    pub(crate) fn unavailable(&self) -> MutexGuard<'_, BTreeMap<Partition, UnavailableBlocks>> {
+        self.unavailable.lock()
+    }
+
     /// Replaces the unreadable objects of a partition of rows.
     pub fn record_unreadable(&self, partition: Partition, lost: &LostBlocks) {
         match lost.is_empty() {
@@ -159,7 +186,13 @@ impl Copies {
 
     /// Discards the state of all partitions except these.
     pub fn retain(&self, assigned: &[Partition]) {
-        self.in_sync().retain(|partition, _| assigned.contains(partition));
+        let mut in_sync = self.in_sync();
+        let mut left_in_sync = self.left_in_sync.lock();
+        left_in_sync.extend(in_sync.keys());
+        left_in_sync.retain(|partition| !assigned.contains(partition));
+        in_sync.retain(|partition, _| assigned.contains(partition));
+        drop((left_in_sync, in_sync));
+        self.unavailable().retain(|partition, _| assigned.contains(partition));
         self.sizes.lock().retain(|partition, _| assigned.contains(partition));
         self.lost().retain(|partition, _| assigned.contains(partition));
         self.unreadable

@@ -1,13 +1,36 @@
-//! Blocks that a repair found at no node, and the references to them.
+//! Blocks that a repair found at no reachable node, and the references to them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
+use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{BlockName, BlockReference};
 
 /// The maximum number of references that are recorded per partition.
 const REFERENCES_MAX: usize = 10_000;
 
-/// The blocks of one partition that a repair found on no node.
+/// The blocks of one partition that are not lost, but cannot be read now.
+pub(crate) type UnavailableBlocks = BTreeMap<PossibleHolders, LostBlocks>;
+
+/// The nodes that may have a block which no other node can supply.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct PossibleHolders {
+    /// The nodes that do not reply.
+    pub unreachable: BTreeSet<NodeId>,
+    /// The nodes that have a missing or failing disk.
+    pub failing: BTreeSet<NodeId>,
+}
+
+impl PossibleHolders {
+    /// Whether every node has replied that it does not have the block.
+    pub fn is_empty(&self) -> bool {
+        self.unreachable.is_empty() && self.failing.is_empty()
+    }
+}
+
+/// Blocks of one partition that a repair found on no node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LostBlocks {
     blocks: BTreeSet<BlockName>,

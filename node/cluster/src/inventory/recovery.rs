@@ -6,6 +6,7 @@
 use std::fmt;
 
 use trellis_locks::{Mutex, MutexGuard};
+use trellis_spec::layout::LayoutVersion;
 
 /// A stage of the reconciliation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,9 +31,21 @@ pub struct RecoveryReport {
 
 /// The progress of the current stage, if there is one.
 #[derive(Debug, Default)]
-pub struct RecoveryProgress(Mutex<Option<RecoveryReport>>);
+pub struct RecoveryProgress {
+    report: Mutex<Option<RecoveryReport>>,
+    audited_everywhere: Mutex<LayoutVersion>,
+}
 
 impl RecoveryProgress {
+    /// The newest forced layout after which the audits of all storage nodes are known to have ended without lost objects.
+    pub(crate) fn audited_everywhere(&self) -> LayoutVersion {
+        *self.audited_everywhere.lock()
+    }
+
+    pub(crate) fn record_audited_everywhere(&self, forced: LayoutVersion) {
+        *self.audited_everywhere.lock() = forced;
+    }
+
     /// Starts a stage of `total` steps. The last error stays visible during a retry.
     pub fn begin(&self, stage: RecoveryStage, total: usize) {
         let mut report = self.lock();
@@ -64,7 +77,7 @@ impl RecoveryProgress {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<RecoveryReport>> {
-        self.0.lock()
+        self.report.lock()
     }
 }
 

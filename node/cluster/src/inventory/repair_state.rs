@@ -46,7 +46,8 @@ pub struct ReplicaReport {
     /// The partitions that the node has not synced for that layout yet.
     #[cfg_attr(feature = "schema", schemars(with = "Vec<u16>"))]
     pub unsynced: Vec<Partition>,
-    /// The partitions that have not been verified since the process started, or were incomplete at the last check.
+    /// The partitions that have not been verified since the process started, or were incomplete at the last check. They
+    /// include those that are migrating from the node to others.
     #[cfg_attr(feature = "schema", schemars(with = "Vec<u16>"))]
     pub doubtful: Vec<Partition>,
     /// The partitions that were verified, but not since the layout changed or since a peer was unreachable. Either node
@@ -119,6 +120,8 @@ pub struct RepairState {
     pub reclaimable: ReclaimableSpace,
     /// Whether an operator has requested a sweep for garbage.
     pub(crate) is_sweep_requested: AtomicBool,
+    /// Whether this node has a confirmed request to join, or has obtained its role with one since it started.
+    pub(crate) is_joining: AtomicBool,
     pub recovery: RecoveryProgress,
     /// The timers of automatic re-replication.
     pub healing: HealingState,
@@ -202,7 +205,11 @@ impl RepairState {
                 None => unverified.push(*partition),
             }
         }
-        let (lost, scrubbed_us) = (self.copies.lost_blocks(), self.scrubbed_us.load(Ordering::Relaxed));
+        drop(in_sync);
+        let is_complete = |partition| self.copies.was_left_in_sync(partition) && !self.corrupt.affects(partition);
+        unverified.extend(leaving_partitions(snapshot).filter(|partition| !is_complete(*partition)));
+        let lost = self.copies.lost_blocks();
+        let scrubbed_us = self.scrubbed_us.load(Ordering::Relaxed);
         ReplicaReport {
             layout: newest,
             partitions: assigned.len() as u64,
@@ -250,6 +257,18 @@ pub fn assigned_partitions(snapshot: &LayoutSnapshot) -> Vec<Partition> {
     partitions
         .filter(|partition| newest.is_some_and(|newest| newest.holds(me, *partition)))
         .collect()
+}
+
+/// The partitions that the oldest active layout assigns to this node, and the newest one does not.
+fn leaving_partitions(snapshot: &LayoutSnapshot) -> impl Iterator<Item = Partition> {
+    let me = snapshot.peer.me;
+    let knowledge = &snapshot.peer.knowledge;
+    knowledge.newest().into_iter().flat_map(move |newest| {
+        newest.partitions().filter(move |partition| {
+            let oldest = knowledge.layout(knowledge.view(*partition).lo);
+            oldest.is_some_and(|oldest| oldest.holds(me, *partition)) && !newest.holds(me, *partition)
+        })
+    })
 }
 
 /// The newest layout, if it is that of a large cluster.

@@ -22,6 +22,7 @@ use crate::coordinator::routing::place::Target;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::coordinator::versions::attempt_log::LogVerdict;
 use crate::coordinator::{Contention, Coordinator};
+use crate::gc::lost_parts::may_be_lost_part;
 use crate::gc::missing::record_before_drop;
 use crate::inventory::reclaimable::WaitReason;
 
@@ -136,6 +137,7 @@ impl Collector {
         self.state.lock().steps += 1;
         match coordinator.inquire_in_background(&version.0, version.1, until).await {
             Finding::Alive(_) => return Verdict::Alive,
+            Finding::Dead(_) if may_be_lost_part(coordinator, &version.0, until).await => {}
             Finding::Dead(proof) => {
                 if record_before_drop(coordinator, &version.0, until).await.is_ok() {
                     let replaced_by = self.unreadable.lock().await.replaced_by(version);
@@ -324,7 +326,7 @@ pub async fn is_dead(coordinator: &Coordinator, reference: &BlockReference) -> b
     } = reference;
     has_passed(coordinator, *until)
         && match coordinator.inquire_in_background(owner, *version, *until).await {
-            Finding::Dead(_) => true,
+            Finding::Dead(_) => !may_be_lost_part(coordinator, owner, *until).await,
             Finding::Alive(_) => false,
             Finding::Unreached => deleted_with_bucket(coordinator, owner, *version).await.is_some(),
         }

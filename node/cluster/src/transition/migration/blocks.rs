@@ -20,7 +20,7 @@ use trellis_spec::row::{BlockName, BlockReference, VersionId};
 use super::unavailable::UnavailableBlock;
 use super::{Interrupted, PartitionSync, Purpose, Scope};
 use crate::coordinator::quorum::recorded::{self, RecordedPulling};
-use crate::inventory::lost::LostBlocks;
+use crate::inventory::lost::{LostBlocks, UnavailableBlocks};
 use crate::replica::Payload;
 use crate::replica::references::LOOKUP_LIMIT;
 use crate::wire::encode;
@@ -51,23 +51,31 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// Pulls the references, and fetches the missing blocks.
     pub(super) async fn sync_blocks(&self) -> Result<S::Outcome, Interrupted> {
         let (mut pulling, Listing { by_block, reporters }) = self.pull_references().await?;
-        let (mut missing, mut lost, mut first_unavailable) = (BTreeSet::new(), LostBlocks::default(), None);
+        let mut missing = BTreeSet::new();
+        let mut lost = LostBlocks::default();
+        let mut unreadable = UnavailableBlocks::new();
+        let mut first_unavailable = None;
         let mut fetches = futures_util::stream::iter(by_block.into_values())
             .map(|references| self.adopt_all(references, &reporters))
             .buffer_unordered(self.concurrent_blocks());
         while let Some(adopted) = fetches.next().await {
             for unavailable in adopted? {
                 missing.insert(unavailable.reference.block);
-                if unavailable.unreachable.is_empty() && unavailable.failing.is_empty() {
+                let holders = unavailable.possible_holders(self.coordinator);
+                if holders.is_empty() {
                     lost.add(&unavailable.reference);
+                } else if unavailable.is_live {
+                    unreadable.entry(holders).or_default().add(&unavailable.reference);
                 }
                 first_unavailable = first_unavailable.or(Some(unavailable));
             }
             self.check_view()?;
         }
+        let copies = &self.coordinator.replica.repairs().copies;
+        copies.record_unavailable(self.place.partition, unreadable);
         let is_synced = pulling.on(&missing);
         if let Some(unavailable) = first_unavailable {
-            let explanation = unavailable.explain(self.coordinator, S::PURPOSE, missing.len()).await;
+            let explanation = unavailable.explain(self.coordinator, missing.len()).await;
             return Err(Interrupted::BlockMissing { explanation, lost });
         }
         if !is_synced {

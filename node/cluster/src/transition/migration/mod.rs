@@ -230,6 +230,9 @@ impl Migrator {
             .record_sync(partition, is_full);
         match result {
             Ok(()) => {
+                // A sync that finds no difference pulls no references, and so does not replace this record.
+                let copies = &self.coordinator.replica.repairs().copies;
+                copies.unavailable().remove(&partition);
                 self.workers().step(self.worker);
                 true
             }

@@ -69,8 +69,8 @@ pub(super) fn explain(coordinator: &Coordinator, place: &Place, obstacles: &Obst
             None if coordinator.is_connected(node) => return None,
             None if remaining.contains(&node) => format!("node {name} is offline (start or replace it)"),
             None if has_corrupt_copy => format!(
-                "the removed node {name} is offline (start it; otherwise, once all other data has migrated, declare \
-                 it lost with `trellis layout force` to continue with a copy that may be outdated)"
+                "the removed node {name} is offline (start it; if it has failed permanently, see \
+                 docs/operate/corrupt-files.md)"
             ),
             None => format!("the removed node {name} is offline"),
         })

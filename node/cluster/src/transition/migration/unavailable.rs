@@ -4,9 +4,9 @@ use trellis_link::PeerId;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::BlockReference;
 
-use super::Purpose;
 use crate::coordinator::Coordinator;
 use crate::health::lost::describe_owner;
+use crate::inventory::lost::PossibleHolders;
 
 /// The number of characters of an object key that are shown.
 const KEY_CHARS: usize = 60;
@@ -18,51 +18,45 @@ pub(super) struct UnavailableBlock {
     pub(crate) unreachable: Vec<NodeId>,
     /// The nodes that replied that they cannot read it.
     pub(crate) failing: Vec<NodeId>,
+    /// Whether a row was found to refer to the block.
+    pub(crate) is_live: bool,
 }
 
 impl UnavailableBlock {
+    /// The nodes that may still have the block, including this one if one of its disks is missing.
+    pub(super) fn possible_holders(&self, coordinator: &Coordinator) -> PossibleHolders {
+        let has_missing_disk = coordinator.replica.block_store().has_unavailable_disk();
+        let this_node = has_missing_disk.then_some(coordinator.me());
+        PossibleHolders {
+            unreachable: self.unreachable.iter().copied().collect(),
+            failing: self.failing.iter().copied().chain(this_node).collect(),
+        }
+    }
+
     /// Explains what the sync is waiting for. `missing` is the total number of unavailable blocks.
-    pub(super) async fn explain(&self, coordinator: &Coordinator, purpose: Purpose, missing: usize) -> String {
+    pub(super) async fn explain(&self, coordinator: &Coordinator, missing: usize) -> String {
         let object = match describe_owner(coordinator, &self.reference.owner).await {
             Some(object) => object.describe(KEY_CHARS),
             None => "an object that cannot be identified now".to_owned(),
         };
         let more = match missing {
             0 | 1 => String::new(),
-            missing => format!(
-                ", or {} other missing blocks (`trellis repair lost` lists the affected objects)",
-                missing - 1
-            ),
+            missing => format!(", or {} other missing blocks", missing - 1),
         };
-        let until = match self.unreachable.as_slice() {
-            [] => String::new(),
-            unreachable => {
-                let (responds, are) = match unreachable.len() {
-                    1 => ("responds", "is"),
-                    _ => ("respond", "are"),
-                };
-                let lost = match purpose {
-                    Purpose::Transition => format!(" or {are} declared lost (`trellis layout force`)"),
-                    Purpose::Repair => String::new(),
-                };
-                format!("{} {responds}{lost}, or ", names(coordinator, unreachable))
-            }
-        };
-        let disks = match self.failing.as_slice() {
-            [] => String::new(),
-            failing => format!(
-                "; {} may have the block but cannot read it: check the disks there",
-                names(coordinator, failing)
-            ),
-        };
-        let import = match coordinator.layouts().now().peer.knowledge.has_had_shares() {
-            true => "; `trellis repair import-blocks` can restore it from the disk of a failed node",
-            false => "",
-        };
-        format!(
-            "no reachable node has a block of {object}{more}: waiting until {until}the object is deleted or \
-             overwritten{disks}{import}"
-        )
+        let holders = self.possible_holders(coordinator);
+        let mut steps = Vec::new();
+        if !holders.unreachable.is_empty() {
+            let nodes = names(coordinator, &self.unreachable);
+            steps.push(format!("waiting until {nodes} can be reached, so keep the disks there"));
+        }
+        if !holders.failing.is_empty() {
+            let nodes = names(coordinator, &Vec::from_iter(holders.failing));
+            steps.push(format!(
+                "{nodes} may have the block but cannot read it, so check the disks there"
+            ));
+        }
+        steps.push("`trellis repair lost` lists the affected objects and the next step".to_owned());
+        format!("no reachable node has a block of {object}{more}: {}", steps.join("; "))
     }
 }
 

@@ -36,7 +36,11 @@ impl<S: Scope> PartitionSync<'_, S> {
         };
         // Avoids fetching data that cannot be stored. A reference without data, such as that of an upload that full
         // disks rejected, needs no space for a block.
-        block_store.check_open()?;
+        // If the other holders are too few, the search transfers little, and finds the objects that need this node's disk.
+        let other_holders = holders.iter().filter(|node| **node != self.coordinator.me());
+        if other_holders.count() >= pieces_for(needed) {
+            block_store.check_open()?;
+        }
         let has_holders = !holders.is_empty();
         if !block_store.may_fetch() && has_holders {
             return Err(Interrupted::Full);
@@ -53,6 +57,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             reference,
             unreachable,
             failing,
+            is_live: false,
         };
         self.adopt_without_data(unavailable, refers, is_promised).await
     }
@@ -83,7 +88,7 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// `is_promised` is whether a source has reported data that may still be there.
     async fn adopt_without_data(
         &self,
-        block: UnavailableBlock,
+        mut block: UnavailableBlock,
         refers: bool,
         is_promised: bool,
     ) -> Result<Option<UnavailableBlock>, Interrupted> {
@@ -100,16 +105,13 @@ impl<S: Scope> PartitionSync<'_, S> {
             stored => _ = stored?,
         }
         let may_others_have_it = !block.unreachable.is_empty() || !block.failing.is_empty();
-        let is_missing = is_promised
-            || match S::PURPOSE {
-                Purpose::Repair => may_others_have_it || is_live_reference(self.coordinator, reference).await,
-                Purpose::Transition => may_others_have_it && is_live_reference(self.coordinator, reference).await,
-            };
+        let is_repair = S::PURPOSE == Purpose::Repair;
+        block.is_live = (is_repair || may_others_have_it) && is_live_reference(self.coordinator, reference).await;
+        let is_missing = is_promised || block.is_live || is_repair && may_others_have_it;
         if is_missing && !is_promised {
             tracing::warn!(
                 name = %reference.block, owner = ?reference.owner,
-                "no reachable node has a referenced block; waiting until the other nodes respond or are declared \
-                 lost, or the object is deleted or overwritten"
+                "no reachable node has a referenced block; `trellis repair lost` lists the affected objects"
             );
         }
         Ok(is_missing.then_some(block))
@@ -162,6 +164,14 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     fn block_store(&self) -> BlockStore {
         self.coordinator.replica.block_store().clone()
+    }
+}
+
+/// The number of other nodes that can be needed to supply this share.
+fn pieces_for(needed: Share) -> usize {
+    match needed {
+        Share::Fragment(fragment) => fragment.code().data().into(),
+        Share::Copy | Share::Nothing => 1,
     }
 }
 

@@ -1,0 +1,46 @@
+//! The query whether a node without a role is about to assign itself one.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use trellis_env::boxed;
+use trellis_link::Message;
+use trellis_spec::quorum::NodeId;
+
+use super::condition::{Inquiry, StatusServer, decode_status, encode_status};
+use crate::coordinator::Coordinator;
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The reply of an earlier release has no `is_joining` field.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct JoiningReply {
+    is_joining: bool,
+}
+
+impl StatusServer<'_> {
+    pub(super) fn joining_reply(&self) -> Message {
+        let is_joining = self.replica.repairs().is_joining.load(Ordering::Relaxed);
+        encode_status(&JoiningReply { is_joining })
+    }
+}
+
+/// Sets this node's reply to [`is_joining`].
+pub fn set_joining(coordinator: &Coordinator, is_joining: bool) {
+    let repairs = coordinator.replica.repairs();
+    repairs.is_joining.store(is_joining, Ordering::Relaxed);
+}
+
+/// Whether a node, which may be this one, has a confirmed request to join, or has finished one since it started. `None`
+/// if it does not reply.
+#[boxed]
+pub async fn is_joining(coordinator: &Coordinator, node: NodeId) -> Option<bool> {
+    if node != coordinator.me() && !coordinator.calls.supports_condition(node) {
+        return Some(false);
+    }
+    let reply = coordinator.calls.status_reply(node, &Inquiry::Joining);
+    let reply = coordinator.env.timeout(QUERY_TIMEOUT, reply).await.ok()??;
+    decode_status(&reply).map(|reply: JoiningReply| reply.is_joining)
+}
