@@ -1,7 +1,8 @@
 //! Checks that the objects in this node's partitions can still be read after a forced layout.
 //!
 //! Anti-entropy repair finds lost blocks through their references, which are lost together with a block's partition.
-//! The audit starts from the rows of objects instead, and also finds lost parts and lost pages of manifests.
+//! The audit starts from the rows of objects instead, and also finds lost parts and lost pages of manifests. It restores
+//! the references of missing blocks, because repairs and imports from old disks accept only referenced blocks.
 //!
 //! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
 //! quorum; it can lose or roll back rows. The *manifest* of a large object lists its blocks or parts, and is stored in
@@ -16,8 +17,10 @@ use trellis_env::boxed;
 use trellis_spec::layout::Partition;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{
-    Address, BlockName, BlockReference, Body, BucketId, Manifest, Object, Placement, Row, bucket_of, successor,
+    Address, Block, BlockName, BlockReference, Body, BucketId, Manifest, Object, Part, Placement, Row, VersionId,
+    bucket_of, successor,
 };
+use trellis_spec::version::VersionId::Null;
 use trellis_spec::version::lock::Lock;
 
 use super::Reconciler;
@@ -28,11 +31,15 @@ const PAGE_ROWS: usize = 256;
 /// The number of objects, and of blocks of each, that are checked concurrently.
 const CONCURRENT_CHECKS: usize = 8;
 
+/// The row and the version that a reference names.
+type Owner = (Address, VersionId);
+
 /// Data that an object depends on.
 enum Dependency {
-    Body(Body),
-    /// A part, or a page of a manifest.
-    Row(Address),
+    /// A body, and the part that it belongs to, if any.
+    Body(Body, Option<Owner>),
+    /// A part, or a page of a manifest with the part that it belongs to, if any.
+    Row(Address, Option<Owner>),
 }
 
 impl Reconciler {
@@ -143,10 +150,14 @@ impl Reconciler {
 
     /// Checks an object from this node's replica. That row may be stale, so a loss is confirmed on a quorum.
     async fn check_local(&self, address: &Address, object: &Object) -> Result<Option<BlockReference>, String> {
-        match self.first_missing(object).await? {
-            Some(_) => self.check_row(address.clone()).await,
-            None => Ok(None),
+        if self.first_missing(object, None).await?.is_none() {
+            return Ok(None);
         }
+        let loss = self.check_row(address.clone()).await?;
+        if loss.as_ref().is_some_and(|loss| loss.version == object.version) {
+            self.first_missing(object, Some(&owner_of(address, object))).await?;
+        }
+        Ok(loss)
     }
 
     /// Reads a row from a quorum, and returns a reference to the first missing block, part or page of its object.
@@ -156,7 +167,7 @@ impl Reconciler {
         let Some(object) = row.as_ref().and_then(Row::object) else {
             return Ok(None);
         };
-        Ok(self.first_missing(object).await?.map(|block| BlockReference {
+        Ok(self.first_missing(object, None).await?.map(|block| BlockReference {
             block,
             owner,
             version: object.version,
@@ -164,37 +175,60 @@ impl Reconciler {
         }))
     }
 
-    /// The hash of a block that no replica has, or of the key of a missing row.
+    /// The hash of a block that no replica has, or of the key of a missing row. If the `owner` of the object's blocks is
+    /// given, all of them are checked, and the missing ones get their references back.
     #[boxed]
-    async fn first_missing(&self, object: &Object) -> Result<Option<BlockName>, String> {
-        let (coordinator, mut dependencies) = (&*self.coordinator, vec![Dependency::Body(object.body.clone())]);
+    async fn first_missing(&self, object: &Object, owner: Option<&Owner>) -> Result<Option<BlockName>, String> {
+        let coordinator = &*self.coordinator;
+        let mut dependencies = vec![Dependency::Body(object.body.clone(), None)];
+        let mut first = None;
         while let Some(next) = dependencies.pop() {
+            if first.is_some() && owner.is_none() {
+                break;
+            }
             match next {
-                Dependency::Body(Body::Inline(_)) => {}
-                Dependency::Body(Body::Blocks(blocks)) => {
+                Dependency::Body(Body::Inline(_), _) => {}
+                Dependency::Body(Body::Blocks(blocks), part) => {
                     for chunk in blocks.chunks(CONCURRENT_CHECKS) {
                         self.throttle(chunk.len() as u64).await;
                         let probes: Vec<_> = chunk.iter().map(|block| coordinator.has_block(*block)).collect();
-                        let results = join_all(probes).await;
-                        for (block, exists) in chunk.iter().zip(results) {
-                            if !exists.map_err(|error| error.to_string())? {
-                                return Ok(Some(block.name));
+                        for (block, exists) in chunk.iter().zip(join_all(probes).await) {
+                            if exists.map_err(|error| error.to_string())? {
+                                continue;
                             }
+                            let Some(owner) = owner else {
+                                return Ok(Some(block.name));
+                            };
+                            first = first.or(Some(block.name));
+                            self.restore_reference(*block, part.as_ref().unwrap_or(owner)).await;
                         }
                     }
                 }
-                Dependency::Body(Body::Paged(pages)) => {
+                Dependency::Body(Body::Paged(pages), part) => {
                     let numbers = (0..).take(pages.page_bytes.len());
-                    dependencies
-                        .extend(numbers.map(|number| Dependency::Row(Address::manifest(pages.manifest, number))));
+                    let page = |number| Dependency::Row(Address::manifest(pages.manifest, number), part.clone());
+                    dependencies.extend(numbers.map(page));
                 }
-                Dependency::Row(address) => match self.live_row(address.clone()).await? {
-                    Some(row) => dependencies.extend(dependencies_of(row)),
-                    None => return Ok(Some(BlockName::of(&address.key))),
+                Dependency::Row(address, part) => match self.live_row(address.clone()).await? {
+                    Some(row) => dependencies.extend(dependencies_of(address, row, part)),
+                    None => first = first.or(Some(BlockName::of(&address.key))),
                 },
             }
         }
-        Ok(None)
+        Ok(first)
+    }
+
+    /// Stores the reference to a missing block. The replicas persist it before they reply that they have no data, so the
+    /// result is always an error. If one is unreachable, anti-entropy repair copies the reference to it.
+    async fn restore_reference(&self, block: Block, (owner, version): &Owner) {
+        let reference = BlockReference {
+            block: block.name,
+            owner: owner.clone(),
+            version: *version,
+            until: self.coordinator.recovery.deadline_us(),
+        };
+        self.throttle(1).await;
+        _ = self.coordinator.refer_block(reference, block.length).await;
     }
 
     /// Waits for the time that the rate limit of background work allots to this many requests.
@@ -210,17 +244,28 @@ impl Reconciler {
     }
 }
 
-/// The data that a part or a page refers to.
-fn dependencies_of(row: Row) -> Vec<Dependency> {
+/// The owner that an upload gives to the blocks of the object in this row. That of a version is its attempt log, which
+/// also covers the versions that share its blocks.
+fn owner_of(row: &Address, object: &Object) -> Owner {
+    let version = object.body_owner();
+    match row.versioned_key().filter(|key| key.version(Null) != *row) {
+        Some(key) => (key.attempt_log(version), version),
+        None => (row.clone(), version),
+    }
+}
+
+/// The data that the part or page at `address` refers to. `part` is the part that a page belongs to.
+fn dependencies_of(address: Address, row: Row, part: Option<Owner>) -> Vec<Dependency> {
     let manifest = if let Row::Page(page) = row {
         page.listed
     } else if let Row::Manifest(manifest) = row {
         manifest
     } else {
-        return Vec::from_iter(row.part().map(|part| Dependency::Body(part.body.clone())));
+        let body = |part: &Part| Dependency::Body(part.body.clone(), Some((address, part.version)));
+        return Vec::from_iter(row.part().map(body));
     };
     match manifest {
-        Manifest::Blocks(blocks) => vec![Dependency::Body(Body::Blocks(blocks))],
-        Manifest::Parts(parts) => parts.into_iter().map(|part| Dependency::Row(part.part)).collect(),
+        Manifest::Blocks(blocks) => vec![Dependency::Body(Body::Blocks(blocks), part)],
+        Manifest::Parts(parts) => (parts.into_iter().map(|part| Dependency::Row(part.part, None))).collect(),
     }
 }

@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use trellis_cluster::shards::Survey;
-use trellis_cluster::{Coordinator, RecoveryRun, RecoveryStage, SINCE_ITEMS, may_store_format, recheck_missing_keys};
+use trellis_cluster::{
+    Coordinator, RecoveryRun, RecoveryStage, SINCE_ITEMS, may_store_format, poll_audits, recheck_missing_keys,
+};
 use trellis_env::boxed;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
@@ -57,7 +59,7 @@ impl Reconciler {
         );
     }
 
-    /// Removes the records of missing objects once they are restored or deleted.
+    /// Removes the records of missing objects once they are restored or deleted, and detects the end of all audits.
     #[boxed]
     async fn watch_missing_keys(&self) {
         let coordinator = &*self.coordinator;
@@ -71,6 +73,7 @@ impl Reconciler {
             clock.sleep(interval.max(elapsed * IDLE_PER_RECHECK)).await;
             let started = clock.monotonic();
             recheck_missing_keys(coordinator).await;
+            poll_audits(coordinator).await;
             elapsed = clock.monotonic().saturating_sub(started);
         }
     }

@@ -4,7 +4,8 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{LostObject, LostObjects};
+use trellis_admin::{NextStep, Verdict, simulated_status};
+use trellis_cluster::{Imported, LostObject, LostObjects, import_block, report_losses};
 use trellis_s3api::body::Body;
 use trellis_s3api::object::Metadata;
 use trellis_s3api::object::condition::WriteCondition;
@@ -130,6 +131,121 @@ fn report_identifies_objects_copies_and_uploads_with_lost_blocks() {
             .unwrap();
         let report = cluster.nodes[1].coordinator.lost_objects(9).await;
         assert_eq!(report.objects, expected[..2]);
+    });
+}
+
+impl Cluster {
+    /// The next steps in the status of the first node.
+    async fn next_steps(&self) -> Vec<NextStep> {
+        let status = simulated_status(&self.nodes[0].coordinator, &[]).await.unwrap();
+        status.diagnoses.iter().filter_map(|diagnosis| diagnosis.step).collect()
+    }
+}
+
+#[test]
+fn object_that_an_offline_node_may_have_is_unreadable_but_not_lost() {
+    Simulation::run(44, |simulation| async move {
+        let mut cluster = Cluster::three_nodes(&simulation).await;
+        cluster.put(0, "cat", &body(1)).await.unwrap();
+        cluster.put(0, "intact", &body(2)).await.unwrap();
+        simulation.sleep(REPAIR_ROUND).await;
+        cluster.nodes[2].process.crash();
+        for node in &cluster.nodes[..2] {
+            assert!(node.durable.blocks.lose(BlockName::of(&body(1))));
+            node.coordinator.compare_now();
+        }
+        simulation.sleep(REPAIR_ROUND).await;
+        let report = report_losses(&cluster.nodes[0].coordinator, 9).await;
+        assert_eq!(report.blocks, LostObjects::default());
+        let [group] = &report.unreadable[..] else {
+            panic!("{report:?}");
+        };
+        let needed = trellis_cluster::folder::NodeName::of(&cluster.nodes[2].member);
+        assert_eq!(group.nodes, [needed.to_string()]);
+        assert_eq!(
+            Vec::from_iter(group.objects.objects.iter().map(|object| &object.key)),
+            ["cat"]
+        );
+        assert_eq!(cluster.next_steps().await[0], NextStep::RestoreHolders);
+
+        cluster.restart(2, cluster.nodes[2].durable.rows.clone());
+        simulation.sleep(REPAIR_ROUND).await;
+        assert_eq!(report_losses(&cluster.nodes[0].coordinator, 9).await.unreadable, []);
+        assert_eq!(cluster.get(0, "cat").await.unwrap(), body(1));
+    });
+}
+
+#[test]
+fn object_on_a_missing_disk_is_unreadable_but_not_lost() {
+    Simulation::run(45, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 1, 1).await;
+        let node = &cluster.nodes[0];
+        cluster.put(0, "cat", &body(1)).await.unwrap();
+        node.durable.blocks.set_offline(true);
+        node.coordinator.recheck_blocks();
+        simulation.sleep(SETTLE_TIME).await;
+        let report = report_losses(&node.coordinator, 9).await;
+        assert_eq!(report.blocks, LostObjects::default());
+        assert_eq!(report.unreadable[0].objects.objects[0].key, "cat");
+        assert_eq!(report.unreadable[0].disks.len(), 1);
+
+        node.durable.blocks.set_offline(false);
+        node.coordinator.recheck_blocks();
+        simulation.sleep(SETTLE_TIME).await;
+        assert_eq!(cluster.next_steps().await, []);
+    });
+}
+
+#[test]
+fn import_replaces_copies_whose_corruption_no_node_has_noticed() {
+    Simulation::run(47, |simulation| async move {
+        let cluster = Cluster::three_nodes(&simulation).await;
+        let name = BlockName::of(&body(1));
+        cluster.put(0, "cat", &body(1)).await.unwrap();
+        simulation.sleep(SETTLE_TIME).await;
+        let import = || import_block(&cluster.nodes[0].coordinator, name, vec![body(1)]);
+        assert_eq!(import().await, Ok(Imported::NotNeeded));
+        assert!(cluster.nodes.iter().all(|node| node.durable.blocks.corrupt(name)));
+        assert_eq!(import().await, Ok(Imported::Restored));
+        assert_eq!(cluster.get(1, "cat").await.unwrap(), body(1));
+    });
+}
+
+#[test]
+fn slow_rebuild_is_a_problem_but_an_ordinary_restart_is_not() {
+    Simulation::run(46, |simulation| async move {
+        let mut cluster = Cluster::three_nodes(&simulation).await;
+        let bodies = (0..60).map(|number| Bytes::from(vec![number; 100_000]));
+        for (number, body) in bodies.enumerate() {
+            cluster.put(0, &number.to_string(), &body).await.unwrap();
+        }
+        simulation.sleep(REPAIR_ROUND).await;
+        let observer = cluster.nodes[0].coordinator.clone();
+        let stated = async || {
+            let status = simulated_status(&observer, &[]).await.unwrap();
+            (
+                status.assessment.state,
+                status.protection.tolerance.without_data_loss.nodes,
+            )
+        };
+        cluster.restart(2, cluster.nodes[2].durable.rows.clone());
+        for _ in 0..20 {
+            assert_eq!(stated().await.0, Verdict::Healthy);
+            simulation.sleep(Duration::from_millis(500)).await;
+        }
+        assert_eq!(stated().await, (Verdict::Healthy, 1));
+
+        for node in &cluster.nodes[..2] {
+            node.coordinator.replica.bandwidth.configure(1_000);
+        }
+        let disk = cluster.nodes[2].durable.blocks.clone();
+        assert!(disk.names().into_iter().all(|file| disk.lose(file)));
+        cluster.restart(2, cluster.nodes[2].durable.rows.clone());
+        assert_eq!(stated().await.1, 0);
+        simulation.sleep(Duration::from_secs(5)).await;
+        assert_eq!(stated().await, (Verdict::Degraded, 0));
+        assert_eq!(cluster.next_steps().await, [NextStep::AwaitRepair]);
+        assert!(disk.names().len() < 30);
     });
 }
 

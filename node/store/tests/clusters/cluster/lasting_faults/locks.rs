@@ -73,7 +73,7 @@ fn placeholder_of_a_lost_version_can_be_deleted_but_unlocks_no_other_version() {
 }
 
 #[test]
-fn stalled_migration_names_the_force_that_replicates_the_intact_copy_with_its_lock() {
+fn stalled_migration_names_the_procedure_that_replicates_the_intact_copy_with_its_lock() {
     Simulation::run(3, |simulation| async move {
         let (cluster, [older, _]) = start(&simulation, false).await;
         discard_digests(&simulation, &cluster).await;
@@ -83,7 +83,7 @@ fn stalled_migration_names_the_force_that_replicates_the_intact_copy_with_its_lo
         let report = coordinator.worker_progress().of(&coordinator.env, Worker::Migration);
         let message = report.unwrap().last_error.unwrap().what;
         assert!(
-            message.contains("s3://bucket/a") && message.contains("trellis layout force"),
+            message.contains("s3://bucket/a") && message.contains("docs/operate/corrupt-files.md"),
             "{message}"
         );
 

@@ -170,7 +170,7 @@ fn sync_that_waits_for_a_dead_node_finishes_when_it_is_declared_lost() {
         let mover = workers.iter().find(|report| report.worker == Worker::Migration);
         let message = mover.unwrap().last_error.clone().unwrap().what;
         let dead = format!(
-            "{:.16} responds or is declared lost",
+            "{:.16} can be reached, so keep the disks",
             PeerId(cluster.nodes[3].member.key)
         );
         assert!(

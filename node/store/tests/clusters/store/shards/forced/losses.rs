@@ -5,7 +5,9 @@
 
 use std::time::Duration;
 
-use trellis_cluster::{AffectedRange, LossReport, RecoveryStage, Worker, WorkerState, report_losses};
+use trellis_cluster::{
+    AffectedRange, Imported, LossReport, RecoveryStage, Worker, WorkerState, import_block, report_losses,
+};
 use trellis_env::simulation::Simulation;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::settings::versioning::Versioning;
@@ -145,6 +147,79 @@ fn objects_without_rows_are_reported_until_they_are_restored_or_deleted() {
             }
         });
     }
+}
+
+#[test]
+fn block_that_was_lost_with_its_references_can_be_imported() {
+    for versioning in [None, Some(Versioning::Enabled)] {
+        Simulation::run(1, move |simulation| async move {
+            let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+            if let Some(versioning) = versioning {
+                disaster.cluster.configure(versioning, None).await;
+            }
+            let cluster = &disaster.cluster;
+            let needed = [
+                cluster.replicas_of(bucket_id(&cluster.bucket)),
+                replicas_of_placement(cluster, Placement::System),
+            ];
+            let owners = |body: &[u8]| replicas_of_placement(cluster, Placement::Block(BlockName::of(body)));
+            let keeps_rows =
+                |lost: Vec<usize>| needed.iter().all(|nodes| nodes.iter().any(|node| !lost.contains(node)));
+            let mut bodies = (0..).map(|number| block(&number.to_string()));
+            let body = bodies.find(|body| keeps_rows(owners(body))).unwrap();
+            disaster.put("cat", &body).await.unwrap();
+            disaster.lost = owners(&body);
+            disaster.client_node = disaster.survivors()[0];
+            disaster.fail_and_force().await;
+            disaster.reconcile().await;
+            assert_eq!(disaster.losses().await.blocks.objects[0].key, "cat");
+
+            let files = vec![body.clone().into()];
+            let imported = import_block(&disaster.store().coordinator, BlockName::of(&body), files).await;
+            assert_eq!(imported, Ok(Imported::Restored));
+            disaster.cluster.sleep(2 * COLLECTION_TIME).await;
+            assert_eq!(disaster.get("cat").await, Ok(body));
+        });
+    }
+}
+
+#[test]
+fn blocks_of_a_lost_part_are_kept_until_its_object_is_deleted() {
+    Simulation::run(1, |simulation| async move {
+        let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+        let cluster = &disaster.cluster;
+        let survivors_of = |placement, lost: &[usize]| {
+            let replicas = replicas_of_placement(cluster, placement);
+            replicas.iter().filter(|node| !lost.contains(node)).count()
+        };
+        let index = cluster.replicas_of(bucket_id(&cluster.bucket));
+        let (upload, lost) = loop {
+            let upload = cluster.start_upload("film").await;
+            let lost = replicas_of_placement(cluster, Placement::Upload(parse_upload_id(&upload).unwrap()));
+            if index.iter().any(|node| !lost.contains(node)) && survivors_of(Placement::System, &lost) > 0 {
+                break (upload, lost);
+            }
+        };
+        let mut bodies = (0..).map(|number| block(&number.to_string()));
+        let body = bodies.find(|body| survivors_of(Placement::Block(BlockName::of(body)), &lost) > 0);
+        let body = body.unwrap();
+        let part = cluster.upload_part("film", &upload, 1, &body).await;
+        cluster.complete("film", &upload, &[part]).await;
+        disaster.lost = lost;
+        disaster.client_node = disaster.survivors()[0];
+        disaster.fail_and_force().await;
+        disaster.reconcile().await;
+        disaster.cluster.sleep(COLLECTION_TIME).await;
+        assert_eq!(disaster.losses().await.blocks.objects[0].key, "film");
+        assert!(disaster.surviving_blocks().contains(&BlockName::of(&body)));
+
+        let (origin, bucket) = (&disaster.cluster.origin, &disaster.cluster.bucket);
+        let name = key("film");
+        let deletion = (disaster.store()).delete_object(origin, bucket, &name, WriteCondition::none());
+        deletion.await.unwrap();
+        disaster.cluster.sleep(2 * COLLECTION_TIME).await;
+        assert!(!disaster.surviving_blocks().contains(&BlockName::of(&body)));
+    });
 }
 
 #[test]
