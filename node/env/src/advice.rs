@@ -8,12 +8,14 @@ use rustix::io::Errno;
 pub fn advice(error: &io::Error) -> String {
     let advice = match error.raw_os_error().map(Errno::from_raw_os_error) {
         Some(Errno::ACCESS | Errno::PERM) => {
+            // The mount point of a missing disk is empty and belongs to root. After `chown`, a node could start on it.
             // The ID is numeric because the host of a container does not have the user's name.
             let user = rustix::process::geteuid().as_raw();
             return format!(
-                "; it must be owned by the user that runs the node. This process has the user ID {user}. If that is the \
-                 node's user, run `sudo chown {user} FILE` or, for a data directory or volume, `sudo chown -R {user} \
-                 DIR` and `sudo chmod 700 DIR`; otherwise repeat the command with sudo"
+                "; if the directory is empty, is its disk mounted? Otherwise, it must be owned by the user that runs the \
+                 node. This process has the user ID {user}. If that is the node's user, run `sudo chown {user} FILE` or, \
+                 for a data directory or volume, `sudo chown -R {user} DIR` and `sudo chmod 700 DIR`; otherwise repeat \
+                 the command with sudo"
             );
         }
         Some(Errno::ROFS) => {
@@ -42,5 +44,12 @@ mod tests {
     fn permission_error_names_the_numeric_user_id() {
         let command = format!("chown -R {} DIR", rustix::process::geteuid().as_raw());
         assert!(advice(&Errno::ACCESS.into()).contains(&command));
+    }
+
+    #[test]
+    fn permission_error_suspects_a_missing_disk_before_the_owner() {
+        let text = advice(&Errno::ACCESS.into());
+        let (before_chown, _) = text.split_once("chown").unwrap();
+        assert!(before_chown.contains("is its disk mounted?"), "{text}");
     }
 }

@@ -40,7 +40,7 @@ mod trace;
 // here.
 extern crate self as trellis_cluster;
 extern crate self as trellis_storage;
-use cluster::{Coordinator, Redundancy, changes, survey_redundancy, wire};
+use cluster::{Coordinator, PossibleHolders, Redundancy, changes, possible_holders, survey_redundancy, wire};
 use link::{Lane, LinkError, Message, connection, frame, limits};
 use storage::{Batch, CORRUPT_VALUE, Change, Position, Rows, RowsError, SpaceClass};
 use storage::{cold, data_dir, direct, dirty, fault, files, index, log, progress, residency, rows};

@@ -30,6 +30,8 @@ use crate::error::{AdminError, admin_error};
 use crate::plan::{Draft, DraftError, UnrecoverableBlocks, losses};
 use crate::status::context::AdminContext;
 use crate::status::health::Quorums;
+use crate::status::verdict::node_label;
+use crate::status::{LinkState, NodeRole, NodeStatus};
 
 /// A node that was seen within this time may still be running.
 const RECENTLY_SEEN_WINDOW: Duration = Duration::from_secs(60);
@@ -256,7 +258,30 @@ async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
         losses: Some(losses),
     };
     report.preview.coding.notes.extend(unrecoverable.warnings());
+    report.preview.coding.notes.extend(cut_off_warning(context));
     report
+}
+
+/// A warning if one failed link could explain why the lost nodes are unreachable. They would then still be serving.
+fn cut_off_warning(context: &AdminContext) -> Option<String> {
+    let nodes = context.nodes();
+    let this_node = nodes.iter().find(|node| node.state == LinkState::ThisNode)?;
+    let is_remote = |node: &NodeStatus| node.role != NodeRole::None && node.zone != this_node.zone;
+    let connected = || nodes.iter().filter(|node| node.state == LinkState::Connected);
+    let cause = if let Some(lost) = context.lost_relays(&nodes).first() {
+        let relay = node_label(&nodes, &lost.relay);
+        format!("this node has lost its relay, {relay}. Restore or replace the relay instead (docs/deploy/relays.md)")
+    } else if connected().next().is_none() {
+        "this node reaches no other node. Check its own network connection, and any relay or VPN".to_owned()
+    } else if nodes.iter().any(is_remote) && !connected().any(is_remote) {
+        "this node reaches no other zone. Check its own network connection, and any relay or VPN".to_owned()
+    } else {
+        return None;
+    };
+    Some(format!(
+        "THE MISSING NODES MAY ONLY BE CUT OFF: {cause}. If they are still running, forcing a layout expels intact nodes, \
+         and loses the writes that they have accepted."
+    ))
 }
 
 /// Describes a forced layout, with full node IDs. The rows and blocks of a partition count as one partition.

@@ -289,7 +289,7 @@ fn require_election_quorum(context: &AdminContext, newest: &Layout) -> Result<()
         "this node cannot change the layout, because it can reach only a minority: {needed} of the {} storage nodes \
          of layout {} must agree, and {} can be reached from here. Unreachable: {}. Nothing was changed, and the \
          changes remain staged: apply them once those nodes are back, or stage and apply them on a node that reaches \
-         more (`trellis node list`). If the nodes have failed permanently, see `trellis layout force --help`",
+         more (`trellis node list`). If the nodes have failed permanently, see docs/operate/disaster-recovery.md",
         electors.len(),
         newest.version.0,
         match connected.len() {
@@ -314,7 +314,7 @@ fn require_no_stuck_partitions(context: &AdminContext) -> Result<(), AdminError>
     };
     let message = format!(
         "{partitions} of {total} partitions have no quorum, so no layout can migrate them: {}. Start the offline nodes \
-         (`trellis node list`) or, if they have failed permanently, see `trellis layout force --help`. Nothing was \
+         (`trellis node list`) or, if they have failed permanently, see docs/operate/disaster-recovery.md. Nothing was \
          changed, and the changes remain staged",
         not_connected_message(&offline_nodes)
     );

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::health::format::in_use;
 use trellis_env::seeded::NodeRules;
 use trellis_link::{PeerId, RelayedLink};
-use trellis_spec::layout::{Knowledge, Layout};
+use trellis_spec::layout::{Knowledge, Layout, Partition};
 use trellis_spec::quorum::{NodeId, majority};
 
 use relays::Topology;
@@ -56,6 +56,33 @@ impl Tolerance {
 
     /// Like [`Self::of`], for a cluster in which these links depend on their relays.
     pub(crate) fn with_relays(knowledge: &Knowledge, unavailable: &BTreeSet<NodeId>, links: &[RelayedLink]) -> Self {
+        Tolerance::compute(knowledge, unavailable, links, &|_, _| true)
+    }
+
+    /// Like [`Self::with_relays`], for a running cluster. A replica that is not known to be complete still votes, but
+    /// cannot be relied on for any data.
+    pub(crate) fn observed(
+        knowledge: &Knowledge,
+        unavailable: &BTreeSet<NodeId>,
+        links: &[RelayedLink],
+        is_complete: &dyn Fn(NodeId, Partition) -> bool,
+    ) -> Self {
+        let mut observed = Tolerance::compute(knowledge, unavailable, links, is_complete);
+        let potential = Tolerance::with_relays(knowledge, unavailable, links);
+        let figures = |tolerance: &Tolerance| (tolerance.without_stopping, tolerance.without_data_loss);
+        if figures(&observed) != figures(&potential) {
+            let caveat = "Some replicas are not yet verified to be complete, and do not count here. ";
+            observed.summary.insert_str(0, caveat);
+        }
+        observed
+    }
+
+    fn compute(
+        knowledge: &Knowledge,
+        unavailable: &BTreeSet<NodeId>,
+        links: &[RelayedLink],
+        is_complete: &dyn Fn(NodeId, Partition) -> bool,
+    ) -> Self {
         let Some(newest) = knowledge.newest() else {
             return Tolerance::default();
         };
@@ -86,7 +113,12 @@ impl Tolerance {
             let oldest = layout.replicas(partition);
             // Coded data survives only the loss of its parity, which is less than that for 4+2.
             let parity = layout.code().map_or(usize::MAX, |code| code.parity().into());
-            let spread = spread_of(&oldest, &zones);
+            let complete = Vec::from_iter(oldest.iter().copied().filter(|node| is_complete(*node, partition)));
+            let spread = spread_of(&complete, &zones);
+            // A quorum that includes an incomplete replica may be unable to supply the data.
+            if total(&spread) < total(&spread_of(&oldest, &zones)) {
+                serving.restrict(&spread, total(&spread).saturating_sub(majority(oldest.len())));
+            }
             let spare = match knowledge.accepts_loss_in(partition) {
                 true => 0,
                 false => parity
@@ -116,7 +148,7 @@ impl Tolerance {
             critical_zones: critical.into_iter().map(str::to_owned).collect(),
             summary: String::new(),
         };
-        tolerance.summary = tolerance.describe(newest, voters.len(), voters.intersection(unavailable).count());
+        tolerance.summary = tolerance.describe(newest, &voters, unavailable);
         if serving != without_relays {
             tolerance.summary += " Relays limit this tolerance: add a node that all sites can reach, in another zone.";
         }
@@ -128,8 +160,14 @@ impl Tolerance {
         Tolerance::with_relays(&Knowledge::of(layout.clone()), unavailable, links)
     }
 
-    /// `voters` is the number of nodes with replicas, of which `failed` are unavailable.
-    fn describe(&self, newest: &Layout, voters: usize, failed: usize) -> String {
+    /// `voters` are the nodes with replicas in any active layout.
+    fn describe(&self, newest: &Layout, voters: &BTreeSet<NodeId>, unavailable: &BTreeSet<NodeId>) -> String {
+        let further = if voters.is_disjoint(unavailable) {
+            ""
+        } else {
+            "further "
+        };
+        let voters = voters.len();
         if !self.has_quorums {
             return "Survives no further failure: some partitions already have no quorum.".to_owned();
         }
@@ -137,7 +175,6 @@ impl Tolerance {
             return "A single node stores the only replica: its failure stops the cluster, and its loss destroys the data."
                 .to_owned();
         }
-        let further = if failed == 0 { "" } else { "further " };
         let mut text = match self.without_stopping.nodes {
             0 if voters == 2 => "Two nodes stop when either fails.".to_owned(),
             0 => format!("One {further}node failure can stop requests."),
@@ -156,7 +193,10 @@ impl Tolerance {
                 self.without_data_loss.describe(further)
             ),
         };
-        if voters - failed < majority(voters) {
+        // Only the storage nodes of the newest layout elect the next one.
+        let electors = newest.members.iter().filter(|member| member.role.stores());
+        let running = electors.clone().filter(|member| !unavailable.contains(&member.id));
+        if running.count() < majority(electors.count()) {
             text += " At least half of the storage nodes are down: the layout cannot change, and a node that restarts \
                      cannot serve.";
         } else if !self.critical_zones.is_empty() {

@@ -41,6 +41,7 @@ use trellis_s3api::front::RequestMetrics;
 use trellis_storage::Inodes;
 
 use crate::layout::{self as layouts, LayoutReport};
+use crate::status::context::report::Assembled;
 use crate::{
     AdminContext, Assessment, HealingReport, HealthReport, NodeStatus, SharesStatus, StorageStatus, Uplink,
     UploadsStatus,
@@ -221,7 +222,7 @@ impl Snapshot {
         let cluster = async {
             // Computing the status refreshes the cached replica reports of all nodes, which the health report and the
             // layout report then reuse.
-            let (status, _, shares) = context.recent_status().await;
+            let Assembled { status, shares, .. } = context.recent_status().await;
             (
                 status,
                 shares,

@@ -7,6 +7,7 @@ mod replacement;
 pub(crate) mod report;
 mod revocation;
 pub(crate) mod serving;
+pub(crate) mod simulated;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -38,6 +39,7 @@ use super::local::warnings::{
 };
 use super::local::{clock, descriptors};
 use super::peers::nodes::nodes;
+use super::peers::relays::{LostRelay, Routes};
 use super::peers::{connections, settings};
 use super::redundancy::survey::{self, Survey, Surveys};
 use super::redundancy::transition::Stuck;
@@ -127,6 +129,7 @@ struct Inner {
     setup_variables: Mutex<SetupVariables>,
     revocation: revocation::RevocationState,
     probes: serving::ProbeState,
+    routes: Mutex<Routes>,
     /// The records of backups when they were last read.
     backups: Mutex<Option<Vec<Backup>>>,
     /// The layout that was last examined, and its problems.
@@ -159,6 +162,7 @@ impl AdminContext {
             setup_variables: Mutex::default(),
             revocation: Default::default(),
             probes: Default::default(),
+            routes: Mutex::default(),
             backups: Mutex::new(None),
             layout_problems: Mutex::default(),
             components,
@@ -289,30 +293,16 @@ impl AdminContext {
             .map(|other| duplicate_node_warning(&other, &membership.own_contact()));
         let clock = clock::warning(coordinator.replica.dates().trust, components.env.clock.wall_us());
         let older_nodes = trellis_cluster::older_nodes(coordinator);
-        let messages = [
-            (ProblemCode::DuplicateNode, Vec::from_iter(duplicate)),
-            (ProblemCode::ConnectionMissing, connections::warnings(self)),
-            (ProblemCode::RemovedNodeConnected, self.removed_node_warnings()),
-            (ProblemCode::ClockUnconfirmed, Vec::from_iter(clock)),
-            (
-                ProblemCode::NodeTooOld,
-                older_nodes.iter().filter_map(rejected_node).collect(),
-            ),
-            (
-                ProblemCode::LifecyclePaused,
-                Vec::from_iter(paused_lifecycles(&components.store.paused_lifecycles())),
-            ),
-            (
-                ProblemCode::ObjectsMissing,
-                Vec::from_iter(missing_objects(coordinator.recovery.losses())),
-            ),
-            (ProblemCode::MountDetached, Vec::from_iter(mount)),
-            (ProblemCode::DescriptorsLow, Vec::from_iter(descriptors)),
-        ];
         let mut problems = settings::problems(self);
-        for (code, messages) in messages {
-            problems.extend(messages.iter().map(|message| Problem::of_message(code, message)));
-        }
+        problems.extend(duplicate);
+        problems.extend(connections::warnings(self));
+        problems.extend(self.removed_node_warnings());
+        problems.extend(clock);
+        problems.extend(older_nodes.iter().filter_map(rejected_node));
+        problems.extend(paused_lifecycles(&components.store.paused_lifecycles()));
+        problems.extend(missing_objects(coordinator.recovery.losses()));
+        problems.extend(mount);
+        problems.extend(descriptors);
         problems.extend(self.inner.setup_variables.lock().problems(self));
         problems.extend(corrupt_rows(&repairs.corrupt.get()));
         problems.extend(repairs.recovery.report().map(|report| {
@@ -358,7 +348,7 @@ impl AdminContext {
 
     /// Returns the cached survey if it is fresh, and otherwise waits up to `wait` for a new one. Load balancers and
     /// monitoring poll every node, and a survey queries all nodes, so a large cluster reuses it for longer.
-    async fn survey_within(&self, wait: Duration) -> Option<Arc<Survey>> {
+    pub(crate) async fn survey_within(&self, wait: Duration) -> Option<Arc<Survey>> {
         let surveys = &self.inner.surveys;
         match surveys.fresh(self.survey_time(), self.layouts().newest()) {
             Some(survey) => Some(survey),
@@ -431,6 +421,24 @@ impl AdminContext {
     /// The pairs of nodes that are connected through a relay.
     pub(crate) fn relayed_links(&self) -> Vec<RelayedLink> {
         self.inner.components.mesh.relayed_links()
+    }
+
+    /// Records how this node reaches each peer, until it stops.
+    pub(crate) async fn track_routes(&self) {
+        let components = &self.inner.components;
+        let update = |_: &[PeerStatus]| {
+            let links = self.relayed_links();
+            let connected = self.connected_nodes(&components.mesh.status());
+            let now = components.env.clock.monotonic();
+            (self.inner.routes.lock()).update(components.name.key, &links, &connected, now);
+            false
+        };
+        components.mesh.until(update).await;
+    }
+
+    /// The relays whose loss explains why some of these nodes are unreachable.
+    pub(crate) fn lost_relays(&self, nodes: &[NodeStatus]) -> Vec<LostRelay> {
+        self.inner.routes.lock().lost_relays(nodes)
     }
 
     /// The current layout knowledge.

@@ -107,6 +107,7 @@ pub(crate) fn redundancy(
         started,
         started_ms,
         redundancy,
+        ..
     }) = survey
     else {
         return RedundancyReport {
@@ -272,6 +273,7 @@ mod tests {
                 partitions: 8,
                 ..Redundancy::default()
             },
+            holders: Default::default(),
         }
     }
 

@@ -77,6 +77,12 @@ pub fn differences<N: Clone>(nodes: &[(N, &Summary)]) -> Vec<Difference<N>> {
 impl<N> Difference<N> {
     /// A message with the next step. `label` names a node.
     pub fn describe(&self, label: impl Fn(&N) -> String) -> String {
+        let summary = self.summary(label);
+        format!("{summary}. Configure the same value on all nodes, and restart those that you change")
+    }
+
+    /// Names the setting, and the nodes that have each value.
+    pub fn summary(&self, label: impl Fn(&N) -> String) -> String {
         const NODES_SHOWN: usize = 3;
         let describe = |(index, (value, nodes)): (usize, &(Option<String>, Vec<N>))| {
             let hidden = if index == 0 { "one value" } else { "another value" };
@@ -88,11 +94,6 @@ impl<N> Difference<N> {
             format!("{} on {}{more}", value.as_deref().unwrap_or(hidden), labels.join(", "))
         };
         let values: Vec<String> = self.values.iter().enumerate().map(describe).collect();
-        format!(
-            "the setting {} differs between nodes: {}. Configure the same value on all nodes, and restart those that \
-             you change",
-            self.name,
-            values.join("; ")
-        )
+        format!("the setting {} differs between nodes: {}", self.name, values.join("; "))
     }
 }

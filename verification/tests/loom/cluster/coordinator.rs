@@ -1,5 +1,7 @@
 //! A stub coordinator that counts redundancy assessments.
 
+use std::collections::BTreeSet;
+
 use trellis_spec::layout::LayoutVersion;
 
 use crate::env::{Env, env};
@@ -10,7 +12,9 @@ pub(crate) struct Coordinator {
     assessments: AtomicU64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) type PossibleHolders = ();
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Redundancy {
     pub(crate) layout: LayoutVersion,
 }
@@ -40,6 +44,10 @@ impl Coordinator {
     pub(crate) fn newest(&self) -> LayoutVersion {
         LayoutVersion(1)
     }
+}
+
+pub(crate) fn possible_holders(_: &Coordinator, _: &Redundancy) -> std::future::Ready<BTreeSet<PossibleHolders>> {
+    std::future::ready(BTreeSet::new())
 }
 
 pub(crate) fn survey_redundancy(coordinator: &Coordinator) -> std::future::Ready<Redundancy> {

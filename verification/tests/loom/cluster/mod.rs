@@ -14,7 +14,7 @@ mod knowledge;
 mod scheduling;
 mod signals;
 
-pub(crate) use coordinator::{Coordinator, Redundancy, survey_redundancy};
+pub(crate) use coordinator::{Coordinator, PossibleHolders, Redundancy, possible_holders, survey_redundancy};
 
 pub(crate) mod wire {
     pub(crate) use trellis_node::cluster::{DecodeError, SINCE_SHARES, decode, encode};

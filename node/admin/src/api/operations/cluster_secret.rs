@@ -62,16 +62,22 @@ pub struct QuorumLoss {
 impl QuorumLoss {
     /// Describes the loss and its remedy. `None` if no quorum is lost.
     pub fn describe(self) -> Option<String> {
+        Some(format!(
+            "{}. The only remedy is `trellis layout force`, which can lose recent writes \
+             (docs/operate/disaster-recovery.md)",
+            self.summary()?
+        ))
+    }
+
+    /// Describes only the loss.
+    pub(crate) fn summary(self) -> Option<String> {
         let subject = match self.partitions {
             0 if self.layout_changes => "layout changes have".to_owned(),
             0 => return None,
             1 => "1 partition has".to_owned(),
             count => format!("{count} partitions have"),
         };
-        Some(format!(
-            "without the revoked nodes, {subject} no quorum, PERMANENTLY. The only remedy is `trellis layout force`, \
-             which can lose recent writes (docs/operate/disaster-recovery.md)"
-        ))
+        Some(format!("without the revoked nodes, {subject} no quorum, PERMANENTLY"))
     }
 }
 

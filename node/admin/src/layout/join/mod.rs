@@ -9,7 +9,9 @@ mod request;
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use trellis_cluster::health::joining::{is_joining, set_joining};
 use trellis_env::audit;
 use trellis_env::size::format_bytes;
 
@@ -22,6 +24,8 @@ use super::{
 use crate::ProblemKind;
 use crate::error::AdminError;
 use crate::status::context::AdminContext;
+use crate::status::local::no_role::NoRole;
+use crate::status::peers::links::node_id;
 use crate::status::{LinkState, NodeRole, NodeStatus};
 use request::label;
 pub use request::{JoinGoal, PendingJoin};
@@ -99,11 +103,35 @@ pub async fn confirm(context: &AdminContext) -> Result<JoinProgress, AdminError>
         request.is_confirmed = true;
         request.save(context.data_dir()).map_err(internal_error)?;
     }
+    set_joining(context.coordinator(), request.will_change_layout());
     Ok(advance(context, &request, true).await)
 }
 
 /// Connects to the inviting node, and retries the join until it has finished. Returns at once if none is pending.
 pub async fn run(context: AdminContext) {
+    retry(&context).await;
+    // A peer that has not learned of this node's role yet must continue to wait for it.
+    let has_role = NoRole::of(&context.layouts().peer.knowledge, context.name().id()).is_none();
+    set_joining(context.coordinator(), has_role);
+}
+
+/// The IDs of those nodes without a role whose join `trellis wait` has to wait for.
+pub(crate) async fn joining_nodes(context: &AdminContext, nodes: &[NodeStatus]) -> Vec<String> {
+    let query = async |node: &NodeStatus| {
+        let may_be_joining = match node.state {
+            LinkState::ThisNode | LinkState::Connected => is_joining(context.coordinator(), node_id(node)?).await,
+            // The first attempt to connect ends within seconds.
+            LinkState::Connecting => None,
+            LinkState::Lost | LinkState::Failing | LinkState::NoAddress => Some(false),
+        };
+        may_be_joining.unwrap_or(true).then(|| node.id.clone())
+    };
+    let new_nodes = nodes.iter().filter(|node| node.no_role == Some(NoRole::New));
+    let queries: Vec<_> = new_nodes.map(query).collect();
+    join_all(queries).await.into_iter().flatten().collect()
+}
+
+async fn retry(context: &AdminContext) {
     let load = || {
         let request = PendingJoin::load(context.data_dir());
         request
@@ -112,6 +140,7 @@ pub async fn run(context: AdminContext) {
             .flatten()
     };
     let Some(request) = load() else { return };
+    set_joining(context.coordinator(), request.will_change_layout());
     if let Err(error) = context.membership().introduce(request.host) {
         tracing::warn!(%error, "cannot connect to the inviting node");
     }
@@ -133,9 +162,9 @@ pub async fn run(context: AdminContext) {
             changes,
             unreachable,
             ..
-        } = advance(&context, &request, request.is_confirmed).await;
+        } = advance(context, &request, request.is_confirmed).await;
         if let (JoinState::Blocked, Some(member)) = (state, unreachable) {
-            await_member(&context, request, member);
+            await_member(context, request, member);
         }
         match state {
             JoinState::Finished if changes.is_empty() => break,
@@ -241,7 +270,7 @@ async fn attempt(
     };
     if let Some(stuck) = context.stuck() {
         let reason = format!(
-            "{} of {} partitions have no quorum; start the unreachable nodes, or see `trellis layout force --help`",
+            "{} of {} partitions have no quorum; start the unreachable nodes, or see docs/operate/disaster-recovery.md",
             stuck.partitions, stuck.of
         );
         return Ok((blocked, reason));

@@ -76,6 +76,11 @@ impl PendingJoin {
         }
     }
 
+    /// Whether this node applies a layout without a further command.
+    pub(super) fn will_change_layout(&self) -> bool {
+        self.is_confirmed && self.goal != JoinGoal::Add(Vec::new())
+    }
+
     /// The witnesses among the nodes to which these changes assign a role.
     pub(super) fn witnesses(&self, changes: &[Change]) -> ShareChanges {
         let mut shares = ShareChanges::default();

@@ -198,7 +198,7 @@ pub(in crate::layout) fn stalled_migration_advice(newest: &Layout, error: &Draft
         }
         true if is_full => {
             ". The migration needs every node of the current layout. If one has failed permanently, stage its replacement, \
-             and see `trellis layout force --help`"
+             and see docs/operate/disaster-recovery.md"
         }
         true | false => "",
     }

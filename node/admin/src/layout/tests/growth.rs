@@ -247,6 +247,36 @@ fn configured_factor_is_a_choice_unless_the_nodes_allow_no_more() {
 }
 
 #[test]
+fn incomplete_replica_lowers_the_tolerance_but_keeps_its_vote() {
+    let layout = configured("abc", 3);
+    let incomplete = (layout.members[0].id, layout.block_partitions().next().unwrap());
+    let is_complete = |node, partition| (node, partition) != incomplete;
+    let stated = Tolerance::observed(&Knowledge::of(layout), &BTreeSet::new(), &[], &is_complete);
+    assert_eq!(
+        [stated.without_stopping, stated.without_data_loss],
+        [Failures::default(); 2]
+    );
+    assert!(stated.has_quorums && stated.summary.contains("verified to be complete"));
+}
+
+#[test]
+fn layout_can_change_although_a_dead_node_and_its_replacement_are_down() {
+    let first = configured("abc", 3);
+    let mut requirements = first.requirements();
+    let dead = requirements.members.remove(0).id;
+    requirements.members.push(member(4));
+    let second = trellis_spec::layout::successor(&first, requirements, Default::default()).unwrap();
+    let mut knowledge = Knowledge::of(first);
+    knowledge.learn(second).unwrap();
+    let stated = Tolerance::of(&knowledge, &[dead, member(4).id].into());
+    assert!(
+        stated.has_quorums && !stated.summary.contains("cannot change"),
+        "{}",
+        stated.summary
+    );
+}
+
+#[test]
 fn summary_states_each_weakness() {
     for (zones, factor, expected) in [
         ("a", 1, "A single node stores the only replica"),

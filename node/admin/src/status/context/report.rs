@@ -6,16 +6,14 @@ use std::time::Duration;
 
 use futures_util::future::{join, join3, join4};
 use trellis_cluster::folder::NodeName;
-use trellis_cluster::health::healing::connected_members;
 use trellis_cluster::transition::adoption::are_irreplaceable;
 use trellis_cluster::{self as cluster, Coordinator, LayoutSnapshot, Reason, Redundancy};
-use trellis_config::membership::Contact;
 use trellis_config::partitions;
 use trellis_env::boxed;
-use trellis_link::{PeerId, RelayedLink};
 use trellis_s3api::front::{Health, WallTime};
 use trellis_s3api::object::hex;
 use trellis_spec::layout::{Knowledge, Layout};
+use trellis_spec::quorum::NodeId;
 use trellis_storage::Inodes;
 
 use super::serving::missing_system_replicas;
@@ -23,19 +21,21 @@ use super::{AdminContext, health_status, member, unavailable_among};
 use crate::api::operations::backups::{self, Backup};
 use crate::layout::{avoidable_zone_risk, too_few_replicas};
 use crate::status::health::Quorums;
+use crate::status::local::exclusion::Exclusion;
 use crate::status::peers::links::node_id;
 use crate::status::peers::mismatch::find_mismatch;
-use crate::status::peers::nodes::nodes;
 use crate::status::peers::votes::Votes;
+use crate::status::redundancy::completeness::Completeness;
 use crate::status::redundancy::copies;
 use crate::status::redundancy::shares::{ShareSurvey, SharesStatus};
 use crate::status::redundancy::survey::{self, Survey};
 use crate::status::redundancy::transition::{Transition, transition};
 use crate::status::redundancy::writes::write_outage;
+use crate::status::verdict::next_step::Diagnosis;
 use crate::status::verdict::problem::{Problem, ProblemCode, ProblemKind};
 use crate::status::verdict::protection::{self, Protection};
 use crate::status::verdict::{Assessment, Facts, disks};
-use crate::status::{LayoutStatus, LegacyVerdict, LinkState, NodeDisks, NodeStatus, Status, StorageStatus, storage};
+use crate::status::{LayoutStatus, LegacyVerdict, NodeDisks, NodeStatus, Status, StorageStatus, storage};
 
 /// The number of objects with lost blocks that a status lists.
 const LOST_OBJECTS_SHOWN: usize = 5;
@@ -43,26 +43,26 @@ const LOST_OBJECTS_SHOWN: usize = 5;
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A status, with the results of the same survey that [`Status`] has no fields for.
-pub(crate) type Assembled = (Status, Votes, Option<SharesStatus>);
+pub(crate) struct Assembled {
+    pub status: Status,
+    pub votes: Votes,
+    pub shares: Option<SharesStatus>,
+    pub completeness: Completeness,
+}
 
 impl AdminContext {
     /// The current status, for which all nodes are queried.
     pub async fn status(&self) -> Status {
-        self.full_status().await.0
+        self.full_status().await.status
     }
 
     #[boxed]
     pub(crate) async fn full_status(&self) -> Assembled {
         let coordinator = self.coordinator();
-        let survey = async {
-            Survey {
-                started: coordinator.env.clock.monotonic(),
-                started_ms: self.now_ms(),
-                redundancy: cluster::assess_redundancy(coordinator).await,
-            }
-        };
+        let survey = Survey::run(coordinator, cluster::assess_redundancy(coordinator));
         let (survey, storage, moves) = join3(survey, self.storage(), self.store().all_shard_moves()).await;
-        let (mut status, votes, mut shares) = self.assemble(Some(Arc::new(survey)), storage).await;
+        let mut assembled = self.assemble(Some(Arc::new(survey)), storage).await;
+        let Assembled { status, shares, .. } = &mut assembled;
         status.moves = moves;
         let older_nodes = cluster::older_nodes(coordinator);
         status.older_nodes = older_nodes.iter().map(ToString::to_string).collect();
@@ -74,7 +74,7 @@ impl AdminContext {
         {
             shares.describe_buckets(count, bytes);
         }
-        (status, votes, shares)
+        assembled
     }
 
     /// The number of coded buckets, and the size of their objects if it is known.
@@ -98,14 +98,21 @@ impl AdminContext {
     pub async fn evaluate(&self) -> Assessment {
         let storage = self.inner.storage.without_sizes(&self.inner.components);
         let (survey, storage) = join(self.survey_within(survey::STATUS_WAIT), storage).await;
-        self.assemble(survey, storage).await.0.overall
+        self.assemble(survey, storage).await.status.overall
     }
 
     /// The failures that the cluster survives, for a status that was just assembled.
-    pub(crate) fn protection(&self, status: &Status, votes: &Votes) -> Protection {
+    pub(crate) fn protection(&self, assembled: &Assembled) -> Protection {
         let has_no_backup = self.inner.backups.lock().as_ref().is_some_and(Vec::is_empty);
         let links = self.relayed_links();
-        Protection::of(&self.layouts().peer.knowledge, status, votes, &links, has_no_backup)
+        let Assembled {
+            status,
+            votes,
+            completeness,
+            ..
+        } = assembled;
+        let knowledge = &self.layouts().peer.knowledge;
+        Protection::of(knowledge, status, votes, completeness, &links, has_no_backup)
     }
 
     /// The inodes of this node's directories.
@@ -172,13 +179,15 @@ impl AdminContext {
         )
         .await;
         // Its advice to replace the node is wrong if an adoption is needed.
-        let rejection = self
-            .inner
-            .components
-            .standing
-            .refusal_message()
-            .filter(|_| !needs_adoption);
-        problems.extend(rejection.map(|message| Problem::of_message(ProblemCode::DirectoryRejected, &message)));
+        let cause = self.inner.components.standing.refusal_cause();
+        problems.extend(cause.filter(|_| !needs_adoption).map(|cause| {
+            let summary = "the other nodes reject this node's data directory";
+            Problem::new(
+                ProblemCode::DirectoryRejected,
+                summary,
+                Exclusion::of_rejection(cause).action,
+            )
+        }));
         problems.extend([self.certificate_problems(), rotation, layout, backups].concat());
         problems.extend(crate::notify::failures(self).into_iter().map(|(name, summary)| {
             let action =
@@ -199,8 +208,8 @@ impl AdminContext {
     async fn assemble(&self, survey: Option<Arc<Survey>>, storage: StorageStatus) -> Assembled {
         let (components, snapshot, nodes) = (&self.inner.components, self.layouts(), self.nodes());
         let votes = self.votes(survey.as_deref());
-        let no_replies = Redundancy::default();
-        let redundancy = survey.as_ref().map_or(&no_replies, |survey| &survey.redundancy);
+        let survey = &survey.unwrap_or_default();
+        let redundancy = &survey.redundancy;
         let mut status = Status {
             id: components.name.to_string(),
             data_folder: components.data_folder.display().to_string(),
@@ -214,13 +223,19 @@ impl AdminContext {
             ..surveyed_status(self.coordinator(), &snapshot, redundancy, nodes)
         };
         status.layout.transition = transition(self, &snapshot);
-        let mut facts = surveyed_facts(&status, &snapshot, &self.quorums(&snapshot), redundancy, &votes);
+        let mut facts = Facts {
+            exclusion: self.exclusion(),
+            missing_quorums: self.summarise_unavailable(&votes),
+            lost_relays: self.lost_relays(&status.nodes),
+            revoked: self.revoked_among(&status.nodes),
+            ..surveyed_facts(&status, &snapshot, &self.quorums(&snapshot), survey, &votes)
+        };
         // A copy that has a rival, or reaches no peer, knows nothing about the state of the cluster.
         facts.needs_adoption &= !components.standing.is_duplicate() && votes.connected.len() > 1;
         let has_quorum = missing_system_replicas(&snapshot, &votes.writers).is_empty()
             && votes.readers.contains(&components.name.key);
         let others = self.other_problems(has_quorum, facts.needs_adoption).await;
-        facts.problems.extend(others);
+        facts.problems.extend(others.into_iter().map(Diagnosis::from));
         status.overall = Assessment::evaluate(&status, facts);
         status.verdict = status.overall.state.into();
         // Released commands compute their exit code from this field.
@@ -236,47 +251,17 @@ impl AdminContext {
             nodes: &status.nodes,
             readers: &votes.readers,
         };
-        let shares = shares.status();
-        (status, votes, shares)
+        Assembled {
+            shares: shares.status(),
+            completeness: Completeness::of(redundancy),
+            status,
+            votes,
+        }
     }
-}
-
-/// Surveys and evaluates the cluster from a simulated node, which has no [`AdminContext`]. The problems of the node's own
-/// process are omitted. Returns `None` if the node has never been in a layout.
-pub async fn evaluate_simulated(coordinator: &Coordinator, links: &[RelayedLink]) -> Option<(Assessment, Protection)> {
-    let survey = Survey {
-        started: coordinator.env.clock.monotonic(),
-        started_ms: coordinator.env.clock.wall_us() / 1000,
-        redundancy: cluster::survey_redundancy(coordinator).await,
-    };
-    let (snapshot, connected) = (coordinator.layouts().now(), connected_members(&coordinator.replica));
-    let knowledge = &snapshot.peer.knowledge;
-    let contact = Contact {
-        name: NodeName::of(member(&snapshot, coordinator.me())?),
-        number: 0,
-        addresses: Vec::new(),
-        host: String::new(),
-    };
-    let mut nodes = nodes(knowledge, &[], &contact, &[]);
-    for node in nodes
-        .iter_mut()
-        .filter(|node| node_id(node).is_some_and(|id| connected.contains(&id)))
-    {
-        node.state = LinkState::Connected;
-    }
-    let keys = connected
-        .iter()
-        .filter_map(|node| Some(PeerId(member(&snapshot, *node)?.key)));
-    let votes = Votes::count(coordinator, keys.collect(), Some(&survey));
-    let mut status = surveyed_status(coordinator, &snapshot, &survey.redundancy, nodes);
-    let facts = surveyed_facts(&status, &snapshot, &Quorums::of(knowledge), &survey.redundancy, &votes);
-    status.overall = Assessment::evaluate(&status, facts);
-    let protection = Protection::of(knowledge, &status, &votes, links, false);
-    Some((status.overall, protection))
 }
 
 /// The part of a status that follows from a survey. The other fields are those of a process without problems.
-fn surveyed_status(
+pub(super) fn surveyed_status(
     coordinator: &Coordinator,
     snapshot: &LayoutSnapshot,
     redundancy: &Redundancy,
@@ -311,13 +296,14 @@ fn surveyed_status(
 }
 
 /// The facts that follow from a survey.
-fn surveyed_facts(
+pub(super) fn surveyed_facts(
     status: &Status,
     snapshot: &LayoutSnapshot,
     quorums: &Quorums,
-    redundancy: &Redundancy,
+    survey: &Survey,
     votes: &Votes,
 ) -> Facts {
+    let redundancy = &survey.redundancy;
     let name = |node| member(snapshot, node).map(NodeName::of);
     let mut problems = votes.problems(&status.nodes);
     let shares = ShareSurvey {
@@ -338,8 +324,14 @@ fn surveyed_facts(
         .map(|missing| missing.node)
         .collect();
     let offline_replicas = missing_system_replicas(snapshot, &votes.connected).into_iter();
+    let ids = |nodes: BTreeSet<&NodeId>| {
+        let names = nodes.into_iter().copied().filter_map(name);
+        names.map(|name| name.to_string()).collect()
+    };
     Facts {
-        problems,
+        problems: problems.into_iter().map(Diagnosis::from).collect(),
+        needed_nodes: ids(survey.holders.iter().flat_map(|holders| &holders.unreachable).collect()),
+        needed_disks: ids(survey.holders.iter().flat_map(|holders| &holders.failing).collect()),
         witness: witness.and_then(name).map(|name| name.to_string()),
         lacks_quorum: unavailable_among(quorums, snapshot, &votes.writers).is_some(),
         system_replicas: offline_replicas.filter_map(name).map(|name| name.to_string()).collect(),
@@ -353,6 +345,7 @@ fn surveyed_facts(
         }),
         needs_adoption: redundancy.lacks.iter().any(|missing| missing.why == Reason::OldCopy)
             && are_irreplaceable(&snapshot.peer.knowledge, &unusable),
+        ..Facts::default()
     }
 }
 

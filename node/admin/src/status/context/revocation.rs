@@ -18,13 +18,15 @@ use super::AdminContext;
 use super::serving::missing_system_replicas;
 use crate::api::operations::cluster_secret::{self, ClusterSecretReport, OutdatedCredential, QuorumLoss};
 use crate::status::NodeStatus;
-use crate::status::verdict::REVOKED;
 use crate::status::verdict::problem::{Problem, ProblemCode};
 
 /// How long a status waits for the members and the keys. A slower reply only delays its warnings.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The minimum interval between two updates of the members, because a migration changes the layouts' state often.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The `problem` of a revoked node, by which clients of the status recognise it.
+const REVOKED: &str = "the node is revoked";
 
 /// The state from which the warnings are derived.
 #[derive(Default)]
@@ -40,6 +42,13 @@ struct ExpectedPeers {
     members: BTreeSet<PeerId>,
     /// The removed nodes that have been connected ever since they were members. The operator has yet to stop them.
     departing: BTreeSet<PeerId>,
+}
+
+impl NodeStatus {
+    /// Whether the node is revoked, so that it can never connect again.
+    pub fn is_revoked(&self) -> bool {
+        self.problem.as_deref() == Some(REVOKED)
+    }
 }
 
 impl AdminContext {
@@ -89,14 +98,19 @@ impl AdminContext {
 
     /// Reports the revocation as the reason why a node is not connected, so that nothing advises reconnecting it.
     pub(super) fn mark_revoked(&self, mut nodes: Vec<NodeStatus>) -> Vec<NodeStatus> {
-        let state = self.store().keychain().state();
-        let is_revoked = |name: NodeName| state.history().revoked().contains(&name.key.0);
-        for node in &mut nodes {
-            if node.id.parse::<NodeName>().is_ok_and(is_revoked) {
-                (node.problem, node.differs) = (Some(REVOKED.to_owned()), None);
-            }
+        let revoked = self.revoked_among(&nodes);
+        for node in nodes.iter_mut().filter(|node| revoked.contains(&node.id)) {
+            (node.problem, node.differs) = (Some(REVOKED.to_owned()), None);
         }
         nodes
+    }
+
+    /// The IDs of those nodes that are revoked.
+    pub(super) fn revoked_among(&self, nodes: &[NodeStatus]) -> Vec<String> {
+        let state = self.store().keychain().state();
+        let is_revoked = |name: NodeName| state.history().revoked().contains(&name.key.0);
+        let revoked = nodes.iter().filter(|node| node.id.parse().is_ok_and(is_revoked));
+        revoked.map(|node| node.id.clone()).collect()
     }
 
     /// Tracks which removed nodes have stayed connected, until the node stops.
@@ -134,7 +148,7 @@ impl AdminContext {
     }
 
     /// A warning for each former member that has connected again.
-    pub(super) fn removed_node_warnings(&self) -> Vec<String> {
+    pub(super) fn removed_node_warnings(&self) -> Vec<Problem> {
         self.update_members();
         let snapshot = self.layouts();
         let ever_members = snapshot
@@ -149,11 +163,14 @@ impl AdminContext {
         let mesh = &self.inner.components.mesh;
         removed.retain(|key| mesh.is_connected(*key) || mesh.source_address(*key).is_some());
         let warning = |key: PeerId| {
-            format!(
-                "node {key:.16} was removed from the layout, but has connected again, and has full access to the \
-                 cluster. If it is yours, let it hand over all its data, and then stop it or give it a role. If the \
-                 machine is not under your control, run `trellis node revoke {key:.16}` (docs/operate/stolen-machine.md)"
-            )
+            let summary = format!(
+                "node {key:.16} was removed from the layout, but has connected again, and has full access to the cluster"
+            );
+            let action = format!(
+                "if it is yours, let it hand over all its data, and then stop it or give it a role; otherwise, run \
+                 `trellis node revoke {key:.16}` (docs/operate/stolen-machine.md)"
+            );
+            Problem::new(ProblemCode::RemovedNodeConnected, summary, action)
         };
         removed.into_iter().map(warning).collect()
     }
@@ -207,11 +224,11 @@ fn describe(report: &ClusterSecretReport) -> Vec<Problem> {
         let action = "until it reconnects, it admits anyone who has the earlier one, so keep its peer port firewalled";
         Problem::new(ProblemCode::SecretNotSwitched, summary, action).on(id)
     }));
-    let loss = report.quorum_loss.describe();
-    problems.extend(
-        loss.iter()
-            .map(|message| Problem::of_message(ProblemCode::QuorumRevoked, message)),
-    );
+    let loss = report.quorum_loss.summary();
+    problems.extend(loss.iter().map(|summary| {
+        let action = "run `trellis layout force`, which can lose recent writes (docs/operate/disaster-recovery.md)";
+        Problem::new(ProblemCode::QuorumRevoked, summary, action)
+    }));
     let replaceable = report.revoked_with_role.iter().filter(|_| loss.is_none());
     problems.extend(replaceable.map(|id| {
         let summary = format!("node {id:.16} is revoked, but still has a role");

@@ -22,6 +22,7 @@ use trellis_storage::Rows;
 use super::{AdminContext, Stage, health_status, member};
 use crate::status::health::{self, HealthReport};
 use crate::status::local::clock::{clock_skew_message, write_outage};
+use crate::status::local::exclusion::Exclusion;
 use crate::status::peers::votes::Votes;
 use crate::status::redundancy::survey::{CACHE_TTL, Survey};
 use crate::status::{HealthState, HealthStatus};
@@ -131,6 +132,35 @@ impl AdminContext {
             (Stage::Serving, Some(reason)) => Health::Unwell(format!("{reason}\n")),
             (Stage::Serving, None) => Health::Well("ok\n".to_owned()),
         }
+    }
+
+    /// The reason why this node can never serve again, if there is one.
+    pub(super) fn exclusion(&self) -> Option<Exclusion> {
+        let rejection = self.inner.components.standing.refusal_cause();
+        (rejection.map(Exclusion::of_rejection)).or_else(|| self.layouts().fenced().map(Exclusion::of_forced_layout))
+    }
+
+    /// One sentence about the partitions that have no quorum for reads, unless this node could not serve anyway.
+    pub(super) fn summarise_unavailable(&self, votes: &Votes) -> Option<String> {
+        if self.inner.components.rows.check().is_err() || *self.inner.stage.borrow() == Stage::Stopping {
+            return None;
+        }
+        let snapshot = self.layouts();
+        let total = snapshot.peer.knowledge.newest()?.assignment.len();
+        let partitions = self.unavailable_partitions(&snapshot, &votes.readers)?.partitions;
+        let state = match votes.readers == votes.connected {
+            true => "are reachable",
+            false => "can vote",
+        };
+        let effect = match missing_system_replicas(&snapshot, &votes.readers).is_empty() {
+            true => format!(
+                "{partitions} of {total} partitions have no quorum, and only the objects in those partitions are unavailable"
+            ),
+            false => {
+                "the partition with all buckets and access keys has no quorum, so only local reads work".to_owned()
+            }
+        };
+        Some(format!("too few replicas {state}: {effect}"))
     }
 
     /// Describes the partitions that have no quorum, if there are any.

@@ -3,7 +3,10 @@
 use time::OffsetDateTime;
 use trellis_spec::date::{GRACE_US, Trust};
 
-const PAUSED: &str = "Lifecycle rules, the end of retention periods, upload expiry and garbage collection are paused";
+use crate::status::verdict::problem::{Problem, ProblemCode};
+
+const CORRECT_OR_CONFIRM: &str =
+    "if the clock is wrong, correct it; if it is right, run `trellis node confirm-date` with today's date";
 
 /// The date of a time in microseconds since the Unix epoch.
 pub(crate) fn utc_date(time_us: u64) -> String {
@@ -14,22 +17,23 @@ pub(crate) fn utc_date(time_us: u64) -> String {
 }
 
 /// Describes the problem with a clock that shows `wall_us`. The health check reports a clock that most peers contradict.
-pub(crate) fn warning(trust: Trust, wall_us: u64) -> Option<String> {
+pub(crate) fn warning(trust: Trust, wall_us: u64) -> Option<Problem> {
+    let problem = |summary: &str, action: &str| Some(Problem::new(ProblemCode::ClockUnconfirmed, summary, action));
     match trust {
         Trust::Confirmed | Trust::Retained | Trust::Unknown | Trust::Outvoted(_) => None,
-        Trust::Disputed => Some(
-            "the clock of this node differs from that of another node, and no majority confirms it. This node coordinates \
-             no writes and deletes nothing by date. Correct the wrong clock (`timedatectl` shows whether a clock is \
-             synchronised), or start the missing nodes"
-                .to_owned(),
+        Trust::Disputed => problem(
+            "the clock of this node differs from that of another node, and no majority confirms it, so it coordinates no \
+             writes and deletes nothing by date",
+            "correct the wrong clock (`timedatectl` shows whether a clock is synchronised), or start the missing nodes",
         ),
-        Trust::StartedBehind { expected_us } => Some(format!(
-            "the clock of this node shows {} (UTC), but the node has already recorded {}. It rejects writes, because new \
-             objects could expire early. If the clock is wrong, correct it. If it is right, run `trellis node \
-             confirm-date` with today's date",
-            utc_date(wall_us),
-            utc_date(expected_us)
-        )),
+        Trust::StartedBehind { expected_us } => {
+            let summary = format!(
+                "the clock of this node shows {} (UTC), but the node has already recorded {}, so it rejects writes",
+                utc_date(wall_us),
+                utc_date(expected_us)
+            );
+            problem(&summary, CORRECT_OR_CONFIRM)
+        }
         Trust::Jumped {
             expected_us,
             remaining_us,
@@ -46,11 +50,11 @@ pub(crate) fn warning(trust: Trust, wall_us: u64) -> Option<String> {
                 ),
                 None => ("jumped back", String::new()),
             };
-            Some(format!(
-                "the clock of this node has {cause}: it shows {shown} (UTC), but {expected} was expected. {PAUSED}; reads \
-                 and writes continue. If the clock is wrong, correct it. If it is right, run `trellis node confirm-date` \
-                 with today's date{wait_advice}"
-            ))
+            let summary = format!(
+                "the clock of this node has {cause}: it shows {shown} (UTC), but {expected} was expected, so expiry and \
+                 garbage collection are paused"
+            );
+            problem(&summary, &format!("{CORRECT_OR_CONFIRM}{wait_advice}"))
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod clock;
 pub(crate) mod descriptors;
+pub(crate) mod exclusion;
 pub(crate) mod no_role;
 pub(crate) mod setup_variables;
 pub(crate) mod warnings;

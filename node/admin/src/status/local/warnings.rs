@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::future::join3;
 use trellis_cluster::{CorruptRows, LossRecords, OlderNode};
 use trellis_config::membership::Contact;
 use trellis_s3api::bucket::BucketName;
@@ -26,22 +27,29 @@ impl HostMount {
     }
 
     /// The warning, if the host has since unmounted or replaced the disk.
-    pub(crate) fn warning(self, data_dir: &Path) -> Option<String> {
+    pub(crate) fn warning(self, data_dir: &Path) -> Option<Problem> {
         let is_detached = self.0 && matches_host_mount(data_dir) == Some(false);
         is_detached.then(|| {
-            format!(
+            let summary = format!(
                 "the disk of {} was unmounted or replaced on the host, but this service still writes to it through \
-                 its own mount. Stop the node before you remove the disk, and list the disk's mount point, not a \
-                 directory on it, in the service's `ReadWritePaths=`",
+                 its own mount",
                 data_dir.display()
-            )
+            );
+            let action = "stop the node before you remove the disk, and list the disk's mount point, not a directory on \
+                          it, in the service's `ReadWritePaths=`";
+            Problem::new(ProblemCode::MountDetached, summary, action)
         })
     }
 }
 
 /// Logs each new warning until the node stops.
 pub async fn log_warnings(context: AdminContext) {
-    futures_util::future::join(context.track_removed_nodes(), log_new_warnings(&context)).await;
+    join3(
+        context.track_removed_nodes(),
+        context.track_routes(),
+        log_new_warnings(&context),
+    )
+    .await;
 }
 
 async fn log_new_warnings(context: &AdminContext) {
@@ -63,16 +71,14 @@ pub(crate) fn corrupt_rows(rows: &CorruptRows) -> Option<Problem> {
     };
     (rows.count > 0).then(|| {
         let summary = format!("corrupt on this node: {}{more}", rows.first.join(", "));
-        let action = "the repair is automatic while other nodes have intact replicas; `trellis repair lost` lists those \
-                      without one, which you must overwrite or delete. If this node's log reports the corruption, check \
-                      its disk. If a layout change waits for such a row, `trellis layout history` names the cause, and \
-                      `trellis layout force` continues with the remaining copy. See docs/operate/corrupt-files.md";
+        let action = "the repair is automatic while other nodes have intact replicas; if this persists, run `trellis \
+                      repair lost`, and see docs/operate/corrupt-files.md";
         Problem::new(ProblemCode::CorruptRows, summary, action)
     })
 }
 
 /// Names the buckets whose lifecycle rules are paused, if there are any.
-pub(crate) fn paused_lifecycles(buckets: &[BucketName]) -> Option<String> {
+pub(crate) fn paused_lifecycles(buckets: &[BucketName]) -> Option<Problem> {
     const NAMES_MAX: usize = 20;
     let names: Vec<&str> = buckets.iter().take(NAMES_MAX).map(BucketName::as_str).collect();
     let more = match buckets.len() - names.len() {
@@ -80,35 +86,37 @@ pub(crate) fn paused_lifecycles(buckets: &[BucketName]) -> Option<String> {
         more => format!(" and {more} more"),
     };
     (!names.is_empty()).then(|| {
-        format!(
+        let summary = format!(
             "a forced layout may have restored lifecycle rules that had been removed, so the rules of these buckets are \
-             paused: {}{more}. Review and resume them with `trellis bucket confirm-lifecycle BUCKET`, or write or delete \
-             them with an S3 client",
+             paused: {}{more}",
             names.join(", ")
-        )
+        );
+        let action = "review and resume them with `trellis bucket confirm-lifecycle BUCKET`, or write or delete them \
+                      with an S3 client";
+        Problem::new(ProblemCode::LifecyclePaused, summary, action)
     })
 }
 
 /// Reports that this node has blocks of objects whose rows are lost.
-pub(crate) fn missing_objects(losses: LossRecords<'_>) -> Option<String> {
-    let warning = "objects are missing after a forced layout; `trellis repair lost` lists them. Restore them from a backup, \
-                   or delete their keys to accept the loss";
-    (!losses.missing_keys(None, 1).is_empty()).then(|| warning.to_owned())
+pub(crate) fn missing_objects(losses: LossRecords<'_>) -> Option<Problem> {
+    let summary = "objects are missing after a forced layout; `trellis repair lost` lists them";
+    let action = "restore them from a backup, or delete their keys to accept the loss";
+    (!losses.missing_keys(None, 1).is_empty()).then(|| Problem::new(ProblemCode::ObjectsMissing, summary, action))
 }
 
 /// The warning about a node that runs an older version, if this node rejects its requests.
-pub(crate) fn rejected_node(older: &OlderNode) -> Option<String> {
+pub(crate) fn rejected_node(older: &OlderNode) -> Option<Problem> {
     older.is_rejected.then(|| {
-        format!(
-            "{older}, which cannot read data formats above {}. This node stores newer data, and rejects its requests. \
-             Upgrade or stop that node",
+        let summary = format!(
+            "{older}, which cannot read data formats above {}, so this node rejects its requests",
             older.readable
-        )
+        );
+        Problem::new(ProblemCode::NodeTooOld, summary, "upgrade or stop that node")
     })
 }
 
 /// The warning about another process that uses this node's identity.
-pub(crate) fn duplicate_node_warning(other: &Contact, own: &Contact) -> String {
+pub(crate) fn duplicate_node_warning(other: &Contact, own: &Contact) -> Problem {
     let location = |contact: &Contact, except: &Contact| {
         let mut addresses = contact
             .addresses
@@ -117,12 +125,13 @@ pub(crate) fn duplicate_node_warning(other: &Contact, own: &Contact) -> String {
         let location = addresses.next().map(|address| format!(" at {address}"));
         format!("{}{}", contact.host, location.unwrap_or_default())
     };
-    format!(
-        "duplicate node: another process runs with a copy of this data directory, on {}; this one is on {}. The \
-         other nodes alternate between the two. Stop the wrong one, and never start it on that directory again",
+    let summary = format!(
+        "duplicate node: another process runs with a copy of this data directory, on {}; this one is on {}",
         location(other, own),
         location(own, other)
-    )
+    );
+    let action = "stop the wrong one, and never start it on that directory again";
+    Problem::new(ProblemCode::DuplicateNode, summary, action)
 }
 
 #[cfg(test)]
@@ -144,6 +153,7 @@ mod tests {
             host: "garden".to_owned(),
         };
         let warning = duplicate_node_warning(&contact(&["home:1", "10.0.0.2:1"]), &contact(&["home:1", "10.0.0.1:1"]));
+        let warning = warning.message();
         assert!(
             warning.contains("directory, on garden at 10.0.0.2:1; this one is on garden at 10.0.0.1:1."),
             "{warning}"

@@ -5,13 +5,14 @@ use trellis_link::PeerId;
 
 use crate::status::context::AdminContext;
 use crate::status::verdict::node_label;
+use crate::status::verdict::problem::{Problem, ProblemCode};
 use crate::status::{NodeRole, NodeStatus};
 
 /// The maximum number of missing connections that a status lists.
 const SHOWN_MAX: usize = 10;
 
 /// Names each missing connection between nodes that have a role, and its remedy.
-pub(crate) fn warnings(context: &AdminContext) -> Vec<String> {
+pub(crate) fn warnings(context: &AdminContext) -> Vec<Problem> {
     let missing = context.membership().missing_connections();
     if missing.is_empty() {
         return Vec::new();
@@ -23,7 +24,7 @@ pub(crate) fn warnings(context: &AdminContext) -> Vec<String> {
     warnings.take(SHOWN_MAX).collect()
 }
 
-fn describe(missing: MissingConnection, own_key: PeerId, nodes: &[NodeStatus]) -> Option<String> {
+fn describe(missing: MissingConnection, own_key: PeerId, nodes: &[NodeStatus]) -> Option<Problem> {
     let find = |peer: PeerId| nodes.iter().find(|node| node.id.starts_with(&peer.to_string()));
     let (from, to, older_peer) = match missing {
         MissingConnection::Between(first, second) => (first, second, None),
@@ -36,18 +37,20 @@ fn describe(missing: MissingConnection, own_key: PeerId, nodes: &[NodeStatus]) -
         return None;
     }
     let [from, to] = endpoints.map(|node| node_label(nodes, &node.id));
-    Some(match older_peer {
-        None => format!(
-            "{from} and {to} are both running, but neither can connect to the other. Forward the peer port to one of \
-             them and allow it in the firewall, add a node that both can dial as a relay, or connect their sites \
-             with a VPN. A relay needs a current version on all three nodes"
+    let (summary, action) = match older_peer {
+        None => (
+            format!("{from} and {to} are both running, but neither can connect to the other"),
+            "forward the peer port to one of them and allow it in the firewall, or add a relay or a VPN \
+             (docs/deploy/relays.md); a relay needs a current version on all three nodes"
+                .to_owned(),
         ),
         Some(older_peer) => {
             let older_peer = node_label(nodes, &find(older_peer)?.id);
-            format!(
-                "{from} cannot connect to {to}, although the opposite direction works. Upgrade {older_peer}, whose version \
-                 needs both directions, or forward the peer port to {to}"
+            (
+                format!("{from} cannot connect to {to}, although the opposite direction works"),
+                format!("upgrade {older_peer}, whose version needs both directions, or forward the peer port to {to}"),
             )
         }
-    })
+    };
+    Some(Problem::new(ProblemCode::ConnectionMissing, summary, action))
 }

@@ -8,6 +8,7 @@ use trellis_cluster::bandwidth::throughput::Throughput;
 use trellis_cluster::folder::NodeName;
 use trellis_spec::quorum::NodeId;
 
+use crate::layout::join::joining_nodes;
 use crate::status::context::AdminContext;
 use crate::status::context::report::Assembled;
 use crate::status::peers::relays::{RelayedLinkStatus, relayed_links};
@@ -43,6 +44,8 @@ pub struct StatusReport {
     pub shares: Option<SharesStatus>,
     /// The removed nodes that are connected, and whether they still have data.
     pub former_owners: Vec<FormerOwner>,
+    /// The IDs of the new nodes that are about to apply a layout, or have not replied whether they are.
+    pub joining: Vec<String>,
 }
 
 /// The links of a node.
@@ -90,11 +93,13 @@ impl AdminContext {
     async fn report_with(&self, status: impl Future<Output = Assembled>, healing_max_age: Duration) -> StatusReport {
         let healing = self.healing(healing_max_age);
         let former_owners = Box::pin(self.former_owners());
-        let ((status, votes, shares), uplink, healing, former_owners) =
-            join4(status, self.uplink(), healing, former_owners).await;
-        let serving = self.serving_with(&votes).await.serving;
+        let (assembled, uplink, healing, former_owners) = join4(status, self.uplink(), healing, former_owners).await;
+        let protection = Some(self.protection(&assembled));
+        let serving = self.serving_with(&assembled.votes).await.serving;
+        let Assembled { status, shares, .. } = assembled;
         StatusReport {
-            protection: Some(self.protection(&status, &votes)),
+            protection,
+            joining: Box::pin(joining_nodes(self, &status.nodes)).await,
             relayed_links: relayed_links(&self.relayed_links(), &status.nodes),
             status,
             uplink,

@@ -112,9 +112,9 @@ pub fn describe_address_conflict(node: &NodeStatus, nodes: &[NodeStatus], option
         _ if is_other_unassigned => {
             format!("To make that node its replacement, run: trellis node replace {id} {new}{options}")
         }
-        _ => format!(
-            "Start it so that it announces its address or, if it has failed permanently, run: trellis layout remove {id}{options}"
-        ),
+        _ => "Start it so that it announces its address or, if it has failed permanently, replace it (`trellis join \
+              --replace`)"
+            .to_owned(),
     };
     let address = node.address.as_deref().unwrap_or("its address");
     Some(format!(

@@ -42,7 +42,8 @@ pub(crate) fn problems(context: &AdminContext) -> Vec<Problem> {
     differences
         .iter()
         .map(|difference| {
-            Problem::of_message(ProblemCode::SettingDiffers, &difference.describe(label)).about(&difference.name)
+            let action = "configure the same value on all nodes, and restart those that you change";
+            Problem::new(ProblemCode::SettingDiffers, difference.summary(label), action).about(&difference.name)
         })
         .collect()
 }

@@ -129,7 +129,7 @@ impl AdminContext {
             ),
             Blocker::NoQuorum => (
                 "quorum",
-                "some partitions have no quorum; start the offline nodes, or see `trellis layout force --help`"
+                "some partitions have no quorum; start the offline nodes, or see docs/operate/disaster-recovery.md"
                     .to_owned(),
             ),
             Blocker::Migration => (

@@ -1,5 +1,6 @@
 //! The replication of the data, and the work that restores or changes it.
 
+pub(crate) mod completeness;
 pub mod copies;
 pub(crate) mod former_owners;
 pub(crate) mod healing;

@@ -13,6 +13,7 @@ use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::share::Share;
 
+use super::completeness::Completeness;
 use super::writes::free_for_blocks;
 use crate::size::binary_size;
 use crate::status::NodeStatus;
@@ -36,8 +37,8 @@ pub struct SharesStatus {
     pub is_counted: bool,
     /// The reasons why conversion is paused.
     pub paused: Vec<String>,
-    /// The number of further nodes whose permanent loss converted data survives. Offline and incomplete replicas count
-    /// as lost. Null if too few nodes are available to read that data.
+    /// The number of further nodes whose permanent loss converted data survives. Replicas that are offline, or
+    /// not known to be complete, count as lost. Null if too few nodes are available to read that data.
     pub tolerated_losses: Option<u64>,
     /// A human-readable description, as lines.
     pub summary: Vec<String>,
@@ -81,9 +82,10 @@ impl ShareSurvey<'_> {
         }
         let reports = newest.members.iter().filter_map(|member| self.report(member.id));
         let pauses = reports.filter_map(|report| Some(self.describe_pause(report.paused.as_ref()?)));
+        let completeness = Completeness::of(self.redundancy);
         let losses = newest
             .block_partitions()
-            .map(|partition| self.tolerated_losses(partition));
+            .map(|partition| self.tolerated_losses(partition, &completeness));
         let mut status = SharesStatus {
             code: newest.code().map(|code| code.to_string()),
             witness: newest.witness().map(|witness| self.id(witness)),
@@ -129,7 +131,7 @@ impl ShareSurvey<'_> {
                     "witness"
                 }
             );
-            let action = "restore, replace or remove that node, and keep the nodes of the previous layout running";
+            let action = "restore or replace that node, and keep the nodes of the previous layout running";
             Problem::new(ProblemCode::Migrating, summary, action)
                 .on(self.id(node))
                 .about("layout")
@@ -180,20 +182,16 @@ impl ShareSurvey<'_> {
     }
 
     /// Only the owners in the oldest active layout are known to have their shares.
-    fn tolerated_losses(&self, partition: Partition) -> Option<u64> {
+    fn tolerated_losses(&self, partition: Partition, completeness: &Completeness) -> Option<u64> {
         let knowledge = &self.snapshot.peer.knowledge;
-        let view = knowledge.view(partition);
-        let oldest = knowledge.layout(view.lo)?;
+        let oldest = knowledge.layout(knowledge.view(partition).lo)?;
         let needed = usize::from(oldest.code().map_or(1, |code| code.data()));
         let holders = oldest
             .shares(partition)
             .filter(|(node, share)| *share != Share::Nothing && self.is_available(*node));
-        let reasons: Vec<Option<Reason>> = holders.map(|(node, _)| self.reason(node, partition)).collect();
-        let keeps_share = |reason: Reason| {
-            reason.is_only_unverified() || view.lo < view.hi && matches!(reason, Reason::Behind | Reason::Syncing)
-        };
-        let complete = reasons.iter().filter(|reason| reason.is_none_or(keeps_share)).count();
-        (reasons.len() >= needed).then_some(complete.saturating_sub(needed) as u64)
+        let holders: Vec<NodeId> = holders.map(|(node, _)| node).collect();
+        let complete = holders.iter().filter(|node| completeness.includes(**node, partition));
+        (holders.len() >= needed).then_some(complete.count().saturating_sub(needed) as u64)
     }
 
     fn describe_witness(&self, witness: NodeId, status: &SharesStatus) -> Vec<String> {

@@ -3,10 +3,11 @@
 //! A *survey* queries every node for the state of its replicas. A caller waits briefly for a fresh survey. Concurrent
 //! callers share one survey, and none runs without a caller.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trellis_cluster::{Coordinator, Redundancy, survey_redundancy};
+use trellis_cluster::{Coordinator, PossibleHolders, Redundancy, possible_holders, survey_redundancy};
 use trellis_spec::layout::LayoutVersion;
 
 use crate::sync::{Mutex, Notify};
@@ -20,11 +21,13 @@ pub(crate) const HEALTH_CHECK_WAIT: Duration = Duration::from_secs(1);
 pub(crate) const STATUS_WAIT: Duration = Duration::from_secs(3);
 
 /// The result of a survey, and the time at which it started.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Survey {
     pub(crate) started: Duration,
     pub(crate) started_ms: u64,
     pub redundancy: Redundancy,
+    /// The nodes that may have the blocks which no other node can supply.
+    pub(crate) holders: BTreeSet<PossibleHolders>,
 }
 
 /// Runs at most one survey at a time, and caches the latest result.
@@ -41,6 +44,20 @@ struct SurveyState {
 }
 
 impl Survey {
+    /// Runs an `assessment` of the redundancy, and queries the nodes that it finds incomplete for unreadable blocks.
+    pub(crate) async fn run(coordinator: &Coordinator, assessment: impl Future<Output = Redundancy>) -> Self {
+        let started = coordinator.env.clock.monotonic();
+        let started_ms = coordinator.env.clock.wall_us() / 1000;
+        let redundancy = assessment.await;
+        let holders = possible_holders(coordinator, &redundancy).await;
+        Survey {
+            started,
+            started_ms,
+            redundancy,
+            holders,
+        }
+    }
+
     fn is_fresh(&self, now: Duration, newest: LayoutVersion) -> bool {
         self.redundancy.layout == newest && now.saturating_sub(self.started) <= CACHE_TTL
     }
@@ -85,14 +102,7 @@ impl Surveys {
     fn start(self: &Arc<Self>, coordinator: &Arc<Coordinator>) {
         let (surveys, task_coordinator) = (self.clone(), coordinator.clone());
         let task = async move {
-            let clock = &task_coordinator.env.clock;
-            let (started, started_ms) = (clock.monotonic(), clock.wall_us() / 1000);
-            let redundancy = survey_redundancy(&task_coordinator).await;
-            let survey = Survey {
-                started,
-                started_ms,
-                redundancy,
-            };
+            let survey = Survey::run(&task_coordinator, survey_redundancy(&task_coordinator)).await;
             *surveys.state.lock() = SurveyState {
                 last: Some(Arc::new(survey)),
                 is_running: false,

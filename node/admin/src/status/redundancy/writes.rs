@@ -60,7 +60,7 @@ fn writable_nodes(status: &Status, data: Data) -> BTreeSet<&str> {
 }
 
 /// The space for new blocks on a node with these disks; `None` if it is unknown.
-pub(crate) fn free_for_blocks(disks: &[DiskReport]) -> Option<u64> {
+pub fn free_for_blocks(disks: &[DiskReport]) -> Option<u64> {
     let has_block_disks = disks.iter().any(|disk| disk.holds == DiskContents::Blocks);
     let usable = disks
         .iter()

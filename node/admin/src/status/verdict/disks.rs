@@ -4,6 +4,7 @@ use trellis_cluster::{Condition, DiskReport, DiskState};
 use trellis_env::size::format_bytes;
 use trellis_storage::{FolderState, WriteAdmission};
 
+use super::next_step::{Diagnosis, NextStep};
 use super::problem::{Problem, ProblemCode};
 use super::{label, short_id};
 use crate::status::{NodeRole, NodeStatus, Status};
@@ -45,10 +46,11 @@ pub(crate) fn space(status: &Status, node: &NodeStatus, condition: &Condition) -
 
 /// Corrects the problems with the space of a witness. Its capacity does not affect placement, and more nodes would not
 /// relieve it.
-pub(super) fn adapt_to_witness(problems: &mut Vec<Problem>, witness: &str) {
+pub(super) fn adapt_to_witness(diagnoses: &mut Vec<Diagnosis>, witness: &str) {
     let is_on_witness = |problem: &Problem| problem.node.as_deref() == Some(witness);
-    problems.retain(|problem| !(is_on_witness(problem) && problem.code == ProblemCode::CapacityExceeded));
-    for problem in problems {
+    diagnoses
+        .retain(|Diagnosis { problem, .. }| !is_on_witness(problem) || problem.code != ProblemCode::CapacityExceeded);
+    for Diagnosis { problem, .. } in diagnoses {
         if is_on_witness(problem) && matches!(problem.code, ProblemCode::DiskFull | ProblemCode::DiskFilling) {
             let action = "the witness deletes its blocks once both storage sites are in sync; until then, or if metadata \
                           fills the disk, give it more space";
@@ -58,7 +60,7 @@ pub(super) fn adapt_to_witness(problems: &mut Vec<Problem>, witness: &str) {
 }
 
 /// The disks that do not accept all writes.
-pub(super) fn faults(status: &Status) -> Vec<Problem> {
+pub(super) fn faults(status: &Status) -> Vec<Diagnosis> {
     let reported = status.disks.iter().flat_map(|node| {
         let disks = node.disks.iter();
         disks.map(
@@ -97,7 +99,10 @@ pub(super) fn faults(status: &Status) -> Vec<Problem> {
         listed.push((id, directory));
         let reason = reason.map_or_else(String::new, |reason| format!(": {reason}"));
         let summary = format!("disk {directory} of {} {description}{reason}", label(status, id));
-        problems.push(Problem::new(code, summary, action).on(id).about(directory));
+        problems.push(Diagnosis {
+            problem: Problem::new(code, summary, action).on(id).about(directory),
+            step: (state == DiskState::Away).then_some(NextStep::MountDisk),
+        });
     }
     problems
 }
@@ -119,7 +124,7 @@ fn disk_problem(state: DiskState) -> Option<(ProblemCode, &'static str, &'static
             "is read-only",
             "check the kernel log, then remount the disk for writing; after an I/O error, restart the node",
         ),
-        DiskState::Away => (ProblemCode::DiskFailed, "is missing", "mount or replace the disk"),
+        DiskState::Away => (ProblemCode::DiskFailed, "is missing", NextStep::MountDisk.text()),
         DiskState::Resting => (
             ProblemCode::DiskFailed,
             "is temporarily out of use",

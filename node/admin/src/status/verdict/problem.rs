@@ -9,7 +9,7 @@ pub struct Problem {
     /// The stable code. Later versions may add codes.
     #[serde(default)]
     pub code: ProblemCode,
-    /// The severity, which follows from the code.
+    /// The severity, which follows from the code and the subject.
     #[serde(default)]
     pub severity: Severity,
     /// The category, which is coarser than the code.
@@ -251,20 +251,11 @@ impl Problem {
         self
     }
 
-    /// Converts a message whose first sentence is the summary, and whose other sentences give the next step.
-    pub(crate) fn of_message(code: ProblemCode, message: &str) -> Self {
-        let (summary, action) = message.split_once(". ").unwrap_or((message, "see the node's log"));
-        Problem::new(code, summary, map_initial(action, char::to_ascii_lowercase))
-    }
-
     /// The summary and the next step as one message, for the log and the `warnings` field of the status.
     pub(crate) fn message(&self) -> String {
         let action = self.action.as_deref().unwrap_or_default();
-        format!("{}. {}", self.summary, map_initial(action, char::to_ascii_uppercase))
+        let mut chars = action.chars();
+        let initial = chars.next().map(|initial| initial.to_ascii_uppercase());
+        format!("{}. {}{}", self.summary, String::from_iter(initial), chars.as_str())
     }
-}
-
-fn map_initial(text: &str, map: fn(&char) -> char) -> String {
-    let mut chars = text.chars();
-    chars.next().iter().map(map).chain(chars).collect()
 }

@@ -6,10 +6,12 @@ use trellis_link::{PeerId, RelayedLink};
 use trellis_spec::layout::Knowledge;
 
 use super::problem::{Problem, ProblemCode};
+use super::replicas::UNREADABLE_OBJECTS;
 use crate::Backup;
 use crate::layout::Tolerance;
 use crate::status::Status;
 use crate::status::peers::votes::Votes;
+use crate::status::redundancy::completeness::Completeness;
 
 /// The age that a daily backup reaches only after two failed runs. `deploy/monitoring/alerts.yaml` has the same limits.
 const BACKUP_AGE_MAX_HOURS: u64 = 60;
@@ -20,7 +22,8 @@ const FIRST_BACKUP_MAX_HOURS: u64 = 24;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Protection {
-    /// The further failures that the cluster survives. Nodes that cannot vote count as failed.
+    /// The further failures that the cluster survives. Nodes that cannot vote count as failed, and so do replicas that are
+    /// not known to be complete.
     pub tolerance: Tolerance,
     /// Sentences that qualify the tolerance, or describe a choice of the operator.
     pub notes: Vec<String>,
@@ -31,30 +34,33 @@ impl Protection {
         knowledge: &Knowledge,
         status: &Status,
         votes: &Votes,
+        completeness: &Completeness,
         links: &[RelayedLink],
         has_no_backup: bool,
     ) -> Self {
         let members = in_use(knowledge).flat_map(|layout| &layout.members);
         let failed = members.filter(|member| !votes.writers.contains(&PeerId(member.key)));
+        let failed = failed.map(|member| member.id).collect();
+        let is_complete = |node, partition| completeness.includes(node, partition);
         Protection {
-            tolerance: Tolerance::with_relays(knowledge, &failed.map(|member| member.id).collect(), links),
+            tolerance: Tolerance::observed(knowledge, &failed, links, &is_complete),
             notes: notes(status, has_no_backup),
         }
     }
 }
 
 pub(super) fn notes(status: &Status, has_no_backup: bool) -> Vec<String> {
-    use ProblemCode::{DataLost, DiskFailed, DiskFull, DiskStalled, UnderReplicated};
-    let is_damage = |problem: &Problem| {
-        matches!(
-            problem.code,
-            DataLost | DiskFailed | DiskFull | DiskStalled | UnderReplicated
-        )
-    };
+    use ProblemCode::{DiskFailed, DiskFull, DiskStalled};
+    let is_disk_fault = |problem: &Problem| matches!(problem.code, DiskFailed | DiskFull | DiskStalled);
+    let is_unreadable = |problem: &Problem| problem.subject.as_deref() == Some(UNREADABLE_OBJECTS);
     let notes = [
         (
-            status.overall.problems.iter().any(is_damage),
-            "The tolerance can be lower until the problems with disks and replicas are resolved.",
+            status.overall.problems.iter().any(is_unreadable),
+            "The unreadable objects are lost if the nodes and disks that they need do not return.",
+        ),
+        (
+            status.overall.problems.iter().any(is_disk_fault),
+            "The tolerance can be lower until the problems with disks are resolved.",
         ),
         (
             status.layout.replication_factor == 1 && status.disks.iter().any(|node| node.disks.len() > 1),

@@ -2,13 +2,15 @@
 
 use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
 use serde_json::{Value, json};
-use trellis_cluster::DiskState;
+use trellis_cluster::{DiskState, Reason};
 use trellis_storage::WriteAdmission;
 use trellis_strategies::from_choices;
 
+use super::next_step::NextStep;
 use super::problem::Severity;
 use super::*;
 use crate::status::redundancy::writes::write_outage;
+use crate::status::{HealthState, LinkState};
 
 fn missing() -> Value {
     let none = json!({"rows": 0, "blocks": 0, "bytes": 0});
@@ -92,6 +94,71 @@ fn unreachable_node_is_reported_once_and_degrades_the_cluster() {
     assert_eq!(assess(&status), (Verdict::Degraded, expected));
     status.health.state = HealthState::Unwell;
     assert_eq!(assess(&status).0, Verdict::Unavailable);
+}
+
+#[test]
+fn repair_is_one_problem_that_includes_the_partitions_behind_it() {
+    let mut status = healthy();
+    let reasons = [Reason::Missed, Reason::Comparing, Reason::Starting];
+    set_missing_data(&mut status, &reasons.map(|reason| ("b", reason)));
+    for replica in &mut status.copies.below[1].replicas {
+        replica.missing.at_least.bytes = 1024;
+    }
+    let expected =
+        "node b is not in sync for 1 of 1 partitions: it is repairing its replicas, with at least 3.0 KiB left to copy";
+    assert_eq!(assess(&status), (Verdict::Degraded, vec![expected.to_owned()]));
+}
+
+/// The code and the next step of each problem of a node that reaches no other.
+fn outage(lost_relays: Vec<LostRelay>) -> Vec<(ProblemCode, Option<NextStep>)> {
+    let mut status = healthy();
+    status.health.state = HealthState::Unwell;
+    status.nodes[1].state = LinkState::Failing;
+    status.nodes[2].state = LinkState::Failing;
+    set_missing_data(&mut status, &[("b", Reason::Away), ("c", Reason::Away)]);
+    let facts = Facts {
+        lacks_quorum: true,
+        lost_relays,
+        ..Facts::default()
+    };
+    let diagnoses = diagnose(&status, facts).into_iter();
+    diagnoses.map(|found| (found.problem.code, found.step)).collect()
+}
+
+#[test]
+fn node_that_reaches_no_other_suspects_its_own_connection() {
+    use ProblemCode::{NoQuorum, NodeUnreachable};
+    let expected = [NoQuorum, NodeUnreachable, NodeUnreachable].map(|code| (code, Some(NextStep::CheckOwnConnection)));
+    assert_eq!(outage(Vec::new()), expected);
+}
+
+#[test]
+fn lost_relay_is_one_problem() {
+    let lost = LostRelay {
+        relay: "b".to_owned(),
+        cut_off: vec!["c".to_owned()],
+    };
+    assert_eq!(
+        outage(vec![lost]),
+        [(ProblemCode::NoQuorum, Some(NextStep::RestoreRelay))]
+    );
+}
+
+#[test]
+fn unreadable_objects_are_critical_but_not_lost() {
+    let facts = Facts {
+        needed_nodes: vec!["b".to_owned()],
+        needed_disks: vec!["c".to_owned()],
+        ..Facts::default()
+    };
+    let Assessment { state, problems } = Assessment::evaluate(&healthy(), facts);
+    assert_eq!(state, Verdict::Degraded);
+    assert_eq!(problems[0].severity, Severity::Critical);
+    assert_eq!(problems[0].code, ProblemCode::UnderReplicated);
+    assert_eq!(
+        problems[0].summary,
+        "some objects are unreadable without node b or a disk of node c"
+    );
 }
 
 #[test]
@@ -233,6 +300,19 @@ fn every_code_is_documented_and_no_warning_delays_a_wait() {
 }
 
 proptest! {
+    #[test]
+    fn next_step_is_one_sentence_and_expels_no_node(generated in from_choices(crate::encodings::status)) {
+        let mut status = healthy();
+        status.nodes = generated.nodes;
+        status.copies = generated.copies;
+        status.health.state = generated.health.state;
+        for problem in Assessment::evaluate(&status, Facts::default()).problems {
+            let action = problem.action.unwrap();
+            let is_harmful = action.contains("layout force") || action.contains("layout remove");
+            prop_assert!(!is_harmful && !action.contains(". "), "{action}");
+        }
+    }
+
     #[test]
     fn nothing_that_is_reported_as_wrong_is_healthy(status in from_choices(crate::encodings::status)) {
         let Assessment { state, problems } = Assessment::of(&status);

@@ -95,7 +95,7 @@ function Effects({ preview, name }) {
       <dt>Usable capacity</dt><dd>${bytes(preview.usable_bytes_before)} → ${bytes(preview.usable_bytes_after)}</dd>
       <${CodingFacts} coding=${preview.coding} name=${name} />
       <dt>Data to copy</dt>
-      <dd>${amount}${preview.seconds_while_serving > 0 && `, taking up to ${duration(preview.seconds_while_serving)}`}</dd>
+      <dd>${amount}${preview.seconds_while_serving > 0 && `, taking about ${duration(preview.seconds_while_serving)}`}</dd>
     </dl>
     <p>${preview.tolerance.summary}</p>
     <${CodingNotes} coding=${preview.coding} />

@@ -1,6 +1,6 @@
 //! Tests of the status of erasure coding and of the witness.
 
-use trellis_cluster::{ConditionReply, Missing, UnderReplicated};
+use trellis_cluster::{ConditionReply, Missing, ReplicaReport, UnderReplicated};
 use trellis_spec::layout::assign::Role;
 use trellis_spec::layout::{Knowledge, Member, initial};
 use trellis_spec::peer::Peer;
@@ -61,6 +61,7 @@ fn status_with(
                 replicas,
             }],
             conditions: online.clone().map(|member| (member.id, reply(member.id))).collect(),
+            nodes: (online.clone().map(|member| (member.id, ReplicaReport::default()))).collect(),
             ..Redundancy::default()
         },
         nodes: &[],
@@ -71,9 +72,10 @@ fn status_with(
 
 #[test]
 fn offline_and_incomplete_replicas_reduce_the_tolerated_losses() {
-    use Reason::{Away, Comparing, Starting};
+    use Reason::{Away, Comparing, Outdated, Starting};
     let losses = |faults: &[Reason]| status(&coded(Code::FourTwo), faults).unwrap().tolerated_losses;
-    assert_eq!(losses(&[Starting]), Some(2));
+    assert_eq!(losses(&[Outdated]), Some(2));
+    assert_eq!(losses(&[Starting]), Some(1));
     assert_eq!(losses(&[Away]), Some(1));
     assert_eq!(losses(&[Away, Comparing, Comparing]), Some(0));
     assert_eq!(losses(&[Away, Away, Away]), None);
