@@ -1,6 +1,7 @@
 //! `trellis repair`.
 
 mod import_blocks;
+mod lost;
 
 use std::path::PathBuf;
 
@@ -9,9 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 use trellis_admin::{Client, ClientError, DiscardVersion};
 use trellis_cluster::folder::NodeFolder;
-use trellis_cluster::{
-    AffectedBucket, AffectedRange, LossReport, LostObject, LostObjects, Worker, WorkerReport, WorkerState,
-};
+use trellis_cluster::{Worker, WorkerReport, WorkerState};
 use trellis_storage::{AllowedLoss, declare_block_directory_lost};
 
 use super::terminal::admin::AdminArgs;
@@ -20,15 +19,12 @@ use super::terminal::progress::{POLL_INTERVAL, Progress, Step};
 use super::worker::steps_of;
 use super::{CliResult, audit};
 
-const INCOMPLETE: &str =
-    "This report is incomplete, because the recovery from a forced layout is in progress; see `trellis status`.";
-
 /// Check and repair this node's data now. These checks also run automatically on a schedule.
 #[derive(Debug, Subcommand)]
 pub(super) enum Repair {
     Compare(Compare),
     Scrub(Scrub),
-    Lost(LostList),
+    Lost(lost::LostList),
     Reconcile(Reconcile),
     Discard(Discard),
     ImportBlocks(import_blocks::ImportBlocks),
@@ -55,41 +51,6 @@ pub(super) struct Scrub {
     options: RunOptions,
 }
 
-/// List the objects and incomplete multipart uploads that need a block which no node has, and the corrupt objects,
-/// K2V items and other records of which no node has an intact copy. Reading them fails.
-/// After a forced layout, also list missing objects and the affected key ranges.
-///
-/// Lost blocks are detected by anti-entropy repair. To detect them immediately after a failure, run `trellis repair
-/// compare --wait` on each node. Corrupt records are detected by reads and by `trellis repair scrub`.
-/// After a forced layout, the nodes check all objects, and `trellis status` shows the progress.
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  trellis repair lost --data /var/lib/trellis
-  trellis repair lost --json | jq -r '.objects[] | [.bucket, .key] | @tsv'")]
-pub(super) struct LostList {
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-impl LostList {
-    fn run(self) -> CliResult {
-        let admin = self.admin;
-        admin.with_node(async |mut node| {
-            let report: LossReport = node.get("/v1/lost").await?;
-            admin.print(&report, |report| {
-                let (missing, affected) = (format_missing(report), format_affected(report));
-                let incomplete = report.is_incomplete.then(|| INCOMPLETE.to_owned());
-                let corrupt = format_corrupt(report);
-                let shows_blocks = corrupt.is_none() || !report.blocks.objects.is_empty();
-                let blocks = shows_blocks.then(|| format_lost(&report.blocks));
-                let sections = [blocks, corrupt, missing, affected, incomplete];
-                sections.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
-            })
-        })
-    }
-}
-
 /// Reconcile the buckets with the data that survived a forced layout, and check this node's objects for lost data.
 ///
 /// Every node does this automatically after a forced layout, or at its first start if the layout was forced with an earlier
@@ -113,129 +74,6 @@ impl Reconcile {
             })
         })
     }
-}
-
-fn format_lost(lost: &LostObjects) -> String {
-    if lost.objects.is_empty() {
-        return "no objects with lost blocks are known".to_owned();
-    }
-    let mut lines: Vec<String> = lost.objects.iter().map(lost_object).collect();
-    if lost.more > 0 {
-        lines.push(format!(
-            "and about {} more, which will be listed once these are restored or deleted",
-            lost.more
-        ));
-    }
-    lines.push(
-        "\nFirst bring back any offline node or missing disk. That includes a node that was removed or replaced, but \
-         upgrade it before you start it, because 0.3.0 and earlier then erase their data. If only its disk is readable, \
-         or it was declared lost, run `trellis repair import-blocks`. That also finds intact files in a node's `damaged` \
-         directory. Restore the objects from a backup, or delete them, \
-         only if they are still listed then. For an incomplete multipart upload, upload the parts again, or abort it by \
-         its upload ID."
-            .to_owned(),
-    );
-    lines.join("\n")
-}
-
-fn format_corrupt(report: &LossReport) -> Option<String> {
-    if report.corrupt.is_empty() {
-        return None;
-    }
-    let mut lines = vec!["Corrupt, without an intact copy:".to_owned()];
-    for row in &report.corrupt {
-        lines.push(match row.is_confirmed {
-            true => format!("  {}", row.description),
-            false => format!("  {} (an unreachable node may have a copy)", row.description),
-        });
-    }
-    if report.corrupt_is_truncated {
-        lines.push("  and more, which will be listed once these are restored or deleted".to_owned());
-    }
-    lines.push(
-        "If a node is offline, start it first. Upgrade a removed or replaced node before that, because 0.3.0 and earlier \
-         then erase their data. Otherwise overwrite objects and items from a backup, or delete them; see \
-         docs/operate/corrupt-files.md."
-            .to_owned(),
-    );
-    Some(lines.join("\n"))
-}
-
-fn format_missing(report: &LossReport) -> Option<String> {
-    if report.missing.is_empty() && !report.missing_is_truncated {
-        return None;
-    }
-    let mut lines = vec!["These objects have blocks, but a forced layout has lost their metadata:".to_owned()];
-    for object in &report.missing {
-        lines.push(format!("  {:?} in {}", object.key, bucket(object.bucket.as_deref())));
-    }
-    if report.missing_is_truncated {
-        lines.push("  and more, which will be listed once these are restored or deleted".to_owned());
-    }
-    lines.push(
-        "Restore them from a backup, or delete their keys to accept the loss. An upload that was interrupted can appear here \
-         too."
-            .to_owned(),
-    );
-    Some(lines.join("\n"))
-}
-
-fn format_affected(report: &LossReport) -> Option<String> {
-    let mut lines: Vec<String> = report.affected_buckets.iter().flat_map(affected_parts).collect();
-    if !lines.is_empty() {
-        let heading =
-            "Compare these with a backup. Their partitions lost a majority, and not every loss leaves a trace:";
-        lines.insert(0, heading.to_owned());
-    }
-    if report.may_lack_buckets {
-        lines.push(
-            "The list of buckets lost its majority too, or was restored, so entire buckets can be missing.".to_owned(),
-        );
-    }
-    (!lines.is_empty()).then(|| lines.join("\n"))
-}
-
-fn affected_parts(affected: &AffectedBucket) -> Vec<String> {
-    let items = affected.affects_items.then(|| "K2V items".to_owned());
-    let parts = affected.ranges.iter().map(affected_range).chain(items);
-    let (bucket, layout) = (bucket(affected.bucket.as_deref()), affected.layout);
-    parts
-        .map(|part| format!("  {bucket}, layout {layout}: {part}"))
-        .collect()
-}
-
-fn affected_range(range: &AffectedRange) -> String {
-    let keys = match (range.from.as_str(), &range.to) {
-        ("", None) => "all keys".to_owned(),
-        ("", Some(to)) => format!("keys before {to:?}"),
-        (from, None) => format!("keys from {from:?}"),
-        (from, Some(to)) => format!("keys from {from:?} and before {to:?}"),
-    };
-    match range.has_surviving_replica {
-        true => format!("{keys} (recent changes can be lost)"),
-        false => format!("{keys} (no replica survived)"),
-    }
-}
-
-fn bucket(name: Option<&str>) -> String {
-    match name {
-        Some(name) => format!("bucket {name:?}"),
-        None => "a bucket whose name cannot be read now".to_owned(),
-    }
-}
-
-fn lost_object(object: &LostObject) -> String {
-    let parts: Vec<String> = object.parts.iter().map(u16::to_string).collect();
-    let parts = match parts.as_slice() {
-        [] => String::new(),
-        [part] => format!(", part {part}"),
-        several => format!(", parts {}", several.join(", ")),
-    };
-    let id = object
-        .upload_id
-        .as_ref()
-        .map_or_else(String::new, |id| format!(", upload id {id}"));
-    format!("{}{parts}{id}", object.describe(usize::MAX))
 }
 
 /// Permanently remove a version whose metadata is lost on its only replica, whatever its lock was.

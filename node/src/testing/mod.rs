@@ -22,8 +22,9 @@ pub mod disk {
 /// The problems and the tolerance that a simulated node reports.
 #[doc(hidden)]
 pub mod health {
-    pub use trellis_admin::evaluate_simulated;
     pub use trellis_admin::layout::Tolerance;
+    pub use trellis_admin::{Diagnosis, NextStep, SimulatedStatus, evaluate_simulated, simulated_status};
+    pub use trellis_cluster::{LossReport, handover_of, import_block, report_losses};
 }
 
 /// The generations of a simulated node's cluster secret.

@@ -147,7 +147,7 @@ fn import_restores_a_lost_block_and_skips_other_files() {
 
     let misplaced = disk
         .path()
-        .join(format!("damaged/{}-0", BlockName::of(b"another block")));
+        .join(format!("blocks/damaged/{}-0", BlockName::of(b"another block")));
     fs::create_dir(misplaced.parent().unwrap()).unwrap();
     fs::rename(block_file(disk.path(), &content), misplaced).unwrap();
     fs::remove_file(block_file(&data_dir, &content)).unwrap();

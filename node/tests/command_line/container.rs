@@ -276,6 +276,19 @@ fn health_checks_survive_a_rollback_and_mistakes_that_the_node_has_not_loaded() 
 }
 
 #[test]
+fn wait_on_the_inviting_node_covers_a_pending_join() {
+    let mut containers = [(); 3].map(|()| Container::new());
+    let [home, office, garden] = &mut containers;
+    let _home = home.start(&[]);
+    let invitation = home.invitation();
+    let _office = office.start(&[("TRELLIS_JOIN", &invitation), ("TRELLIS_ZONE", "office")]);
+    let _garden = garden.start(&[("TRELLIS_JOIN", &invitation), ("TRELLIS_ZONE", "garden")]);
+    home.run("wait --timeout 2m");
+    let status: Value = serde_json::from_str(&home.run("status --json")).unwrap();
+    assert_eq!(status["layout"]["replication_factor"], 3, "{status}");
+}
+
+#[test]
 fn variables_of_the_first_start_take_effect_later_or_are_reported() {
     let (mut home, mut office, mut garden) = (Container::new(), Container::new(), Container::new());
     let _home = home.start(&[]);

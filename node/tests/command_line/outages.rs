@@ -1,6 +1,7 @@
 //! Probes and the status during warnings, and during outages that leave some requests working.
 
 use std::fs;
+use std::process::{Command, Stdio};
 
 use serde_json::Value;
 use trellis_node::admin::Client;
@@ -131,6 +132,54 @@ fn dead_node_fails_only_the_strict_probe_and_lowers_the_stated_tolerance() {
     await_strict_probe(&mut nodes[0], &servers.endpoints[0], 503, "degraded");
     assert_eq!(probes(&servers.endpoints[0]), [Some(200); 2]);
     assert_eq!(tolerated(), 0);
+}
+
+/// The lines that `trellis status` prints on a terminal, which `script` provides.
+fn status_on_terminal(config: &str, options: &str) -> Vec<String> {
+    let command = format!(
+        "'{}' status --config '{config}' {options}",
+        env!("CARGO_BIN_EXE_trellis")
+    );
+    let mut script = Command::new("script");
+    let output = script
+        .args(["-qc", &command, "/dev/null"])
+        .stdin(Stdio::null())
+        .output();
+    let text = String::from_utf8(output.unwrap().stdout).unwrap();
+    text.lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn status_on_a_terminal_is_short_and_names_the_cause_of_an_outage_once() {
+    let (servers, mut nodes) = start_small(3, "1_000_000_000_000");
+    let config = servers.config(1);
+    servers.run_on(1, &["wait"]);
+    let lines = status_on_terminal(&config, "");
+    assert_eq!(lines[0], "health   healthy");
+    assert!(
+        lines[1].starts_with("failures Keeps serving") && lines.len() <= 10,
+        "{lines:#?}"
+    );
+    let full = status_on_terminal(&config, "--full").join("\n");
+    for text in [full, status(&["--config", &config])] {
+        assert!(text.contains("\nstorage ") && text.contains("DISCONNECTS"), "{text}");
+    }
+
+    nodes.split_off(1).into_iter().for_each(Process::kill);
+    nodes[0].wait_until("the outage is detected", || {
+        codes(&servers, 1) == ["no-quorum", "node-unreachable", "node-unreachable"]
+    });
+    let lines = status_on_terminal(&config, "");
+    let advice = lines
+        .iter()
+        .filter(|line| line.contains("own network connection first"));
+    assert_eq!(advice.count(), 1, "{lines:#?}");
+    assert!(lines.iter().all(|line| line.len() < 200), "{lines:#?}");
+    let text = status(&["--config", &config]);
+    assert!(
+        !text.contains("layout force") && !text.contains("layout remove"),
+        "{text}"
+    );
 }
 
 #[test]

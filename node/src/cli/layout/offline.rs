@@ -16,7 +16,7 @@ pub(super) fn cannot_move(stuck: &Stuck) -> String {
         .collect();
     format!(
         "CANNOT MIGRATE: {} of {} partitions have no quorum. Unreachable nodes: {}. Start them or, if they have \
-         failed permanently, see: trellis layout force --help",
+         failed permanently, see docs/operate/disaster-recovery.md",
         stuck.partitions,
         stuck.of,
         offline.join(", ")
@@ -85,8 +85,7 @@ pub(super) fn waiting_for(offline: &[RoleReport], options: &str) -> String {
         .sum::<usize>();
     format!(
         "Waiting for {}, which is unreachable and still has to sync {}. Keep removed nodes running. If it has failed \
-         permanently, run trellis node replace {first} NEW{options} or, if enough nodes remain, trellis layout remove \
-         {first}{options}",
+         permanently, run trellis node replace {first} NEW{options}",
         nodes.join(", "),
         counted(shares.div_ceil(2) as u64, "partition", "partitions"),
         first = nodes.first().copied().unwrap_or("NODE"),

@@ -1,40 +1,40 @@
 //! `trellis status`.
 //!
-//! In the status, `storage.taking` is the set of writes that the node accepts, and `storage.returning` is the
-//! reclaimable space. Where a function takes `options`, they are the command-line options that select the queried node,
-//! and are appended to the commands that it suggests.
+//! Where a function takes `options`, they are the command-line options that select the queried node, and are appended to
+//! the commands that it suggests.
 
 mod copies;
 mod disks;
 mod relays;
+mod short;
+mod storage;
 mod uploads;
 mod webhooks;
 mod work;
 
-use std::path::Path;
+use std::io::{IsTerminal, stdout};
 
 use clap::Args;
 use serde::Deserialize;
 use trellis_admin::layout::Transition;
 use trellis_admin::{
-    self as admin, Assessment, BlockFolderStatus, HealthState, LayoutStatus, LinkState, NoRole, NodeRole, NodeStatus,
-    ProblemCode, Protection, SharesStatus, StatusReport, StorageStatus, Uplink, Verdict, describe_address_conflict,
+    self as admin, Assessment, HealthState, LayoutStatus, LinkState, NoRole, NodeRole, NodeStatus, ProblemCode,
+    Protection, SharesStatus, StatusReport, Uplink, Verdict, describe_address_conflict,
 };
-use trellis_cluster::{DiskReport, DiskState};
-use trellis_storage::{FolderState, WriteAdmission};
 
 use super::layout::healing::status_lines;
 use super::names::Names;
 use super::terminal::admin::AdminArgs;
-use super::terminal::output::{Exit, bit_rate, bytes, counted, format_duration, quoted, short_id, table};
+use super::terminal::output::{Exit, bit_rate, bytes, counted, format_duration, short_id, table};
 use super::{CliResult, shards};
+use storage::{accepted_writes, block_directory_line, free_bytes, own_disk, reclaimable_space};
 
-/// Show the health of the cluster: the verdict, replication, connections to other nodes, and the disks of all nodes.
+/// Show the health of the cluster: the verdict, the problems, the failures that it survives, and its nodes.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trellis status                                  query the node of `trellis dev`
-  trellis status --data /var/lib/trellis
+  trellis status --full --data /var/lib/trellis
   trellis status --json | jq .overall
   trellis status >/dev/null || echo 'the cluster needs attention'
 
@@ -50,6 +50,10 @@ pub(super) struct Status {
     /// of partitions, lost objects, older nodes and shard moves.
     #[arg(long)]
     brief: bool,
+    /// Also show replication, storage, background work, connections and disks. This is the default if the output is not
+    /// a terminal.
+    #[arg(long)]
+    full: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -63,6 +67,10 @@ impl Status {
     pub(super) fn run(self) -> CliResult {
         let admin = self.admin;
         let route = if self.brief { "/v1/status/brief" } else { "/v1/status" };
+        let to_text = match self.full || !stdout().is_terminal() {
+            true => to_text,
+            false => short::to_text,
+        };
         admin.with_node(async |mut node| {
             // A flattened `Status` cannot be deserialised, because it has maps with numeric keys.
             let json: serde_json::Value = node.get(route).await?;
@@ -74,6 +82,7 @@ impl Status {
                 healing: Option::deserialize(&json["healing"])?,
                 shares: Option::deserialize(&json["shares"])?,
                 former_owners: Option::deserialize(&json["former_owners"])?.unwrap_or_default(),
+                joining: Option::deserialize(&json["joining"])?.unwrap_or_default(),
                 protection: Option::deserialize(&json["protection"])?,
                 relayed_links: Option::deserialize(&json["relayed_links"])?.unwrap_or_default(),
             };
@@ -99,11 +108,6 @@ fn to_text(report: &StatusReport, options: &str) -> String {
         Some(this_node) => format!("in zone {}", this_node.zone),
         None => "without a role".to_owned(),
     };
-    // Suggest a role only for a healthy node, because an unhealthy one may never be able to have a role again.
-    let is_healthy = status.health.state == HealthState::Well;
-    let next_step = this_node
-        .filter(|_| is_healthy)
-        .and_then(|this_node| without_role(this_node, options));
     let route = |node: &NodeStatus| relays::route(&report.relayed_links, &status.id, &node.id, &names);
     let rows = status.nodes.iter().map(|node| node_row(node, route(node), uplink));
     let nodes = table(
@@ -126,34 +130,24 @@ fn to_text(report: &StatusReport, options: &str) -> String {
         .iter()
         .filter_map(|node| problem(node, &status.nodes, &names, options))
         .collect();
-    let others = status.nodes.iter().filter(|node| node.state == LinkState::Connected);
-    let unassigned = others.filter_map(|node| {
-        Some(format!(
-            "\n{}: {}",
-            names.with_id(&node.id),
-            without_role(node, options)?
-        ))
-    });
-    let former_owners = report.former_owners.iter();
-    let former_owners = former_owners.map(|node| format!("\n{}: {}", names.with_id(&node.id), node.summary));
     format!(
         "node     {id} {zone}, trellis {version}, up {uptime}{next_step}
 data     {directory}
-health   {health}{protection}{relayed}
+health   {health}{reason}{protection}{relayed}
 layout   {number}: {partitions} partitions, {replicas} each{migration}{too_few}
 replicas {copies}{shares}{work}{moves}{limit}{healing}
 storage  log {log}, index {index}, blocks {blocks}; {free} free (excluding a reserve of {min_free}), {accepted_writes}; start {start}{reclaimable}{block_directories}
 uploads  {uploads}{webhooks}{upgrade}
 
-{nodes}{problems}{unassigned}{former_owners}
+{nodes}{problems}{unassigned}
 
 {disks}",
         id = short_id(&status.id),
         version = status.version,
         uptime = format_duration(status.uptime_seconds),
-        next_step = next_step.map_or_else(String::new, |next_step| format!("\n         it {next_step}")),
-        unassigned = unassigned.collect::<String>(),
-        former_owners = former_owners.collect::<String>(),
+        next_step = own_role(status, options).map_or_else(String::new, |advice| format!("\n         it {advice}")),
+        unassigned = unassigned_nodes(report, &names, options),
+        reason = serving_reason(status),
         directory = status.data_folder,
         health = health(&status.overall),
         protection = report.protection.as_ref().map_or_else(String::new, protection),
@@ -189,23 +183,9 @@ too_few = layout.partitions_warning.as_ref().map_or_else(String::new, |text| for
     )
 }
 
-/// The free space of a local directory as the table of disks shows it, so that one disk has one figure.
-fn free_bytes(status: &admin::Status, directory: &str) -> Option<u64> {
-    own_disk(status, directory)?.free_bytes
-}
-
-/// This node's report about one of its directories.
-fn own_disk<'a>(status: &'a admin::Status, directory: &str) -> Option<&'a DiskReport> {
-    let own_disks = status.disks.iter().find(|node| node.id == status.id)?;
-    own_disks.disks.iter().find(|disk| disk.folder == directory)
-}
-
 /// The verdict, followed by each problem and its next step.
 fn health(assessment: &Assessment) -> String {
-    let mut text = match assessment.state {
-        Verdict::Healthy => assessment.state.name().to_owned(),
-        Verdict::Degraded | Verdict::Unavailable => assessment.state.name().to_uppercase(),
-    };
+    let mut text = verdict(assessment.state);
     for problem in &assessment.problems {
         text += &format!("\n         - {}", problem.summary);
         if problem.code != ProblemCode::Other {
@@ -216,6 +196,42 @@ fn health(assessment: &Assessment) -> String {
         }
     }
     text
+}
+
+fn verdict(state: Verdict) -> String {
+    match state {
+        Verdict::Healthy => state.name().to_owned(),
+        Verdict::Degraded | Verdict::Unavailable => state.name().to_uppercase(),
+    }
+}
+
+/// The reason that the readiness probe gives, if it has more details than the problems.
+fn serving_reason(status: &admin::Status) -> String {
+    let reason = &status.health.reason;
+    let is_shown = status.overall.problems.iter().any(|problem| problem.summary == *reason);
+    match status.health.state == HealthState::Well || is_shown {
+        true => String::new(),
+        false => format!("\nserving  {reason}"),
+    }
+}
+
+/// Explains why this node has no role. A node that does not serve may never be able to have one again.
+fn own_role(status: &admin::Status, options: &str) -> Option<String> {
+    let this_node = status.nodes.iter().find(|node| node.id == status.id)?;
+    without_role(this_node, options).filter(|_| status.health.state == HealthState::Well)
+}
+
+/// A line for each other connected node without a role, and for each node that has data from an earlier layout.
+fn unassigned_nodes(report: &StatusReport, names: &Names<'_>, options: &str) -> String {
+    let advice = |node: &NodeStatus| match report.joining.contains(&node.id) {
+        true => Some("is joining; if that does not finish, its log has the reason".to_owned()),
+        false => without_role(node, options),
+    };
+    let others = (report.status.nodes.iter()).filter(|node| node.state == LinkState::Connected);
+    let others = others.filter_map(|node| Some((&node.id, advice(node)?)));
+    let former_owners = (report.former_owners.iter()).map(|node| (&node.id, node.summary.clone()));
+    let line = |(id, text): (&String, String)| format!("\n{}: {text}", names.with_id(id));
+    others.chain(former_owners).map(line).collect()
 }
 
 fn protection(protection: &Protection) -> String {
@@ -260,102 +276,6 @@ fn migration_summary(layout: &LayoutStatus, names: &Names<'_>, options: &str) ->
         }
     };
     format!("; {remaining} (`trellis layout history{options}`)")
-}
-
-/// The line for a block directory. It is omitted if the directory is in use and has no configured capacity.
-fn block_directory_line(directory: &BlockFolderStatus, status: &admin::Status) -> String {
-    let data_dir = &status.data_folder;
-    if directory.capacity_bytes.is_none() && directory.how == FolderState::InUse {
-        return String::new();
-    }
-    let size = |size: Option<u64>| size.map_or_else(|| "-".to_owned(), bytes);
-    let next_step = match &directory.how {
-        FolderState::InUse if directory.capacity_bytes == Some(0) => format!(
-            "\n         the scrub moves its blocks to other disks; to start it now, run: trellis repair scrub --wait --data {}",
-            quoted(Path::new(data_dir))
-        ),
-        FolderState::InUse => String::new(),
-        FolderState::ReadOnly(_) => {
-            "\n         check the disk, then remount it for writing; after an I/O error, restart the node".to_owned()
-        }
-        FolderState::Emptied(_) => "\n         no action is needed; it is back in use within a minute".to_owned(),
-        FolderState::Away(_) => format!(
-            "\n         mount the disk. If it has failed permanently, stop the node, provide an empty directory on \
-             another disk, run this command, and start the node. Blocks without another replica are lost:\
-             \n         trellis repair replace-folder {} --data {}",
-            quoted(Path::new(&directory.path)),
-            quoted(Path::new(data_dir))
-        ),
-    };
-    format!(
-        "\nblocks   {}: {} used of {}, {} free, {}{next_step}",
-        directory.path,
-        size(directory.used_bytes),
-        size(directory.capacity_bytes),
-        size(free_bytes(status, &directory.path).or(directory.free_bytes)),
-        directory.how
-    )
-}
-
-/// The space that will be reclaimed from deleted data, and when a full disk will accept writes again.
-fn reclaimable_space(storage: &StorageStatus) -> String {
-    if is_unwritable(storage) {
-        return String::new();
-    }
-    let is_full = storage.taking != WriteAdmission::Everything;
-    let Some(space) = storage.returning else {
-        return match is_full {
-            true => "\n         new data is rejected until you delete data or add capacity".to_owned(),
-            false => String::new(),
-        };
-    };
-    let next_step = match space.writes_in_s {
-        Some(seconds) => format!("; new data will be accepted in about {}", format_duration(seconds)),
-        None if is_full => "; that is not enough for new data: delete more data or add capacity".to_owned(),
-        None => String::new(),
-    };
-    let reasons = [
-        (
-            space.upload_timeout_bytes,
-            "the upload timeout, because it was written recently",
-        ),
-        (space.grace_bytes, "the grace period for downloads"),
-        (
-            space.quorum_bytes,
-            "a quorum, which takes longer while nodes are offline",
-        ),
-    ];
-    let reasons = reasons.map(|(size, reason)| match size {
-        0 => String::new(),
-        size => format!("\n           {} is waiting for {reason}", bytes(size)),
-    });
-    let reasons = reasons.concat();
-    format!(
-        "\n         {} of deleted data will be reclaimed within {}{next_step}{reasons}",
-        bytes(space.bytes),
-        format_duration(space.all_in_s.max(1))
-    )
-}
-
-/// Whether writes are rejected although there is free space, for example on a read-only file system.
-fn is_unwritable(storage: &StorageStatus) -> bool {
-    storage.taking == WriteAdmission::Nothing && storage.free_bytes > storage.min_free_bytes
-}
-
-/// Describes the writes that the node accepts. `data_dir_state` is the state of its data directory, which can show a
-/// fault before a write to the row store has failed.
-fn accepted_writes(storage: &StorageStatus, data_dir_state: Option<DiskState>) -> &'static str {
-    let is_unusable =
-        |directory: &BlockFolderStatus| directory.how != FolderState::InUse || directory.free_bytes == Some(0);
-    let rejects_blocks = !storage.block_folders.is_empty() && storage.block_folders.iter().all(is_unusable);
-    match storage.taking {
-        _ if is_unwritable(storage) || data_dir_state == Some(DiskState::ReadOnly) => "NOT WRITABLE: only reads",
-        WriteAdmission::Everything if data_dir_state == Some(DiskState::Full) => "OUT OF INODES: writes can fail",
-        WriteAdmission::Everything if rejects_blocks => "NO NEW BLOCKS: only small objects, reads and deletes",
-        WriteAdmission::Everything => "accepting writes",
-        WriteAdmission::Upkeep => "NEARLY FULL: only reads and deletes",
-        WriteAdmission::Nothing => "FULL: only reads",
-    }
 }
 
 fn background_limit(bytes_per_s: u64) -> String {
@@ -422,8 +342,6 @@ fn without_role(node: &NodeStatus, options: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use trellis_admin::status::ReclaimableSpace;
-
     use super::*;
 
     #[test]
@@ -440,36 +358,5 @@ mod tests {
         assert!(output(Transition::Copying { shares: 2 }).contains("1 partition replica left to copy"));
         assert!(output(Transition::Waiting { nodes }).contains("waiting for 0123abcd"));
         assert!(output(Transition::Moving).contains("migrating"));
-    }
-
-    #[test]
-    fn full_disk_shows_when_it_will_accept_writes_again() {
-        let output = |writes_in_s| {
-            reclaimable_space(&StorageStatus {
-                start_counter: 1,
-                commit_counter: 1,
-                log_bytes: 0,
-                index_bytes: 0,
-                blocks_bytes: 0,
-                block_folders: Vec::new(),
-                free_bytes: 0,
-                min_free_bytes: 1,
-                taking: WriteAdmission::Upkeep,
-                returning: Some(ReclaimableSpace {
-                    bytes: 5_000_000,
-                    all_in_s: 90,
-                    writes_in_s,
-                    grace_bytes: 5_000_000,
-                    ..ReclaimableSpace::default()
-                }),
-            })
-        };
-        let soon = output(Some(45));
-        assert!(soon.contains("new data will be accepted in about 45 s"), "{soon}");
-        assert!(
-            soon.ends_with("is waiting for the grace period for downloads"),
-            "{soon}"
-        );
-        assert!(output(None).contains("that is not enough for new data"));
     }
 }

@@ -10,14 +10,14 @@ use trellis_cluster::Amount;
 use trellis_env::Env;
 
 use super::admin::{AdminArgs, seconds};
-use super::output::{Exit, format_duration, note, print};
+use super::output::{Exit, format_duration, note, print, short_id};
 use super::progress::{POLL_INTERVAL, Progress, Step};
 use crate::cli::CliResult;
 
 /// Wait until all replicas are in sync. Use this in scripts that restart or change one node at a time.
 ///
 /// The command succeeds once no data migration is in progress and `trellis status` shows the replicas as `in sync`.
-/// It also waits for a node that is not running yet or cannot vote. Warnings do not delay it.
+/// It also waits for a node that is not running yet or cannot vote, and for a confirmed join. Warnings do not delay it.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -69,7 +69,8 @@ impl Wait {
                 match response {
                     Ok(json) => {
                         let status = Status::deserialize(&json)?;
-                        let in_sync = status.is_settled();
+                        let joining = json["joining"][0].as_str();
+                        let in_sync = status.is_settled() && joining.is_none();
                         if in_sync || is_expired {
                             drop(progress);
                             let shares = &json["shares"];
@@ -77,7 +78,7 @@ impl Wait {
                             if shares["code"].is_string() && !is_converted {
                                 note("the conversion between copies and fragments may continue; see `trellis status`");
                             }
-                            return self.finish(&status, in_sync, elapsed);
+                            return self.finish(&status, joining, in_sync, elapsed);
                         }
                         progress.show(&step(&status));
                     }
@@ -90,7 +91,8 @@ impl Wait {
         })
     }
 
-    fn finish(&self, status: &Status, full: bool, elapsed: Duration) -> CliResult {
+    /// `joining` is the ID of a node whose join has not finished.
+    fn finish(&self, status: &Status, joining: Option<&str>, full: bool, elapsed: Duration) -> CliResult {
         let copies = &status.copies;
         let output = WaitOutput {
             full,
@@ -100,6 +102,11 @@ impl Wait {
         };
         print(self.admin.is_json(), &output, || match full {
             true => format!("all replicas are in sync after {}", format_duration(output.seconds)),
+            false if let Some(id) = joining => format!(
+                "timed out after {}: node {} has not finished joining, and its log has the reason",
+                format_duration(output.seconds),
+                short_id(id)
+            ),
             false if copies.partitions_below == 0 => format!(
                 "timed out after {}: data is migrating, or a node cannot vote",
                 format_duration(output.seconds)

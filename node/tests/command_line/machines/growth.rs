@@ -95,6 +95,7 @@ fn single_joins_reach_three_replicas_after_another_change_and_after_a_disaster()
         preview.contains("3 are desired") && preview.contains("A single node stores"),
         "{preview}"
     );
+    assert!(preview.contains("MAY ONLY BE CUT OFF"), "{preview}");
     cluster.run(&format!("{force} --version 4 --yes-lose-data"));
 
     let _second = cluster.join("office", 2, "will have 2 replicas");
@@ -205,9 +206,9 @@ fn node_that_restarts_while_half_of_the_nodes_are_down_reports_that_it_cannot_se
     shed.kill();
     office.wait_until("the status warns of a restart", || {
         let status = status();
-        status.contains("half of the storage nodes are down") && status.contains("trellis layout force")
+        status.contains("half of the storage nodes are down") && status.contains("disaster-recovery.md")
     });
-    assert!(!status().contains("no-quorum"));
+    assert!(!status().contains("no-quorum") && !status().contains("layout force"));
 
     office.kill();
     cluster.serve("office").wait_until("the status reports the outage", || {
