@@ -108,6 +108,14 @@ impl Interceptor {
         }
     }
 
+    /// Lets new messages pass while `work` runs. Those that are already held stay so.
+    pub(crate) async fn bypass<T>(&self, work: impl Future<Output = T>) -> T {
+        let subject = self.state.lock().subject.take();
+        let result = work.await;
+        self.state.lock().subject = subject;
+        result
+    }
+
     /// Whether the interceptor has stopped holding messages.
     pub(crate) fn is_over(&self) -> bool {
         self.state.lock().is_over

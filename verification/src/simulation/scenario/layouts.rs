@@ -266,8 +266,10 @@ impl LayoutSequence {
     pub(super) async fn drop_rows(&self, node_index: usize) -> Result<(), String> {
         let migrator = self.world.cluster.migrator(node_index).ok_or("its node is down")?;
         let node = self.world.cluster.node(node_index);
-        let result = node.run(async move { migrator.work().await });
-        result.await.map_err(|_| "its node crashed".to_owned())?;
+        // The model's step has no messages, but the node first obtains the evidence of the owners.
+        let handover = node.run(async move { migrator.leave().await });
+        let result = self.interceptor.bypass(handover).await;
+        _ = result.map_err(|_| "its node crashed".to_owned())?;
         self.world.sim.sleep(super::STEP_DELAY).await;
         match self.has_rows(node_index) {
             true => Err(format!("{} keeps its rows", node_name(node_index))),
