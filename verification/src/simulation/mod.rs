@@ -64,7 +64,7 @@ use trellis_node::testing::simulation::Simulation;
 use crate::history::Operation;
 use crate::history::anomaly::Kind;
 use crate::k2v::nanos;
-use checks::{progress, tolerance};
+use checks::{progress, status, tolerance};
 use cluster::SimulatedCluster;
 use config::forced::Choice;
 use config::params::Params;
@@ -224,7 +224,7 @@ async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run
         };
         let inspection = world.params.inspects_disks.then_some(async {
             let disks = inspection::run(&world, &faults_ended);
-            tokio::join!(disks, inspection::poll_redundancy(&world, &faults_ended))
+            tokio::join!(disks, status::poll(&world, &faults_ended))
         });
         let (is_intact, _) = tokio::join!(
             workloads.with_waiting_requests(faults.boxed_local()),

@@ -71,3 +71,38 @@ fn rows_that_are_dropped_on_an_announcement_are_detected() {
         runs.assert_bug_detected("rows-dropped-on-announcement", &[violation]);
     }
 }
+
+#[test]
+fn status_stays_true_while_a_disk_is_rebuilt_or_missing() {
+    let runs = Runs::forced([
+        &format!("{CODED} {ONE_DISASTER} disaster=rebuild"),
+        &format!("{COPIES} {ONE_DISASTER} disaster=unmount"),
+    ]);
+    runs.assert_pass_with(&[
+        "disasters: a block disk was replaced",
+        "advice: a disk was mounted",
+        "status: a healthy verdict was checked",
+        "status: a stated tolerance was checked",
+    ]);
+}
+
+#[test]
+fn status_that_ignores_a_rebuild_is_detected() {
+    let runs = Runs::forced([&format!("{COPIES} {ONE_DISASTER} disaster=rebuild")]);
+    runs.assert_bug_detected("full-unseen", &["reports a healthy cluster, but", "can fail, but"]);
+}
+
+#[test]
+fn operator_follows_the_advice_and_destroys_nothing_recoverable() {
+    let blocks = replaced_node_returns("blocks");
+    let runs = Runs::forced([
+        &format!("{COPIES} {ONE_DISASTER} disaster=death"),
+        &format!("{blocks} fate=destroyed"),
+        &format!("{blocks} fate=stopped"),
+    ]);
+    runs.assert_pass_with(&[
+        "advice: a node was replaced",
+        "advice: a removed node was erased",
+        "advice: a lost object was deleted",
+    ]);
+}

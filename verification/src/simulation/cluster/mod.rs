@@ -23,6 +23,7 @@ use trellis_node::link::{Message, PeerId, Service, VERSION};
 use trellis_node::storage::{Blocks, MemoryBlockDisk, MemoryDisk, Rows};
 use trellis_node::store::ClusterStore;
 use trellis_node::store::assembly::{AssembledNode, NodeBuilder, NodeParts};
+use trellis_node::testing::health::{SimulatedStatus, simulated_status};
 use trellis_node::testing::network::{Faults, SimulatedNetwork};
 use trellis_node::testing::simulation::{SimulatedNode, Simulation};
 use trellis_s3api::error::StoreError;
@@ -305,6 +306,14 @@ impl SimulatedCluster {
     pub(crate) async fn redundancy(&self, index: usize) -> Option<Redundancy> {
         let (node, coordinator) = self.coordinator(index)?;
         node.run(async move { coordinator.redundancy().await }).await.ok()
+    }
+
+    /// A node's status, or `None` if it is down, crashes, or has never been in a layout.
+    pub(crate) async fn status(&self, index: usize) -> Option<SimulatedStatus> {
+        let (node, coordinator) = self.coordinator(index)?;
+        let links = self.network.relayed_links();
+        let status = node.run(async move { simulated_status(&coordinator, &links).await });
+        status.await.ok()?
     }
 
     /// The index of the node with this ID.

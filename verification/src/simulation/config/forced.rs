@@ -185,7 +185,7 @@ pub(crate) enum Choice {
     BucketCoded,
     /// The number of disasters in a run.
     Disasters,
-    /// A disaster: death, retirement, majority or restore.
+    /// A disaster: death, retirement, majority, restore, rebuild or unmount.
     Disaster,
     /// What becomes of a node that dies in a disaster: returns-early, returns, stopped or destroyed.
     Fate,

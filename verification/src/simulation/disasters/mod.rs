@@ -1,12 +1,16 @@
 //! Disasters: faults beyond the tolerance, from which an operator recovers as the manual says.
 //!
 //! Data may be lost, and a recovery may stall. No node may panic, return bytes that no client wrote, or
-//! [remove](super::removals) the last copy of what is left.
+//! [remove](super::removals) the last copy of what is left. The [status](super::checks::status) must stay true, and its
+//! [advice] must destroy nothing that could be recovered.
 
+mod advice;
 mod damage;
+mod disks;
 mod operator;
 mod workload;
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -14,6 +18,7 @@ use trellis_node::cluster::Limits;
 use trellis_spec::quorum::majority;
 
 use super::World;
+use super::checks::status;
 use super::config::forced::Choice;
 use super::config::params::{ClockSkew, Params};
 use super::config::sim::SimHandle;
@@ -32,7 +37,7 @@ const MIGRATION_DELAY_MAX: Duration = Duration::from_millis(300);
 /// The longest delay of a slow link. It makes a migration last.
 const LAG_MAX: Duration = Duration::from_millis(100);
 
-/// A fault of entire nodes, and the operator's response.
+/// A fault of entire nodes or disks, and the operator's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Disaster {
@@ -44,6 +49,10 @@ pub(crate) enum Disaster {
     Majority,
     /// Most nodes are restored from backups of different moments, and are adopted.
     Restore,
+    /// The block disk of a node is replaced, and is rebuilt under a bandwidth limit.
+    Rebuild,
+    /// The block disk of a node is unmounted.
+    Unmount,
 }
 
 /// When data is destroyed, relative to the migration that the operator starts.
@@ -113,28 +122,33 @@ pub(super) async fn run(world: &World) {
         workload,
         operator: Operator::new(world),
     };
-    for _ in 0..world.sim.choose(Choice::Disasters, 1 + world.sim.below(3)) {
-        if !Box::pin(run.strike()).await || !world.journal.failures().is_empty() {
-            break;
+    let is_finished = Cell::new(false);
+    let strikes = async {
+        for _ in 0..world.sim.choose(Choice::Disasters, 1 + world.sim.below(3)) {
+            if !Box::pin(run.strike()).await || !world.journal.failures().is_empty() {
+                break;
+            }
         }
-    }
+        is_finished.set(true);
+    };
+    tokio::join!(strikes, status::poll(world, &is_finished));
 }
 
 impl Disasters<'_> {
     /// Runs one disaster and its recovery. Returns whether the cluster has recovered enough for another.
     async fn strike(&mut self) -> bool {
-        use Disaster::{Death, Majority, Restore, Retirement};
+        use Disaster::{Death, Majority, Rebuild, Restore, Retirement, Unmount};
         let (world, sim) = (self.world, &self.world.sim);
         let disaster = sim.choose(
             Choice::Disaster,
-            *sim.pick(&[Death, Death, Retirement, Majority, Restore]),
+            *sim.pick(&[Death, Death, Retirement, Majority, Restore, Rebuild, Unmount]),
         );
         let phase = *sim.pick(&[Phase::Before, Phase::During, Phase::After]);
         let phase = sim.choose(Choice::DestructionPhase, phase);
         let mut victims = self.operator.members();
         victims.sort_by_cached_key(|_| sim.below(1000));
         victims.truncate(match disaster {
-            Death | Retirement => 1,
+            Death | Retirement | Rebuild | Unmount => 1,
             Majority => victims.len().div_ceil(2),
             Restore => majority(victims.len()),
         });
@@ -149,6 +163,14 @@ impl Disasters<'_> {
                 self.restore(&victims).await;
                 Vec::new()
             }
+            Rebuild => {
+                disks::replace(world, victims[0]);
+                Vec::new()
+            }
+            Unmount => {
+                disks::unmount(world, victims[0]);
+                Vec::new()
+            }
         };
         self.workload.run(sim.below(8)).await;
         let destroy_in = |now| {
@@ -160,15 +182,18 @@ impl Disasters<'_> {
         destroy_in(Phase::Before);
         self.slow_down_links();
         match disaster {
-            Death | Retirement => self.operator.replace(&victims).await,
+            Death => self.operator.follow_node_advice().await,
+            Retirement => self.operator.replace(&victims).await,
             Majority => self.operator.force(&victims).await,
             Restore => self.operator.adopt().await,
+            Rebuild | Unmount => sim.sleep(2 * CLEANUP_TIME).await,
         }
         sim.sleep_up_to(MIGRATION_DELAY_MAX).await;
         destroy_in(Phase::During);
         self.start(&dead, Fate::ReturnsEarly);
         let (is_recovered, ()) = tokio::join!(self.operator.finish(), self.workload.run(sim.below(8)));
         world.cluster.network().heal();
+        disks::lift_bandwidth_limits(world);
         destroy_in(Phase::After);
 
         // The owners may notice their losses before a node returns.
@@ -179,6 +204,7 @@ impl Disasters<'_> {
         self.start(&dead, Fate::Returns);
         sim.sleep(CLEANUP_TIME).await;
         self.workload.read_all().await;
+        Box::pin(self.operator.follow_data_advice(&self.workload)).await;
         is_recovered
     }
 

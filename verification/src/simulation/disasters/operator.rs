@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) struct Operator<'a> {
-    world: &'a World,
+    pub(super) world: &'a World,
 }
 
 impl<'a> Operator<'a> {
@@ -25,7 +25,7 @@ impl<'a> Operator<'a> {
     }
 
     /// The running node with the newest layout, preferably a member, and its knowledge.
-    fn console(&self) -> (usize, Knowledge) {
+    pub(super) fn console(&self) -> (usize, Knowledge) {
         let cluster = &self.world.cluster;
         let states = (0..cluster.len()).filter_map(|node| Some((node, cluster.layouts(node)?.now())));
         let best = states.max_by_key(|(node, state)| {

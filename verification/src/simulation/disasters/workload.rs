@@ -103,6 +103,14 @@ impl<'a> Workload<'a> {
         stream::iter(keys).for_each_concurrent(CLIENTS, request).await;
     }
 
+    /// Deletes the object with this key, unless it has versions, of which the others may be intact.
+    pub(super) async fn delete(&self, name: &str) {
+        let mut keys = self.keys.iter().map(|tracked| &tracked.key);
+        if let Some(key) = keys.find(|key| key.name == name && !key.kind.has_versions()) {
+            _ = send(self.world, running_node(self.world), |store| key.clone().remove(store)).await;
+        }
+    }
+
     pub(super) async fn read_all(&self) {
         (stream::iter(&self.keys).for_each_concurrent(None, |key| key.read(self.world))).await;
     }

@@ -52,8 +52,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// After this many checks without a change, everything is inspected anyway, because dropping a row is not a tracked
 /// change.
 const IDLE_POLLS_MAX: u32 = 8;
-/// The approximate interval between two requests for a redundancy report.
-const REPORT_INTERVAL: Duration = Duration::from_millis(600);
 /// The maximum number of failures that are reported. One missing replica usually causes many.
 const FAILURES_MAX: usize = 3;
 
@@ -101,24 +99,6 @@ pub(crate) async fn run(world: &World, faults_ended: &Cell<bool>) {
     while !faults_ended.get() && inspection.failures < FAILURES_MAX {
         world.sim.sleep(POLL_INTERVAL).await;
         inspection.inspect_if_changed(world);
-    }
-}
-
-/// Requests redundancy reports from the nodes in turn, and checks them, until `faults_ended` is set.
-pub(crate) async fn poll_redundancy(world: &World, faults_ended: &Cell<bool>) {
-    let mut node = 0;
-    while !faults_ended.get() {
-        world.sim.sleep(REPORT_INTERVAL).await;
-        node = (node + 1) % world.cluster.len();
-        if let Some(report) = world.cluster.redundancy(node).await {
-            let is_full = report.full_until_us.is_some();
-            world.counters.count(if is_full {
-                "a node reported full redundancy in a storm"
-            } else {
-                "a node reported reduced redundancy"
-            });
-            check_redundancy(world, node, &report);
-        }
     }
 }
 

@@ -45,9 +45,9 @@ pub(crate) enum Kind {
 /// An object or an item.
 #[derive(Clone)]
 pub(crate) struct Key {
-    pub(super) kind: Kind,
+    pub(crate) kind: Kind,
     pub(crate) bucket: BucketInfo,
-    pub(super) name: String,
+    pub(crate) name: String,
     /// The acknowledged writes since the last deletion, oldest first.
     pub(crate) writes: Vec<Write>,
     /// The bodies of the failed writes, which can still take effect.
@@ -70,7 +70,7 @@ pub(crate) struct Write {
 impl Kind {
     pub(super) const ALL: [Kind; 5] = [Kind::Plain, Kind::Versioned, Kind::Locked, Kind::Sharded, Kind::Item];
 
-    pub(super) fn has_versions(self) -> bool {
+    pub(crate) fn has_versions(self) -> bool {
         matches!(self, Kind::Versioned | Kind::Locked)
     }
 }

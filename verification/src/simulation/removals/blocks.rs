@@ -7,20 +7,61 @@ use trellis_node::testing::shares::fragment;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::share::{Code, Pieces, Share};
 
+/// The result of an access to a file.
+#[derive(Clone, Copy)]
+pub(super) enum Access {
+    Stored,
+    Removed,
+    /// The file is absent, or was corrupt.
+    NotFound,
+}
+
 #[derive(Default)]
 pub(super) struct BlockDisks {
     disks: BTreeMap<NodeId, MemoryBlockDisk>,
     /// The files that have ever been altered on any disk. Only these are hashed.
     suspects: BTreeSet<BlockName>,
+    /// The files that each node has stored and not removed, and whether the node has since found them to be missing.
+    stored: BTreeMap<NodeId, BTreeMap<BlockName, bool>>,
 }
 
 impl BlockDisks {
+    /// A starting node can know of every file that is missing.
     pub(super) fn attach(&mut self, node: NodeId, disk: MemoryBlockDisk) {
+        for (file, is_missing) in self.stored.entry(node).or_default() {
+            *is_missing = !disk.has(*file);
+        }
         self.disks.insert(node, disk);
     }
 
     pub(super) fn detach(&mut self, node: NodeId) {
         self.disks.remove(&node);
+    }
+
+    pub(super) fn disks(&self) -> impl Iterator<Item = (NodeId, &MemoryBlockDisk)> {
+        self.disks.iter().map(|(node, disk)| (*node, disk))
+    }
+
+    /// Records the result of a node's access to a file.
+    pub(super) fn record_access(&mut self, node: NodeId, file: BlockName, access: Access) {
+        let stored = self.stored.entry(node).or_default();
+        match access {
+            Access::Stored => _ = stored.insert(file, false),
+            Access::Removed => _ = stored.remove(&file),
+            Access::NotFound => _ = stored.entry(file).and_modify(|is_missing| *is_missing = true),
+        }
+    }
+
+    /// The files of a node as far as it can know. They include those that it has lost without noticing.
+    pub(super) fn apparent_files(&self, node: NodeId) -> BTreeSet<BlockName> {
+        let on_disk = self.disks.get(&node).into_iter().flat_map(MemoryBlockDisk::names);
+        on_disk.chain(self.stored_files(node, false)).collect()
+    }
+
+    /// The files that a node has stored, and has or has not found to be missing.
+    pub(super) fn stored_files(&self, node: NodeId, are_missing: bool) -> impl Iterator<Item = BlockName> {
+        let stored = self.stored.get(&node).into_iter().flatten();
+        stored.filter_map(move |(file, is_missing)| (*is_missing == are_missing).then_some(*file))
     }
 
     pub(super) fn suspect(&mut self, file: BlockName) {
@@ -49,7 +90,13 @@ impl BlockDisks {
 }
 
 fn decodes(block: BlockName, has_file: impl Fn(BlockName) -> bool) -> bool {
+    has_file(block) || pieces(block, has_file).decodes()
+}
+
+/// The pieces of a block among some files.
+pub(super) fn pieces(block: BlockName, has_file: impl Fn(BlockName) -> bool) -> Pieces {
     let fragments = Code::ALL.into_iter().flat_map(Code::fragments);
     let fragments = fragments.filter(|fragment| has_file(fragment::name_of(block, *fragment)));
-    has_file(block) || fragments.map(Share::Fragment).collect::<Pieces>().decodes()
+    let copy = has_file(block).then_some(Share::Copy);
+    fragments.map(Share::Fragment).chain(copy).collect()
 }

@@ -5,6 +5,7 @@
 //! never reads through a row store, draws a random number or waits, so it does not change a run.
 
 mod blocks;
+mod contents;
 mod items;
 mod owners;
 mod rows;
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_locks::Mutex;
-use trellis_node::storage::{BlockName, MemoryDisk};
+use trellis_node::storage::{BlockName, MemoryBlockDisk, MemoryDisk};
 use trellis_node::testing::simulation::Simulation;
 use trellis_spec::quorum::NodeId;
 
@@ -117,6 +118,19 @@ impl Removals {
         state.reload(node, &MemoryDisk::new());
     }
 
+    /// Erases the disks of a stopped machine, which counts as a removal of all its data.
+    pub(crate) fn erase(&self, node: NodeId, disk: &MemoryBlockDisk) {
+        for file in disk.names() {
+            let was_intact = self.has_intact_file(node, file);
+            disk.lose(file);
+            if was_intact {
+                self.check_file(node, file);
+            }
+        }
+        let keys = Vec::from_iter(self.state.lock().machines[&node].values.keys().cloned());
+        self.check_batch(node, &Vec::from_iter(keys.into_iter().map(|key| (key, None))));
+    }
+
     /// Runs a fault that writes to row stores. Its removals are not checked.
     pub(crate) fn inject<T>(&self, fault: impl FnOnce() -> T) -> T {
         self.state.lock().is_injecting = true;
@@ -211,6 +225,7 @@ impl State {
             owners: &self.owners,
             rows: &self.rows,
             blocks: &self.blocks,
+            needs_owners: false,
         }
     }
 

@@ -132,6 +132,10 @@ impl RowCopies {
         self.copies.get(key).into_iter().flatten()
     }
 
+    pub(super) fn keys(&self) -> impl Iterator<Item = &RowKey> {
+        self.copies.keys()
+    }
+
     pub(super) fn at(&self, key: &[u8], place: &Place) -> Option<&RowCopy> {
         self.copies.get(key)?.get(place)
     }

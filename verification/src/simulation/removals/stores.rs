@@ -11,6 +11,7 @@ use trellis_node::storage::{
 use trellis_node::testing::shares::fragment;
 use trellis_spec::quorum::NodeId;
 
+use super::blocks::Access;
 use super::{Removals, is_mirrored};
 
 pub(in crate::simulation) struct WatchedRows {
@@ -92,6 +93,22 @@ impl Rows for WatchedRows {
 }
 
 impl WatchedBlocks {
+    /// Runs an operation on a file, and records the access that its result shows, if any.
+    fn record<'a, T: 'a>(
+        &'a self,
+        file: BlockName,
+        operation: Boxed<'a, T>,
+        access: fn(&T) -> Option<Access>,
+    ) -> Boxed<'a, T> {
+        Box::pin(async move {
+            let result = operation.await;
+            if let Some(access) = access(&result) {
+                self.removals.state.lock().blocks.record_access(self.node, file, access);
+            }
+            result
+        })
+    }
+
     /// Runs a write that can destroy a file. Other tasks run while it waits, so the file is compared around each poll.
     async fn watch<T>(&self, file: BlockName, mut write: Boxed<'_, T>) -> T {
         let is_intact = || self.removals.has_intact_file(self.node, file);
@@ -109,14 +126,16 @@ impl WatchedBlocks {
 
 impl Blocks for WatchedBlocks {
     fn remove(&self, name: BlockName) -> Boxed<'_, Result<(), BlocksError>> {
-        Box::pin(self.watch(name, self.blocks.remove(name)))
+        let removal = Box::pin(self.watch(name, self.blocks.remove(name)));
+        self.record(name, removal, |result| result.is_ok().then_some(Access::Removed))
     }
 
     fn put(&self, block: Block) -> Boxed<'_, Result<(), BlocksError>> {
         // The store does not hash data that the node claims to have verified.
         let name = block.name();
         if !self.removals.has_intact_file(self.node, name) || fragment::is_intact(name, block.data()) {
-            return self.blocks.put(block);
+            let put = self.blocks.put(block);
+            return self.record(name, put, |result| result.is_ok().then_some(Access::Stored));
         }
         self.removals.record_damaged_file(name);
         Box::pin(self.watch(name, self.blocks.put(block)))
@@ -127,7 +146,9 @@ impl Blocks for WatchedBlocks {
     }
 
     fn get(&self, name: BlockName) -> Boxed<'_, Result<Option<Bytes>, BlocksError>> {
-        self.blocks.get(name)
+        self.record(name, self.blocks.get(name), |result| {
+            matches!(result, Ok(None) | Err(BlocksError::Damaged { .. })).then_some(Access::NotFound)
+        })
     }
 
     fn has(&self, name: BlockName) -> Boxed<'_, Result<bool, BlocksError>> {
@@ -135,7 +156,9 @@ impl Blocks for WatchedBlocks {
     }
 
     fn size(&self, name: BlockName) -> Boxed<'_, Result<Option<u64>, BlocksError>> {
-        self.blocks.size(name)
+        self.record(name, self.blocks.size(name), |result| {
+            matches!(result, Ok(None)).then_some(Access::NotFound)
+        })
     }
 
     fn list(&self, after: Option<BlockName>, limit: usize) -> Boxed<'_, Result<BlockNames, BlocksError>> {

@@ -28,6 +28,8 @@ pub(super) struct Versions<'a> {
     pub(super) owners: &'a Owners,
     pub(super) rows: &'a RowCopies,
     pub(super) blocks: &'a BlockDisks,
+    /// Whether only the owners supply the rows of parts and pages.
+    pub(super) needs_owners: bool,
 }
 
 fn newest<'a>(values: impl Iterator<Item = &'a Arc<Accepted<Row>>>) -> Option<&'a Arc<Accepted<Row>>> {
@@ -71,6 +73,15 @@ impl Versions<'_> {
         let mut versions = Vec::from_iter(self.rows.users(piece).flat_map(named));
         versions.retain(|version| version.pieces.iter().any(|listed| self.includes(listed, piece)));
         versions
+    }
+
+    /// The named versions of the objects with this key, in any bucket.
+    pub(super) fn of_object(&self, name: &[u8]) -> Vec<Version> {
+        let named = |key: &RowKey| match VersionedKey::of_row(key, 0) {
+            Some((object, RowId::Version(_))) if object.key == name => self.named_in(key, &object),
+            Some(_) | None => Vec::new(),
+        };
+        self.rows.keys().flat_map(named).collect()
     }
 
     /// Whether the disks together have all pieces of a version. The block `assumed` counts as present.
@@ -170,7 +181,8 @@ impl Versions<'_> {
 
     /// The pieces that a part or a page lists, if any disk has its row intact.
     fn listed_in(&self, key: &[u8]) -> Option<Vec<Piece>> {
-        self.rows.of(key).find_map(|(_, copy)| copy.intact()).map(needs)
+        let mut copies = (self.rows.of(key)).filter(|(place, _)| !self.needs_owners || self.owners.includes(place));
+        copies.find_map(|(_, copy)| copy.intact()).map(needs)
     }
 }
 

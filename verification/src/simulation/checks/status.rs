@@ -1,0 +1,85 @@
+//! Compares the verdict and the stated tolerance with the real contents of the disks, throughout a run.
+//!
+//! The nodes are queried in turn. Once a node can know of a fault, a statement that the fault contradicts may be
+//! repeated for [`OVERSTATEMENT_MAX`], and no longer.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use trellis_node::admin::Verdict;
+use trellis_node::testing::health::SimulatedStatus;
+use trellis_spec::quorum::NodeId;
+
+use crate::simulation::World;
+use crate::simulation::inspection::check_redundancy;
+use crate::simulation::inspection::disks::layout_state;
+
+/// The approximate interval between two queries.
+const QUERY_INTERVAL: Duration = Duration::from_millis(600);
+/// This allows for one comparison that fails, the delay of five seconds before the next, and that comparison.
+const OVERSTATEMENT_MAX: Duration = Duration::from_secs(8);
+
+/// The overstatements of one node's last status, each with the time since which the node has repeated it.
+type Overstatements = BTreeMap<String, Duration>;
+
+/// Queries the nodes in turn, and checks their statements, until `is_finished` is set.
+pub(crate) async fn poll(world: &World, is_finished: &Cell<bool>) {
+    let mut overstatements = vec![Overstatements::new(); world.cluster.len()];
+    for node in (0..world.cluster.len()).cycle().skip(1) {
+        if is_finished.get() {
+            return;
+        }
+        world.sim.sleep(QUERY_INTERVAL).await;
+        let previous = std::mem::take(&mut overstatements[node]);
+        let Some(status) = world.cluster.status(node).await else {
+            continue;
+        };
+        world.counters.count(match status.redundancy.full_until_us {
+            Some(_) => "a node reported full redundancy in a storm",
+            None => "a node reported reduced redundancy",
+        });
+        if world.params.inspects_disks {
+            check_redundancy(world, node, &status.redundancy);
+        }
+        let now = world.sim.now();
+        for overstatement in contradictions(world, node, &status) {
+            let since = previous.get(&overstatement).copied().unwrap_or(now);
+            if now - since > OVERSTATEMENT_MAX {
+                let failure = format!("since {since:?}, node {node} {overstatement}");
+                return world.journal.fail(failure);
+            }
+            world.counters.count("status: an overstatement was tolerated briefly");
+            overstatements[node].insert(overstatement, since);
+        }
+    }
+}
+
+/// Each statement in the status of a node that is false now, with the fact that contradicts it.
+fn contradictions(world: &World, node: usize, status: &SimulatedStatus) -> Vec<String> {
+    let cluster = &world.cluster;
+    let state = layout_state(world, node);
+    let Some(layout) = state.as_ref().and_then(|state| state.peer.knowledge.newest()) else {
+        return Vec::new();
+    };
+    let running = (0..cluster.len()).filter(|node| cluster.is_up(*node));
+    let running: BTreeSet<NodeId> = running.map(|node| cluster.id(node)).collect();
+    let mut contradictions = Vec::new();
+    if status.assessment.state == Verdict::Healthy {
+        world.counters.count("status: a healthy verdict was checked");
+        let storage = layout.members.iter().filter(|member| member.role.stores());
+        let stopped = storage.filter(|member| !running.contains(&member.id));
+        let stopped = stopped.map(|member| format!("the node in {} is down", member.zone));
+        let facts = stopped.chain(cluster.removals().missing_shares(layout));
+        contradictions.extend(facts.map(|fact| format!("reports a healthy cluster, but {fact}")));
+    }
+    let tolerance = &status.protection.tolerance;
+    // Data that a failure makes unreadable also stops requests.
+    let losses = tolerance.without_data_loss.nodes.max(tolerance.without_stopping.nodes);
+    if losses > 0 {
+        world.counters.count("status: a stated tolerance was checked");
+        let facts = cluster.removals().endangered_by(losses, &running).into_iter();
+        contradictions.extend(facts.map(|fact| format!("states that {losses} nodes can fail, but {fact}")));
+    }
+    contradictions
+}
