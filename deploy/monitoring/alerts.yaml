@@ -72,7 +72,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} repeatedly lost its connection to {{ $labels.node }} in zone {{ $labels.zone }}"
-          runbook: "Check the network between the nodes; `trellis status` shows latency and connection errors: docs/operate/monitoring.md"
+          runbook: "Check the network between the nodes; `trellis status --full` shows latency and connection errors: docs/operate/monitoring.md"
 
       - alert: TrellisCopiesMissing
         expr: min(trellis_copies_full) == 0
@@ -87,7 +87,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "No replica remains of {{ $value }} referenced blocks"
-          runbook: "`trellis status` lists the affected objects; offline nodes and disks may still have the blocks: docs/operate/repair-and-scrub.md"
+          runbook: "`trellis repair lost` lists the affected objects; offline nodes and disks may still have the blocks: docs/operate/repair-and-scrub.md"
 
       - alert: TrellisDiskFull
         expr: trellis_takes_new_data == 0 unless on (instance) max by (instance) (trellis_disk_full) == 0
@@ -189,7 +189,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The {{ $labels.guard }} guard blocks the automatic change ({{ $labels.change }}) of node {{ $labels.node }}"
-          runbook: "Run `trellis status` for the cause and the next step: docs/operate/automatic-re-replication.md"
+          runbook: "Run `trellis status --full` for the cause and the next step: docs/operate/automatic-re-replication.md"
 
       - alert: TrellisLayoutForgotten
         expr: trellis_layout_staged_changes > 0
