@@ -27,7 +27,7 @@ use crate::coordinator::routing::place::{Place, Spread};
 use crate::inventory::conversion::ConversionPause;
 use crate::inventory::due::Priority;
 use crate::replica::digest::BETWEEN_STEPS;
-pub use import::{Imported, import_block};
+pub use import::{Imported, import_block, restore_lost_reference};
 use settings::Settings;
 pub use settings::announce_redundancy_change;
 use visit::Visitor;

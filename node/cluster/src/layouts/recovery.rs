@@ -120,11 +120,6 @@ impl RecoveryState {
         self.state().is_some_and(|state| until_us <= state.record.deadline_us)
     }
 
-    /// The latest deadline of any write that started before the reconciled force.
-    pub fn deadline_us(&self) -> u64 {
-        self.state().map_or(0, |state| state.record.deadline_us)
-    }
-
     pub fn losses(&self) -> LossRecords<'_> {
         LossRecords::of(&self.layouts)
     }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use trellis_cluster::{LostBlocks, RecoveryStage, Target, find_missing_keys};
+use trellis_cluster::{LostBlocks, RecoveryStage, Target, find_missing_keys, restore_lost_reference};
 use trellis_env::boxed;
 use trellis_spec::layout::Partition;
 use trellis_spec::register::Fetch;
@@ -218,17 +218,16 @@ impl Reconciler {
         Ok(first)
     }
 
-    /// Stores the reference to a missing block. The replicas persist it before they reply that they have no data, so the
-    /// result is always an error. If one is unreachable, anti-entropy repair copies the reference to it.
+    /// Several nodes audit an object, so the reference has a constant deadline. Its write preceded the force.
     async fn restore_reference(&self, block: Block, (owner, version): &Owner) {
         let reference = BlockReference {
             block: block.name,
             owner: owner.clone(),
             version: *version,
-            until: self.coordinator.recovery.deadline_us(),
+            until: 0,
         };
         self.throttle(1).await;
-        _ = self.coordinator.refer_block(reference, block.length).await;
+        restore_lost_reference(&self.coordinator, reference, block.length).await;
     }
 
     /// Waits for the time that the rate limit of background work allots to this many requests.
