@@ -128,6 +128,8 @@ claim_tests! {
     lifecycle,
     emptiness,
     uploads,
+    unused_parts,
+    unreferenced,
     grace,
     read_modes,
     version_pages,

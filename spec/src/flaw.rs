@@ -908,6 +908,24 @@ flaws! {
     AbstentionTakenForLoss,
     /// A removed replica does not replace an intact head with a placeholder.
     PlaceholderReplacesValue,
+    /// An owner is synced without copying data only if the active layouts have the same owners.
+    SyncSkippedForNewOwners,
+    /// An owner is synced without copying data only if the earlier share of every owner determines its new one.
+    SyncSkippedForNewShares,
+    /// The parts that a completion omits are collected only once the upload is completed.
+    ClaimedPartsTakenForFinal,
+    /// A part counts as unused only if every page of the manifest has been read.
+    MissingPageListsNoParts,
+    /// A part counts as unused only if no stored version of its upload has another manifest.
+    OtherManifestIgnored,
+    /// A file without a reference is removed only after every replica of every row has been scanned.
+    QuorumProvesUnused,
+    /// A file without a reference is kept while the metadata of any row is corrupt or lost.
+    UnreadableRowUsesNoBlock,
+    /// A scan of all rows is void if the blocks of one row have passed to another row meanwhile.
+    RelocationUnnoticed,
+    /// After a forced layout, no block is deleted until the lost references have been restored.
+    DeletesBeforeReferencesRestored,
 }
 
 /// Selects the guards that are removed from the protocols.

@@ -99,6 +99,44 @@ pub(super) fn uploads() -> Claim {
     }
 }
 
+pub(super) fn unused_parts() -> Claim {
+    let mutant = |flaw, script| mutant(flaw, Topic::Completion, script);
+    Claim {
+        name: "unused-parts",
+        sentence: "A part is collected before its object only if no stored object lists it and none ever will, even if a \
+                   forced layout reopens the upload or loses its manifest.",
+        source: "own",
+        sizes: vec![size(Topic::Completion, "u:ABBGF", 539)],
+        mutants: vec![
+            mutant(Flaw::ClaimedPartsTakenForFinal, "u:ABG"),
+            mutant(Flaw::MissingPageListsNoParts, "u:AGF"),
+            mutant(Flaw::OtherManifestIgnored, "u:ABGF"),
+        ],
+    }
+}
+
+pub(super) fn unreferenced() -> Claim {
+    let mutant = |flaw, script| mutant(flaw, Topic::Grace, script);
+    Claim {
+        name: "unreferenced",
+        sentence: "A block whose reference a forced layout has lost is not deleted while a majority has an intact row that \
+                   uses it. A file without any reference is not removed while any replica has such a row, even a corrupt one.",
+        source: "own",
+        sizes: vec![
+            size(Topic::Grace, "u:S", 38),
+            size(Topic::Grace, "ul:SRX", 24_890),
+            size(Topic::Grace, "us:SRX", 11_421),
+            size(Topic::Grace, "ud:SRG", 3_452),
+        ],
+        mutants: vec![
+            mutant(Flaw::QuorumProvesUnused, "us:S"),
+            mutant(Flaw::UnreadableRowUsesNoBlock, "us:SX"),
+            mutant(Flaw::RelocationUnnoticed, "us:SR"),
+            mutant(Flaw::DeletesBeforeReferencesRestored, "ud:G"),
+        ],
+    }
+}
+
 pub(super) fn grace() -> Claim {
     let mutant = |flaw, script| mutant(flaw, Topic::Grace, script);
     Claim {

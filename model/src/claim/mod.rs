@@ -110,6 +110,8 @@ pub fn all() -> Vec<Claim> {
         decisions::lifecycle(),
         decisions::emptiness(),
         decisions::uploads(),
+        decisions::unused_parts(),
+        decisions::unreferenced(),
         decisions::grace(),
         decisions::read_modes(),
         decisions::version_pages(),

@@ -15,6 +15,7 @@ const WITNESS_READ: Case = ("witness:ABC put read", "a write and a read");
 const COLLECTED: Case = ("witness:ABC has=c-c put delete", "a new reference during collection");
 const ENABLED: Case = ("copies:ABC 2+1:ABC has=cc-", "a code is added");
 const ENABLED_IN_WRITE: Case = ("copies:ABC 2+1:ABC put", "a code is added during a write");
+const ENABLED_AND_MOVED: Case = ("copies:ABC 2+1:DEC has=cc-", "a code is added on new nodes");
 const DISABLED: Case = ("2+1:ABC copies:ABD has=css", "the code and a node are removed");
 const WITNESS_ADDED: Case = ("2+1:ABC witness:ABC has=css", "a witness replaces the code");
 const REPLACED: Case = ("2+1:ABC 2+1:DBC has=sss drain", "a node is replaced");
@@ -79,15 +80,18 @@ pub(super) fn e1() -> Claim {
             exhaustive(("3+2:ABCDE has=ccc-- read", READ.1), 148_355),
             exhaustive(("2+1:ABC has=sss put", "a new reference to a coded block"), 7_060),
             exhaustive(COLLECTED, 37_063),
-            exhaustive(ENABLED, 639),
-            exhaustive(ENABLED_IN_WRITE, 61_606),
+            exhaustive(ENABLED, 803),
+            exhaustive(ENABLED_IN_WRITE, 64_084),
+            exhaustive(("2+1:ABC 2+1:ABC has=cc-", "the owners and their shares stay"), 5_113),
+            exhaustive(("copies:ABC copies:ABD 2+1:ABD has=c-c", THREE_LAYOUTS), 134_242),
+            exhaustive(ENABLED_AND_MOVED, 6_621),
             exhaustive(DISABLED, 13_809),
             exhaustive(WITNESS_ADDED, 2_184),
             exhaustive(REPLACED, 1_546),
             exhaustive(("2+1:ABC 2+1:DBC has=cc-", REPLACED.1), 15_361),
             exhaustive(("2+1:ABC 2+1:DBC has=sss read", REPLACED.1), 101_218),
             exhaustive(("witness:ABC witness:DBC has=c-c", REPLACED.1), 3_725),
-            exhaustive(("copies:ABC 2+1:ABC witness:ABC has=cc-", THREE_LAYOUTS), 18_450),
+            exhaustive(("copies:ABC 2+1:ABC witness:ABC has=cc-", THREE_LAYOUTS), 24_090),
             exhaustive(("2+1:ABC 2+1:DBC 2+1:ABC has=sss", REENTRY), 52_257),
             exhaustive(("witness:ABC witness:DBC witness:ABC has=c-c", REENTRY), 118_088),
             exhaustive(("2+1:ABC 2+1:DBC 2+1:DAC-B has=sss drain", REENTRY), 20_725),
@@ -98,7 +102,7 @@ pub(super) fn e1() -> Claim {
                 ),
                 479,
             ),
-            walked(OVERLAPPING, 147),
+            walked(OVERLAPPING, 150),
             walked((returning, THREE_LAYOUTS), 489),
             large(("2+1:ABC put put delete late", "two writes"), 1_827_212).took(65),
             large(("2+1:ABC 2+1:DBC put", REPLACED.1), 1_260_725).took(34),
@@ -117,6 +121,8 @@ pub(super) fn e1() -> Claim {
             mutant(Flaw::SyncAcceptsAnyFragment, DISABLED),
             mutant(Flaw::SyncUnlocked, DISABLED),
             mutant(Flaw::DigestsHideChangedShare, DISABLED),
+            mutant(Flaw::SyncSkippedForNewOwners, ENABLED_AND_MOVED),
+            mutant(Flaw::SyncSkippedForNewShares, WITNESS_ADDED),
             mutant(Flaw::TrimIgnoresHashes, MISCOMPUTED),
             Mutant::rule(Flaw::CutWithoutReference, walked(COLLECTED, None)),
             Mutant::rule(Flaw::SharesInTransition, walked(ENABLED_IN_WRITE, None)),
@@ -200,6 +206,18 @@ pub(super) fn e4() -> Claim {
             exhaustive(DELETED, 5_532),
             exhaustive(("witness:ABC put delete late full=C drain", "a full witness"), 1_132),
             exhaustive(("2+1:ABC has=ccc full=ABC drain", "full disks"), 664),
+            exhaustive(
+                ("copies:ABC 2+1:ABC has=cc- full=ABC drain", "full disks get a code"),
+                4_600,
+            ),
+            large(
+                (
+                    "2+2:ABCD copies:CD-AB 2+2:EFCD has=ssss drain",
+                    "the code returns after a force",
+                ),
+                532_920,
+            )
+            .took(60),
             exhaustive(("2+1:ABC put uncode full=C drain", "the return to copies"), 2_732),
             exhaustive(("2+2:ABCD put drain", CONVERSION), 9_454),
             exhaustive(("3+2:ABCDE has=ccc-- drain", CONVERSION), 488),

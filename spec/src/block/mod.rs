@@ -27,6 +27,8 @@
 //! The parts of a multipart upload belong to its object. Their references are dead when the upload's row is final, and
 //! the object's row holds a different value under a ballot later than every stamp that the upload's row recorded
 //! ([`upload_verdict`]).
+//!
+//! A forced layout can lose references. [`usage`] restores them, and removes the files that no row uses.
 
 mod grace;
 mod inquiry;
@@ -35,6 +37,7 @@ mod removal;
 mod storing;
 mod sync;
 mod unreadable;
+pub mod usage;
 
 pub use grace::{GracePeriods, is_dependent_due};
 pub use inquiry::{Dead, Finding, Inquiry, InquirySubject, RefersToBlocks};

@@ -49,11 +49,7 @@ pub fn successor(
     requirements: LayoutRequirements,
     barred: BTreeMap<Partition, BTreeSet<NodeId>>,
 ) -> Result<Layout, AssignError> {
-    let draft = Layout {
-        version: newest.version.next(),
-        previous: newest.hash(),
-        ..requirements.draft(barred)
-    };
+    let draft = requirements.draft_after(newest, barred);
     draft.place(u32::try_from(newest.assignment.len()).unwrap_or(u32::MAX), Some(newest))
 }
 
@@ -93,6 +89,15 @@ impl LayoutRequirements {
     #[doc(hidden)]
     pub fn without(self, is_offline: impl Fn(NodeId) -> bool) -> Self {
         self.without_offline(is_offline)
+    }
+
+    /// Returns the successor of `newest` without an assignment.
+    pub(super) fn draft_after(self, newest: &Layout, barred: BTreeMap<Partition, BTreeSet<NodeId>>) -> Layout {
+        Layout {
+            version: newest.version.next(),
+            previous: newest.hash(),
+            ..self.draft(barred)
+        }
     }
 
     /// Returns layout 1 without an assignment.

@@ -24,6 +24,7 @@ mod force;
 mod place;
 mod retire;
 mod shares;
+mod succession;
 mod sync;
 mod sync_digests;
 mod sync_pages;
@@ -45,6 +46,7 @@ pub use elect::{
 pub use fencing::{FencingState, Tenure};
 pub use force::{Decree, Epoch, Forced};
 pub use retire::{Announcement, Certificate, Droppable, may_enter};
+pub use succession::{check_next_layout, next_layout};
 pub use sync::{GatedRow, Sync, SyncInput, SyncStep, Synced, is_open};
 pub use sync_digests::{DigestComparison, needs_settling, row_digest};
 pub use sync_pages::{Pulled, pulled_rows};

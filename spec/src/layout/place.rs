@@ -41,6 +41,19 @@ impl Layout {
         })
     }
 
+    /// Gives the owners the slots that they had in `earlier`, which has the same code.
+    pub(super) fn with_slots_of(self, earlier: &Layout) -> Layout {
+        let mut placement = self.placement();
+        for (owners, partition) in placement.replicas.iter_mut().zip(self.row_partitions()) {
+            *owners = in_slots(owners, &self.inherited_slots(Some(earlier), partition), partition);
+        }
+        let assignment = placement.to_member_indices(&self.members);
+        Layout {
+            assignment: assignment.expect("the placement uses only members"),
+            ..self
+        }
+    }
+
     /// Verifies that the witness is in every partition, and that the other replicas are placed optimally.
     pub(super) fn check_placement(&self, before: Option<&Layout>) -> Result<(), Violation> {
         if let Some(partition) = self.partition_barred_to_witness() {

@@ -14,8 +14,9 @@
 //! - *Reads.* Every majority has a copy or enough fragments. A read repeats some requests, because replies can come
 //!   from before and after a conversion ([`read_rounds`]).
 //! - *Layout changes.* A new owner rebuilds its share ([`is_synced_with`]). A layout with shares replaces its
-//!   predecessors only when all its owners are synced ([`Certificate`](crate::layout::Certificate)). A former owner keeps
-//!   its pieces of a block that the owners cannot read ([`may_release`]).
+//!   predecessors only when all its owners are synced ([`Certificate`](crate::layout::Certificate)). If the owners and their
+//!   data stay, nothing has to be copied ([`may_skip_sync`]). A former owner keeps its pieces of a block that the owners
+//!   cannot read ([`may_release`]).
 
 mod access;
 mod conversion;
@@ -27,4 +28,4 @@ pub use conversion::{
     Confirmations, LocalBlock, REFERENCES_MAX, collected, is_convertible, may_cut, redundant, trimmed,
 };
 pub use pieces::{Code, Fragment, Pieces, Share, UnknownCode};
-pub use sync::{is_lost, is_remnant, is_source, is_synced_with, may_compare_digests, may_release};
+pub use sync::{is_lost, is_remnant, is_source, is_synced_with, may_compare_digests, may_release, may_skip_sync};

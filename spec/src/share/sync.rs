@@ -2,7 +2,7 @@
 
 use super::pieces::{Pieces, Share};
 use crate::flaw::{Flaw, Rules};
-use crate::layout::{Knowledge, LayoutVersion, Partition};
+use crate::layout::{Knowledge, Layout, LayoutVersion, Partition};
 use crate::quorum::NodeId;
 
 /// Whether a node with these pieces reports that it has the block's data, so that a new owner must obtain the block.
@@ -14,6 +14,30 @@ pub fn is_source<R: Rules>(stored: Pieces) -> bool {
 /// lock, because a trim under the previous layout may be about to delete its copy.
 pub fn is_synced_with<R: Rules>(stored: Pieces, needed: Share) -> bool {
     stored.covers(needed) || !stored.is_empty() && R::lacks(Flaw::SyncAcceptsAnyFragment)
+}
+
+/// Whether the owners of a block partition are synced for the newest layout, which has shares, without copying data.
+///
+/// That holds if all active layouts have the same owners, and each owner can derive its new share from its earlier one.
+/// A quorum that can decode a block under the oldest layout can then decode it under the newest. An owner that has missed
+/// a block repairs it afterwards, as it would without a layout change. A full owner therefore does not delay the
+/// conversion that frees its space.
+pub fn may_skip_sync<R: Rules>(knowledge: &Knowledge, partition: Partition) -> bool {
+    let view = knowledge.view(partition);
+    let keeps_share = |earlier: Option<Share>, later: Share| match earlier {
+        Some(earlier) => Pieces::from(earlier).covers(later) || R::lacks(Flaw::SyncSkippedForNewShares),
+        None => R::lacks(Flaw::SyncSkippedForNewOwners),
+    };
+    let keeps_data = |(earlier, later): (&Layout, &Layout)| {
+        let mut shares = later.shares(partition);
+        // The owners of a forced layout may have been restored from backups, and must merge their data.
+        later.forced.is_none()
+            && later.replication_factor == earlier.replication_factor
+            && shares.all(|(owner, share)| keeps_share(earlier.share(owner, partition), share))
+    };
+    let mut changes = knowledge.since(view.lo).zip(knowledge.since(view.lo.next()));
+    let has_shares = knowledge.newest().is_some_and(|newest| newest.has_shares_in(partition));
+    view.lo < view.hi && has_shares && changes.all(keeps_data)
 }
 
 /// Whether a sync may finish without a block of which some fragments remain. `found` are the pieces that a read has

@@ -8,12 +8,15 @@
 //! - An interrupted completion can still take effect. To *fence* it is to run an [inquiry](crate::block::Inquiry) on
 //!   every row that it could write, after which it has either taken effect or never will.
 //! - An upload is open only if no completion can take effect any more, so an open upload is aborted without a fence.
+//! - The parts that a completed upload does not [use](UsedParts) are collected.
 
 mod idle;
+mod unused;
 
 use alloc::vec::Vec;
 
 pub use idle::IdlePeriods;
+pub use unused::{UsedParts, is_sole_manifest};
 
 use crate::flaw::{Flaw, Rules};
 use crate::register::OpId;

@@ -24,6 +24,8 @@ mod pages;
 mod parts;
 mod resumed;
 mod tenures;
+mod unreferenced;
+mod unused_parts;
 mod upkeep;
 
 use serde::{Deserialize, Serialize};
@@ -188,6 +190,8 @@ topics! {
     Backup: backup::Repository,
     ;
     Handover: handover::Owners = (Tenures, 'h'),
+    UnusedParts: unused_parts::Rows = (Completion, 'u'),
+    Unreferenced: unreferenced::Cluster = (Grace, 'u'),
 }
 
 /// A topic, a script, and the guard that is missing, if any.

@@ -50,7 +50,7 @@ fn take_step(script: &Script, state: &mut State, index: usize, step: Step) -> Op
         Step::Pull(from) => transition::pull(script, state, index, from)?,
         Step::Skip => transition::skip(script, state, index)?,
         Step::Adopt(setting) => transition::adopt(script, state, index, setting)?,
-        Step::Announce => transition::announce(node)?,
+        Step::Announce => transition::announce(script, node, index)?,
         Step::Unlink => {
             require(node.is_locked())?;
             node.delete(node.trimming);

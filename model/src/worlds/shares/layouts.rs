@@ -46,6 +46,7 @@ pub(super) struct ViewTable {
     pub(super) sources: Set,
     /// The sets of sources that complete a pull.
     pub(super) pull_quorums: Vec<Set>,
+    pub(super) may_skip_sync: bool,
 }
 
 pub(super) fn node_id(index: usize) -> NodeId {
@@ -152,6 +153,7 @@ impl ViewTable {
             members: set_of(&sets.members()),
             quorums: set_of(oldest.nodes()).subsets().filter(is_quorum).collect(),
             pull_quorums: sources.subsets().filter(completes_pull).collect(),
+            may_skip_sync: share::may_skip_sync::<MutantRules>(&knowledge, PARTITION),
             sources,
             sets,
             knowledge,

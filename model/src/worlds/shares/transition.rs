@@ -125,8 +125,10 @@ pub(super) fn abandon(script: &Script, state: &mut State, index: usize, have_all
     may_skip.then(|| finish_pending(&mut state.nodes[index], version))
 }
 
-pub(super) fn announce(node: &mut Node) -> Option<()> {
-    require(node.sync.pulled == Set::ALL && node.sync.pending == Set::NONE)?;
+pub(super) fn announce(script: &Script, node: &mut Node, index: usize) -> Option<()> {
+    let is_due = script.layouts.get(node.view.hi).owners.has(index) && node.synced() < node.view.hi;
+    let has_copied = node.sync.pulled == Set::ALL && node.sync.pending == Set::NONE;
+    require(has_copied || is_due && script.layouts.view(node.view).may_skip_sync)?;
     node.announced.set(node.view.hi.into(), true);
     node.sync = SyncProgress::default();
     Some(())
