@@ -39,12 +39,14 @@ type Root = (Digest, Stamp);
 
 /// Schedules an immediate comparison of every partition on this node.
 pub fn compare_now(replica: &Replica) {
+    replica.repairs().retry_events.retry_all();
     replica.repairs().disk_scans.invalidate(&replica.partitions_of_blocks());
     replica.repairs().compare_all(&replica.layouts().now());
 }
 
 /// Marks this node's block partitions as unverified and schedules their comparison. Called after a disk change.
 pub fn recheck_blocks(replica: &Replica) {
+    replica.repairs().retry_events.retry_all();
     replica.report_block_loss(&replica.partitions_of_blocks());
 }
 

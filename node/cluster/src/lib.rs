@@ -48,7 +48,7 @@ pub use common::item_keys;
 pub use common::key_locks::KeyLocks;
 pub use common::limits::{LimitError, Limits};
 pub use comparison::{compare_now, recheck_blocks};
-pub use conversion::{Converter, Imported, announce_redundancy_change, import_block, restore_lost_reference};
+pub use conversion::{Converter, Imported, announce_redundancy_change, import_block};
 pub use coordinator::blocks::{BlockError, BlockFailure};
 pub use coordinator::fetching::{Download, Verifier};
 pub use coordinator::items::{ChangeCursor, ChangedItems, ChangesEnd, ItemClient, ItemError, ItemPage, PendingWrite};

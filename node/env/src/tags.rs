@@ -135,6 +135,8 @@ pub mod layout_record {
         RECOVERY = b'r';
         /// Announcements of completed syncs.
         SYNCED = b's';
+        /// A single row: the progress of the [usage scan](trellis_spec::block::usage) after a forced layout.
+        USAGE_SCAN = b'u';
     }
 }
 

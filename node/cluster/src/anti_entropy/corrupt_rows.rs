@@ -13,12 +13,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_env::boxed;
-use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Fetch, SettleOutcome};
 use trellis_spec::row::{Address, RowKey, bucket_of};
 use trellis_spec::shard::{Fence, shard_of_row};
 use trellis_spec::stamp::Stamp;
-use trellis_storage::Position;
 
 use super::{derived_rows, intact_copies, items, lost_rows, references};
 use crate::blocks::references::referenced_by;
@@ -29,6 +27,7 @@ use crate::coordinator::routing::place::{Place, Spread, Target};
 use crate::coordinator::{Contention, Coordinator};
 use crate::health::absence::absent_nodes;
 use crate::inventory::corrupt::{CorruptRows, LOST_ROWS_MAX, LostRows};
+use crate::inventory::retries::{Backoff, Cause};
 use crate::replica::handover::ContentId;
 use crate::replica::items::tables::{ITEM_TABLES, item_of};
 use crate::replica::rows::corrupt::{Corrupt, register_of};
@@ -36,40 +35,33 @@ use crate::replica::rows::corrupt::{Corrupt, register_of};
 /// The interval between two checks of the list, and its increase for each row that stays corrupt.
 const INTERVAL: Duration = Duration::from_secs(2);
 const INTERVAL_PER_ROW: Duration = Duration::from_millis(20);
-/// While nothing changes, a failed repair is repeated after this fraction of the time since the last change, up to the
-/// maximum. A row can stay corrupt for months, and each attempt queries its replicas.
-const BACKOFF_DIVISOR: u32 = 8;
-const BACKOFF_MAX: Duration = Duration::from_secs(600);
 /// The number of listed keys that are read in one page.
 const PAGE_KEYS: usize = 64;
 /// The maximum number of rows that a report names.
 const NAMED_MAX: usize = 20;
 
-/// Repairs corrupt rows as they are found, forever.
+/// Repairs corrupt rows as they are found, forever. A row can stay corrupt for months, so a failed repair follows the rule
+/// for [retries](crate::inventory::retries).
 pub(super) async fn run(coordinator: &Coordinator) {
-    let (mut unrepaired, mut previous) = (0, None);
-    let (mut changed_at, mut retry_at) = (Duration::ZERO, Duration::ZERO);
+    let (mut unrepaired, mut backoff) = (0, None::<Backoff>);
     loop {
-        let now = coordinator.env.clock.monotonic();
-        let current = (unrepaired > 0).then(|| circumstances(coordinator));
-        if current.is_none() || current != previous || count_if_all_corrupt(coordinator).await != Some(unrepaired) {
-            (previous, changed_at, retry_at) = (current, now, now);
+        if backoff.is_some() && count_if_all_corrupt(coordinator).await != Some(unrepaired) {
+            backoff = None;
         }
-        if now >= retry_at {
-            unrepaired = repair_all(coordinator).await;
-            retry_at = now + (now.saturating_sub(changed_at) / BACKOFF_DIVISOR).min(BACKOFF_MAX);
+        // A healthy node only checks its empty list.
+        let attempt = (unrepaired > 0).then(|| coordinator.attempt());
+        if (backoff.as_ref().zip(attempt.as_ref())).is_none_or(|(backoff, attempt)| backoff.allows(attempt)) {
+            let previous = std::mem::replace(&mut unrepaired, repair_all(coordinator).await);
+            if unrepaired < previous {
+                coordinator.replica.repairs().retry_events.record_improvement();
+            }
+            let now = coordinator.env.clock.monotonic();
+            let failed = attempt.filter(|_| unrepaired > 0);
+            backoff = failed.map(|attempt| attempt.failed(backoff.as_ref(), Cause::Unknown, now));
         }
         let interval = INTERVAL + INTERVAL_PER_ROW * u32::try_from(unrepaired).unwrap_or(u32::MAX);
         coordinator.env.clock.sleep(interval).await;
     }
-}
-
-/// The last change of the layouts, the nodes that do not reply, and those that are connected, including former owners.
-fn circumstances(coordinator: &Coordinator) -> (Position, Vec<NodeId>, Vec<NodeId>) {
-    let offline = coordinator.replica.repairs().contact.unreachable(|_| true);
-    let mut connected = coordinator.calls.other_nodes();
-    connected.retain(|node| coordinator.is_connected(*node));
-    (coordinator.layouts().now().written_at, offline, connected)
 }
 
 /// The number of listed rows, or `None` if one has been overwritten or removed. It reads only this node's copies.

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{join, join_all, join3};
+use futures_util::future::{join, join_all, join4};
 use tokio::sync::Notify;
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
@@ -47,7 +47,8 @@ use crate::peers::trust::as_us;
 use crate::replica::rows::local::StartedComparison;
 use crate::transition::migration::{Interrupted, Migrator};
 
-/// The delay before a partition is checked again if it was not found to be in sync.
+/// The delay before a partition is due again if it was not found to be in sync. After a lasting failure, it is checked
+/// only if the rule for [retries](crate::inventory::retries) allows that too.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Row partitions are compared this many times per repair interval, because that needs no disk reads.
 const ROW_ROUNDS_PER_INTERVAL: u32 = 10;
@@ -89,9 +90,10 @@ impl Repairer {
 
     /// Runs repair rounds forever. A partition that is not known to be in sync is checked again sooner.
     pub async fn run(self) {
-        join3(
+        join4(
             self.schedule_rounds(),
             self.check_forever(),
+            self.coordinator.watch_disks(),
             report_missed_writes(&self.coordinator),
         )
         .await;
@@ -249,23 +251,42 @@ impl Repairer {
 
     /// Compares a partition and its K2V items, and repairs them. Returns `None` if too few replicas respond.
     async fn check(&self, partition: Partition, now: Duration) -> Option<CheckResult> {
-        let (mut check, mut is_disk_full) = self.check_leaves(partition, now).await?;
-        if !self.coordinator.replica.is_block_partition(partition)
-            && let Err(interrupted) = self.migrator.repair_items(partition).await
-        {
-            let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
-            workers.failed(env, Worker::Comparison, &interrupted);
-            tracing::debug!(?partition, %interrupted, "repair of items interrupted; it will be retried");
-            (check, is_disk_full) = (CheckResult::Unverified, is_disk_full || interrupted.is_full());
+        let (schedule, attempt) = (&self.repairs().failed_repairs, self.coordinator.attempt());
+        if schedule.check(partition, &attempt).is_err() {
+            return Some(CheckResult::Unverified);
         }
+        let (age, mut errors) = match self.check_leaves(partition, now).await? {
+            Ok(age) => (age, Vec::new()),
+            Err(interrupted) => (Duration::ZERO, vec![interrupted]),
+        };
+        let replica = &self.coordinator.replica;
+        if !replica.is_block_partition(partition) {
+            errors.extend(self.migrator.repair_items(partition).await.err());
+        }
+        let env = &self.coordinator.env;
+        for interrupted in &errors {
+            self.repairs().workers.failed(env, Worker::Comparison, interrupted);
+            tracing::debug!(?partition, %interrupted, "repair interrupted; it will be retried");
+        }
+        let cause = errors.iter().find_map(|error| error.lasting_cause(replica, partition));
+        schedule.record(
+            partition,
+            attempt,
+            cause.map(|cause| (cause, ())),
+            env.clock.monotonic(),
+        );
+        let is_disk_full = errors.iter().any(Interrupted::is_full);
         self.repairs().copies.record_comparison(partition, is_disk_full);
-        Some(check)
+        Some(match errors.is_empty() {
+            true => CheckResult::InSync { age },
+            false => CheckResult::Unverified,
+        })
     }
 
-    /// Compares digests and syncs the leaves that differ. Also returns whether the repair failed because the disk is
-    /// full. Returns `None` if too few replicas respond.
+    /// Compares digests and syncs the leaves that differ. Returns the age of the disk scan that the comparison has relied
+    /// on, or `None` if too few replicas respond.
     #[boxed]
-    async fn check_leaves(&self, partition: Partition, now: Duration) -> Option<(CheckResult, bool)> {
+    async fn check_leaves(&self, partition: Partition, now: Duration) -> Option<Result<Duration, Interrupted>> {
         let place = self.coordinator.place_of(partition, Spread::Majorities);
         // During a transition the owners sync anyway, and the partition is compared afterwards. With shares, it lasts
         // until the slowest owner has all its blocks, so those that are synced must keep repairing theirs.
@@ -290,7 +311,7 @@ impl Repairer {
             self.repairs().copies.lost().remove(&partition);
             self.repairs().copies.unavailable().remove(&partition);
             self.renew_ledger(&place, started, &difference).await;
-            return Some((CheckResult::InSync { age }, false));
+            return Some(Ok(age));
         }
         // The difference is recorded before its repair, which can take days on a slow link.
         self.repairs().copies.invalidate(&[partition]);
@@ -301,20 +322,11 @@ impl Repairer {
         );
         let repair_result = self.migrator.repair(partition, differing_leaves).await;
         self.record_lost(partition, &repair_result);
-        let is_disk_full = repair_result.as_ref().is_err_and(Interrupted::is_full);
-        match repair_result {
-            Ok(()) => {
-                self.record_repaired(partition, &differing_leaves).await;
-                self.renew_ledger(&place, started, &difference).await;
-                Some((CheckResult::InSync { age }, false))
-            }
-            Err(interrupted) => {
-                let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
-                workers.failed(env, Worker::Comparison, &interrupted);
-                tracing::debug!(?partition, %interrupted, "repair interrupted; it will be retried");
-                Some((CheckResult::Unverified, is_disk_full))
-            }
+        if repair_result.is_ok() {
+            self.record_repaired(partition, &differing_leaves).await;
+            self.renew_ledger(&place, started, &difference).await;
         }
+        Some(repair_result.map(|()| age))
     }
 }
 

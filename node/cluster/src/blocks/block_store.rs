@@ -12,6 +12,7 @@ mod free_space;
 mod handover;
 mod pieces;
 mod shares;
+mod unreferenced;
 
 use std::sync::{Arc, OnceLock};
 
@@ -196,11 +197,6 @@ impl BlockStore {
             Ok(true) => Data::Verified,
             Ok(false) | Err(_) => Data::Absent,
         }
-    }
-
-    /// Whether fetching a block is worthwhile. It is not if the disks were full a moment ago.
-    pub(crate) fn may_fetch(&self) -> bool {
-        self.inner.space.may_fetch(self.env.clock.monotonic())
     }
 
     /// Fails if no disk accepts new blocks.

@@ -18,6 +18,8 @@ use crate::wire::encode;
 
 /// The table of a dependent that is a block reference. It sorts after the tables of rows.
 pub(crate) const REFERENCE: u8 = b'r';
+/// The table of a dependent that is a part.
+pub(crate) const PART: u8 = b'p';
 /// Stands for every queued version. It is reported as dropped when a bucket is deleted, which ends its open uploads.
 pub(crate) const ALL_QUEUED: VersionId = VersionId([0; 16]);
 /// The maximum number of versions in [`InlineDrops`].

@@ -18,6 +18,7 @@ use trellis_spec::block::{Mark, ReferenceState};
 use trellis_spec::digest::leaves::Tree;
 use trellis_spec::layout::Partition;
 use trellis_spec::row::{BlockName, BlockReference, VersionId, successor};
+use trellis_storage::fragment::common_prefix;
 use trellis_storage::{Batch, Change, Position, Rows, RowsError, SpaceClass, Versioned};
 
 use super::dependents::Dependent;
@@ -260,6 +261,17 @@ impl References {
             value,
             written_at: references.written_at.max(mark.written_at),
         })
+    }
+
+    /// Whether the block whose copy or fragment has this name has a reference or a mark, even a corrupt one.
+    pub(crate) fn has_record_of(&self, partition: Partition, file: BlockName) -> Result<bool, CellsError> {
+        for table in [BLOCK_REFERENCES, BLOCK_MARKS] {
+            let from = physical(table, PartitionEpoch::of_blocks(partition), common_prefix(&file));
+            if !self.rows.keys(&from, &end_of(&from), 1)?.value.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Removes the mark of a block whose data has been deleted.

@@ -6,7 +6,7 @@ use trellis_env::{blocking, boxed};
 use trellis_link::Lane;
 use trellis_spec::peer::CallReply;
 use trellis_spec::quorum::NodeId;
-use trellis_spec::row::{BlockName, BlockReference, Placement};
+use trellis_spec::row::{BlockName, Placement};
 use trellis_spec::share::Pieces;
 use trellis_storage::Block;
 use trellis_storage::fragment::{FragmentFile, common_prefix};
@@ -18,7 +18,6 @@ use crate::coordinator::routing::place::Place;
 use crate::replica::handover::HandoverRequest;
 use crate::replica::shares::ShareRequest;
 use crate::wire::decode;
-use trellis_spec::share::REFERENCES_MAX;
 
 /// The result of [`import_block`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,24 +94,6 @@ pub async fn import_block(
         (true, _) => Ok(Imported::Restored),
         (false, true) => Err(BlockError::Full),
         (false, false) => Err(BlockError::Unreached),
-    }
-}
-
-/// Stores the reference to a missing block if no owner has one for that version, so that the block can be imported.
-///
-/// An existing reference is never replaced: a conversion needs the references of all owners to be equal.
-#[boxed]
-pub async fn restore_lost_reference(coordinator: &Coordinator, reference: BlockReference, length: u32) {
-    let place = coordinator.place(&Placement::Block(reference.block));
-    let owners = coordinator.remaining_members(&place);
-    let states = join_all((owners.iter()).map(|node| coordinator.inspect_block(*node, &place, reference.block))).await;
-    let lacks_reference = |state: &BlockState| {
-        let references = &state.references;
-        references.len() <= REFERENCES_MAX && references.iter().all(|other| other.version != reference.version)
-    };
-    if states.iter().all(|state| state.as_ref().is_some_and(lacks_reference)) {
-        // The owners persist the reference before they reply that they have no data, so this always fails.
-        _ = coordinator.refer_block(reference, length).await;
     }
 }
 

@@ -26,8 +26,9 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
 use crate::inventory::conversion::ConversionPause;
 use crate::inventory::due::Priority;
+use crate::inventory::retries::{Backoff, Cause};
 use crate::replica::digest::BETWEEN_STEPS;
-pub use import::{Imported, import_block, restore_lost_reference};
+pub use import::{Imported, import_block};
 use settings::Settings;
 pub use settings::announce_redundancy_change;
 use visit::Visitor;
@@ -38,9 +39,6 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 const SETTINGS_INTERVALS: u32 = 60;
 /// One owner of each partition starts at once. The others wait this many intervals, which avoids duplicate work.
 const FOLLOWER_INTERVALS: u32 = 2;
-/// The delay before blocks are visited again doubles up to this many times. The return of an offline owner ends it.
-const BACKOFF_STEPS: u32 = 6;
-const OFFLINE_BACKOFF_STEPS: u32 = 13;
 const CONCURRENT_PARTITIONS: usize = 4;
 const PAGE_REFERENCES: usize = 256;
 
@@ -51,15 +49,15 @@ pub struct Converter {
 }
 
 /// The state of a partition whose queue has been counted.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 struct Progress {
     baseline: Option<Baseline>,
     /// Whether all blocks have been queued, so that the partition's size must be measured again afterwards.
     is_size_stale: bool,
-    /// The monotonic time of the next visit; `None` while the queue is empty.
+    /// The monotonic time of the first visit; `None` while the queue is empty.
     due: Option<Duration>,
-    /// The consecutive visits that have left blocks in the queue.
-    failures: u32,
+    /// The schedule after a visit that has left blocks in the queue, and their number.
+    backoff: Option<(Backoff, u64)>,
     pause: Option<ConversionPause>,
 }
 
@@ -230,7 +228,8 @@ impl Converter {
     /// Updates the schedule of a partition, and returns whether its queue should be visited now.
     fn is_due(&self, partition: Partition) -> bool {
         let (coordinator, now) = (&self.coordinator, self.coordinator.env.clock.monotonic());
-        let is_empty = self.block_store().conversions().length(partition) == 0;
+        let length = self.block_store().conversions().length(partition);
+        let is_empty = length == 0;
         let view = coordinator.layouts().now().peer.knowledge.view(partition);
         self.update(partition, |progress| {
             let has_resumed = match progress.pause {
@@ -238,7 +237,7 @@ impl Converter {
                 pause => pause == Some(ConversionPause::LayoutChange),
             };
             if is_empty || has_resumed {
-                (progress.due, progress.failures, progress.pause) = (None, 0, None);
+                (progress.due, progress.backoff, progress.pause) = (None, None, None);
             }
             if is_empty {
                 if std::mem::take(&mut progress.is_size_stale) {
@@ -252,6 +251,12 @@ impl Converter {
             if view.lo < view.hi && self.newest(Layout::has_shares) {
                 progress.pause = Some(ConversionPause::LayoutChange);
                 return false;
+            }
+            if let Some((backoff, remaining)) = &mut progress.backoff {
+                if length > *remaining {
+                    backoff.hasten();
+                }
+                return backoff.allows(&coordinator.attempt());
             }
             let intervals = if self.starts_first(partition) {
                 0
@@ -273,21 +278,22 @@ impl Converter {
             settings,
             place: self.place(partition),
         };
+        let attempt = self.coordinator.attempt();
         let result = visitor.visit_queue().await;
+        let remaining = self.block_store().conversions().length(partition);
         self.update(partition, |progress| match result {
-            Ok(()) => (progress.due, progress.failures, progress.pause) = (None, 0, None),
+            Ok(()) => (progress.due, progress.backoff, progress.pause) = (None, None, None),
             Err(pause) => {
-                let is_offline = matches!(pause, Some(ConversionPause::Offline(_)));
-                let steps = progress.failures.min(if is_offline {
-                    OFFLINE_BACKOFF_STEPS
-                } else {
-                    BACKOFF_STEPS
-                });
-                progress.due = Some(self.coordinator.env.clock.monotonic() + self.interval() * (1 << steps));
+                let cause = match pause {
+                    Some(ConversionPause::Offline(node)) => Cause::Offline(node),
+                    Some(_) | None => Cause::Unknown,
+                };
+                let previous = progress.backoff.take().map(|(backoff, _)| backoff);
+                let backoff = attempt.failed(previous.as_ref(), cause, self.coordinator.env.clock.monotonic());
+                progress.backoff = Some((backoff, remaining));
                 // An owner usually lags only because an upload is still in flight.
                 progress.pause =
-                    pause.filter(|pause| progress.failures > 0 || !matches!(pause, ConversionPause::Behind(_)));
-                progress.failures = progress.failures.saturating_add(1);
+                    pause.filter(|pause| previous.is_some() || !matches!(pause, ConversionPause::Behind(_)));
             }
         });
     }

@@ -123,14 +123,14 @@ impl Visitor<'_> {
         if !pieces.has_copy() {
             // Avoids fetching data that cannot be stored. Other blocks may still be converted, which frees space.
             store.check_open()?;
-            if !store.may_fetch() {
+            if store.is_full().await {
                 return Err(Deferral::Block(Some(ConversionPause::Full(coordinator.me()))));
             }
             let _memory = coordinator
                 .scheduler
                 .reserve_sync_memory(coordinator.limits.block_bytes)
                 .await;
-            let block = coordinator.rebuild_block(&self.place, name, Vec::new()).await;
+            let block = coordinator.rebuild_if_possible(&self.place, name, 0).await;
             let (block, _) = block.map_err(|shortfall| {
                 let offline = offline_owner(coordinator, &self.place).map(ConversionPause::Offline);
                 let unavailable = shortfall.silent.iter().chain(&shortfall.failing).next();

@@ -17,6 +17,8 @@ pub(crate) mod placing;
 pub(crate) mod quorum;
 pub(crate) mod ranges;
 mod recovery;
+mod references;
+mod retries;
 pub mod routing;
 pub(crate) mod rows;
 pub(crate) mod shares;

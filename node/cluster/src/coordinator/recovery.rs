@@ -3,11 +3,15 @@
 //!
 //! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
+use trellis_link::SINCE_HANDOVER;
+use trellis_spec::block::usage::may_delete_blocks;
 use trellis_spec::layout::Partition;
+use trellis_spec::recovery::damaged_partitions;
 use trellis_spec::register::Request;
 use trellis_spec::row::{BucketId, Placement};
 
@@ -20,6 +24,22 @@ impl Coordinator {
     /// Whether this node may delete data now.
     pub fn allows_deletion(&self) -> bool {
         self.recovery.now().allows_deletion::<NodeRules>()
+    }
+
+    /// The partitions in which a forced layout may have lost references that this node has yet to restore. No block is
+    /// deleted there. The nodes of an earlier release cannot be scanned, and do not wait for a scan either.
+    pub(crate) fn partitions_awaiting_references(&self) -> BTreeSet<Partition> {
+        let (forced, restored) = (self.recovery.now().forced, self.recovery.usage_scan().restored);
+        if may_delete_blocks::<NodeRules>(forced, restored) || !self.can_scan_usage() {
+            return BTreeSet::new();
+        }
+        damaged_partitions(&self.layouts().now().peer.knowledge, restored)
+    }
+
+    /// Whether all members support a [usage scan](trellis_spec::block::usage).
+    pub(crate) fn can_scan_usage(&self) -> bool {
+        let mut members = self.calls.newest_members().into_iter();
+        members.all(|node| self.calls.supports(node, SINCE_HANDOVER))
     }
 
     /// Returns when this node may delete data. Until then, the worker is reported as paused.

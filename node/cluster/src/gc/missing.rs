@@ -48,8 +48,10 @@ pub async fn find_missing_keys(coordinator: &Coordinator) -> Result<(), String> 
             let identity = (owner.placement, (!is_part).then(|| owner.key.clone()));
             if may_be_missing(coordinator, &owner, until_us) && checked.insert(identity) {
                 coordinator.throttle_steps(1 + u64::from(is_part)).await;
-                // The search can take hours, so an outage must not restart it.
-                while let Err(error) = record_if_missing(coordinator, &owner).await {
+                // The search can take hours, so an outage must not restart it. A corrupt row is not missing.
+                while let Err(error) = record_if_missing(coordinator, &owner).await
+                    && error != ClusterError::Corrupt
+                {
                     coordinator.replica.repairs().recovery.failed(&error);
                     coordinator.env.clock.sleep(RETRY_DELAY).await;
                 }
@@ -78,21 +80,25 @@ pub(super) async fn record_before_drop(
     }
 }
 
-/// Removes the records of keys that have since been written or deleted, at the rate of background work.
+/// Removes the records of keys that have since been written or deleted, at the rate of background work. Returns whether
+/// there are records, and all of them remain.
 #[boxed]
-pub async fn recheck_missing_keys(coordinator: &Coordinator) {
+pub async fn recheck_missing_keys(coordinator: &Coordinator) -> bool {
     let (losses, mut last_key) = (coordinator.recovery.losses(), None);
+    let (mut has_records, mut has_removed) = (false, false);
     loop {
         let keys = losses.missing_keys(last_key.as_ref(), PAGE_ROWS);
         for key in &keys {
             coordinator.throttle_steps(READS_PER_KEY).await;
             if is_missing(coordinator, key).await == Ok(false) {
                 losses.remove_missing_key(key);
+                has_removed = true;
             }
+            has_records = true;
         }
         last_key = keys.into_iter().next_back();
         if last_key.is_none() {
-            return;
+            return has_records && !has_removed;
         }
     }
 }

@@ -9,3 +9,4 @@ mod lost_parts;
 pub mod missing;
 mod round;
 pub(crate) mod tombstones;
+mod unreferenced;

@@ -37,6 +37,7 @@ use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::quorum::recorded;
 use crate::coordinator::routing::place::{Place, Spread};
 use crate::coordinator::{Contention, Coordinator};
+use crate::inventory::retries::{Cause, RetrySchedule};
 use crate::inventory::workers::Worker;
 use crate::replica::rows::floors::REQUEST_MAX_ROWS;
 
@@ -82,6 +83,10 @@ struct OldRows {
 pub struct TombstoneGc {
     coordinator: Arc<Coordinator>,
     counts: PurgeCounts,
+    /// The number of rows that this node has tried to settle or to copy.
+    attempted_rows: u64,
+    /// The partitions in which that has not led to a purge, usually because a replica is full.
+    stalled: RetrySchedule<()>,
 }
 
 impl TombstoneGc {
@@ -90,6 +95,8 @@ impl TombstoneGc {
         TombstoneGc {
             coordinator,
             counts: PurgeCounts::default(),
+            attempted_rows: 0,
+            stalled: RetrySchedule::default(),
         }
     }
 
@@ -169,6 +176,11 @@ impl TombstoneGc {
         let Some(epoch) = coordinator.replica.epoch(partition) else {
             return Ok(Progress::Finished);
         };
+        let attempt = coordinator.attempt();
+        if self.stalled.check(partition, &attempt).is_err() {
+            return Ok(Progress::Finished);
+        }
+        let (attempted_before, purged_before) = (self.attempted_rows, self.counts.tombstones);
         let tracked = &coordinator.replica.cells().row_tombstones;
         let ranges = tracked.take_due(partition, until_us);
         for table in PURGEABLE_TABLES {
@@ -178,6 +190,9 @@ impl TombstoneGc {
                 return result;
             }
         }
+        let is_stalled = self.attempted_rows > attempted_before && self.counts.tombstones == purged_before;
+        let failure = is_stalled.then_some((Cause::Unknown, ()));
+        (self.stalled).record(partition, attempt, failure, coordinator.env.clock.monotonic());
         Ok(Progress::Finished)
     }
 
@@ -259,6 +274,10 @@ impl TombstoneGc {
             if self.purge(fenced.as_ref().unwrap_or(place), tombstones).await == Progress::Blocked {
                 return Progress::Blocked;
             }
+        }
+        // A full replica cannot store the settled value, so it would only rewrite it on the others.
+        if self.coordinator.replica.is_full() {
+            return Progress::Finished;
         }
         for (key, above) in unsettled {
             self.coordinator.throttle_steps(1).await;
@@ -358,12 +377,14 @@ impl TombstoneGc {
     /// Copies a tombstone to the replicas that are missing it, unless the row has a newer value.
     async fn replicate(&mut self, place: &Place, key: &RowKey) {
         self.coordinator.throttle_steps(1).await;
+        self.attempted_rows += 1;
         let result = self.coordinator.write_back_to_all(place.partition, key).await;
         self.counts.brought += u64::from(result.is_ok());
     }
 
     async fn settle(&mut self, place: &Place, key: &RowKey, above: Stamp) {
         let (place, key) = self.coordinator.place_stored(place.partition, key, Spread::Majorities);
+        self.attempted_rows += 1;
         let settling = self.coordinator.settle(place, &key, above, Contention::Yielding);
         let is_settled = matches!(settling.await, SettleOutcome::Settled(_));
         self.counts.settled += u64::from(is_settled);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::digest::leaves::LeafSet;
 use trellis_spec::layout::{LayoutVersion, Partition};
-use trellis_spec::row::BlockReference;
+use trellis_spec::row::{BlockReference, VersionId};
 
 use super::lost::{LostBlocks, UnavailableBlocks};
 use crate::common::amount::{Amount, Count};
@@ -182,6 +182,19 @@ impl Copies {
         let (lost, unreadable) = (self.lost(), self.unreadable.lock());
         let entries = lost.values().chain(unreadable.values());
         entries.flat_map(LostBlocks::references).cloned().collect()
+    }
+
+    /// Whether one of these versions has a block that is lost or unavailable.
+    pub(crate) fn misses_any(&self, versions: &[VersionId]) -> bool {
+        let versions = BTreeSet::from_iter(versions);
+        let includes = |blocks: &LostBlocks| {
+            blocks
+                .references()
+                .any(|reference| versions.contains(&reference.version))
+        };
+        let is_lost = self.lost().values().any(includes);
+        let is_unreadable = self.unreadable.lock().values().any(includes);
+        is_lost || is_unreadable || self.unavailable().values().flat_map(BTreeMap::values).any(includes)
     }
 
     /// Discards the state of all partitions except these.

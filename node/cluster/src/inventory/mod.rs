@@ -19,6 +19,7 @@ pub(crate) mod misses;
 pub mod reclaimable;
 pub(crate) mod recovery;
 pub mod repair_state;
+pub mod retries;
 pub mod traffic;
 pub mod trees;
 pub mod workers;

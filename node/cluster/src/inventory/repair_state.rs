@@ -14,6 +14,7 @@ use trellis_link::fanout;
 use trellis_locks::Mutex;
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
+use trellis_spec::row::BlockName;
 
 use super::bulletin::BulletinBoard;
 use super::contact::{COMPARE_DELAY, Contact};
@@ -28,6 +29,7 @@ use super::healing::HealingState;
 use super::misses::Misses;
 use super::reclaimable::ReclaimableSpace;
 use super::recovery::RecoveryProgress;
+use super::retries::{RetryEvents, RetrySchedule};
 use super::trees::SentTrees;
 use super::workers::{Worker, WorkerReport, WorkerState, Workers};
 use crate::blocks::presence::DiskScans;
@@ -116,10 +118,18 @@ pub struct RepairState {
     pub scrubbed_us: AtomicU64,
     /// The partitions that are waiting for anti-entropy repair.
     pub due: Due,
+    /// The partitions whose repair has failed for a lasting cause.
+    pub(crate) failed_repairs: RetrySchedule<()>,
+    /// The hash of the last state of each source whose K2V values did not fit, and whose deletions have been imported.
+    pub(crate) unfit_items: Mutex<BTreeMap<(Partition, NodeId), BlockName>>,
+    /// The events after which failed work is repeated at once.
+    pub(crate) retry_events: RetryEvents,
     /// The space that garbage collection will reclaim, and when.
     pub reclaimable: ReclaimableSpace,
     /// Whether an operator has requested a sweep for garbage.
     pub(crate) is_sweep_requested: AtomicBool,
+    /// Signals that an operator has requested a search for files without references.
+    pub(crate) usage_scan: Notify,
     /// Whether this node has a confirmed request to join, or has obtained its role with one since it started.
     pub(crate) is_joining: AtomicBool,
     pub recovery: RecoveryProgress,
@@ -136,6 +146,10 @@ pub struct RepairState {
 impl RepairState {
     /// Schedules an urgent repair of these partitions, because data may be missing.
     pub(crate) fn repair_now(&self, partitions: impl IntoIterator<Item = Partition>) {
+        let partitions = Vec::from_iter(partitions);
+        for partition in &partitions {
+            self.failed_repairs.hasten(*partition);
+        }
         self.due.add(partitions, Priority::Urgent);
     }
 
@@ -174,9 +188,11 @@ impl RepairState {
         self.due.retain(assigned);
     }
 
-    /// Starts a scrub of all blocks now, and a sweep for garbage with the collector's next round.
+    /// Starts a scrub of all blocks and a search for files without references now, and a sweep for garbage with the
+    /// collector's next round.
     pub fn scrub_now(&self) {
         self.is_sweep_requested.store(true, Ordering::Relaxed);
+        self.usage_scan.notify_one();
         self.scrub.notify_one();
     }
 

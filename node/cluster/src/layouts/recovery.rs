@@ -22,6 +22,17 @@ use crate::changes::{Changes, Signal};
 use crate::wire::{decode, encode};
 
 const KEY: &[u8] = &[LAYOUTS, layout_record::RECOVERY];
+const USAGE_SCAN_KEY: &[u8] = &[LAYOUTS, layout_record::USAGE_SCAN];
+
+/// The newest forced layouts after which a [usage scan](trellis_spec::block::usage) has finished its two tasks. If the
+/// record is lost or missing, the scan is repeated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UsageScanRecord {
+    /// The references that this node needs have been restored.
+    pub(crate) restored: LayoutVersion,
+    /// Its files without references have been removed.
+    pub(crate) cleaned: LayoutVersion,
+}
 
 /// The durable part of the progress. If it is lost or missing, as after an upgrade, the node reconciles again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +48,7 @@ struct Record {
 #[derive(Default)]
 struct State {
     record: Record,
+    usage_scan: UsageScanRecord,
     /// The number of times that an operator has requested a reconciliation since the process started.
     requests: u64,
     /// The newest layout for which `forced` and `metadata_lost` were computed.
@@ -63,10 +75,13 @@ impl RecoveryState {
     pub fn open(layouts: Arc<Layouts>) -> Self {
         let stored = layouts.rows.get(KEY).ok().and_then(|stored| stored.value);
         let record = stored.and_then(|bytes| decode(&bytes).ok()).unwrap_or_default();
+        let stored = layouts.rows.get(USAGE_SCAN_KEY).ok().and_then(|stored| stored.value);
+        let usage_scan = stored.and_then(|bytes| decode(&bytes).ok()).unwrap_or_default();
         RecoveryState {
             layouts,
             state: Mutex::new(State {
                 record,
+                usage_scan,
                 ..State::default()
             }),
             changes: Signal::default(),
@@ -126,6 +141,22 @@ impl RecoveryState {
 
     pub fn needs_audit(&self) -> bool {
         self.state().is_some_and(|state| state.record.needs_audit)
+    }
+
+    pub(crate) fn usage_scan(&self) -> UsageScanRecord {
+        self.state().map(|state| state.usage_scan).unwrap_or_default()
+    }
+
+    /// A failure is tolerated, because it only causes another scan after a restart.
+    pub(crate) fn record_usage_scan(&self, record: UsageScanRecord) {
+        let Some(mut state) = self.state().filter(|state| state.usage_scan != record) else {
+            return;
+        };
+        state.usage_scan = record;
+        let batch = vec![(Bytes::from_static(USAGE_SCAN_KEY), Change::Put(encode(&record)))];
+        if let Err(error) = self.layouts.rows.apply_within(batch, SpaceClass::Upkeep) {
+            tracing::warn!(%error, "cannot record the progress of the scan for lost references");
+        }
     }
 
     /// Signals a request, and the end of a reconciliation. Forced layouts are signalled by [`Layouts::changes`].

@@ -147,8 +147,10 @@ impl Replica {
             // The block may exist despite the error.
             Err(error) => {
                 tracing::error!(%error, "cannot read a local block; other replicas will serve it");
-                self.block_store.suspect(name);
-                self.repairs.repair_now([partition]);
+                // The request may be part of a repair, which must not keep scheduling itself.
+                if self.block_store.suspect(name) {
+                    self.repairs.repair_now([partition]);
+                }
                 return (CallReply::Failed, StorageFault::encode(error.fault()));
             }
         }

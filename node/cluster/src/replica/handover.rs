@@ -1,7 +1,9 @@
 //! Serves the requests of a [handover](trellis_spec::handover): an owner reports what it has intact, and a former owner
-//! supplies the content that the owners have lost.
+//! supplies the content that the owners have lost. The requests of a [usage scan](super::usage) share their transport.
 //!
 //! A partition's *epoch* is the layout in which this node last became its replica.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -46,6 +48,10 @@ pub(crate) enum HandoverRequest {
     Fetch(ContentId),
     /// Stores the content in the body of the message, if the owner's row still identifies it.
     Restore(ContentId),
+    /// Returns the node's [`RelocationCount`](super::usage::RelocationCount). The view is ignored.
+    Relocations,
+    /// Returns the [`UsagePage`](super::usage::UsagePage) that starts at this row, for the blocks of these partitions.
+    Usage(RowKey, BTreeSet<Partition>),
 }
 
 /// A row under its stored key, or a value of a K2V item.
@@ -108,6 +114,8 @@ impl Replica {
             HandoverRequest::Verify(name, references) => self.verify_block(context, name, &references).await,
             HandoverRequest::Report(subjects) => self.report_on(context, &subjects).await,
             HandoverRequest::Fetch(content) => self.fetch_kept(call.partition, &content).await,
+            HandoverRequest::Relocations => Ok(encode(&self.relocation_count())),
+            HandoverRequest::Usage(from, wanted) => self.usage_page(context, &from, &wanted).await,
             HandoverRequest::Restore(content) => match self.restore_content(context, &content, &body).await {
                 Ok(is_restored) => is_restored.then(Bytes::new).ok_or(ReplicaError::Declined),
                 Err(rejection) => Err(rejection),

@@ -29,6 +29,7 @@ mod service;
 pub mod shards;
 pub(crate) mod shares;
 mod step;
+pub(crate) mod usage;
 pub(crate) mod versions;
 
 pub use payload::Payload;

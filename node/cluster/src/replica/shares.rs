@@ -57,6 +57,9 @@ pub(crate) enum ShareRequest {
     SettingsChanged,
     /// Fails with [`CallReply::Full`] if the node has no space for new rows. The block and the view are ignored.
     CheckSpace,
+    /// Reports that the sender has regained space or data, so that failed repairs may succeed. The block and the view are
+    /// ignored. It needs link version 21.
+    Improved,
 }
 
 impl Replica {
@@ -149,12 +152,19 @@ impl Replica {
             ShareRequest::Restore => {
                 admit()?;
                 let is_stored = store.restore(Block::received(name, body)).await?;
+                self.repairs.retry_events.record_improvement();
                 self.repairs.repair_now([call.partition]);
                 is_stored.then(Bytes::new)
             }
             ShareRequest::CheckSpace if self.is_full() => return Ok((CallReply::Full, Bytes::new())),
             ShareRequest::CheckSpace => Some(Bytes::new()),
+            ShareRequest::Improved => {
+                self.repairs.retry_events.record_remote_change();
+                Some(Bytes::new())
+            }
             ShareRequest::SettingsChanged => {
+                // A bucket that has become coded needs less space.
+                self.repairs.retry_events.retry_all();
                 self.repairs.conversion.announce();
                 Some(Bytes::new())
             }

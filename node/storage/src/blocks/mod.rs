@@ -274,6 +274,10 @@ pub trait Blocks: Send + Sync {
     fn check_open(&self) -> Result<(), BlocksError> {
         Ok(())
     }
+    /// Whether some disk is open for writing, and has free space above its reserve. It does not wake a sleeping disk.
+    fn accepts_blocks(&self) -> Boxed<'_, bool> {
+        Box::pin(std::future::ready(self.check_open().is_ok()))
+    }
     /// Whether a disk that may hold blocks is offline.
     fn is_disk_away(&self) -> bool {
         false

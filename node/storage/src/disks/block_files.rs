@@ -236,6 +236,11 @@ impl Blocks for BlockFiles {
         self.disks.check_open()
     }
 
+    fn accepts_blocks(&self) -> Boxed<'_, bool> {
+        let accepts = self.run(&self.writes, |disks| Ok(disks.accepts_blocks()));
+        Box::pin(async move { accepts.await.unwrap_or(false) })
+    }
+
     fn is_disk_away(&self) -> bool {
         self.disks.is_any_offline()
     }

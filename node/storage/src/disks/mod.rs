@@ -121,6 +121,12 @@ impl Disks {
         stored.unwrap_or_else(|| Err(self.offline_error(name)))
     }
 
+    /// Whether at least one disk accepts writes, and has space for a new block.
+    pub(crate) fn accepts_blocks(&self) -> bool {
+        let targets = self.disks.iter().filter(|disk| disk.weighted().weight > 0);
+        targets.filter_map(Disk::dir).any(|target| target.accepts_blocks())
+    }
+
     /// Fails unless at least one disk accepts writes.
     pub(crate) fn check_open(&self) -> Result<(), BlocksError> {
         let targets = self.disks.iter().filter(|disk| disk.weighted().weight > 0);

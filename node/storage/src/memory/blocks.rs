@@ -28,6 +28,8 @@ struct Contents {
     full: bool,
     /// The maximum total size of the blocks, if there is a limit.
     capacity: Option<u64>,
+    /// The size of the last block that did not fit. The disk counts as full until there is space for it.
+    rejected_bytes: u64,
     next_write_fails: bool,
     closed: bool,
     offline: bool,
@@ -60,6 +62,11 @@ impl MemoryBlockDisk {
     /// Limits the total size of the blocks.
     pub fn set_capacity(&self, bytes: u64) {
         self.contents().capacity = Some(bytes);
+    }
+
+    /// The total size of the blocks.
+    pub fn used_bytes(&self) -> u64 {
+        self.contents().used_bytes()
     }
 
     /// Sets whether the disk is offline, which makes reads and writes fail.
@@ -140,14 +147,14 @@ impl MemoryBlockDisk {
 }
 
 impl Contents {
-    fn has_space_for(&self, block: &Block) -> bool {
-        let used: u64 = self.blocks.values().map(|data| data.len() as u64).sum();
-        let needed = used.saturating_add(block.data().len() as u64);
-        let reserve = if block.uses_reserve { BLOCK_MAX_BYTES as u64 } else { 0 };
-        !self.full
-            && self
-                .capacity
-                .is_none_or(|capacity| needed <= capacity.saturating_add(reserve))
+    fn used_bytes(&self) -> u64 {
+        self.blocks.values().map(|data| data.len() as u64).sum()
+    }
+
+    fn has_space_for(&self, bytes: u64, uses_reserve: bool) -> bool {
+        let reserve = if uses_reserve { BLOCK_MAX_BYTES as u64 } else { 0 };
+        let fits = |capacity: u64| self.used_bytes().saturating_add(bytes) <= capacity.saturating_add(reserve);
+        !self.full && self.capacity.is_none_or(fits)
     }
 
     fn check_online(&self) -> Result<(), BlocksError> {
@@ -225,7 +232,9 @@ impl MemoryBlocks {
         self.simulate_latency().await;
         let mut contents = self.disk.contents();
         let is_stored = contents.blocks.get(&block.name()) == Some(block.data());
-        if !is_stored && !contents.has_space_for(&block) {
+        let bytes = block.data().len() as u64;
+        if !is_stored && !contents.has_space_for(bytes, block.uses_reserve) {
+            contents.rejected_bytes = bytes;
             return Err(BlocksError::Full {
                 folder: PathBuf::from("memory"),
                 min_free_bytes: 0,
@@ -310,6 +319,12 @@ impl Blocks for MemoryBlocks {
 
     fn check_open(&self) -> Result<(), BlocksError> {
         self.disk.contents().check_online()
+    }
+
+    fn accepts_blocks(&self) -> Boxed<'_, bool> {
+        let contents = self.disk.contents();
+        let accepts = !contents.offline && !contents.closed && contents.has_space_for(contents.rejected_bytes, false);
+        Box::pin(std::future::ready(accepts))
     }
 
     fn is_disk_away(&self) -> bool {

@@ -169,6 +169,10 @@ impl Blocks for WatchedBlocks {
         self.blocks.check_open()
     }
 
+    fn accepts_blocks(&self) -> Boxed<'_, bool> {
+        self.blocks.accepts_blocks()
+    }
+
     fn is_disk_away(&self) -> bool {
         self.blocks.is_disk_away()
     }

@@ -7,7 +7,7 @@ use trellis_spec::peer::CallReply;
 use trellis_storage::{BlockName, WriteAdmission};
 
 use super::BlockStore;
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::Mutex;
 
 impl BlockStore {
     /// Whether the row store rejects new data, or a block was recently rejected for lack of space and none has been
@@ -17,6 +17,21 @@ impl BlockStore {
             || self.inner.space.is_low_on_space(self.env.clock.monotonic())
     }
 
+    /// Whether a new block can be stored.
+    pub(crate) async fn accepts_blocks(&self) -> bool {
+        self.inner.blocks.accepts_blocks().await
+    }
+
+    /// Whether the disks that are open have no space for a block. Like a rejected block, that makes the garbage collector
+    /// hurry.
+    pub(crate) async fn is_full(&self) -> bool {
+        let is_full = self.inner.blocks.check_open().is_ok() && !self.accepts_blocks().await;
+        if is_full {
+            self.inner.space.record(&CallReply::Full, self.env.clock.monotonic());
+        }
+        is_full
+    }
+
     /// The size on disk of each of these blocks that this node stores. Client reads can wait for the entire lookup.
     pub(crate) async fn stored_sizes(&self, names: Vec<BlockName>) -> BTreeMap<BlockName, u64> {
         let copies = self.inner.look_up(names).await.into_iter();
@@ -24,43 +39,26 @@ impl BlockStore {
     }
 }
 
-/// When blocks were first and last rejected for lack of space. It is cached because testing the disks again costs the
-/// fetch of a block.
+/// When a block was last rejected for lack of space, unless one has been stored since.
 #[derive(Debug, Default)]
-pub(crate) struct SpaceTracker(Mutex<Option<(Duration, Duration)>>);
+pub(crate) struct SpaceTracker(Mutex<Option<Duration>>);
 
 impl SpaceTracker {
-    /// After a rejection, no block is fetched for an eighth of the time since the first one, within these limits.
-    const BACKOFF_MIN: Duration = Duration::from_secs(4);
-    const BACKOFF_MAX: Duration = Duration::from_secs(1800);
-
     /// After a rejection, the node counts as short of space for this long, because clients may retry.
     const SHORTAGE_DURATION: Duration = Duration::from_secs(3600);
 
     /// Records the result of storing a block.
     pub(crate) fn record(&self, reply: &CallReply, now: Duration) {
         if matches!(reply, CallReply::Full) {
-            self.full_at().get_or_insert((now, now)).1 = now;
+            *self.0.lock() = Some(now);
         } else if matches!(reply, CallReply::Stored) {
-            *self.full_at() = None;
+            *self.0.lock() = None;
         }
-    }
-
-    /// Whether fetching another block is worthwhile.
-    pub(crate) fn may_fetch(&self, now: Duration) -> bool {
-        let full_at = *self.full_at();
-        full_at.is_none_or(|(first, last)| {
-            now >= last + (last.saturating_sub(first) / 8).clamp(Self::BACKOFF_MIN, Self::BACKOFF_MAX)
-        })
     }
 
     /// Whether a block was recently rejected, and none has been stored since.
     pub(crate) fn is_low_on_space(&self, now: Duration) -> bool {
-        let full_at = *self.full_at();
-        full_at.is_some_and(|(_, last)| now.saturating_sub(last) < Self::SHORTAGE_DURATION)
-    }
-
-    fn full_at(&self) -> MutexGuard<'_, Option<(Duration, Duration)>> {
-        self.0.lock()
+        let rejected_at = *self.0.lock();
+        rejected_at.is_some_and(|rejected_at| now.saturating_sub(rejected_at) < Self::SHORTAGE_DURATION)
     }
 }

@@ -7,6 +7,7 @@
 mod blocks;
 mod coded;
 mod fragments;
+mod inspection;
 mod read_ahead;
 mod scheduler;
 mod sources;

@@ -68,7 +68,12 @@ impl Uplink {
         self.deduplicates.load(Ordering::Relaxed)
     }
 
-    /// Records whether blocks are compressed on disk.
+    /// Whether blocks are compressed on disk.
+    pub fn compresses(&self) -> bool {
+        self.compresses.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Self::compresses`].
     pub fn set_compresses(&self, compresses: bool) {
         self.compresses.store(compresses, Ordering::Relaxed);
     }
@@ -121,7 +126,7 @@ impl Coordinator {
     pub fn try_use_large_blocks(&self, extra_bytes: usize) -> Option<SemaphorePermit<'_>> {
         let snapshot = self.layouts().now();
         let needs_small_blocks = self.uplink.deduplicates()
-            || self.uplink.compresses.load(Ordering::Relaxed)
+            || self.uplink.compresses()
             || snapshot.peer.knowledge.newest()?.members.iter().any(|member| {
                 !self.calls.supports(member.id, SINCE_LARGE_BLOCKS)
                     || member.role.stores() && self.calls.slow_rate(member.id).is_some()

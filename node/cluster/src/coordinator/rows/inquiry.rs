@@ -8,6 +8,7 @@
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
+use trellis_spec::block::usage::RESTORED_UNTIL;
 use trellis_spec::block::{Finding, Inquiry, RefersToBlocks};
 use trellis_spec::gate::Gate;
 use trellis_spec::listing::ReplyFilter;
@@ -67,11 +68,13 @@ impl Coordinator {
             }
         }
         let relies_on_log = may_be_shared || log == *owner;
-        let must_search = relies_on_log && must_search_versions::<NodeRules>(self.recovery.predates_force(until_us));
+        // Whatever has lost a reference may also have lost entries of the log.
+        let may_be_rolled_back = self.recovery.predates_force(until_us) || until_us == RESTORED_UNTIL;
+        let must_search = relies_on_log && must_search_versions::<NodeRules>(may_be_rolled_back);
         if must_search {
-            match self.search_versions(&key, version).await {
+            match self.search_versions(&key, version, 1).await.map(|mut rows| rows.pop()) {
                 Ok(None) => {}
-                Ok(Some(row)) => return self.confirm_alive(row, version).await,
+                Ok(Some((row, _))) => return self.confirm_alive(row, version).await,
                 Err(_) => return Finding::Unreached,
             }
         }
@@ -81,9 +84,15 @@ impl Coordinator {
         }
     }
 
-    /// Finds a row of the key that may store the object, whatever its attempt log lists.
+    /// Finds at most `limit` rows of the key that may store the object, whatever its attempt log lists.
     #[boxed]
-    async fn search_versions(&self, key: &VersionedKey, object: VersionId) -> Result<Option<Address>, ClusterError> {
+    pub(crate) async fn search_versions(
+        &self,
+        key: &VersionedKey,
+        object: VersionId,
+        limit: usize,
+    ) -> Result<Vec<(Address, Row)>, ClusterError> {
+        let mut found = Vec::new();
         let single_row = |row: Address| ([&row.key[..], &[0]].concat(), row.key);
         let stamped_versions = (successor(&key.versions()).unwrap_or_default(), key.versions());
         for (to, from) in [
@@ -100,15 +109,18 @@ impl Coordinator {
             };
             loop {
                 let page = self.list_unrepaired(&span, ReplyFilter::All).await?.page;
-                if let Some((row_key, _)) = page.live().find(|(_, row)| row.names(object)) {
+                for (row_key, row) in page.live().filter(|(_, row)| row.names(object)) {
                     let (placement, key) = (key.placement(), row_key.clone());
-                    return Ok(Some(Address { placement, key }));
+                    found.push((Address { placement, key }, row.clone()));
+                    if found.len() == limit {
+                        return Ok(found);
+                    }
                 }
                 let Some(bound) = page.bound else { break };
                 span.from = bound;
             }
         }
-        Ok(None)
+        Ok(found)
     }
 
     /// Reads a row that a search has found. The search repairs nothing, so the value may have been on a minority.

@@ -29,7 +29,11 @@ impl Collector {
                 self.future_marks_found_at = first_found_at.or(Some(started));
             }
             let now_us = self.coordinator.due_us();
-            let is_due = |marked: &MarkedBlock| due_us(marked) <= now_us || (are_future_due && is_future(marked));
+            let suspended = self.coordinator.partitions_awaiting_references();
+            let is_due = |marked: &MarkedBlock| {
+                !suspended.contains(&marked.partition)
+                    && (due_us(marked) <= now_us || are_future_due && is_future(marked))
+            };
             let (due, not_due): (Vec<MarkedBlock>, Vec<MarkedBlock>) = page.found.into_iter().partition(is_due);
             for marked in not_due {
                 self.reclaimable.add_marked(due_us(&marked), marked.block);

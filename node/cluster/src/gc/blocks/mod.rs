@@ -18,13 +18,14 @@ mod queue;
 pub mod rate_limit;
 mod removal;
 mod sweep;
+mod unused_parts;
 mod verdict;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::join3;
 use trellis_env::boxed;
 use trellis_locks::Mutex;
 use trellis_spec::block::{Dead, UnreadableSince};
@@ -32,6 +33,7 @@ use trellis_spec::row::{Address, BlockName, VersionId};
 use trellis_storage::{Position, Rows};
 
 use super::round::Round;
+use super::unreferenced;
 use crate::blocks::block_store::{BlockStore, BlockStoreError, LOOKUP_BLOCKS};
 use crate::common::amount::Amount;
 use crate::coordinator::Coordinator;
@@ -145,11 +147,17 @@ impl Collector {
                 }
             }
         };
-        join(rounds, notices::deliver_forever(&coordinator)).await;
+        join3(
+            rounds,
+            notices::deliver_forever(&coordinator),
+            unreferenced::run(&coordinator),
+        )
+        .await;
     }
 
     /// Runs one round with a complete sweep. Returns the garbage that it removed, even if it ended early.
     pub async fn round(&mut self) -> CollectionCounts {
+        unreferenced::restore_if_due(&self.coordinator).await;
         self.load_sweep();
         self.start_sweep();
         self.round_with_sweep(Duration::MAX).await

@@ -55,6 +55,7 @@ pub(crate) async fn serve(replica: &Replica, message: &Message) -> Option<Messag
     let mut found: Vec<bool> = Vec::new();
     match untagged::<Request>(GARBAGE, message)? {
         Request::Notice(notice) => {
+            retry_if_missed(replica, &notice);
             let (cells, batch) = (replica.cells(), vec![stored(replica.layouts().now().peer.me, &notice)]);
             cells.ready().await.ok()?;
             let store = || cells.rows.apply_within(batch.clone(), SpaceClass::Upkeep);
@@ -68,6 +69,13 @@ pub(crate) async fn serve(replica: &Replica, message: &Message) -> Option<Messag
         }
     }
     Some(tagged(GARBAGE, &found))
+}
+
+/// Repeats the repairs that wait for a block, if a client has deleted or overwritten its object.
+fn retry_if_missed(replica: &Replica, notice: &Notice) {
+    if replica.repairs().copies.misses_any(&notice.versions) {
+        replica.repairs().retry_events.record_remote_change();
+    }
 }
 
 /// Whether this node's copy of the row refers to the version. The copy may be stale, but its replacement then causes a
@@ -138,6 +146,7 @@ pub(super) async fn create(coordinator: &Coordinator) -> Result<(), CellsError> 
         let count = keys.len().max(notice.inline.len());
         from = keys.last().cloned().unwrap_or(from);
         if count > 0 {
+            retry_if_missed(&coordinator.replica, &notice);
             let mut batch: Batch = keys.into_iter().map(|key| (key, Change::Remove)).collect();
             batch.extend(recipients.iter().map(|node| stored(*node, &notice)));
             cells.rows.apply_within(batch, SpaceClass::Upkeep)?;

@@ -2,7 +2,7 @@
 //!
 //! References and attempt logs are removed immediately. Parts and pages are replaced by tombstones a [grace
 //! period](is_dependent_due) after this node found their version dead. A part or a log owns further dependents, and its
-//! removal causes a notice like any other deletion.
+//! removal causes a notice like any other deletion. The parts that a live object does not use are removed too.
 
 use bytes::Bytes;
 use trellis_env::boxed;
@@ -15,10 +15,11 @@ use trellis_spec::row::{Address, BlockName, BlockReference, Row, VersionId};
 use trellis_storage::{Change, SpaceClass};
 
 use super::queue::{Candidate, Wait};
+use super::unused_parts::FinalParts;
 use super::verdict::{Subject, Verdict};
 use super::{Collector, STEP_ROWS, elapsed};
 use crate::blocks::block_store::BlockStoreError;
-use crate::blocks::dependents::{Dependent, REFERENCE, record_key};
+use crate::blocks::dependents::{Dependent, PART, REFERENCE, record_key};
 use crate::common::keyspace::{CellsError, end_of};
 use crate::coordinator::routing::place::Target;
 use crate::inventory::reclaimable::WaitReason;
@@ -41,6 +42,8 @@ struct Check {
     is_dropped: bool,
     /// The latest verdict, which usually applies to the next dependent too.
     last: Option<(Subject, Verdict)>,
+    /// The manifest of the version, if it is a live multipart object.
+    parts: Option<FinalParts>,
     wait: Option<Wait>,
     /// The number of local blocks that are expected to be freed.
     block_count: u64,
@@ -138,7 +141,12 @@ impl Collector {
             Some((_, verdict)) => verdict,
             None => self.verdict(&subject, check.is_dropped).await,
         };
+        // Annotations and logs can have different owners.
+        let mut continues = matches!(verdict, Verdict::Dead(_)) || matches!(dependent.table, b'a' | b'l');
         match (&verdict, stored) {
+            (Verdict::Alive, _) if dependent.table == PART => {
+                continues = self.collect_if_unused(&subject, dependent, check).await;
+            }
             (Verdict::Alive, _) => {}
             (Verdict::Undecided(wait), _) => {
                 check.wait_for(*wait);
@@ -163,10 +171,37 @@ impl Collector {
                 Subject::Version(..) | Subject::Upload(_) => self.delete_if_due(dependent, &row, check).await?,
             },
         }
-        // Annotations and logs can have different owners.
-        let continues = matches!(verdict, Verdict::Dead(_)) || matches!(dependent.table, b'a' | b'l');
         check.last = Some((subject, verdict));
         Ok(continues)
+    }
+
+    /// Collects a part of a live object if its manifest omits the part. Returns false if the other parts need no check.
+    #[boxed]
+    async fn collect_if_unused(&self, subject: &Subject, part: &Dependent, check: &mut Check) -> bool {
+        let (Subject::Upload(upload), Some(address)) = (subject, Address::of_key(part.key.clone())) else {
+            return false;
+        };
+        let is_unused = async {
+            if check.parts.is_none() {
+                check.parts = self.final_parts(upload).await?;
+            }
+            match &mut check.parts {
+                Some(parts) => self.is_unused(upload, parts, &part.key).await.map(Some),
+                None => Ok(None),
+            }
+        };
+        match is_unused.await {
+            // No download can have used the part, so it needs no grace period.
+            Ok(Some(true)) => self.delete_row(address, check).await,
+            Ok(Some(false)) => {}
+            // The end of the upload causes a notice.
+            Ok(None) => return false,
+            Err(_) => {
+                check.wait_for(Wait::default());
+                return false;
+            }
+        }
+        true
     }
 
     fn load(&self, dependent: &Dependent) -> Result<Option<Stored>, CellsError> {
@@ -199,6 +234,10 @@ impl Collector {
         let (Some(row), Some(address)) = (row.content.live(), Address::of_key(dependent.key.clone())) else {
             return Ok(());
         };
+        assert!(
+            row.needed_by().is_some(),
+            "only the parts, pages and annotations of a dead version are deleted by the collector"
+        );
         let (coordinator, grace) = (&self.coordinator, self.grace());
         let now = coordinator.env.clock.monotonic();
         let dead_for = elapsed(&mut self.state.lock().dead_since, dependent.version, now);
@@ -228,11 +267,13 @@ impl Collector {
             }
             return Ok(());
         }
-        // The tombstone is unconditional, which is safe only for a row whose key no live version can use again.
-        assert!(
-            row.needed_by().is_some(),
-            "only the parts, pages and annotations of a dead version are deleted by the collector"
-        );
+        self.delete_row(address, check).await;
+        Ok(())
+    }
+
+    /// The tombstone is unconditional, which is safe only for a row whose key no live version can use again.
+    async fn delete_row(&self, address: Address, check: &mut Check) {
+        let coordinator = &self.coordinator;
         let (target, op) = (Target::of(address), OpId(coordinator.env.random_id()));
         let is_removed = coordinator.allows_deletion()
             && coordinator
@@ -242,7 +283,6 @@ impl Collector {
         self.record_removal(is_removed, check);
         // An upload can have thousands of parts, so the rate limit does not wait for the end of the page.
         self.throttle_removals(1).await;
-        Ok(())
     }
 
     fn record_removal(&self, is_removed: bool, check: &mut Check) {

@@ -24,7 +24,7 @@ use super::removal::Stored;
 use super::verdict::{Subject, Verdict};
 use super::{CONCURRENCY, Collector, STEP_ROWS};
 use crate::blocks::block_store::BlockStoreError;
-use crate::blocks::dependents::{Dependent, record_key};
+use crate::blocks::dependents::{Dependent, PART, record_key};
 use crate::common::keyspace::CellsError;
 use crate::coordinator::routing::place::Spread;
 use crate::inventory::reclaimable::WaitReason;
@@ -251,14 +251,22 @@ impl Collector {
             }
         }
         let named = self.named_among(by_subject.keys().collect()).await;
+        let (is_outage, mut batch) = (!self.unreachable_nodes().is_empty(), Batch::new());
         let (this, mut checks) = (&*self, Vec::new());
         for (index, (subject, dependents)) in by_subject.into_iter().enumerate() {
-            if !named.contains(&index) {
+            if named.contains(&index) {
+                // The object may not use all parts. The check of a candidate reads its manifest once for all pages.
+                if let Some(part) = dependents
+                    .iter()
+                    .find(|dependent| dependent.table == PART && !is_outage)
+                {
+                    part.stage_addition(&mut batch);
+                }
+            } else {
                 checks.push(async move { (this.verdict(&subject, false).await, dependents) });
             }
         }
         let verdicts: Vec<_> = stream::iter(checks).buffer_unordered(CONCURRENCY).collect().await;
-        let (is_outage, mut batch) = (!self.unreachable_nodes().is_empty(), Batch::new());
         for (verdict, dependents) in verdicts {
             match verdict {
                 Verdict::Alive => {}

@@ -23,6 +23,7 @@ pub mod totals;
 pub(crate) mod writer;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use trellis_env::tags::table::{FLOORS, HEADS, INLINE_BODIES};
@@ -50,6 +51,8 @@ pub struct Cells {
     /// Whether the usage counters in the row store are valid.
     pub(super) has_counters: bool,
     pub(crate) inline_drops: InlineDrops,
+    /// The number of [relocations](trellis_spec::block::usage) since the process started.
+    pub(crate) relocations: AtomicU64,
     /// The rows that may have to be purged, with times in microseconds.
     pub(crate) row_tombstones: TombstoneRanges,
     /// The K2V items that may have to be purged, pruned or discarded, with times in milliseconds.
@@ -72,6 +75,7 @@ impl Cells {
             periods,
             has_counters: true,
             inline_drops: InlineDrops::default(),
+            relocations: AtomicU64::default(),
             row_tombstones: TombstoneRanges::default(),
             item_tombstones: TombstoneRanges::default(),
             partitions: PartitionLocks::new(),

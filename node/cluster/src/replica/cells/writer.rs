@@ -8,9 +8,11 @@
 //! partition.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use trellis_env::tags::table::{DISAGREEMENTS, FLOORS, HEADS, INLINE_BODIES, TALLIES};
+use trellis_spec::block::usage::is_relocation;
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::local::Ledger;
 use trellis_spec::quorum::NodeId;
@@ -210,6 +212,10 @@ impl<'a> Writer<'a> {
         for (key, before, after) in rows {
             self.stage_counters(epoch, key, before, after, &mut batch)?;
             dependents::stage_change(epoch.partition, key, before, after, &mut batch);
+            if dependents::live(after).is_some_and(is_relocation) && dependents::live(before) != dependents::live(after)
+            {
+                self.cells.relocations.fetch_add(1, Ordering::SeqCst);
+            }
         }
         let position = self.apply_counted(epoch, batch, space_class)?;
         for (key, before, after) in rows {

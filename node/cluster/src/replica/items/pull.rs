@@ -7,7 +7,6 @@
 //! (`docs/design/k2v.md`). Its *generation* rises when it removes dots, which restarts the syncs in progress.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::causal::sync::{SourcePage, Summary, SyncStep};
@@ -245,21 +244,6 @@ impl ItemReplica<'_> {
             let joined = writer.join((id, from), &part, &own_items, None);
             writer.state.replica.abandon_sync();
             joined.map(|(_, amount)| amount)
-        })
-        .await
-    }
-
-    /// Postpones the next import of a source's deletions until at least `until`, and returns when it is due.
-    pub(crate) async fn postpone_deletions(
-        &self,
-        context: RequestContext,
-        source: NodeId,
-        until: Duration,
-    ) -> Result<Duration, ReplicaError> {
-        self.update_items(context, |writer| {
-            let due_at = writer.state.deletions_due_at.entry(source).or_default();
-            *due_at = until.max(*due_at);
-            Ok(*due_at)
         })
         .await
     }

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{ITEM_VECTORS, ITEMS};
 use trellis_spec::causal::{self, Dot, ItemChange, Run, VersionVector};
-use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{Blob, RowKey};
 use trellis_spec::trace::items::{Redact, ReplicaEvent};
 use trellis_storage::{Batch, CORRUPT_VALUE, Change, Position, SpaceClass, corrupt_key};
@@ -43,8 +42,6 @@ pub(super) struct PartitionItems {
     /// Whether the rows may differ from those of other replicas in a way that the vectors do not show.
     pub(super) needs_sync: bool,
     pub(super) rejected_writes: RejectedWrites,
-    /// When this replica may next import the deletions of each source while it is full, on the monotonic clock.
-    pub(super) deletions_due_at: BTreeMap<NodeId, Duration>,
 }
 
 impl PartitionItems {
@@ -58,7 +55,6 @@ impl PartitionItems {
             pulled_at: None,
             needs_sync: false,
             rejected_writes: RejectedWrites::default(),
-            deletions_due_at: BTreeMap::new(),
         })
     }
 }

@@ -93,6 +93,21 @@ impl RowReplica<'_> {
         Ok(range.value)
     }
 
+    /// Like [`Self::scan_local`], but omits corrupt rows.
+    pub fn scan_local_intact(
+        &self,
+        partition: Partition,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+    ) -> Result<Range, CellsError> {
+        let limits = &self.replica.limits;
+        match self.replica.epoch(partition) {
+            Some(epoch) => (self.replica.cells).scan_intact(epoch, from, to, limit, limits.scan_max_bytes),
+            None => self.scan_local(partition, from, to, limit),
+        }
+    }
+
     /// A page of a listing, which may be [incomplete](super::incomplete).
     pub(in crate::replica) async fn scan<V: Listable>(
         &self,

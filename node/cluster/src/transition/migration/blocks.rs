@@ -16,9 +16,11 @@ use trellis_spec::block::{Data, PulledReference};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{BlockName, BlockReference, VersionId};
+use trellis_storage::BlocksError;
 
 use super::unavailable::UnavailableBlock;
 use super::{Interrupted, PartitionSync, Purpose, Scope};
+use crate::blocks::block_store::BlockStoreError;
 use crate::coordinator::quorum::recorded::{self, RecordedPulling};
 use crate::inventory::lost::{LostBlocks, UnavailableBlocks};
 use crate::replica::Payload;
@@ -55,11 +57,20 @@ impl<S: Scope> PartitionSync<'_, S> {
         let mut lost = LostBlocks::default();
         let mut unreadable = UnavailableBlocks::new();
         let mut first_unavailable = None;
+        let mut missing_disk = None;
         let mut fetches = futures_util::stream::iter(by_block.into_values())
             .map(|references| self.adopt_all(references, &reporters))
             .buffer_unordered(self.concurrent_blocks());
         while let Some(adopted) = fetches.next().await {
-            for unavailable in adopted? {
+            let adopted = match adopted {
+                // The pass continues without transferring data, to find the objects that only the missing disk has.
+                Err(error @ Interrupted::BlockStore(BlockStoreError::Blocks(BlocksError::Away { .. }))) => {
+                    missing_disk = Some(error);
+                    continue;
+                }
+                adopted => adopted?,
+            };
+            for unavailable in adopted {
                 missing.insert(unavailable.reference.block);
                 let holders = unavailable.possible_holders(self.coordinator);
                 if holders.is_empty() {
@@ -73,6 +84,9 @@ impl<S: Scope> PartitionSync<'_, S> {
         }
         let copies = &self.coordinator.replica.repairs().copies;
         copies.record_unavailable(self.place.partition, unreadable);
+        if let Some(error) = missing_disk {
+            return Err(error);
+        }
         let is_synced = pulling.on(&missing);
         if let Some(unavailable) = first_unavailable {
             let explanation = unavailable.explain(self.coordinator, missing.len()).await;

@@ -1,11 +1,13 @@
 //! The errors of a sync.
 
-use trellis_spec::layout::Refusal;
+use trellis_spec::layout::{Partition, Refusal};
 
 use crate::blocks::block_store::BlockStoreError;
 use crate::common::keyspace::CellsError;
 use crate::inventory::lost::LostBlocks;
+use crate::inventory::retries::Cause;
 use crate::layouts::LayoutsError;
+use crate::replica::Replica;
 use crate::replica::fencing::ReplicaError;
 
 /// The reason why a sync did not finish. It will be retried.
@@ -33,6 +35,8 @@ pub enum Interrupted {
         explanation: String,
         /// Whether this node's disk is full.
         is_full: bool,
+        /// Whether the first obstacle is the full disk of a node that will report when it has space again.
+        has_full_peer: bool,
     },
     #[error("the disk is full")]
     Full,
@@ -57,12 +61,22 @@ impl Interrupted {
         )
     }
 
-    /// Classifies an unavailable block or a full disk as an obstacle that an immediate retry would not overcome.
-    pub(super) fn into_set_aside(self) -> Self {
-        let (explanation, is_full) = (self.to_string(), self.is_full());
-        match is_full || matches!(self, Interrupted::BlockMissing { .. }) {
-            true => Interrupted::SetAside { explanation, is_full },
-            false => self,
+    /// The cause, unless an immediate retry can overcome it.
+    pub(crate) fn lasting_cause(&self, replica: &Replica, partition: Partition) -> Option<Cause> {
+        let lacks_row_space = !replica.is_block_partition(partition) || replica.is_full();
+        match self {
+            _ if self.is_view_change() => None,
+            Interrupted::ViewChanged | Interrupted::Unreached | Interrupted::Gated | Interrupted::Layouts(_) => None,
+            _ if self.is_full() && lacks_row_space => Some(Cause::NoSpace),
+            Interrupted::Full | Interrupted::BlockStore(BlockStoreError::Blocks(_)) => Some(Cause::LocalDisks),
+            Interrupted::SetAside {
+                has_full_peer: true, ..
+            } => Some(Cause::NoSpace),
+            Interrupted::BlockMissing { .. } | Interrupted::Rejected(_) | Interrupted::SetAside { .. } => {
+                Some(Cause::Unknown)
+            }
+            Interrupted::Cells(_) | Interrupted::BlockStore(_) => Some(Cause::Unknown),
+            Interrupted::Refused(error) => (error.is_full() || error.is_corrupt()).then_some(Cause::Unknown),
         }
     }
 

@@ -15,7 +15,7 @@ use trellis_spec::causal::sync::{Pull, SyncStep};
 use trellis_spec::digest::leaves::Digest;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
-use trellis_spec::row::RowKey;
+use trellis_spec::row::{BlockName, RowKey};
 use trellis_storage::SpaceClass;
 
 use super::unavailable::names;
@@ -26,11 +26,6 @@ use crate::gc::missing::bucket_name;
 use crate::replica::Payload;
 use crate::replica::items::message::{ItemCall, ItemReply, SourceState};
 use crate::wire::encode;
-
-/// After a full replica has imported a source's deletions, it waits for this delay plus a multiple of the time that the
-/// import took. The source also sends the values that do not fit, so each import transfers those again.
-const DELETIONS_DELAY: Duration = Duration::from_secs(20);
-const DELETIONS_DELAY_FACTOR: u32 = 100;
 
 /// The values that sources could not supply, by item.
 type LostItems = BTreeMap<RowKey, LostValues>;
@@ -110,6 +105,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                 names(coordinator, &silent)
             ),
             is_full: false,
+            has_full_peer: false,
         })
     }
 
@@ -227,21 +223,19 @@ impl<S: Scope> PartitionSync<'_, S> {
         state: SourceState,
         lost: &mut LostItems,
     ) -> Result<bool, Interrupted> {
+        // The source also sends the values that do not fit, so an unchanged source is not read again.
+        let unfit = &self.coordinator.replica.repairs().unfit_items;
+        let (source, digest) = ((self.place.partition, node), BlockName::of(&encode(&state)));
+        if self.is_repair_without_space() && unfit.lock().get(&source) == Some(&digest) {
+            return Err(Interrupted::Full);
+        }
         let imported = self.import_pages(id, node, state, lost).await;
         if imported.as_ref().is_err_and(Interrupted::is_full) {
-            let (items, context) = (self.coordinator.replica.items(), self.place.sync_context());
-            let clock = &self.coordinator.env.clock;
-            let started = clock.monotonic();
-            if items.postpone_deletions(context, node, started).await? == started {
-                let delay = match self.import_deletions(node).await {
-                    Ok(()) => clock.monotonic().saturating_sub(started) * DELETIONS_DELAY_FACTOR,
-                    Err(interrupted) => {
-                        tracing::debug!(%interrupted, "cannot import the deletions of items; it will be retried");
-                        Duration::ZERO
-                    }
-                };
-                let due_at = clock.monotonic() + DELETIONS_DELAY + delay;
-                items.postpone_deletions(context, node, due_at).await?;
+            match self.import_deletions(node).await {
+                Ok(()) => _ = unfit.lock().insert(source, digest),
+                Err(interrupted) => {
+                    tracing::debug!(%interrupted, "cannot import the deletions of items; it will be retried");
+                }
             }
         }
         imported

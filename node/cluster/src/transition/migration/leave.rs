@@ -113,7 +113,7 @@ impl Migrator {
         }
         let mut result = Ok(());
         for epoch in due {
-            let handover = Handover::new(coordinator);
+            let (handover, attempt) = (Handover::new(coordinator), coordinator.attempt());
             let outcome = match coordinator.replica.is_block_partition(epoch.partition) {
                 true => self.leave_blocks(&handover, epoch.partition).await,
                 false => self.leave_rows(&handover, epoch).await,
@@ -128,7 +128,7 @@ impl Migrator {
                     result = Err(error);
                 }
             }
-            self.rechecks.record(coordinator, epoch, &report);
+            (self.rechecks).record(epoch, attempt, &report, coordinator.env.clock.monotonic());
             state.set(epoch, report);
         }
         result

@@ -10,10 +10,11 @@
 //!
 //! Anti-entropy repair uses the same sync for the leaves in which data may be missing. The extent of a sync is a type
 //! ([`Scope`]), so that only a sync of [`Everything`], or of the [`RemainingLeaves`] after a comparison, can produce an
-//! announcement.
+//! announcement. The exception is a block partition that [keeps its owners and their data](may_skip_sync).
 
 pub(crate) mod blocks;
 mod copying;
+mod due;
 mod entering;
 mod error;
 pub(crate) mod items;
@@ -37,24 +38,22 @@ use trellis_env::{Boxed, boxed};
 use trellis_locks::Mutex;
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::LeafSet;
-use trellis_spec::layout::{
-    Announcement, DigestComparison, GatedRow, Health, Layout, LayoutVersion, Partition, Sources,
-};
+use trellis_spec::layout::{Announcement, DigestComparison, GatedRow, Health, Partition, Sources};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::row::BucketId;
-use trellis_spec::share::may_compare_digests;
+use trellis_spec::share::{may_compare_digests, may_skip_sync};
 
 use crate::common::amount::Amount;
 use crate::comparison::{compare_now, compare_to_sync};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
 use crate::inventory::copy_counter::CopyCounter;
+use crate::inventory::retries::RetrySchedule;
 use crate::inventory::workers::{Worker, Workers};
-use crate::layouts::LayoutSnapshot;
+use due::{due, is_due};
 pub(crate) use error::Interrupted;
 use rate_limiter::RateLimiter;
 use scope::{Everything, Purpose, RemainingLeaves, Scope, SuspectLeaves};
-use set_aside::RetrySchedule;
 
 /// The first link version whose nodes serve blocks and inline bodies of partitions that they have left.
 const SINCE_FORMER_OWNERS: u16 = 16;
@@ -71,7 +70,8 @@ pub struct Migrator {
     coordinator: Arc<Coordinator>,
     gatekeeper: Arc<dyn Gatekeeper>,
     rate_limiter: Arc<RateLimiter>,
-    retry_schedule: RetrySchedule,
+    /// The explanation of each failed sync, and whether this node's disk was full.
+    failed_syncs: RetrySchedule<(String, bool)>,
     rechecks: leave::Rechecks,
     /// Keeps a sync and a repair of one partition apart, because both would fetch the same data.
     partition_locks: Arc<Mutex<BTreeMap<Partition, Arc<tokio::sync::Mutex<()>>>>>,
@@ -84,7 +84,6 @@ struct PartitionSync<'a, S> {
     coordinator: &'a Coordinator,
     gatekeeper: &'a dyn Gatekeeper,
     rate_limiter: &'a RateLimiter,
-    retry_schedule: &'a RetrySchedule,
     counter: &'a CopyCounter,
     worker: Worker,
     sources: Sources,
@@ -99,7 +98,7 @@ impl Migrator {
             coordinator,
             gatekeeper,
             rate_limiter: Arc::default(),
-            retry_schedule: RetrySchedule::default(),
+            failed_syncs: RetrySchedule::default(),
             rechecks: leave::Rechecks::default(),
             partition_locks: Arc::default(),
             counter: Arc::default(),
@@ -113,7 +112,7 @@ impl Migrator {
             coordinator: self.coordinator.clone(),
             gatekeeper: self.gatekeeper.clone(),
             rate_limiter: self.rate_limiter.clone(),
-            retry_schedule: RetrySchedule::default(),
+            failed_syncs: RetrySchedule::default(),
             rechecks: leave::Rechecks::default(),
             partition_locks: self.partition_locks.clone(),
             counter,
@@ -249,7 +248,21 @@ impl Migrator {
     async fn take_over(&self, partition: Partition) -> Result<Announcement, Interrupted> {
         let _lock = self.lock(partition).await;
         loop {
+            let attempt = self.coordinator.attempt();
+            if let Err((explanation, is_full)) = self.failed_syncs.check(partition, &attempt) {
+                return Err(Interrupted::SetAside {
+                    explanation,
+                    is_full,
+                    has_full_peer: false,
+                });
+            }
             let result = self.try_to_take_over(partition).await;
+            let describe = |error: &Interrupted| {
+                let cause = error.lasting_cause(&self.coordinator.replica, partition)?;
+                Some((cause, (error.to_string(), error.is_full())))
+            };
+            let failure = result.as_ref().err().and_then(describe);
+            (self.failed_syncs).record(partition, attempt, failure, self.coordinator.env.clock.monotonic());
             let is_due = || is_due(&self.coordinator.layouts().now(), partition);
             if !result.as_ref().is_err_and(Interrupted::is_view_change) || !is_due() {
                 return result;
@@ -260,17 +273,16 @@ impl Migrator {
     #[boxed]
     async fn try_to_take_over(&self, partition: Partition) -> Result<Announcement, Interrupted> {
         let sync = self.prepare_sync(partition, Everything)?;
+        if let Some(announcement) = sync.skip() {
+            return Ok(announcement);
+        }
         // Fails early, so that partitions which can be synced do not have to wait.
         if sync.has_no_quorum() {
             return Err(Interrupted::Unreached);
         }
         sync.measure().await;
         let items = match self.coordinator.replica.is_block_partition(partition) {
-            true => {
-                self.retry_schedule
-                    .check(&sync.place, self.coordinator.env.clock.monotonic())?;
-                Ok(())
-            }
+            true => Ok(()),
             false => sync.take_over_items().await,
         };
         sync.check_view()?;
@@ -306,7 +318,6 @@ impl Migrator {
             coordinator: &self.coordinator,
             gatekeeper: &*self.gatekeeper,
             rate_limiter: &self.rate_limiter,
-            retry_schedule: &self.retry_schedule,
             counter: &self.counter,
             worker: self.worker,
             sources,
@@ -323,7 +334,6 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
             coordinator: self.coordinator,
             gatekeeper: self.gatekeeper,
             rate_limiter: self.rate_limiter,
-            retry_schedule: self.retry_schedule,
             counter: self.counter,
             worker: self.worker,
             sources: self.sources,
@@ -342,29 +352,35 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
         self.sources.pulled_sets().verdict(vote) == Verdict::Impossible
     }
 
+    /// Whether new rows cannot be stored. A repair may not use the reserve of the row store, but a transition may.
+    fn is_repair_without_space(&self) -> bool {
+        S::PURPOSE == Purpose::Repair && self.coordinator.replica.is_full()
+    }
+
     /// Runs the sync to completion.
     async fn run(&self) -> Result<S::Outcome, Interrupted> {
         let (replica, partition) = (&self.coordinator.replica, self.place.partition);
-        let has_blocks = replica.is_block_partition(partition);
-        // Each attempt to sync shares checks all references, so it is spaced like one for rows.
-        let syncs_shares =
-            S::PURPOSE == Purpose::Transition && self.coordinator.is_any_active(&self.place, Layout::has_shares);
-        if has_blocks && !syncs_shares {
+        if replica.is_block_partition(partition) {
             return self.sync_blocks().await;
         }
-        let clock = &self.coordinator.env.clock;
-        let started_at = clock.monotonic();
-        self.retry_schedule.check(&self.place, started_at)?;
         // No tombstone may be purged while older pulled values can still be copied.
         let _pull_guard = replica.active_pulls.begin(partition);
-        let result = match has_blocks {
-            true => self.sync_blocks().await.map_err(Interrupted::into_set_aside),
-            false => self.sync_rows().await,
-        };
-        result.inspect_err(|error| {
-            self.retry_schedule
-                .record(&self.place, error, started_at, clock.monotonic())
-        })
+        self.sync_rows().await
+    }
+
+    /// The announcement, if this node needs no data for the newest layout.
+    fn skip(&self) -> Option<Announcement> {
+        let (partition, snapshot) = (self.place.partition, self.coordinator.layouts().now());
+        let knowledge = &snapshot.peer.knowledge;
+        if knowledge.view(partition) != self.place.view || !may_skip_sync::<NodeRules>(knowledge, partition) {
+            return None;
+        }
+        let me = self.coordinator.me();
+        if !may_compare_digests::<NodeRules>(knowledge, me, partition, snapshot.synced(partition, me)) {
+            // The last scan has looked for the previous share.
+            self.coordinator.replica.discard_block_scans(&[partition]);
+        }
+        Some(self.sources.announcement())
     }
 
     /// Compares digests with the sources, and adopts their purge watermarks. Returns the leaves to pull, or `None` if
@@ -469,23 +485,4 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
     fn step_timeout(&self) -> Duration {
         Duration::from_millis(self.coordinator.limits.block_deadline_ms)
     }
-}
-
-/// The partitions that this node has to sync for the newest layout.
-fn due(snapshot: &LayoutSnapshot) -> Vec<Partition> {
-    let partitions = snapshot
-        .peer
-        .knowledge
-        .newest()
-        .into_iter()
-        .flat_map(|newest| newest.partitions());
-    partitions.filter(|partition| is_due(snapshot, *partition)).collect()
-}
-
-fn is_due(snapshot: &LayoutSnapshot, partition: Partition) -> bool {
-    let me = snapshot.peer.me;
-    snapshot.peer.knowledge.newest().is_some_and(|newest| {
-        let is_first = newest.version == LayoutVersion(1);
-        !is_first && newest.holds(me, partition) && snapshot.synced(partition, me) < newest.version
-    })
 }

@@ -60,6 +60,8 @@ pub(super) struct Pass {
     own_rows: Option<OwnRows>,
     /// The size of the largest inline body that any source has for each row of the current page.
     pub(super) inline_bytes: BTreeMap<RowKey, u64>,
+    /// The highest ballot that any other source has accepted for each row of the current page.
+    pub(super) remote_ballots: BTreeMap<RowKey, Stamp>,
 }
 
 /// The rows of this node's current page, which the sources [need not send](known_runs).
@@ -75,9 +77,11 @@ impl Pass {
             pages: self.pages.clone(),
             router: self.router.clone(),
             without_space: self.without_space.take(key).into_iter().collect(),
+            remote_ballots: self.remote_ballots.remove_entry(key).into_iter().collect(),
             ..Pass::default()
         };
         pass.set_aside.is_full = self.set_aside.is_full;
+        pass.set_aside.full_nodes.clone_from(&self.set_aside.full_nodes);
         pass
     }
 
@@ -96,8 +100,12 @@ impl Pass {
         known_runs::restore(&mut page.rows, &omitted, &self.own_rows.as_ref()?.rows)
     }
 
-    fn record_sizes(&mut self, page: &Pulled<RowKey, Row>) {
+    fn record_page(&mut self, page: &Pulled<RowKey, Row>, is_remote: bool) {
         for (key, cell) in &page.rows {
+            if let Some(accepted) = cell.accepted.as_ref().filter(|_| is_remote) {
+                let ballot = self.remote_ballots.entry(key.clone()).or_insert(accepted.ballot);
+                *ballot = accepted.ballot.max(*ballot);
+            }
             if let Some(row) = cell.accepted.as_ref().and_then(|accepted| accepted.content.live()) {
                 let bytes = self.inline_bytes.entry(key.clone()).or_default();
                 *bytes = row.inline_bytes().max(*bytes);
@@ -144,7 +152,9 @@ impl<S: Scope> PartitionSync<'_, S> {
                     protocol.on(SyncInput::Raised)
                 }
                 SyncStep::Copy(rows) => {
-                    let uncopied = self.copy_all(rows, pass.set_aside.is_full).await?;
+                    let uncopied = self
+                        .copy_all(rows, pass.set_aside.is_full || self.is_repair_without_space())
+                        .await?;
                     pass.without_space = uncopied.without_space;
                     protocol.on(SyncInput::Copied(uncopied.blocked))
                 }
@@ -262,7 +272,9 @@ impl<S: Scope> PartitionSync<'_, S> {
                     return SyncStep::Wait;
                 }
                 let pages = pass.own_page.on_page(self.coordinator.me(), node, pulled);
-                pages.iter().for_each(|(_, page)| pass.record_sizes(page));
+                for (source, page) in &pages {
+                    pass.record_page(page, *source != self.coordinator.me());
+                }
                 let mut steps = pages
                     .into_iter()
                     .map(|(node, page)| protocol.on(SyncInput::Pulled(round, node, page)));
@@ -329,6 +341,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         };
         pass.calls = sources.iter().map(pull).collect();
         pass.inline_bytes.clear();
+        pass.remote_ballots.clear();
         (pass.round, pass.pages, pass.obstacles) = (round, page_sizes, Obstacles::new());
     }
 

@@ -1,10 +1,7 @@
 //! The rows that a sync cannot settle or store, and the reason that is reported for them.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
 
-use trellis_locks::Mutex;
-use trellis_spec::layout::{Partition, View};
 use trellis_spec::peer::CallReply;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Fetch;
@@ -16,11 +13,6 @@ use crate::common::row_names::describe;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Target};
 use crate::replica::fencing::CORRUPT_ROW;
-
-/// A pass that has set rows aside is repeated after this multiple of its duration, up to the maximum. The cause can
-/// last for months, and each pass transfers the metadata again.
-const BACKOFF_FACTOR: u32 = 4;
-const BACKOFF_MAX: Duration = Duration::from_secs(1800);
 
 /// Why a replica that responds does not serve a request of a sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,12 +81,16 @@ pub(super) struct SetAside {
     first: Option<(RowKey, Obstacles)>,
     /// Whether a row did not fit on this node.
     pub(super) is_full: bool,
+    /// The replicas on which a row did not fit.
+    pub(super) full_nodes: BTreeSet<NodeId>,
 }
 
 impl SetAside {
     pub(super) fn add(&mut self, me: NodeId, key: RowKey, obstacles: Obstacles) {
         self.count += 1;
         self.is_full |= obstacles.get(&me).is_some_and(|obstacle| obstacle.is_full());
+        let full = obstacles.iter().filter(|(_, obstacle)| obstacle.is_full());
+        self.full_nodes.extend(full.map(|(node, _)| *node));
         self.first.get_or_insert((key, obstacles));
     }
 
@@ -119,42 +115,8 @@ impl SetAside {
         Err(Interrupted::SetAside {
             explanation: format!("cannot copy {row}{others}: {}", explain(coordinator, place, obstacles)),
             is_full: self.is_full,
+            has_full_peer: (obstacles.iter())
+                .any(|(node, obstacle)| obstacle.is_full() && coordinator.serves_handover(*node)),
         })
-    }
-}
-
-/// The partitions whose last pass has set rows or blocks aside.
-#[derive(Default)]
-pub(super) struct RetrySchedule(Mutex<BTreeMap<Partition, Backoff>>);
-
-struct Backoff {
-    view: View,
-    until: Duration,
-    explanation: String,
-    is_full: bool,
-}
-
-impl RetrySchedule {
-    /// Repeats the error of the last pass, until the next one is due or the view changes.
-    pub(super) fn check(&self, place: &Place, now: Duration) -> Result<(), Interrupted> {
-        match self.0.lock().get(&place.partition) {
-            Some(last) if last.view == place.view && now < last.until => Err(Interrupted::SetAside {
-                explanation: last.explanation.clone(),
-                is_full: last.is_full,
-            }),
-            Some(_) | None => Ok(()),
-        }
-    }
-
-    pub(super) fn record(&self, place: &Place, error: &Interrupted, started_at: Duration, now: Duration) {
-        if let Interrupted::SetAside { explanation, is_full } = error {
-            let backoff = Backoff {
-                view: place.view,
-                until: now + ((now - started_at) * BACKOFF_FACTOR).min(BACKOFF_MAX),
-                explanation: explanation.clone(),
-                is_full: *is_full,
-            };
-            self.0.lock().insert(place.partition, backoff);
-        }
     }
 }

@@ -91,6 +91,16 @@ impl<S: Scope> PartitionSync<'_, S> {
         if pass.without_space.contains(key) || (pass.set_aside.is_full && !is_live) {
             pass.obstacles.insert(self.coordinator.me(), Obstacle::Full);
         }
+        // Nor is a body sent again to a replica that has just rejected one. This node gains nothing from settling a row of
+        // which it has the newest value.
+        let is_ahead = before.as_ref().is_some_and(|value| {
+            let has_body = value.content.live().is_some_and(|row| row.inline_bytes() > 0);
+            has_body && pass.remote_ballots.get(key).is_none_or(|ballot| *ballot < value.ballot)
+        });
+        if is_ahead && S::PURPOSE == Purpose::Repair {
+            let full_peers = (pass.set_aside.full_nodes.iter()).filter(|node| **node != self.coordinator.me());
+            pass.obstacles.extend(full_peers.map(|node| (*node, Obstacle::Full)));
+        }
         let sync = Sync::of_row(self.sources.clone(), key.clone());
         let mut protocol = recorded::sync(self.coordinator.replica.recorder(), sync, self.scope.extent());
         let (mut retries, mut is_retry) = (Retries::new(self.coordinator.env.clock.monotonic()), false);

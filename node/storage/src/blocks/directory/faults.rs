@@ -68,6 +68,12 @@ impl BlockDir {
             .map_or(Ok(()), |reason| Err(BlocksError::Closed(reason)))
     }
 
+    /// Whether the directory is open, and has space for a new block. If the free space is unknown, a put reports the error.
+    pub(crate) fn accepts_blocks(&self) -> bool {
+        let is_full = (self.files.free_bytes(&self.dir)).is_ok_and(|free_bytes| free_bytes < self.min_free_bytes);
+        self.check_open().is_ok() && !is_full && !self.is_out_of_inodes()
+    }
+
     pub(super) fn is_out_of_inodes(&self) -> bool {
         self.files.inodes().is_some_and(Inodes::are_exhausted)
     }

@@ -12,8 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use trellis_cluster::{LostBlocks, RecoveryStage, Target, find_missing_keys, restore_lost_reference};
+use trellis_cluster::inventory::retries::{Backoff, Cause};
+use trellis_cluster::{ClusterError, LostBlocks, RecoveryStage, Target, find_missing_keys};
 use trellis_env::boxed;
+use trellis_spec::block::usage::RESTORED_UNTIL;
 use trellis_spec::layout::Partition;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{
@@ -42,6 +44,46 @@ enum Dependency {
     Row(Address, Option<Owner>),
 }
 
+/// The result of checking the objects of one partition.
+#[derive(Default)]
+struct Findings {
+    lost: LostBlocks,
+    /// Whether an object could not be checked because of a corrupt row, which may stay corrupt for months.
+    is_incomplete: bool,
+}
+
+/// Why an object could not be checked.
+enum CheckError {
+    Corrupt,
+    /// A fault such as an outage, after which the check of the partition is repeated.
+    Temporary(String),
+}
+
+impl From<ClusterError> for CheckError {
+    fn from(error: ClusterError) -> Self {
+        match error == ClusterError::Corrupt {
+            true => CheckError::Corrupt,
+            false => CheckError::Temporary(error.to_string()),
+        }
+    }
+}
+
+impl Findings {
+    /// Adds the result for one object. A corrupt row does not keep the other objects from being checked.
+    fn add(&mut self, check: Result<Option<BlockReference>, CheckError>) -> Result<(), String> {
+        match check {
+            Ok(loss) => loss.iter().for_each(|reference| self.lost.add(reference)),
+            Err(CheckError::Corrupt) => self.is_incomplete = true,
+            Err(CheckError::Temporary(error)) => return Err(error),
+        }
+        Ok(())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.lost.is_empty() && !self.is_incomplete
+    }
+}
+
 impl Reconciler {
     /// Returns when no object in this node's partitions has lost data. Until then, the status lists those that have.
     #[boxed]
@@ -51,27 +93,39 @@ impl Reconciler {
         repairs.recovery.begin(RecoveryStage::Audit, partitions.len());
         // This comes first, because the transition to the new layout moves the block references to other nodes.
         self.retry(|| find_missing_keys(coordinator)).await;
-        let mut losses = BTreeMap::new();
+        let mut all_findings = BTreeMap::new();
         for partition in partitions {
             self.until_synced(partition).await;
-            let lost_blocks = self.retry(|| self.audit_partition(partition)).await;
-            repairs.copies.record_unreadable(partition, &lost_blocks);
-            losses.insert(partition, lost_blocks);
+            let findings = self.retry(|| self.audit_partition(partition)).await;
+            repairs.copies.record_unreadable(partition, &findings.lost);
+            all_findings.insert(partition, findings);
             repairs.recovery.step();
         }
-        repairs.recovery.end();
+        let mut backoff = None::<Backoff>;
         loop {
             let local_partitions = coordinator.replica.partitions_of_rows();
-            losses.retain(|partition, lost_blocks| !lost_blocks.is_empty() && local_partitions.contains(partition));
-            if losses.is_empty() {
+            all_findings.retain(|partition, findings| !findings.is_empty() && local_partitions.contains(partition));
+            let mut interval_ms = coordinator.limits.collect_pause_ms;
+            if all_findings.values().any(|findings| findings.is_incomplete) {
+                repairs.recovery.failed(&ClusterError::Corrupt);
+                // Most corrupt rows are repaired within seconds.
+                interval_ms = coordinator.limits.sync_pause_ms.max(1);
+            } else {
+                repairs.recovery.end();
+            }
+            if all_findings.is_empty() {
                 return;
             }
-            let interval = Duration::from_millis(coordinator.limits.collect_pause_ms);
-            coordinator.env.clock.sleep(interval).await;
-            for (partition, lost_blocks) in &mut losses {
-                *lost_blocks = self.retry(|| self.recheck(*partition, lost_blocks)).await;
-                repairs.copies.record_unreadable(*partition, lost_blocks);
+            coordinator.env.clock.sleep(Duration::from_millis(interval_ms)).await;
+            let attempt = coordinator.attempt();
+            if backoff.as_ref().is_some_and(|backoff| !backoff.allows(&attempt)) {
+                continue;
             }
+            for (partition, findings) in &mut all_findings {
+                *findings = self.retry(|| self.recheck(*partition, findings)).await;
+                repairs.copies.record_unreadable(*partition, &findings.lost);
+            }
+            backoff = Some(attempt.failed(backoff.as_ref(), Cause::Unknown, coordinator.env.clock.monotonic()));
         }
     }
 
@@ -90,30 +144,35 @@ impl Reconciler {
 
     /// Checks earlier losses again, and omits the objects that have since been deleted, overwritten or repaired.
     #[boxed]
-    async fn recheck(&self, partition: Partition, previous_losses: &LostBlocks) -> Result<LostBlocks, String> {
-        let (mut lost_blocks, references) = (
-            LostBlocks::default(),
-            Vec::from_iter(previous_losses.references().cloned()),
-        );
-        for reference in references {
-            if let Some(reference) = self.check_row(reference.owner).await? {
-                lost_blocks.add(&reference);
-            }
+    async fn recheck(&self, partition: Partition, previous: &Findings) -> Result<Findings, String> {
+        if previous.is_incomplete {
+            return self.audit_partition(partition).await;
         }
-        match lost_blocks.is_empty() && previous_losses.is_truncated() {
+        let mut findings = Findings::default();
+        for reference in Vec::from_iter(previous.lost.references().cloned()) {
+            findings.add(self.check_row(reference.owner).await)?;
+        }
+        match findings.lost.is_empty() && previous.lost.is_truncated() {
             true => self.audit_partition(partition).await,
-            false => Ok(lost_blocks),
+            false => Ok(findings),
         }
     }
 
     #[boxed]
-    async fn audit_partition(&self, partition: Partition) -> Result<LostBlocks, String> {
+    async fn audit_partition(&self, partition: Partition) -> Result<Findings, String> {
         let coordinator = &*self.coordinator;
-        let (mut lost_blocks, mut buckets_with_locks) = (LostBlocks::default(), BTreeSet::<BucketId>::new());
+        let (mut findings, mut buckets_with_locks) = (Findings::default(), BTreeSet::<BucketId>::new());
         for table in TABLES {
             let (mut next, end) = (Some(table.to_vec()), successor(table).unwrap_or_default());
             while let Some(from) = next {
-                let page = coordinator.replica.rows().scan_local(partition, &from, &end, PAGE_ROWS);
+                let rows = coordinator.replica.rows();
+                let page = match rows.scan_local(partition, &from, &end, PAGE_ROWS) {
+                    Err(error) if error.is_corrupt() => {
+                        findings.is_incomplete = true;
+                        rows.scan_local_intact(partition, &from, &end, PAGE_ROWS)
+                    }
+                    page => page,
+                };
                 let page = page.map_err(|error| error.to_string())?;
                 let mut objects = Vec::new();
                 for (key, cell) in page.cells {
@@ -138,18 +197,18 @@ impl Reconciler {
                         checks.push(self.check_local(address, object));
                     }
                     for check in join_all(checks).await {
-                        check?.iter().for_each(|reference| lost_blocks.add(reference));
+                        findings.add(check)?;
                     }
                 }
                 next = page.bound;
                 self.throttle(1).await;
             }
         }
-        Ok(lost_blocks)
+        Ok(findings)
     }
 
     /// Checks an object from this node's replica. That row may be stale, so a loss is confirmed on a quorum.
-    async fn check_local(&self, address: &Address, object: &Object) -> Result<Option<BlockReference>, String> {
+    async fn check_local(&self, address: &Address, object: &Object) -> Result<Option<BlockReference>, CheckError> {
         if self.first_missing(object, None).await?.is_none() {
             return Ok(None);
         }
@@ -162,7 +221,7 @@ impl Reconciler {
 
     /// Reads a row from a quorum, and returns a reference to the first missing block, part or page of its object.
     #[boxed]
-    async fn check_row(&self, owner: Address) -> Result<Option<BlockReference>, String> {
+    async fn check_row(&self, owner: Address) -> Result<Option<BlockReference>, CheckError> {
         let row = self.live_row(owner.clone()).await?;
         let Some(object) = row.as_ref().and_then(Row::object) else {
             return Ok(None);
@@ -178,10 +237,11 @@ impl Reconciler {
     /// The hash of a block that no replica has, or of the key of a missing row. If the `owner` of the object's blocks is
     /// given, all of them are checked, and the missing ones get their references back.
     #[boxed]
-    async fn first_missing(&self, object: &Object, owner: Option<&Owner>) -> Result<Option<BlockName>, String> {
+    async fn first_missing(&self, object: &Object, owner: Option<&Owner>) -> Result<Option<BlockName>, CheckError> {
         let coordinator = &*self.coordinator;
         let mut dependencies = vec![Dependency::Body(object.body.clone(), None)];
         let mut first = None;
+        let mut has_corrupt_row = false;
         while let Some(next) = dependencies.pop() {
             if first.is_some() && owner.is_none() {
                 break;
@@ -193,7 +253,7 @@ impl Reconciler {
                         self.throttle(chunk.len() as u64).await;
                         let probes: Vec<_> = chunk.iter().map(|block| coordinator.has_block(*block)).collect();
                         for (block, exists) in chunk.iter().zip(join_all(probes).await) {
-                            if exists.map_err(|error| error.to_string())? {
+                            if exists.map_err(|error| CheckError::Temporary(error.to_string()))? {
                                 continue;
                             }
                             let Some(owner) = owner else {
@@ -209,25 +269,29 @@ impl Reconciler {
                     let page = |number| Dependency::Row(Address::manifest(pages.manifest, number), part.clone());
                     dependencies.extend(numbers.map(page));
                 }
-                Dependency::Row(address, part) => match self.live_row(address.clone()).await? {
-                    Some(row) => dependencies.extend(dependencies_of(address, row, part)),
-                    None => first = first.or(Some(BlockName::of(&address.key))),
+                Dependency::Row(address, part) => match self.live_row(address.clone()).await {
+                    Ok(Some(row)) => dependencies.extend(dependencies_of(address, row, part)),
+                    Ok(None) => first = first.or(Some(BlockName::of(&address.key))),
+                    Err(ClusterError::Corrupt) => has_corrupt_row = true,
+                    Err(error) => return Err(error.into()),
                 },
             }
         }
-        Ok(first)
+        match first.is_none() && has_corrupt_row {
+            true => Err(CheckError::Corrupt),
+            false => Ok(first),
+        }
     }
 
-    /// Several nodes audit an object, so the reference has a constant deadline. Its write preceded the force.
     async fn restore_reference(&self, block: Block, (owner, version): &Owner) {
         let reference = BlockReference {
             block: block.name,
             owner: owner.clone(),
             version: *version,
-            until: 0,
+            until: RESTORED_UNTIL,
         };
         self.throttle(1).await;
-        restore_lost_reference(&self.coordinator, reference, block.length).await;
+        (self.coordinator.restore_reference_of_owners(reference, block.length)).await;
     }
 
     /// Waits for the time that the rate limit of background work allots to this many requests.
@@ -236,10 +300,10 @@ impl Reconciler {
         self.coordinator.throttle_steps(requests).await;
     }
 
-    async fn live_row(&self, address: Address) -> Result<Option<Row>, String> {
+    async fn live_row(&self, address: Address) -> Result<Option<Row>, ClusterError> {
         self.throttle(1).await;
         let found = self.coordinator.read_row(&Target::of(address), Fetch::Head).await;
-        Ok(found.map_err(|error| error.to_string())?.into_live())
+        Ok(found?.into_live())
     }
 }
 

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use trellis_cluster::inventory::retries::{Backoff, Cause};
 use trellis_cluster::shards::Survey;
 use trellis_cluster::{
     Coordinator, RecoveryRun, RecoveryStage, SINCE_ITEMS, may_store_format, poll_audits, recheck_missing_keys,
@@ -28,9 +29,6 @@ use crate::common::support::{CoordinatorExt, system_table};
 const CONCURRENT_BUCKETS: usize = 16;
 /// The delay before a retry doubles up to this limit.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
-
-/// Missing objects can stay missing indefinitely, so a recheck is followed by a pause of this many times its duration.
-const IDLE_PER_RECHECK: u32 = 4;
 
 /// Reconciles buckets.
 pub(crate) struct Reconciler {
@@ -67,14 +65,17 @@ impl Reconciler {
         while coordinator.recovery.now().forced == LayoutVersion::default() {
             changes.changed().await;
         }
-        let (clock, mut elapsed) = (&coordinator.env.clock, Duration::ZERO);
+        let (clock, mut backoff) = (&coordinator.env.clock, None::<Backoff>);
         loop {
             let interval = Duration::from_millis(coordinator.limits.collect_pause_ms.max(1));
-            clock.sleep(interval.max(elapsed * IDLE_PER_RECHECK)).await;
-            let started = clock.monotonic();
-            recheck_missing_keys(coordinator).await;
+            clock.sleep(interval).await;
             poll_audits(coordinator).await;
-            elapsed = clock.monotonic().saturating_sub(started);
+            let attempt = coordinator.attempt();
+            if backoff.as_ref().is_none_or(|backoff| backoff.allows(&attempt)) {
+                // Objects can stay missing indefinitely. If some have returned, a restore is probably in progress.
+                let is_stalled = recheck_missing_keys(coordinator).await;
+                backoff = is_stalled.then(|| attempt.failed(backoff.as_ref(), Cause::Unknown, clock.monotonic()));
+            }
         }
     }
 

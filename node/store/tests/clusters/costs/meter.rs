@@ -190,6 +190,10 @@ impl<B: Blocks> Blocks for Metered<B> {
         self.inner.size(name)
     }
 
+    fn accepts_blocks(&self) -> Boxed<'_, bool> {
+        self.inner.accepts_blocks()
+    }
+
     fn remove(&self, name: BlockName) -> Boxed<'_, Result<(), BlocksError>> {
         self.inner.remove(name)
     }

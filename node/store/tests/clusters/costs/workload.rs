@@ -66,7 +66,7 @@ struct Buckets {
 
 /// The costs of all workers and requests in a cluster of this size.
 pub(super) fn measure(size: Size) -> Costs {
-    Simulation::run(2, |simulation| async move {
+    Simulation::run(3, |simulation| async move {
         let mut cluster = Cluster::start(simulation);
         let buckets = cluster.fill(size).await;
         cluster.measure_workers(&buckets).await;

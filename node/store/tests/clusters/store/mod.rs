@@ -30,6 +30,7 @@ mod restore;
 mod round_trips;
 mod search;
 mod shards;
+mod unused_data;
 mod version_skips;
 mod versions;
 

@@ -42,7 +42,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             block_store.check_open()?;
         }
         let has_holders = !holders.is_empty();
-        if !block_store.may_fetch() && has_holders {
+        if has_holders && (self.is_repair_without_space() || block_store.is_full().await) {
             return Err(Interrupted::Full);
         }
         let mut search = Search::new(self, &reference, needed);

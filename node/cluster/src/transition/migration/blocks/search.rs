@@ -59,7 +59,7 @@ impl<'a, S: Scope> Search<'a, S> {
         let mut fetched = self.fetch_copy(&sources, &retired, is_likely).await?;
         // Fragments are requested after copies, so a concurrent conversion cannot hide the block.
         if fetched.is_none() && self.may_be_coded {
-            fetched = self.rebuild().await?;
+            fetched = self.rebuild(holders.len()).await?;
         }
         // Other former owners come last, because they have only the blocks that the owners have lost.
         if fetched.is_none() {
@@ -135,10 +135,14 @@ impl<'a, S: Scope> Search<'a, S> {
         Ok(None)
     }
 
-    /// Reconstructs the block from the fragments of current and former owners.
-    async fn rebuild(&mut self) -> Result<Fetched, Interrupted> {
+    /// Reconstructs the block from the fragments of current and former owners, of which `reported` have reported data.
+    async fn rebuild(&mut self, reported: usize) -> Result<Fetched, Interrupted> {
         let (sync, name) = (self.sync, self.reference.block);
-        match sync.coordinator.rebuild_block(&sync.place, name, Vec::new()).await {
+        // An owner with a failing disk also reports data, so the reports count only until a block has been missed.
+        let (copies, partition) = (&sync.coordinator.replica.repairs().copies, sync.place.partition);
+        let has_missed = copies.lost().contains_key(&partition) || copies.unavailable().contains_key(&partition);
+        let reported = if has_missed { 0 } else { reported };
+        match sync.coordinator.rebuild_if_possible(&sync.place, name, reported).await {
             Ok((block, suppliers)) => {
                 let bytes = self.store(block).await?.ok_or(Interrupted::Unreached)?;
                 Ok(Some((suppliers, bytes)))

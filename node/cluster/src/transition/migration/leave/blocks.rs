@@ -95,6 +95,7 @@ impl Migrator {
             // evidence would go stale. After a crash, the mark makes the garbage collector delete it.
             if let DropOutcome::Replaced(mark) = outcome
                 && disposals.contains(&Disposal::HandedOver)
+                && !self.coordinator.partitions_awaiting_references().contains(&partition)
             {
                 // The deletion checks the mark under the block's lock, so a reference that has arrived since keeps the data.
                 let _permit = replica.disk_permit().await;

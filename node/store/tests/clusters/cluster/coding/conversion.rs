@@ -179,6 +179,8 @@ fn upload_to_six_sites_uses_most_of_a_slow_uplink_and_a_download_uses_the_local_
             distinct_body(1, 24 * MIB),
         );
         cluster.set_coded(true).await;
+        // The comparisons that follow the layout change finish first.
+        simulation.sleep(20 * SECOND).await;
         cluster.slow_down_uplinks();
         let started = simulation.now();
         cluster.put(0, "object", &body).await.unwrap();

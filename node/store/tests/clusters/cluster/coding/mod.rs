@@ -2,6 +2,7 @@
 
 mod conversion;
 mod failures;
+mod retries;
 mod witness;
 
 use bytes::Bytes;

@@ -34,7 +34,7 @@ impl Cluster {
 
 #[test]
 fn predicted_losses_of_each_bucket_match_its_unreadable_objects() {
-    Simulation::run(1, |simulation| async move {
+    Simulation::run(2, |simulation| async move {
         // With a single replica, a node's data is lost with it.
         let mut cluster = Cluster::start_with_replicas(&simulation, 3, 3, 1, Limits::default()).await;
         let mut buckets = vec![cluster.bucket.clone()];

@@ -202,13 +202,16 @@ fn a_rolled_back_map_is_rebuilt_in_every_stage_of_a_split_and_of_a_merge() {
         .into_iter()
         .flat_map(|merge| (0..4).map(move |stages| (merge, stages)))
     {
-        Simulation::run(2, move |simulation| async move {
+        Simulation::run(3, move |simulation| async move {
             let mut disaster = Disaster::new(simulation, |shared_replicas| shared_replicas <= 1).await;
             for name in ["a", "y"] {
                 disaster.put(name, b"before").await.unwrap();
             }
             disaster.isolate_stale().await;
             let mut map = disaster.split().await;
+            let replicas = disaster.cluster.replicas_of(map.current_move().unwrap().destination);
+            let survives = |node: &usize| *node != disaster.stale && !disaster.lost.contains(node);
+            assert!(replicas.iter().any(survives), "this seed loses the new shard");
             if is_merge {
                 disaster.advance(map, 3).await;
                 let merge = disaster.store().merge_shards(&disaster.cluster.bucket, &key("m")).await;

@@ -9,10 +9,12 @@ use trellis_cluster::{
     AffectedRange, Imported, LossReport, RecoveryStage, Worker, WorkerState, import_block, report_losses,
 };
 use trellis_env::simulation::Simulation;
+use trellis_env::tags::table::HEADS;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::ObjectStore;
 use trellis_spec::row::{BlockName, Placement};
+use trellis_storage::{CORRUPT_VALUE, Change};
 use trellis_store::common::ids::{bucket_id, parse_upload_id};
 use trellis_store::common::support::CoordinatorExt;
 
@@ -181,6 +183,67 @@ fn block_that_was_lost_with_its_references_can_be_imported() {
             assert_eq!(disaster.get("cat").await, Ok(body));
         });
     }
+}
+
+#[test]
+fn shared_block_outlives_the_only_reference_that_a_force_has_left() {
+    Simulation::run(1, |simulation| async move {
+        let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+        let cluster = &disaster.cluster;
+        let needed = [
+            cluster.replicas_of(bucket_id(&cluster.bucket)),
+            replicas_of_placement(cluster, Placement::System),
+        ];
+        let owners = |body: &[u8]| replicas_of_placement(cluster, Placement::Block(BlockName::of(body)));
+        let keeps_rows = |owners: Vec<usize>| {
+            needed
+                .iter()
+                .all(|nodes| nodes.iter().any(|node| !owners.contains(node)))
+        };
+        let mut bodies = (0..).map(|number| block(&number.to_string()));
+        let body = bodies.find(|body| keeps_rows(owners(body))).unwrap();
+        let owners = owners(&body);
+        (disaster.stale, disaster.lost) = (owners[0], owners[1..].to_vec());
+        disaster.client_node = (0..).find(|node| !owners.contains(node)).unwrap();
+        disaster.put("first", &body).await.unwrap();
+        disaster.isolate_stale().await;
+        disaster.put("second", &body).await.unwrap();
+        disaster.fail_and_force().await;
+        disaster.put("first", b"replaced").await.unwrap();
+        disaster.reconcile().await;
+        disaster.cluster.sleep(2 * COLLECTION_TIME).await;
+        assert_eq!(disaster.get("second").await, Ok(body));
+    });
+}
+
+#[test]
+fn corrupt_row_does_not_keep_the_audit_from_finding_other_losses() {
+    Simulation::run(1, |simulation| async move {
+        let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+        for name in ["a-corrupt", "cat"] {
+            disaster.put(name, &block(name)).await.unwrap();
+        }
+        disaster.fail_and_force().await;
+        disaster.reconcile().await;
+        disaster.cluster.sleep(Duration::from_secs(10)).await;
+        for node in disaster.survivors() {
+            disaster.cluster.blocks[node].lose(BlockName::of(&block("cat")));
+            let coordinator = &disaster.cluster.stores[node].coordinator;
+            let rows = &coordinator.replica.cells().rows;
+            let heads = rows.keys(&[HEADS], &[HEADS + 1], usize::MAX).unwrap().value;
+            for head in heads.into_iter().filter(|head| head.ends_with(b"a-corrupt")) {
+                rows.apply(vec![(head, Change::Put(CORRUPT_VALUE.into()))]).unwrap();
+            }
+            assert!(coordinator.recovery.request());
+        }
+        disaster.cluster.sleep(Duration::from_secs(30)).await;
+        let report = disaster.losses().await;
+        assert!(report.is_incomplete);
+        assert_eq!(
+            Vec::from_iter(report.blocks.objects.iter().map(|object| &object.key)),
+            ["cat"]
+        );
+    });
 }
 
 #[test]
