@@ -7,7 +7,8 @@
 //! Keeping a low factor, or raising it only partly, looks like any other layout. Such a choice is *recorded* before the
 //! election, in an entry that is named after the layout's hash, so it takes effect exactly if that layout is elected.
 //!
-//! An erasure code or a witness determines the factor, so a layout with either is a choice too.
+//! An erasure code or a witness determines the factor, so a layout with either is a choice too. A forced layout
+//! with too few nodes only *suspends* the code, which returns together with its factor.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use trellis_spec::layout::assign::zone_limit;
 use trellis_spec::layout::{Knowledge, Layout, LayoutRequirements, LayoutVersion, Member};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::Blob;
+use trellis_spec::share::Code;
 
 use super::shares::rules::{WITNESS_FACTOR, can_use_witness};
 use super::{Tolerance, newest};
@@ -68,6 +70,27 @@ pub(super) fn desired_after(desired: u8, before: u8, layout: &Layout, is_explici
     } else {
         desired.max(factor)
     }
+}
+
+/// The code that a forced layout has removed, unless a later layout has had shares or enough replicas for it.
+pub(super) fn suspended_code(knowledge: &Knowledge) -> Option<Code> {
+    let (mut suspended, mut previous) = (None, None);
+    for layout in knowledge.since(LayoutVersion(0)) {
+        let removed = previous.filter(|_| layout.forced.is_some());
+        let lacks_nodes = |code: &Code| !layout.has_shares() && layout.replication_factor < code.width();
+        suspended = suspended.or(removed).filter(lacks_nodes);
+        previous = layout.code();
+    }
+    suspended
+}
+
+/// Adds the `suspended` code to requirements that have its replication factor.
+pub(super) fn with_code(mut requirements: LayoutRequirements, suspended: Option<Code>) -> LayoutRequirements {
+    let has_witness = requirements.members.iter().any(Member::is_witness);
+    if suspended.is_some_and(|code| code.width() == requirements.replication_factor) && !has_witness {
+        requirements.set_code(suspended);
+    }
+    requirements
 }
 
 /// Whether the choice of this factor for the next layout would not be evident from the layouts.

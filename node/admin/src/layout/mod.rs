@@ -246,6 +246,10 @@ async fn require_applicable(
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
     shares::rules::check_disks(draft, sizes).map_err(conflict)?;
+    if let Some(code) = draft.next.code().filter(|code| draft.newest.code() != Some(*code)) {
+        let survey = cluster::survey_redundancy(context.coordinator()).await;
+        shares::full_nodes::check(&context.layouts().peer.knowledge, draft, code, sizes, &survey).map_err(conflict)?;
+    }
     draft
         .fits(sizes)
         .map_err(|error| admin_error(StatusCode::CONFLICT, explain_capacity(&error)))

@@ -9,6 +9,7 @@ use hyper::StatusCode;
 use trellis_cluster::folder::NodeName;
 use trellis_config::{Redundancy, partitions};
 use trellis_link::PeerId;
+use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::object::hex;
 use trellis_spec::layout::assign::{self, NodeChange};
 use trellis_spec::layout::{CandidateError, Layout, LayoutHash, Member};
@@ -62,9 +63,17 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
         Err(_) if is_explicit || context.stuck().is_some() => before,
         result => result?,
     };
+    // An operator who has chosen another factor or code has given up the former one.
+    let suspended = factor::suspended_code(knowledge)
+        .filter(|code| code.width() == desired && staged.shares.erasure_code.is_none());
+    let requirements = factor::with_code(requirements, suspended);
     let (mut outcome, mut replication_warning) = (None, None);
     if !is_explicit && let Some(raised) = factor::raise(&requirements, desired, &planner.absent_nodes(&requirements)) {
-        let (planned, retained) = planner.plan(&raised, keeps_offline).await;
+        let raised = factor::with_code(raised, suspended);
+        let (mut planned, retained) = planner.plan(&raised, keeps_offline).await;
+        if let Ok(planned) = &mut planned {
+            count_coded_data(context, planned).await;
+        }
         // Replicas that the operator has not requested must not prevent the staged changes.
         let obstacle = match &planned {
             Ok(planned) if lacks_space(planned) => Some("the nodes have too little capacity or free disk space"),
@@ -115,6 +124,10 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
         (error, _) => reject(explain(error, staged, &node_names) + rules::stalled_migration_advice(current, error)),
     })?;
     rules::check_zones(&planned.draft, staged).map_err(conflict)?;
+    if let Some(code) = suspended.filter(|_| !is_explicit) {
+        rules::check_code_can_return(knowledge, &planned.draft.next, code, replication_warning.as_deref())
+            .map_err(conflict)?;
+    }
     rules::check_versions(context.coordinator(), &planned.draft.next)
         .await
         .map_err(conflict)?;
@@ -150,18 +163,26 @@ async fn recoded_buckets_note(context: &AdminContext) -> Option<String> {
     ))
 }
 
-/// Adds the size of the coded buckets to a plan that changes or removes the code. If the size is unavailable, the plan
+/// Adds the size of the buckets to a plan that changes, removes or restores a code. If the size is unavailable, the plan
 /// keeps assuming the worst case.
 async fn count_coded_data(context: &AdminContext, Planned { draft, stock: sizes }: &mut Planned) {
-    if draft.newest.code().is_none_or(|code| draft.next.code() == Some(code)) || context.stuck().is_some() {
+    let has_had_shares = context.layouts().peer.knowledge.has_had_shares();
+    if draft.newest.code() == draft.next.code() || !has_had_shares || context.stuck().is_some() {
         return;
     }
-    let Ok(buckets) = context.store().coded_buckets().await else {
-        return;
+    let store = context.store();
+    let total_bytes = async |buckets: Option<Vec<BucketInfo>>| {
+        let buckets = buckets?;
+        let usage = store.usage(&buckets).await;
+        (usage.len() == buckets.len()).then(|| usage.values().map(|usage| usage.bytes).fold(0, u64::saturating_add))
     };
-    let usage = context.store().usage(&buckets).await;
-    if usage.len() == buckets.len() {
-        sizes.set_coded_bytes(usage.values().map(|usage| usage.bytes).fold(0, u64::saturating_add));
+    if let Some(bytes) = total_bytes(store.coded_buckets().await.ok()).await {
+        sizes.set_coded_bytes(bytes);
+    }
+    if draft.newest.code().is_none()
+        && let Some(bytes) = total_bytes(store.all_buckets().await.ok()).await
+    {
+        sizes.set_object_bytes(bytes);
     }
 }
 

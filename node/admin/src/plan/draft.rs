@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::assign::{self, AssignError, Plan, Violation};
 use trellis_spec::layout::{
-    CandidateError, Forced, Knowledge, Layout, LayoutRequirements, Member, barred, check_candidate, successor,
+    CandidateError, Forced, Knowledge, Layout, LayoutRequirements, Member, check_candidate, check_next_layout,
+    next_layout,
 };
 use trellis_spec::quorum::NodeId;
 
@@ -46,8 +47,7 @@ pub fn draft(
 ) -> Result<Draft, DraftError> {
     let newest = knowledge.newest().ok_or(DraftError::Unchanged)?;
     let requirements = requirements.without_offline(|node| offline.contains(&node));
-    let oldest_active = |partition| knowledge.view(partition).lo;
-    let next = successor(newest, requirements, barred(knowledge, oldest_active)).map_err(DraftError::Assign)?;
+    let next = next_layout(knowledge, newest, requirements).map_err(DraftError::Assign)?;
     if next.requirements() == newest.requirements() && next.assignment == newest.assignment {
         return Err(DraftError::Unchanged);
     }
@@ -64,8 +64,7 @@ pub fn draft_forced(
     let newest = knowledge.newest().ok_or(DraftError::Unchanged)?;
     let mut requirements = requirements.without_offline(|node| offline.contains(&node));
     requirements.members.retain(|member| !forced.lost.contains(&member.id));
-    let barred = barred(knowledge, |partition| knowledge.view(partition).lo);
-    let next = successor(newest, requirements, barred).map_err(DraftError::Assign)?;
+    let next = next_layout(knowledge, newest, requirements).map_err(DraftError::Assign)?;
     let forced = Some(forced);
     Draft::of(knowledge, newest, Layout { forced, ..next })
 }
@@ -74,14 +73,13 @@ impl Draft {
     /// Drafts a successor with the requirements of the newest layout, even if that changes nothing.
     pub(crate) fn unchanged(knowledge: &Knowledge) -> Result<Self, DraftError> {
         let newest = knowledge.newest().ok_or(DraftError::Unchanged)?;
-        let barred = barred(knowledge, |partition| knowledge.view(partition).lo);
-        let next = successor(newest, newest.requirements(), barred).map_err(DraftError::Assign)?;
+        let next = next_layout(knowledge, newest, newest.requirements()).map_err(DraftError::Assign)?;
         Draft::of(knowledge, newest, next)
     }
 
     /// Verifies that `next` is optimal and can follow `newest`, and computes the differences.
     fn of(knowledge: &Knowledge, newest: &Layout, next: Layout) -> Result<Self, DraftError> {
-        next.check(Some(newest)).map_err(DraftError::NotProven)?;
+        check_next_layout(newest, &next).map_err(DraftError::NotProven)?;
         let oldest_active = |partition| knowledge.view(partition).lo;
         check_candidate::<NodeRules>(knowledge, &next, oldest_active).map_err(DraftError::Unfit)?;
         let (mut nodes_before, witness) = (newest.placement_requirements().nodes, newest.witness());

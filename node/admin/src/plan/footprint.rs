@@ -13,9 +13,9 @@ use super::sizes::PartitionSizes;
 pub(super) struct Footprint<'a> {
     newest: &'a Layout,
     next: &'a Layout,
-    /// The fraction of the stored bytes that is in fragments which the next layout replaces.
+    /// The fraction of the stored bytes that the next layout replaces.
     replaced: f64,
-    /// The size of a new share, relative to the fragment that it replaces.
+    /// The size of a new share, relative to the data that it replaces.
     growth: f64,
 }
 
@@ -37,11 +37,9 @@ pub(super) fn downloads(newest: &Layout, next: &Layout, node: NodeId, partition:
 impl<'a> Footprint<'a> {
     pub(super) fn new(newest: &'a Layout, next: &'a Layout, sizes: &PartitionSizes) -> Self {
         let (mut replaced, mut growth) = (0.0, 1.0);
+        let stored_bytes = || (newest.block_partitions().map(sizes.estimator(newest))).fold(0, u64::saturating_add);
         if let Some(old) = newest.code().filter(|old| next.code() != Some(*old)) {
-            let stored_bytes = newest
-                .block_partitions()
-                .map(sizes.estimator(newest))
-                .fold(0, u64::saturating_add);
+            let stored_bytes = stored_bytes();
             let fragment_bytes = sizes
                 .coded_bytes()
                 .map_or(stored_bytes, |bytes| bytes / u64::from(old.data()));
@@ -51,6 +49,13 @@ impl<'a> Footprint<'a> {
             if sizes.coded_bytes().is_none() {
                 growth = growth.max(1.0);
             }
+        } else if let Some(new) = next.code()
+            && let Some((coded_bytes, object_bytes)) = sizes.coded_bytes().zip(sizes.object_bytes())
+        {
+            // The code returns. The replicas have copies of some coded data, of which a new owner stores only fragments.
+            let needed_bytes = object_bytes.saturating_sub(coded_bytes) + coded_bytes / u64::from(new.data());
+            replaced = 1.0;
+            growth = (needed_bytes as f64 / stored_bytes().max(1) as f64).min(1.0);
         }
         Footprint {
             newest,

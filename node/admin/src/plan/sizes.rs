@@ -29,6 +29,7 @@ pub struct PartitionSizes {
     now_us: u64,
     disks: BTreeMap<NodeId, Vec<DiskReport>>,
     coded_bytes: Option<u64>,
+    object_bytes: Option<u64>,
     /// The block partitions that return to a node which still has its share of them.
     retained: BTreeSet<(NodeId, Partition)>,
 }
@@ -77,6 +78,7 @@ impl PartitionSizes {
             now_us,
             disks: BTreeMap::new(),
             coded_bytes: None,
+            object_bytes: None,
             retained: BTreeSet::new(),
         }
     }
@@ -107,13 +109,23 @@ impl PartitionSizes {
         self.coded_bytes
     }
 
+    /// Sets [`Self::object_bytes`].
+    pub(crate) fn set_object_bytes(&mut self, bytes: u64) {
+        self.object_bytes = Some(bytes);
+    }
+
+    /// The total size of the objects in all buckets, if it is known.
+    pub(super) fn object_bytes(&self) -> Option<u64> {
+        self.object_bytes
+    }
+
     /// The disks of a node. Empty if it has not reported them.
     pub(super) fn disks(&self, node: NodeId) -> &[DiskReport] {
         self.disks.get(&node).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// A function that returns the size of a partition or, if it has not been counted, the average size of its kind.
-    pub(super) fn estimator(&self, layout: &Layout) -> impl Fn(Partition) -> u64 {
+    pub(crate) fn estimator(&self, layout: &Layout) -> impl Fn(Partition) -> u64 {
         let rows = self.average(layout.row_partitions());
         let blocks = self.average(layout.block_partitions());
         move |partition| {

@@ -133,7 +133,7 @@ pub(crate) async fn preview(
         (BucketRedundancy::Coded, Some((layout, code))) => {
             check_codable(&*store.settings_uncached(&bucket).await?)?;
             let bytes = total_size(context, &[bucket]).await?;
-            Conversion { layout, code, bytes }.effects_of_coding()
+            Conversion { layout, code, bytes }.effects_of_coding(context.coordinator().uplink.compresses())
         }
         (BucketRedundancy::Copies, Some((layout, code))) => {
             let bytes = total_size(context, &[bucket]).await?;
@@ -202,7 +202,7 @@ impl Conversion<'_> {
         })
     }
 
-    fn effects_of_coding(&self) -> Vec<String> {
+    fn effects_of_coding(&self, compresses: bool) -> Vec<String> {
         let ([copies, coded], code) = (self.space(), self.code);
         let nodes = if code.parity() == 1 { "node" } else { "nodes" };
         let mut effects = vec![
@@ -213,6 +213,11 @@ impl Conversion<'_> {
                 code.width() - 1
             ),
         ];
+        if compresses {
+            let warning = "These sizes ignore compression. Parity does not compress, so data that compresses well, such as \
+                           logs, CAN USE MORE SPACE when it is coded.";
+            effects.insert(1, warning.to_owned());
+        }
         if code.parity() == 1 {
             effects.push(format!(
                 "During a rebuild, one unreadable sector destroys an object: use {code} only for data that also exists elsewhere."
@@ -333,7 +338,7 @@ mod tests {
 
     #[test]
     fn preview_of_coding_states_the_space_and_the_risks() {
-        let text = |zones| conversion(&layout(zones)).effects_of_coding().join(" ");
+        let text = |zones| conversion(&layout(zones)).effects_of_coding(false).join(" ");
         let spread = text(["a", "b", "c"]);
         for expected in [
             "3.0 GiB instead of 6.0 GiB",
@@ -342,7 +347,9 @@ mod tests {
         ] {
             assert!(spread.contains(expected), "{spread}");
         }
-        assert!(!spread.contains("zone"), "{spread}");
+        assert!(!spread.contains("zone") && !spread.contains("compress"), "{spread}");
+        let compressed = conversion(&layout(["a", "b", "c"])).effects_of_coding(true);
+        assert!(compressed[1].contains("MORE SPACE"), "{compressed:?}");
         assert!(text(["a", "a", "c"]).contains("loss of zone a will"));
     }
 

@@ -3,6 +3,7 @@
 
 pub(super) mod adoption;
 mod changes;
+pub(super) mod full_nodes;
 mod report;
 pub(super) mod rules;
 

@@ -103,6 +103,13 @@ fn code_change(newest: &Layout, next: &Layout) -> Option<String> {
                  old and new fragments until the migration has finished."
             )
         }),
+        (Some(old), None) if next.forced.is_some() && next.replication_factor < old.width() => Some(format!(
+            "THE ERASURE CODE {old} IS REMOVED until there are {} storage nodes again: meanwhile, coded buckets return to full \
+             copies, which need {} times the space on each replica, and can fill the disks. To keep the code, assign new nodes \
+             before you force the layout, instead of lowering the replication factor.",
+            old.width(),
+            old.data()
+        )),
         (Some(old), None) => Some(format!(
             "THE ERASURE CODE {old} IS REMOVED: coded buckets return to full copies, which need {} times the space on \
              each replica. `trellis layout config --erasure-code {old}` restores the code.",

@@ -8,7 +8,10 @@ use trellis_cluster::folder::NodeName;
 use trellis_cluster::health::format::nodes_unready_for_shares;
 use trellis_env::size::format_bytes;
 use trellis_spec::layout::assign::{AssignError, Role};
-use trellis_spec::layout::{ACTIVE_LAYOUTS_MAX, CandidateError, Knowledge, Layout, LayoutRequirements, Member};
+use trellis_spec::layout::{
+    ACTIVE_LAYOUTS_MAX, CandidateError, Knowledge, Layout, LayoutRequirements, Member, Partition,
+};
+use trellis_spec::share::Code;
 
 use crate::layout::Staged;
 use crate::layout::messages::{join_short_ids, short_id};
@@ -160,6 +163,33 @@ pub(in crate::layout) fn check_disks(draft: &Draft, sizes: &PartitionSizes) -> R
     }
 }
 
+/// Whether no layout could follow `next` until the migration of this partition has advanced.
+fn is_last(knowledge: &Knowledge, next: &Layout, partition: Partition) -> bool {
+    next.version.0.saturating_sub(knowledge.view(partition).lo.0) + 1 >= ACTIVE_LAYOUTS_MAX
+}
+
+/// Rejects a layout that could keep a suspended code from returning. The full copies that replace the fragments may not fit,
+/// and only the code ends that migration. `obstacle` is the reason why the replication factor cannot rise, if any.
+pub(in crate::layout) fn check_code_can_return(
+    knowledge: &Knowledge,
+    next: &Layout,
+    code: Code,
+    obstacle: Option<&str>,
+) -> Result<(), String> {
+    let has_fragments = |partition| (knowledge.layout(knowledge.view(partition).lo)).is_some_and(Layout::has_shares);
+    let mut partitions = next.block_partitions();
+    if next.code().is_some() || !partitions.any(|blocks| has_fragments(blocks) && is_last(knowledge, next, blocks)) {
+        return Ok(());
+    }
+    let obstacle = obstacle.map_or_else(String::new, |obstacle| format!(", and {obstacle}"));
+    Err(format!(
+        "coded data is still returning to full copies after the forced layout{obstacle}. If the copies do not fit, no layout \
+         could follow this one. Add enough nodes in one step to have {} storage nodes, which restores the erasure code \
+         {code}, or wait until the migration has finished. Nothing was changed",
+        code.width()
+    ))
+}
+
 /// Rejects a layout that would wait for an `offline` owner as the last one that can be active, because that owner could
 /// then not be replaced.
 pub(in crate::layout) fn check_offline_owners(
@@ -167,10 +197,9 @@ pub(in crate::layout) fn check_offline_owners(
     next: &Layout,
     offline: &[NodeName],
 ) -> Result<(), String> {
-    let is_last = |partition| next.version.0.saturating_sub(knowledge.view(partition).lo.0) + 1 >= ACTIVE_LAYOUTS_MAX;
     let stalls = |node: &&NodeName| {
         next.block_partitions()
-            .any(|blocks| next.holds(node.id(), blocks) && is_last(blocks))
+            .any(|blocks| next.holds(node.id(), blocks) && is_last(knowledge, next, blocks))
     };
     let stalling: Vec<NodeName> = offline.iter().filter(stalls).copied().collect();
     if stalling.is_empty() || !next.has_shares() {
@@ -199,6 +228,10 @@ pub(in crate::layout) fn stalled_migration_advice(newest: &Layout, error: &Draft
         true if is_full => {
             ". The migration needs every node of the current layout. If one has failed permanently, stage its replacement, \
              and see docs/operate/disaster-recovery.md"
+        }
+        false if is_full && newest.forced.is_some() => {
+            ". If that migration does not fit on the disks, see \"After a force with an erasure code\" in \
+             docs/operate/disaster-recovery.md"
         }
         true | false => "",
     }

@@ -1,14 +1,14 @@
 //! Tests of staging and planning layouts with an erasure code or a witness.
 
 use serde_json::{Value, json};
-use trellis_cluster::{DiskContents, DiskReport, DiskState};
+use trellis_cluster::{Condition, ConditionReply, DiskContents, DiskReport, DiskState, Redundancy};
 use trellis_spec::layout::{LayoutRequirements, first};
 use trellis_spec::share::Code;
 
 use super::capacity::sizes_of;
 use super::*;
 use crate::layout::messages::short_id;
-use crate::layout::shares::{adoption, rules};
+use crate::layout::shares::{adoption, full_nodes, rules};
 use crate::plan::UnrecoverableBlocks;
 
 const GIB: u64 = 1 << 30;
@@ -241,6 +241,63 @@ fn last_active_layout_is_reserved_for_the_replacement_of_an_offline_owner() {
             fixture.apply();
         }
     }
+}
+
+#[test]
+fn code_is_rejected_if_it_cannot_free_the_space_of_a_full_node() {
+    let check = |requests: &[Value], stored_gib: u64| {
+        let mut fixture = Fixture::new();
+        let draft = fixture.plan(requests).unwrap();
+        let sizes = sizes_of(draft.next.partitions().map(|partition| (partition, GIB)));
+        let condition = Condition {
+            without_room: draft.next.block_partitions().collect(),
+            disks: vec![disk(0)],
+            stored_bytes: Some(stored_gib * GIB),
+            ..Condition::default()
+        };
+        let survey = Redundancy {
+            conditions: [(member(3).id, ConditionReply::Condition(condition))].into(),
+            ..Redundancy::default()
+        };
+        full_nodes::check(&fixture.knowledge, &draft, draft.next.code().unwrap(), &sizes, &survey)
+    };
+    // The node needs 64 GiB for rows, and 32 GiB for fragments.
+    assert_eq!(check(&[code("2+1")], 100), Ok(()));
+    assert!(check(&[code("2+1")], 90).unwrap_err().contains("6.0 GiB more"));
+    let error = check(&[in_zone(4, "zone-4"), code("2+2")], 100).unwrap_err();
+    assert!(error.contains("this layout moves data"), "{error}");
+}
+
+#[test]
+fn code_that_a_force_has_removed_returns_with_its_replication_factor() {
+    let mut fixture = Fixture::after(&[in_zone(4, "zone-4"), code("2+2")]);
+    let mut requirements = fixture.knowledge.newest().unwrap().requirements();
+    requirements.set_code(None);
+    requirements.replication_factor = 2;
+    let forced = Forced::assess(&fixture.knowledge, Epoch(1), [3, 4].map(|node| member(node).id).into());
+    let draft = draft_forced(&fixture.knowledge, requirements, &BTreeSet::new(), forced).unwrap();
+    assert_eq!(factor::suspended_code(&fixture.knowledge), None);
+    fixture.knowledge.learn(draft.next.clone()).unwrap();
+    let suspended = factor::suspended_code(&fixture.knowledge);
+    assert_eq!(suspended, Some(Code::TwoTwo));
+
+    // One new node would use up the last layout that can be active, without bringing the code back.
+    let too_small = fixture.plan(&[in_zone(5, "zone-5")]).unwrap().next;
+    let check = |next| rules::check_code_can_return(&fixture.knowledge, next, Code::TwoTwo, None);
+    assert!(check(&too_small).unwrap_err().contains("4 storage nodes"));
+
+    let mut requirements = draft.next.requirements();
+    requirements.members.extend([5, 6].map(member));
+    let raised = factor::raise(&requirements, 4, &BTreeSet::new()).unwrap();
+    let restored = super::draft(
+        &fixture.knowledge,
+        factor::with_code(raised, suspended),
+        &BTreeSet::new(),
+    );
+    let restored = restored.unwrap().next;
+    assert_eq!((restored.code(), check(&restored)), (suspended, Ok(())));
+    fixture.knowledge.learn(restored).unwrap();
+    assert_eq!(factor::suspended_code(&fixture.knowledge), None);
 }
 
 fn unrecoverable(knowledge: &Knowledge, lost: impl Iterator<Item = u8>) -> UnrecoverableBlocks {
