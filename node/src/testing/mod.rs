@@ -41,6 +41,8 @@ pub mod memory {
 
 /// A network in simulated time.
 pub mod network {
+    #[doc(hidden)]
+    pub use trellis_env::tags::message::GARBAGE;
     pub use trellis_link::simulated::{Faults, SimulatedNetwork};
 }
 

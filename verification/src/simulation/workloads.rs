@@ -57,7 +57,8 @@ impl Workloads {
             .or_else(|| reads.as_ref().map(reads::Workload::shared_bucket))
             .or_else(|| world.journal.main_bucket())
             .expect("every run has a bucket");
-        let shares = if_any(params.has_shares().then(|| Shares::create(world))).await;
+        let has_archive = params.has_shares() && !params.lasting.is_some_and(|plan| plan.starts_with_copies());
+        let shares = if_any(has_archive.then(|| Shares::create(world))).await;
         let items = (params.has(Feature::K2v)).then(|| Items::create(world, shared_bucket.clone()));
         let has_expiring = params.has(Feature::Lifecycle) && !selected.versions;
         let expiring = has_expiring.then(|| ExpiringObjects::create(world, shared_bucket.clone()));

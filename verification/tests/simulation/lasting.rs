@@ -4,7 +4,7 @@ use crate::runs::Runs;
 
 /// Three nodes without any fault. Later assignments replace these.
 const BASE: &str = "--profile lasting --nodes 3 --without coding,witness --force small-disks=0 dead-node=false \
-    lagging-node=false lost-rows=0 lasting-restart=false lasting-writes=40";
+    lagging-node=false lost-rows=0 lasting-restart=false lasting-writes=40 lasting-traffic=false";
 /// Clients read more than the reserve of a full node through that node.
 const READS: &str = "small-disks=1 remedy=delete lasting-writes=160 lasting-target=plain";
 /// The short timeouts save CPU time in the runs with a bug. The runs without one must meet them too.
@@ -16,7 +16,7 @@ const LAST_COPY: &str = "lagging-node=true dead-node=true lost-rows=3 loss=body 
 fn full_disks_recover_after_deletions_or_with_more_capacity() {
     let runs = Runs::forced([
         &format!("{BASE} {READS}"),
-        &format!("{BASE} {FULL_AND_DEAD}"),
+        &format!("{BASE} {FULL_AND_DEAD} lasting-traffic=true"),
         &format!("{BASE} small-disks=2 remedy=add-nodes lasting-writes=60 lasting-restart=true"),
     ]);
     runs.assert_pass_with(&[
@@ -26,6 +26,27 @@ fn full_disks_recover_after_deletions_or_with_more_capacity() {
         "lasting: the operator deleted data",
         "lasting: the operator enlarged disks",
         "lasting: the operator added nodes",
+    ]);
+}
+
+#[test]
+fn codes_free_space_and_hopeless_repairs_cause_little_traffic() {
+    let course = |name: &str, nodes: usize| {
+        format!(
+            "--profile lasting --nodes {nodes} --with coding --without witness --force lasting-traffic=true \
+             lasting-course={name}"
+        )
+    };
+    let runs = Runs::forced([
+        &course("code-full-cluster", 3),
+        &course("replace-beside-full", 5),
+        &course("force-coded", 4),
+    ]);
+    runs.assert_pass_with(&[
+        "lasting: a full cluster was coded",
+        "lasting: coded data was rebuilt beside a full node",
+        "lasting: a code returned after a forced layout",
+        "lasting: a cluster waited for its operator",
     ]);
 }
 

@@ -20,7 +20,7 @@ use crate::simulation::faults::decay::Target;
 use crate::simulation::faults::inject::{DiskFault, LinkFault};
 use crate::simulation::faults::moment::Moment;
 use crate::simulation::faults::storm::Burst;
-use crate::simulation::lasting::{Kind, Loss, Remedy};
+use crate::simulation::lasting::{Course, Kind, Loss, Remedy};
 use crate::simulation::shares::scheme::Scheme;
 
 /// The prefix of a name that refers to a field of the nodes' [`Limits`].
@@ -175,6 +175,11 @@ pub(crate) enum Choice {
     LastingTarget,
     /// Whether the nodes restart during the lasting faults.
     LastingRestart,
+    /// The faults and remedies of the profile lasting with coding and without a witness: faults, code-full-cluster,
+    /// replace-beside-full or force-coded.
+    LastingCourse,
+    /// Whether the traffic is measured while the cluster waits for its operator.
+    LastingTraffic,
     /// The time allowed for each step of the recovery from lasting faults.
     LastingTimeoutMs,
     /// The erasure code of a layout, if the cluster is large enough: 2+1, 2+2, 3+2 or 4+2.
@@ -224,6 +229,7 @@ impl Choice {
             Choice::Code => parse::<Code>(text).map(drop),
             Choice::LayoutScheme => parse::<Scheme>(text).map(drop),
             Choice::Loss => parse::<Loss>(text).map(drop),
+            Choice::LastingCourse => parse::<Course>(text).map(drop),
             Choice::LastingTarget => parse::<Kind>(text).map(drop),
             Choice::HealingScenario | Choice::Restarts | Choice::SmallDisks | Choice::LostRows => {
                 parse::<u8>(text).map(drop)
@@ -286,6 +292,7 @@ impl Choice {
             | Choice::BucketCoded
             | Choice::LaggingNode
             | Choice::LastingRestart
+            | Choice::LastingTraffic
             | Choice::UplinkRepair
             | Choice::UplinkRebalance => parse::<bool>(text).map(drop),
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use trellis_node::cluster::ElectionResult;
 use trellis_node::testing::adoption::{adopt, are_irreplaceable, find_restored_nodes};
-use trellis_spec::layout::{Epoch, Forced, Knowledge, Layout, LayoutVersion, barred, successor};
+use trellis_spec::layout::{Epoch, Forced, Knowledge, Layout, LayoutVersion, next_layout};
 use trellis_spec::quorum::NodeId;
 
 use crate::simulation::World;
@@ -230,8 +230,7 @@ impl<'a> Operator<'a> {
             requirements.replication_factor = replicas.min(u8::try_from(nodes.len()).unwrap_or(replicas));
         }
         requirements.members = inherit(newest, members);
-        let barred = barred(knowledge, |partition| knowledge.view(partition).lo);
-        let next = successor(newest, requirements, barred).map_err(|error| format!("{error:?}"))?;
+        let next = next_layout(knowledge, newest, requirements).map_err(|error| format!("{error:?}"))?;
         Ok(Layout { forced, ..next })
     }
 }

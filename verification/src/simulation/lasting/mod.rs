@@ -1,18 +1,20 @@
 //! Faults that do not end: small disks fill up, a node stays dead, and rows lose every copy.
 //!
 //! No fault is undone. An operator only deletes data, adds capacity or replaces nodes. Writes must then resume, and
-//! every intact object must regain all its replicas. A lost row may be unavailable, but never absent or outdated.
+//! every intact object must regain all its replicas. A lost row may be unavailable, but never absent or outdated. Until
+//! the operator acts, the nodes must cause little [traffic].
 
 mod copies;
 pub(super) mod keys;
+mod layouts;
 mod plan;
+mod space;
+mod traffic;
 pub(super) mod workload;
 
 use std::time::Duration;
 
-use trellis_node::cluster::ElectionResult;
 use trellis_node::storage::WriteAdmission;
-use trellis_spec::layout::{Layout, LayoutRequirements, Member, barred, successor};
 use trellis_spec::row::{BucketId, Placement};
 
 use super::World;
@@ -20,13 +22,13 @@ use super::checks::redundancy;
 use super::config::forced::Choice;
 use super::faults::relayout::{self, newest_layout};
 use super::inspection::disks::nodes_of;
-use super::shares::{self, convergence, scheme};
+use super::shares::{self, convergence};
 use keys::Key;
 use plan::BLOCK_BYTES;
 use workload::Workload;
 
 pub(crate) use keys::Kind;
-pub(crate) use plan::{Loss, Plan, Remedy, adjust};
+pub(crate) use plan::{Course, Loss, Plan, Remedy, adjust};
 
 /// The seeded bugs that only lasting faults expose.
 pub const SEEDED_LASTING_BUGS: [&str; 4] = [
@@ -40,8 +42,6 @@ pub const SEEDED_LASTING_BUGS: [&str; 4] = [
 const TIMEOUT: Duration = Duration::from_secs(150);
 /// The range of the space for new rows on a small disk, and also for new blocks.
 const HEADROOM_BYTES: (u64, u64) = (160 << 10, 320 << 10);
-/// The capacity that the operator gives a full node in the layout. It is too low for any partition.
-const SMALL_CAPACITY_BYTES: u64 = 1 << 20;
 
 struct Lasting<'a> {
     world: &'a World,
@@ -51,15 +51,19 @@ struct Lasting<'a> {
     small: Vec<usize>,
     lagging: Option<usize>,
     dead: Option<usize>,
+    /// The traffic of the healthy cluster, if the run checks it.
+    idle_bytes: Option<u64>,
 }
 
 pub(super) async fn run(world: &World, plan: Plan) {
     let steps = async {
         let mut run = Lasting::new(world, plan, Box::pin(Workload::create(world)).await?);
-        Box::pin(run.fill_disks()).await?;
-        Box::pin(run.lose_copies()).await?;
-        Box::pin(run.replace_dead_node()).await?;
-        Box::pin(run.free_space()).await?;
+        match plan.course {
+            Course::Faults => Box::pin(run.recover_from_faults()).await?,
+            Course::CodeFullCluster => Box::pin(run.code_full_cluster()).await?,
+            Course::ReplaceBesideFull => Box::pin(run.replace_beside_full_node()).await?,
+            Course::ForceCoded => Box::pin(run.force_coded_layout()).await?,
+        }
         Box::pin(run.verify()).await
     };
     if let Err(problem) = steps.await {
@@ -86,14 +90,6 @@ async fn eventually(
         world.sim.sleep(Duration::from_secs(1) + waited / 4).await;
     }
     Ok(())
-}
-
-/// The optimal layout that can follow the newest one.
-fn preview(world: &World, requirements: LayoutRequirements) -> Result<Layout, String> {
-    let (newest, node) = newest_layout(world);
-    let knowledge = world.cluster.layouts(node).expect("the node is up").knowledge();
-    let barred = barred(&knowledge, |partition| knowledge.view(partition).lo);
-    successor(&newest, requirements, barred).map_err(|error| format!("{error:?}"))
 }
 
 fn running_nodes(world: &World) -> Vec<usize> {
@@ -124,6 +120,7 @@ impl<'a> Lasting<'a> {
             small: nodes[..plan.small_disks].to_vec(),
             lagging: plan.has_lagging_node.then_some(nodes[0]),
             dead: plan.has_dead_node.then_some(nodes[2]),
+            idle_bytes: None,
         }
     }
 
@@ -148,16 +145,38 @@ impl<'a> Lasting<'a> {
         }
     }
 
+    async fn recover_from_faults(&mut self) -> Result<(), String> {
+        Box::pin(self.fill_disks()).await?;
+        Box::pin(self.lose_copies()).await?;
+        self.wait_for_operator().await?;
+        Box::pin(self.replace_dead_node()).await?;
+        if self.dead.is_some() && !self.small.is_empty() {
+            self.wait_for_operator().await?;
+        }
+        Box::pin(self.free_space()).await
+    }
+
+    /// Makes all buckets coded.
+    async fn code_buckets(&self) -> Result<(), String> {
+        for bucket in &self.workload.buckets {
+            let set = async || match shares::set_coded(self.world, running_node(self.world), bucket, true).await {
+                true => Ok(()),
+                false => Err(bucket.name.to_string()),
+            };
+            eventually(self.world, "a bucket cannot be coded", set).await?;
+        }
+        Ok(())
+    }
+
     /// Writes more than the small disks hold, and reads it through their nodes.
     async fn fill_disks(&mut self) -> Result<(), String> {
         let (world, cluster) = (self.world, &self.world.cluster);
         self.await_replicas("before the faults", &[]).await?;
         if newest_layout(world).0.code().is_some() {
-            for bucket in &self.workload.buckets {
-                shares::set_coded(world, 0, bucket, true).await;
-            }
+            self.code_buckets().await?;
         }
         self.await_conversion().await?;
+        self.measure_idle_traffic().await;
         for &node in &self.small {
             let [rows, blocks] = [HEADROOM_BYTES; 2].map(|(min, max)| world.sim.between(min, max));
             self.log(format!(
@@ -184,15 +203,14 @@ impl<'a> Lasting<'a> {
 
     /// Kills a node and destroys rows. Requests may then fail, but must not return wrong data.
     async fn lose_copies(&mut self) -> Result<(), String> {
-        let (world, cluster) = (self.world, &self.world.cluster);
+        let world = self.world;
         // A request that is still being delivered would be another copy.
         world
             .sim
             .sleep(Duration::from_millis(world.params.limits.linger_ms))
             .await;
         if let Some(node) = self.dead {
-            self.log(format!("node {node} dies"));
-            cluster.node(node).crash();
+            self.kill(node);
         }
         for _ in 0..self.plan.lost_rows {
             self.lose_row();
@@ -215,6 +233,11 @@ impl<'a> Lasting<'a> {
                 .try_for_each(|node| self.restart(node))?;
         }
         self.check_reserves()
+    }
+
+    fn kill(&self, node: usize) {
+        self.log(format!("node {node} dies"));
+        self.world.cluster.node(node).crash();
     }
 
     fn restart(&self, node: usize) -> Result<(), String> {
@@ -309,11 +332,7 @@ impl<'a> Lasting<'a> {
             }
             Remedy::Replace => {
                 // Without the full node, a layout that includes the dead one would have no majority.
-                let check_retired = async || match relayout::is_in_transition(world) {
-                    true => Err("the layout with the dead node is still active".to_owned()),
-                    false => Ok(()),
-                };
-                eventually(world, "a transition does not finish", check_retired).await?;
+                self.await_single_layout().await?;
                 self.replace(first).await?;
                 "lasting: the operator replaced a full node"
             }
@@ -343,6 +362,7 @@ impl<'a> Lasting<'a> {
         self.await_reads(|key| names.contains(&key.name)).await?;
         if self.workload.keys.iter().all(|key| key.loss.is_none()) {
             self.log("the operator waits for full redundancy".to_owned());
+            self.request_scrubs();
             redundancy::verify(world).await;
         }
         Ok(())
@@ -366,62 +386,5 @@ impl<'a> Lasting<'a> {
         }
         let check = async || convergence::check(self.world, &self.workload.buckets);
         eventually(self.world, "a conversion does not finish", check).await
-    }
-
-    async fn replace(&self, node: usize) -> Result<(), String> {
-        self.log(format!("node {node} gets a new machine"));
-        self.world.cluster.replace_machine(node);
-        self.world.cluster.start(node);
-        self.elect(self.world.params.first_members(), &[]).await
-    }
-
-    /// Elects the optimal layout for the current machines of the first `nodes` nodes. Those in `small` get little
-    /// capacity. If there is an erasure code, it is drawn again.
-    async fn elect(&self, nodes: usize, small: &[usize]) -> Result<(), String> {
-        let (world, cluster) = (self.world, &self.world.cluster);
-        let with_role = |member: Member| match cluster.index_of(member.id)? {
-            node if small.contains(&node) => Some(Member::storage(
-                member.key,
-                member.disk,
-                member.zone,
-                SMALL_CAPACITY_BYTES,
-            )),
-            node => (node < nodes).then_some(member),
-        };
-        let members: Vec<Member> = cluster.members().into_iter().filter_map(with_role).collect();
-        let previous = newest_layout(world).0;
-        let mut requirements = previous.requirements();
-        requirements.members = scheme::inherit(&previous, members);
-        if let Some(old) = previous.code() {
-            let (code, mut recoded) = (scheme::draw_code(world), requirements.clone());
-            recoded.replication_factor = code.width();
-            recoded.set_code(Some(code));
-            // A node cannot re-enter a partition during a transition, so a wider code may need the full nodes.
-            let uses_small = |next: &Layout| {
-                let mut owners = next.partitions().flat_map(|partition| nodes_of(world, next, partition));
-                owners.any(|node| small.contains(&node))
-            };
-            if code != old && preview(world, recoded.clone()).is_ok_and(|next| !uses_small(&next)) {
-                self.log(format!("the operator changes the code from {old} to {code}"));
-                world.counters.count("lasting: the code changed with the nodes");
-                requirements = recoded;
-            }
-        }
-        let propose = async || {
-            let (newest, node) = newest_layout(world);
-            if newest.members == requirements.members {
-                return Ok(());
-            }
-            let next = preview(world, requirements.clone())?;
-            self.log(format!(
-                "the operator proposes layout {} through node {node}",
-                next.version.0
-            ));
-            match cluster.elect(node, next).await {
-                Some(Ok(ElectionResult::Won)) => Ok(()),
-                outcome => Err(format!("{outcome:?}")),
-            }
-        };
-        eventually(world, "a layout cannot be elected", propose).await
     }
 }

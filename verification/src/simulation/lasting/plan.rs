@@ -16,6 +16,7 @@ pub(super) const BLOCK_BYTES: u64 = 16 << 10;
 /// The faults of a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
+    pub(super) course: Course,
     /// The number of nodes with small disks. With two, writes fail.
     pub(super) small_disks: usize,
     pub(super) remedy: Remedy,
@@ -28,6 +29,20 @@ pub(crate) struct Plan {
     pub(super) writes: usize,
     /// Whether the surviving nodes restart once all faults have occurred.
     pub(super) has_restart: bool,
+    /// Whether the operator waits before each remedy, while the traffic is measured.
+    pub(super) checks_traffic: bool,
+}
+
+/// The sequence of faults and remedies. All but the first need the feature `coding`, and a cluster that is short of
+/// [space](super::space).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Course {
+    /// Any combination of the faults in the plan.
+    Faults,
+    CodeFullCluster,
+    ReplaceBesideFull,
+    ForceCoded,
 }
 
 /// The operator's response to full disks.
@@ -68,6 +83,7 @@ impl Plan {
         let has_losses = small_disks == 0 || sim.percent(40);
         let writes = if small_disks == 0 { 30 } else { 60 + sim.below(100) };
         Plan {
+            course: Course::Faults,
             small_disks: small_disks.min(small_disks_max),
             remedy,
             has_lagging_node: small_disks == 0 && sim.decide(Choice::LaggingNode, 70),
@@ -75,7 +91,13 @@ impl Plan {
             lost_rows: sim.choose(Choice::LostRows, usize::from(has_losses) * (1 + sim.below(3))),
             writes: sim.choose(Choice::LastingWrites, writes),
             has_restart: sim.decide(Choice::LastingRestart, 30),
+            checks_traffic: sim.decide(Choice::LastingTraffic, 50),
         }
+    }
+
+    /// Whether the cluster gets no code or witness before the run, whatever its features.
+    pub(crate) fn starts_with_copies(self) -> bool {
+        self.course != Course::Faults
     }
 
     /// The number of nodes that the operator will add.
@@ -94,6 +116,21 @@ pub(crate) fn adjust(sim: &SimHandle, params: &mut Params) {
     {
         plan.remedy = Remedy::Grow;
     }
+    if params.has(Feature::Coding) && !params.has(Feature::Witness) {
+        let courses = [Course::CodeFullCluster, Course::ReplaceBesideFull, Course::ForceCoded];
+        let drawn = if sim.percent(50) {
+            Course::Faults
+        } else {
+            *sim.pick(&courses)
+        };
+        plan.course = sim.choose(Choice::LastingCourse, drawn);
+    }
+    if plan.course != Course::Faults {
+        (plan.small_disks, plan.has_dead_node, plan.remedy) = (1, true, Remedy::Grow);
+    }
+    if plan.course == Course::ForceCoded {
+        params.nodes = 4;
+    }
     params.lasting = Some(plan);
     (params.nodes, params.replicas) = (params.nodes.max(3) + plan.spare_nodes(), 3);
     params.partitions = params.partitions.min(4);
@@ -109,7 +146,8 @@ pub(crate) fn adjust(sim: &SimHandle, params: &mut Params) {
         clock_skew_max_ms: 1_000,
         tombstone_age_s: *sim.pick(&[10, Limits::default().tombstone_age_s]),
         repair_pause_ms: 30_000,
-        scrub_pause_s: 30,
+        // The collector sweeps at this interval too, and its reads would count as traffic.
+        scrub_pause_s: if plan.checks_traffic { 86_400 } else { 30 },
         upload_least_s: 10,
         upload_valid_s: 20,
         collect_pause_ms: 10_000,

@@ -92,6 +92,17 @@ impl<'a> Workload<'a> {
         stream::iter(keys).map(write).buffer_unordered(WRITERS).count().await;
     }
 
+    /// Writes new objects of two or three blocks. No request may fail.
+    pub(super) async fn write_large(&mut self, objects: usize) -> Result<(), String> {
+        let (world, sim) = (self.world, &self.world.sim);
+        for _ in 0..objects {
+            let kind = *sim.pick(&[Kind::Plain, Kind::Versioned, Kind::Locked, Kind::Sharded]);
+            let bytes = sim.between(2 * BLOCK_BYTES, 3 * BLOCK_BYTES);
+            self.add_key(kind).write(world, running_node(world), bytes).await?;
+        }
+        Ok(())
+    }
+
     /// Reads the selected keys, through random nodes unless one is given. Returns an error if intact data is unavailable.
     pub(super) async fn read(&self, node: Option<usize>, is_selected: impl Fn(&Key) -> bool) -> Result<(), String> {
         let keys = stream::iter(self.keys.iter().filter(|key| is_selected(key)));

@@ -8,6 +8,7 @@ use trellis_node::cluster::{ReplicaService, decode, encode};
 use trellis_node::env::Boxed;
 use trellis_node::link::{Message, PeerId, Service, VERSION};
 use trellis_node::storage::Rows;
+use trellis_node::testing::network::GARBAGE;
 use trellis_spec::gate::Gate;
 use trellis_spec::hold::HoldId;
 use trellis_spec::layout::Refusal;
@@ -28,6 +29,8 @@ const HOLD: &[u8] = b"o";
 /// The events that count the relays that replicas have received, and those that have ended with any outcome.
 pub(crate) const RELAY_STARTED: &str = "a relay started";
 pub(crate) const RELAY_ENDED: &str = "a relay ended";
+/// The event that counts the bytes of requests and replies, except those between garbage collectors.
+pub(crate) const TRAFFIC_BYTES: &str = "bytes between nodes, apart from garbage collection";
 /// The event that counts the requests of nodes with an older link version.
 pub(crate) const OLDER_PEER_REQUEST: &str = "older peers: a request used an older link version";
 /// The event that counts requests that were served although their sender cannot read the node's data format. That
@@ -72,9 +75,13 @@ impl Service for CountingService {
         let relay = CountedRelay::of(&message, &counters);
         let is_too_old = peer_version < VERSION && readable_format(peer_version) < self.rows.format();
         let version = peer_version.min(self.version);
+        let request_bytes = (message.head.first() != Some(&GARBAGE)).then(|| message.head.len() + message.body.len());
         let pending_reply = self.service.serve_versioned(from, version, message);
         Box::pin(async move {
             let mut response = pending_reply.await;
+            if let Some(request_bytes) = request_bytes {
+                counters.add(TRAFFIC_BYTES, request_bytes + response.head.len() + response.body.len());
+            }
             if let Some(relay) = relay {
                 relay.finish(&response);
             }
