@@ -27,6 +27,7 @@ impl Coordinator {
             layouts_at: snapshot.written_at,
             connected,
             unreachable: repairs.contact.unreachable(|_| true),
+            rejects_rows: self.replica.is_full(),
             events: repairs.retry_events.counts(),
         };
         Attempt {

@@ -31,6 +31,8 @@ pub struct Circumstances {
     pub(crate) layouts_at: Position,
     pub(crate) connected: Vec<NodeId>,
     pub(crate) unreachable: Vec<NodeId>,
+    /// Whether the row store is full. It can be so briefly that no periodic check notices.
+    pub(crate) rejects_rows: bool,
     pub(crate) events: EventCounts,
 }
 
@@ -57,8 +59,10 @@ pub(crate) struct RetryEvents {
 pub enum Cause {
     /// This node's disks cannot store a block.
     LocalDisks,
-    /// Rows do not fit on this node, or on another that will report when it has space again.
-    NoSpace,
+    /// This node's row store is full.
+    LocalRows,
+    /// Rows do not fit on another node, which will report when it has space again.
+    FullPeer,
     /// This node is needed, and is not connected.
     Offline(NodeId),
     /// Any change of the circumstances may have ended it.
@@ -128,7 +132,8 @@ impl Attempt {
         // A full disk is noticed to have space again only if it was noticed to be full.
         let cause = match cause {
             Cause::LocalDisks if !self.circumstances.events.rejects_blocks => Cause::Unknown,
-            Cause::LocalDisks | Cause::NoSpace | Cause::Offline(_) | Cause::Unknown => cause,
+            Cause::LocalRows if !self.circumstances.rejects_rows => Cause::Unknown,
+            Cause::LocalDisks | Cause::LocalRows | Cause::FullPeer | Cause::Offline(_) | Cause::Unknown => cause,
         };
         let unchanged =
             previous.filter(|previous| previous.cause == cause && !previous.has_changed(&self.circumstances));
@@ -144,7 +149,7 @@ impl Attempt {
                 (delay, delay.min(cost))
             }
             // New work can be a deletion, which needs no space.
-            Cause::NoSpace => (observed_delay, observed_delay.min(cost)),
+            Cause::LocalRows | Cause::FullPeer => (observed_delay, observed_delay.min(cost)),
             // New work would fail too.
             Cause::LocalDisks | Cause::Offline(_) => (observed_delay, observed_delay),
         };
@@ -175,7 +180,7 @@ impl Backoff {
         match self.cause {
             Cause::LocalDisks => has_local_change || !now.events.rejects_blocks,
             Cause::Offline(node) => has_local_change || now.connected.contains(&node),
-            Cause::NoSpace | Cause::Unknown => now != then,
+            Cause::LocalRows | Cause::FullPeer | Cause::Unknown => now != then,
         }
     }
 }

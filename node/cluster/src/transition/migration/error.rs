@@ -67,11 +67,11 @@ impl Interrupted {
         match self {
             _ if self.is_view_change() => None,
             Interrupted::ViewChanged | Interrupted::Unreached | Interrupted::Gated | Interrupted::Layouts(_) => None,
-            _ if self.is_full() && lacks_row_space => Some(Cause::NoSpace),
+            _ if self.is_full() && lacks_row_space => Some(Cause::LocalRows),
             Interrupted::Full | Interrupted::BlockStore(BlockStoreError::Blocks(_)) => Some(Cause::LocalDisks),
             Interrupted::SetAside {
                 has_full_peer: true, ..
-            } => Some(Cause::NoSpace),
+            } => Some(Cause::FullPeer),
             Interrupted::BlockMissing { .. } | Interrupted::Rejected(_) | Interrupted::SetAside { .. } => {
                 Some(Cause::Unknown)
             }
