@@ -121,7 +121,9 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
             StatusCode::CONFLICT,
             format!("nothing is staged, and the offline nodes cannot be left out. {retained_message}"),
         ),
-        (error, _) => reject(explain(error, staged, &node_names) + rules::stalled_migration_advice(current, error)),
+        (error, _) => {
+            reject(explain(error, staged, &node_names) + rules::stalled_migration_advice(knowledge, current, error))
+        }
     })?;
     rules::check_zones(&planned.draft, staged).map_err(conflict)?;
     if let Some(code) = suspended.filter(|_| !is_explicit) {

@@ -214,7 +214,12 @@ pub(in crate::layout) fn check_offline_owners(
 }
 
 /// A suffix for an error that advises waiting for the migration to `newest`, if that migration may never finish.
-pub(in crate::layout) fn stalled_migration_advice(newest: &Layout, error: &DraftError) -> &'static str {
+pub(in crate::layout) fn stalled_migration_advice(
+    knowledge: &Knowledge,
+    newest: &Layout,
+    error: &DraftError,
+) -> &'static str {
+    let was_forced = knowledge.newest_first().any(|layout| layout.forced.is_some());
     let is_barred = matches!(
         error,
         DraftError::Assign(AssignError::Stuck(_)) | DraftError::Unfit(CandidateError::ComesBack(..))
@@ -229,7 +234,7 @@ pub(in crate::layout) fn stalled_migration_advice(newest: &Layout, error: &Draft
             ". The migration needs every node of the current layout. If one has failed permanently, stage its replacement, \
              and see docs/operate/disaster-recovery.md"
         }
-        false if is_full && newest.forced.is_some() => {
+        false if is_full && was_forced && knowledge.has_had_shares() => {
             ". If that migration does not fit on the disks, see \"After a force with an erasure code\" in \
              docs/operate/disaster-recovery.md"
         }

@@ -263,7 +263,7 @@ fn code_is_rejected_if_it_cannot_free_the_space_of_a_full_node() {
     };
     // The node needs 64 GiB for rows, and 32 GiB for fragments.
     assert_eq!(check(&[code("2+1")], 100), Ok(()));
-    assert!(check(&[code("2+1")], 90).unwrap_err().contains("6.0 GiB more"));
+    assert!(check(&[code("2+1")], 90).unwrap_err().contains("would need 6.4"));
     let error = check(&[in_zone(4, "zone-4"), code("2+2")], 100).unwrap_err();
     assert!(error.contains("this layout moves data"), "{error}");
 }
