@@ -46,7 +46,7 @@ fn returning_node_keeps_the_last_copies_of_blocks() {
 #[test]
 fn returning_node_keeps_the_last_copies_of_rows() {
     let [bodies, metadata, values] = ["bodies", "metadata", "values"].map(replaced_node_returns);
-    Runs::forced([&bodies, &metadata, &values]).assert_pass_with(&[
+    Runs::forced([&values, &metadata, &bodies]).assert_pass_with(&[
         "disasters: an inline body was destroyed",
         "disasters: the metadata of a row was destroyed",
         "disasters: a K2V value was destroyed",
