@@ -35,8 +35,8 @@ pub enum Interrupted {
         explanation: String,
         /// Whether this node's disk is full.
         is_full: bool,
-        /// Whether the first obstacle is the full disk of a node that will report when it has space again.
-        has_full_peer: bool,
+        /// What the next attempt waits for.
+        cause: Cause,
     },
     #[error("the disk is full")]
     Full,
@@ -67,14 +67,10 @@ impl Interrupted {
         match self {
             _ if self.is_view_change() => None,
             Interrupted::ViewChanged | Interrupted::Unreached | Interrupted::Gated | Interrupted::Layouts(_) => None,
+            Interrupted::SetAside { cause, .. } => Some(*cause),
             _ if self.is_full() && lacks_row_space => Some(Cause::LocalRows),
             Interrupted::Full | Interrupted::BlockStore(BlockStoreError::Blocks(_)) => Some(Cause::LocalDisks),
-            Interrupted::SetAside {
-                has_full_peer: true, ..
-            } => Some(Cause::FullPeer),
-            Interrupted::BlockMissing { .. } | Interrupted::Rejected(_) | Interrupted::SetAside { .. } => {
-                Some(Cause::Unknown)
-            }
+            Interrupted::BlockMissing { .. } | Interrupted::Rejected(_) => Some(Cause::Unknown),
             Interrupted::Cells(_) | Interrupted::BlockStore(_) => Some(Cause::Unknown),
             Interrupted::Refused(error) => (error.is_full() || error.is_corrupt()).then_some(Cause::Unknown),
         }

@@ -23,6 +23,7 @@ use super::{Interrupted, PartitionSync, Scope};
 use crate::common::item_keys::bucket_in;
 use crate::common::row_names::describe_item;
 use crate::gc::missing::bucket_name;
+use crate::inventory::retries::Cause;
 use crate::replica::Payload;
 use crate::replica::items::message::{ItemCall, ItemReply, SourceState};
 use crate::wire::encode;
@@ -105,7 +106,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                 names(coordinator, &silent)
             ),
             is_full: false,
-            has_full_peer: false,
+            cause: Cause::Unknown,
         })
     }
 

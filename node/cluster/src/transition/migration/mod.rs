@@ -48,7 +48,7 @@ use crate::comparison::{compare_now, compare_to_sync};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
 use crate::inventory::copy_counter::CopyCounter;
-use crate::inventory::retries::RetrySchedule;
+use crate::inventory::retries::{Cause, RetrySchedule};
 use crate::inventory::workers::{Worker, Workers};
 use due::{due, is_due};
 pub(crate) use error::Interrupted;
@@ -253,7 +253,7 @@ impl Migrator {
                 return Err(Interrupted::SetAside {
                     explanation,
                     is_full,
-                    has_full_peer: false,
+                    cause: Cause::Unknown,
                 });
             }
             let result = self.try_to_take_over(partition).await;

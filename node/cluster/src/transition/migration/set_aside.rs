@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_spec::peer::CallReply;
-use trellis_spec::quorum::NodeId;
+use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, RowKey, bucket_of};
 
@@ -12,6 +12,7 @@ use super::unavailable::names;
 use crate::common::row_names::describe;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Target};
+use crate::inventory::retries::Cause;
 use crate::replica::fencing::CORRUPT_ROW;
 
 /// Why a replica that responds does not serve a request of a sync.
@@ -94,6 +95,24 @@ impl SetAside {
         self.first.get_or_insert((key, obstacles));
     }
 
+    fn cause(&self, coordinator: &Coordinator, place: &Place) -> Cause {
+        let vote = |node| match self.full_nodes.contains(&node) {
+            true => Vote::Yes,
+            false => Vote::No,
+        };
+        // A full quorum discards failed writes, which can take several passes. They must finish before there is space
+        // again, or those writes would fill it.
+        if place.sets.verdict(vote) == Verdict::Reached {
+            Cause::Unknown
+        } else if self.is_full {
+            Cause::LocalRows
+        } else if self.full_nodes.iter().any(|node| coordinator.serves_handover(*node)) {
+            Cause::FullPeer
+        } else {
+            Cause::Unknown
+        }
+    }
+
     /// Fails if any row was set aside.
     pub(super) async fn check(&self, coordinator: &Coordinator, place: &Place) -> Result<(), Interrupted> {
         let Some((key, obstacles)) = &self.first else {
@@ -115,8 +134,7 @@ impl SetAside {
         Err(Interrupted::SetAside {
             explanation: format!("cannot copy {row}{others}: {}", explain(coordinator, place, obstacles)),
             is_full: self.is_full,
-            has_full_peer: (obstacles.iter())
-                .any(|(node, obstacle)| obstacle.is_full() && coordinator.serves_handover(*node)),
+            cause: self.cause(coordinator, place),
         })
     }
 }
