@@ -27,7 +27,7 @@ pub use attempt::{Attempt, Audience, Input, RoundRequest, Step};
 pub use cell::{Accepted, Cell, Content, Copied, OpId, Served, Value};
 pub use conditional::{Change, Conditional, ConditionalOutcome, Decision};
 pub use message::{Fetch, Purpose, Reply, Request};
-pub use read::{Read, ReadOutcome};
+pub use read::{Read, ReadOutcome, may_settle_instead};
 pub use settle::{Settle, SettleOutcome};
 pub use write::{Write, WriteMode, WriteOutcome};
 

@@ -65,6 +65,14 @@ enum AfterFetch {
     WriteBack,
 }
 
+/// Whether a driver may [resume](Attempt::again) an attempt that has not requested a retry, given the audience of its
+/// current request.
+///
+/// A read of a head fetches the body only to write it back. If that body is lost, the row can still be settled.
+pub fn may_settle_instead(is_head_read: bool, audience: Audience) -> bool {
+    is_head_read && audience != Audience::All
+}
+
 type ReadStep<V> = Step<V, ReadOutcome<V>>;
 
 impl<V: Value, R: Rules> Read<V, R> {

@@ -16,7 +16,7 @@ use trellis_spec::machine::Machine;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{
     Accepted, Attempt, Audience, Change, Conditional, ConditionalOutcome, Decision, Fetch, Read, Request, RoundRequest,
-    Settle, Step, Value, Write,
+    Settle, Step, Value, Write, may_settle_instead,
 };
 use trellis_spec::row::{Row, Swap};
 use trellis_spec::stamp::Stamp;
@@ -174,6 +174,8 @@ struct Driver<N: ValueTable, A> {
     /// The last request. `unsent` lists the recipients to which it has not been sent yet.
     requested: Option<RoundRequest<N::Name>>,
     unsent: Vec<NodeId>,
+    /// Whether the first request was the read of a head.
+    is_head_read: bool,
     /// The number of requests without a reply, by round and node.
     outstanding: BTreeMap<(u32, NodeId), u32>,
     /// The record's values, and any that first appear during the replay.
@@ -189,6 +191,7 @@ impl<N: ValueTable, A: Attempt<N::Value>> Driver<N, A> {
             stamp: None,
             requested: None,
             unsent: Vec::new(),
+            is_head_read: false,
             outstanding: BTreeMap::new(),
             values,
         }
@@ -237,8 +240,14 @@ impl<N: ValueTable, A: Attempt<N::Value>> Driver<N, A> {
             }
             _ if is_first => invalid("the start as the first input"),
             Input::Again(stamp) => {
-                let Some(Step::Again { above }) = self.last else {
-                    return invalid("no retry unless the attempt requests one");
+                let audience = self
+                    .requested
+                    .as_ref()
+                    .map_or(Audience::All, |request| request.audience);
+                let above = match self.last {
+                    Some(Step::Again { above }) => above,
+                    _ if may_settle_instead(self.is_head_read, audience) => Stamp::ZERO,
+                    _ => return invalid("no retry unless the attempt requests one"),
                 };
                 if *stamp <= above || self.stamp.is_some_and(|previous| *stamp <= previous) {
                     let above = describe::stamp(above.max(self.stamp.unwrap_or_default()));
@@ -266,6 +275,7 @@ impl<N: ValueTable, A: Attempt<N::Value>> Driver<N, A> {
 
     fn record_output(&mut self, step: Output<N::Name>) {
         if let Step::Ask(round_request) = &step {
+            self.is_head_read |= self.last.is_none() && matches!(round_request.request, Request::Read(Fetch::Head));
             self.unsent = match round_request.audience {
                 Audience::All => self.sets.members(),
                 Audience::One(node) => vec![node],

@@ -24,7 +24,7 @@ use trellis_spec::register::corrupt::{raised_ceiling, restores, substitute};
 use trellis_spec::register::loss::{self, Holding, Loss, Survey, promised_ceiling, promises};
 use trellis_spec::register::{
     Accepted, Attempt, Audience, Cell, Content, Fetch, OpId, Purpose, Read, ReadOutcome, Reply, Request, Settle,
-    SettleOutcome, Step,
+    SettleOutcome, Step, may_settle_instead,
 };
 use trellis_spec::replica::{self, Operation};
 use trellis_spec::stamp::Stamp;
@@ -313,13 +313,20 @@ impl Row {
         })
     }
 
-    /// Runs an attempt without contention. Returns `None` if it lacks a quorum.
-    fn run<A: Attempt<RowValue>>(&mut self, mut attempt: A, silent: Option<usize>) -> Option<A::Outcome> {
+    /// Runs an attempt without contention. Returns `None` if it lacks a quorum. With `skips_fetch`, the read of a head
+    /// settles the row instead of fetching its body.
+    fn run<A: Attempt<RowValue>>(
+        &mut self,
+        mut attempt: A,
+        silent: Option<usize>,
+        skips_fetch: bool,
+    ) -> Option<A::Outcome> {
         let stamp = Stamp::new(if self.is_settled { 200 } else { 100 }, 1);
         let mut step = attempt.start(stamp);
         loop {
             step = match step {
                 Step::Done(outcome) => return Some(outcome),
+                Step::Ask(ask) if may_settle_instead(skips_fetch, ask.audience) => attempt.again(stamp),
                 Step::Wait => Some(attempt.on_patience()).filter(|step| !matches!(step, Step::Wait))?,
                 Step::Again { above } => attempt.again(Some(stamp).filter(|stamp| *stamp > above)?),
                 Step::Ask(ask) => {
@@ -342,7 +349,8 @@ impl Row {
 
     fn settle(&mut self, silent: Option<usize>, findings: &mut Findings) -> Option<Accepted<RowValue>> {
         let before = self.clone();
-        let SettleOutcome::Settled(value) = self.run(Settle::<_, MutantRules>::new(self.sets(), 0), silent)? else {
+        let SettleOutcome::Settled(value) = self.run(Settle::<_, MutantRules>::new(self.sets(), 0), silent, false)?
+        else {
             return None;
         };
         let write = writer(Some(&value));
@@ -358,9 +366,11 @@ impl Row {
     }
 
     fn probe(&self, silent: Option<usize>, findings: &mut Findings) {
-        let read = Read::<_, MutantRules>::new(self.sets(), Fetch::Head);
-        if let Some(ReadOutcome::Found(value)) = self.clone().run(read, silent) {
-            self.check_result(value.as_ref(), findings);
+        for skips_fetch in [false, true] {
+            let read = Read::<_, MutantRules>::new(self.sets(), Fetch::Head);
+            if let Some(ReadOutcome::Found(value)) = self.clone().run(read, silent, skips_fetch) {
+                self.check_result(value.as_ref(), findings);
+            }
         }
         self.probe_listings(silent, findings);
         self.probe_full_disks(silent, findings);

@@ -9,7 +9,7 @@ use trellis_s3api::budget;
 use trellis_spec::hold::Escalation;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Audience, Fetch, Input, Request, Step};
+use trellis_spec::register::{Fetch, Input, Request, Step, may_settle_instead};
 use trellis_spec::row::Row;
 use trellis_spec::shard::shard_of_row;
 use trellis_spec::stamp::Stamp;
@@ -60,7 +60,7 @@ impl Coordinator {
             let input = match step {
                 Step::Done(outcome) => return quorum.finish(outcome),
                 Step::Ask(broadcast) => {
-                    is_fetching = is_head_read && broadcast.audience != Audience::All;
+                    is_fetching = may_settle_instead(is_head_read, broadcast.audience);
                     let is_deferred = self.defers(&quorum.place, &broadcast.request) && shard_of_row(row.key).is_some();
                     if is_deferred && self.await_reconciliation().await.is_err() {
                         Some(Input::Deadline)
@@ -139,7 +139,6 @@ impl Coordinator {
             },
         };
         if is_fetching && quorum.is_held_up_by_corruption(&event) {
-            // A row whose body is lost cannot be written back, but it can be settled.
             return Some(Input::Again(self.stamp(Stamp::ZERO)));
         }
         match event {
