@@ -85,8 +85,8 @@ pub struct TombstoneGc {
     counts: PurgeCounts,
     /// The number of rows that this node has tried to settle or to copy.
     attempted_rows: u64,
-    /// The partitions in which that has not led to a purge, usually because a replica is full.
-    stalled: RetrySchedule<()>,
+    /// The partitions whose last attempt has purged nothing, usually because a replica is full, each with its result.
+    stalled: RetrySchedule<Progress>,
 }
 
 impl TombstoneGc {
@@ -177,23 +177,26 @@ impl TombstoneGc {
             return Ok(Progress::Finished);
         };
         let attempt = coordinator.attempt();
-        if self.stalled.check(partition, &attempt).is_err() {
-            return Ok(Progress::Finished);
+        if let Err(progress) = self.stalled.check(partition, &attempt) {
+            return Ok(progress);
         }
         let (attempted_before, purged_before) = (self.attempted_rows, self.counts.tombstones);
         let tracked = &coordinator.replica.cells().row_tombstones;
         let ranges = tracked.take_due(partition, until_us);
+        let mut result = Ok(Progress::Finished);
         for table in PURGEABLE_TABLES {
-            let result = self.walk_table(&place, epoch, table, &ranges).await;
+            result = self.walk_table(&place, epoch, table, &ranges).await;
             if !matches!(result, Ok(Progress::Finished)) {
                 tracked.restore(partition, ranges);
-                return result;
+                break;
             }
         }
-        let is_stalled = self.attempted_rows > attempted_before && self.counts.tombstones == purged_before;
-        let failure = is_stalled.then_some((Cause::Unknown, ()));
+        let progress = result?;
+        let has_work_left = progress == Progress::Blocked || self.attempted_rows > attempted_before;
+        let is_stalled = has_work_left && self.counts.tombstones == purged_before;
+        let failure = is_stalled.then_some((Cause::Unknown, progress));
         (self.stalled).record(partition, attempt, failure, coordinator.env.clock.monotonic());
-        Ok(Progress::Finished)
+        Ok(progress)
     }
 
     /// Whether the partition is in a layout transition, or one of its replicas does not respond.

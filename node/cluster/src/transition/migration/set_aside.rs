@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_spec::peer::CallReply;
-use trellis_spec::quorum::{NodeId, Verdict, Vote};
+use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, RowKey, bucket_of};
 
@@ -84,6 +84,8 @@ pub(super) struct SetAside {
     pub(super) is_full: bool,
     /// The replicas on which a row did not fit.
     pub(super) full_nodes: BTreeSet<NodeId>,
+    /// Whether a full quorum has discarded a failed write.
+    pub(super) has_discarded: bool,
 }
 
 impl SetAside {
@@ -95,14 +97,10 @@ impl SetAside {
         self.first.get_or_insert((key, obstacles));
     }
 
-    fn cause(&self, coordinator: &Coordinator, place: &Place) -> Cause {
-        let vote = |node| match self.full_nodes.contains(&node) {
-            true => Vote::Yes,
-            false => Vote::No,
-        };
-        // A full quorum discards failed writes, which can take several passes. They must finish before there is space
-        // again, or those writes would fill it.
-        if place.sets.verdict(vote) == Verdict::Reached {
+    fn cause(&self, coordinator: &Coordinator) -> Cause {
+        // Discarding failed writes can take several passes. They must finish before there is space again, or those writes
+        // would fill it.
+        if self.has_discarded {
             Cause::Unknown
         } else if self.is_full {
             Cause::LocalRows
@@ -134,7 +132,7 @@ impl SetAside {
         Err(Interrupted::SetAside {
             explanation: format!("cannot copy {row}{others}: {}", explain(coordinator, place, obstacles)),
             is_full: self.is_full,
-            cause: self.cause(coordinator, place),
+            cause: self.cause(coordinator),
         })
     }
 }

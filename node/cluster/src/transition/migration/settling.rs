@@ -12,7 +12,7 @@ use trellis_link::Lane;
 use trellis_spec::layout::{GatedRow, Sync, SyncInput, SyncStep};
 use trellis_spec::peer::Call;
 use trellis_spec::quorum::{Verdict, Vote};
-use trellis_spec::register::{Accepted, Audience, Fetch, Request, RoundRequest};
+use trellis_spec::register::{Accepted, Audience, Fetch, Request, RoundRequest, SettleOutcome};
 use trellis_spec::row::{Row, RowKey, bucket_of, gate_of};
 use trellis_spec::stamp::Stamp;
 
@@ -66,6 +66,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             };
             (window_bytes, running_bytes) = (WINDOW_BYTES, running_bytes - bytes);
             pass.router = row_pass.router;
+            pass.set_aside.has_discarded |= row_pass.set_aside.has_discarded;
             if !result? {
                 pass.set_aside
                     .add(self.coordinator.me(), key.clone(), row_pass.obstacles);
@@ -186,7 +187,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             return Ok(None);
         };
         if self.is_obstructed(protocol, pass) {
-            self.discard_failed_write(&key, &pass.obstacles, above).await;
+            pass.set_aside.has_discarded |= self.discard_failed_write(&key, &pass.obstacles, above).await;
             return Ok(Some(protocol.on(SyncInput::SetAside)));
         }
         let is_redirected = pass.redirected.as_ref() == Some(&key);
@@ -204,19 +205,22 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     /// Settles a row on the value of the full replicas, if they are a quorum. The value that they have no space for was
     /// then never acknowledged, and would otherwise fill their disks again as soon as the operator has freed some space.
-    async fn discard_failed_write(&self, key: &RowKey, obstacles: &Obstacles, above: Stamp) {
+    /// Returns whether the row was settled.
+    async fn discard_failed_write(&self, key: &RowKey, obstacles: &Obstacles, above: Stamp) -> bool {
         let vote = |node| match obstacles.get(&node).is_some_and(|obstacle| obstacle.is_full()) {
             true => Vote::Yes,
             false => Vote::No,
         };
         let has_others = self.place.sets.members().into_iter().any(|node| vote(node) == Vote::No);
-        if has_others && self.place.sets.verdict(vote) == Verdict::Reached {
-            // The coordinator turns to a quorum that rejects its proposal as full. The next pass checks the result.
-            let (place, key) = self
-                .coordinator
-                .place_stored(self.place.partition, key, Spread::Majorities);
-            self.coordinator.settle(place, &key, above, Contention::Expected).await;
+        if !has_others || self.place.sets.verdict(vote) != Verdict::Reached {
+            return false;
         }
+        // The coordinator turns to a quorum that rejects its proposal as full. The next pass checks the result.
+        let (place, key) = self
+            .coordinator
+            .place_stored(self.place.partition, key, Spread::Majorities);
+        let outcome = self.coordinator.settle(place, &key, above, Contention::Expected).await;
+        matches!(outcome, SettleOutcome::Settled(_))
     }
 
     fn settle_at_all(&self, pass: &mut Pass, key: &RowKey, round_request: &RoundRequest<Row>) {
