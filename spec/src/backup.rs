@@ -13,7 +13,8 @@
 //!
 //! Each side writes before it lists, so either the run finds its base deleted, or the prune finds the start record. A
 //! crashed run cannot be distinguished from a slow one, so a cancellation is permanent and voids any later snapshot of
-//! that run.
+//! that run. A run that ends without a snapshot can record its end, after which its progress can be
+//! [abandoned](Records::abandoned) in step 3.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -99,6 +100,13 @@ impl<Id: Copy + Ord, R: Rules> Records<Id, R> {
             Kind::Snapshot => !self.is_valid(run, kind),
             Kind::Cancellation => R::lacks(Flaw::BackupCancellationDeleted),
         })
+    }
+
+    /// The records that can be deleted to free the files of runs that have ended without a snapshot. This needs no
+    /// cancellation, and so no free space, because such a run writes nothing more.
+    pub fn abandoned(&self, has_ended: impl Fn(Id) -> bool) -> Vec<(Id, Kind)> {
+        let has_ended = |run| has_ended(run) || R::lacks(Flaw::RunningBackupAbandoned);
+        self.select(|run, kind| matches!(kind, Kind::Start | Kind::Checkpoint(_)) && has_ended(run))
     }
 
     /// The records whose files must be kept.

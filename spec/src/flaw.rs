@@ -836,6 +836,8 @@ flaws! {
     ReusedBackupFilesPruned,
     /// A prune keeps the files that an unfinished backup has written.
     NewBackupFilesPruned,
+    /// A prune discards the progress of a backup only if that backup has recorded its own end.
+    RunningBackupAbandoned,
     /// A condition that fails behind a closed gate is not reported, because the bucket may have been deleted.
     ClosedGateConditionTrusted,
     /// An owner confirms its share only for references that it stores.

@@ -44,3 +44,11 @@ def run(workspace: Workspace) -> None:
         list(pool.map(lambda key: old.s3.put_object(Bucket="family", Key=key, Body=b"photo"), keys))
     mirror(workspace, "old/family new --verify")
     assert [entry["Key"] for entry in snapshot.list_entries(new.s3, "family")] == keys
+
+    # SeaweedFS lists a null version last, even if it is the latest.
+    old.s3.create_bucket(Bucket="drafts")
+    for status in ("Enabled", "Suspended"):
+        old.s3.put_bucket_versioning(Bucket="drafts", VersioningConfiguration={"Status": status})
+        old.s3.put_object(Bucket="drafts", Key="letter", Body=status.encode())
+    mirror(workspace, "old/drafts new --verify")
+    assert new.s3.get_object(Bucket="drafts", Key="letter")["Body"].read() == b"Suspended"

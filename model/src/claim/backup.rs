@@ -18,6 +18,7 @@ pub(super) fn claim() -> Claim {
             size("BNP", 3_267),
             size("NCP", 4_384),
             size("CBP", 4_607),
+            size("FBP", 2_559),
             size("NBPP", 140_051),
         ],
         mutants: vec![
@@ -27,6 +28,7 @@ pub(super) fn claim() -> Claim {
             mutant(Flaw::BackupCancellationDeleted, "BNP"),
             mutant(Flaw::ReusedBackupFilesPruned, "BNP"),
             mutant(Flaw::NewBackupFilesPruned, "BP"),
+            mutant(Flaw::RunningBackupAbandoned, "BP"),
         ],
     }
 }

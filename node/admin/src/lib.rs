@@ -66,7 +66,7 @@ pub use api::buckets::versioning::{
 };
 pub use api::buckets::{BucketDetails, BucketReport, ListedBucket, NamedKey};
 pub use api::check_key_name;
-pub use api::operations::backups::{Backup, CompleteRun, check_backup_name};
+pub use api::operations::backups::{Backup, CompleteRun, MaintenanceTask, check_backup_name};
 pub use api::operations::bandwidth::{BandwidthChange, BandwidthReport, NodeBandwidth};
 pub use api::operations::clock::ConfirmedDate;
 pub use api::operations::cluster_secret::{

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use hyper::Method;
 use trellis_locks::Mutex;
-use trellis_s3api::object::import::{HAS_ITEMS, INSPECT};
+use trellis_s3api::object::import::{HAS_ITEMS, INSPECT, LIFECYCLE_DAY_MS};
 use trellis_s3api::settings::compatibility::{Dialect, TAG};
+use trellis_s3api::settings::lifecycle::DAY_MS;
 
 use crate::client::{Call, Client, Reply, header};
 use crate::error::{Error, Result};
@@ -36,6 +37,8 @@ pub(crate) struct Bucket {
     pub(crate) has_items: Option<bool>,
     /// Whether the responding node implements the bucket tag [`TAG`].
     pub(crate) supports_compatibility_mode: bool,
+    /// The length of a day in the store's lifecycle rules.
+    pub(crate) day_ms: u64,
     /// The ID of the bucket's owner, if its ACL shows one.
     pub(crate) owner: Option<String>,
     /// Whether the store implements ListObjectVersions.
@@ -127,6 +130,7 @@ impl Bucket {
             content_addressing: None,
             has_items: None,
             supports_compatibility_mode: false,
+            day_ms: DAY_MS,
             owner: None,
             lists_versions: true,
             lists_tokens: false,
@@ -163,6 +167,8 @@ impl Bucket {
         bucket.supports_compatibility_mode = reply
             .header(INSPECT)
             .is_some_and(|list| list.split(',').any(|name| name == TAG));
+        let day_ms = reply.header(LIFECYCLE_DAY_MS).and_then(|text| text.parse().ok());
+        bucket.day_ms = day_ms.unwrap_or(DAY_MS);
         bucket.read_features().await?;
         Ok(bucket)
     }

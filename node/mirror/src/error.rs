@@ -19,6 +19,9 @@ pub enum Error {
     /// Transferred content does not match its digest.
     #[error("{0}")]
     Corrupt(String),
+    /// The destination of a backup has no space.
+    #[error("{0}")]
+    Full(String),
     /// A key no longer has the versions that were listed.
     #[error("the object changed repeatedly while it was being copied; run the command again")]
     Changed,
@@ -45,6 +48,37 @@ pub struct Rejection {
     pub(crate) region: Option<String>,
 }
 
+/// A K2V item that cannot be read.
+pub(crate) struct CorruptItem {
+    pub(crate) sort_key: String,
+    /// The causality token with which a write replaces its values.
+    pub(crate) token: String,
+}
+
+/// Reverses [`str::escape_debug`].
+fn unescape(text: &str) -> Option<String> {
+    let mut characters = text.chars();
+    let mut result = String::new();
+    while let Some(character) = characters.next() {
+        if character != '\\' {
+            result.push(character);
+            continue;
+        }
+        result.push(match characters.next()? {
+            '0' => '\0',
+            'n' => '\n',
+            'r' => '\r',
+            't' => '\t',
+            'u' => {
+                let digits: String = characters.by_ref().skip(1).take_while(|digit| *digit != '}').collect();
+                char::from_u32(u32::from_str_radix(&digits, 16).ok()?)?
+            }
+            literal => literal,
+        });
+    }
+    Some(result)
+}
+
 impl Error {
     pub(crate) fn rejection(&self) -> Option<&Rejection> {
         if let Error::Rejected(rejection) = self {
@@ -66,10 +100,13 @@ impl Error {
 
     /// Whether the same request may succeed later.
     pub(crate) fn is_temporary(&self) -> bool {
-        if self.is_invalid_key() {
+        if self.is_invalid_key() || self.corrupt_item().is_some() {
             return false;
         }
+        // Cloudflare responds with these statuses if it cannot reach the store behind it.
+        let is_proxy_error = |rejection: &Rejection| (520..=530).contains(&rejection.status);
         matches!(self, Error::Network(_))
+            || self.rejection().is_some_and(is_proxy_error)
             || self.has_status(&[408, 429, 500, 502, 503, 504])
             || self.has_code(&[
                 "RequestTimeout",
@@ -79,6 +116,22 @@ impl Error {
                 "SlowDown",
                 "ServiceUnavailable",
             ])
+    }
+
+    /// Whether a body did not match the digest that was sent with it.
+    pub(crate) fn is_digest_mismatch(&self) -> bool {
+        self.has_code(&["BadDigest", "InvalidDigest", "XAmzContentChecksumMismatch"])
+    }
+
+    /// The K2V item that has made a read fail, if Trellis reports that one of its values is corrupt on every replica.
+    pub(crate) fn corrupt_item(&self) -> Option<CorruptItem> {
+        let (_, rest) = self.rejection()?.message.split_once("the item with sort key \"")?;
+        let (escaped, advice) = rest.rsplit_once("\" is corrupt on every replica")?;
+        let (_, token) = advice.split_once("causality token ")?;
+        Some(CorruptItem {
+            sort_key: unescape(escaped)?,
+            token: token.split([' ', '.']).next()?.to_owned(),
+        })
     }
 
     /// Whether a store has definitely rejected the request.
@@ -161,5 +214,17 @@ impl fmt::Display for Rejection {
             ("InvalidObjectState", _) => write!(f, "; retrieve it with `aws s3api restore-object` first"),
             _ => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escaped_sort_key_is_recovered() {
+        let key = "a\"b\\n\n\t\r\0\u{1}\u{301}\u{e9}'";
+        let quoted = format!("{key:?}");
+        assert_eq!(unescape(&quoted[1..quoted.len() - 1]).as_deref(), Some(key));
     }
 }

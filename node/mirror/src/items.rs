@@ -82,6 +82,8 @@ pub(crate) struct Cursor<'a> {
     pub(crate) partition: Option<&'a str>,
     pub(crate) items: VecDeque<Item>,
     pub(crate) start: Option<String>,
+    /// The exclusive end of a partition key's range.
+    pub(crate) end: Option<String>,
     pub(crate) has_more: bool,
     pub(crate) limit: usize,
 }
@@ -99,6 +101,7 @@ impl<'a> Cursor<'a> {
             partition,
             items: VecDeque::new(),
             start: None,
+            end: None,
             has_more: exists,
             limit: PAGE_ENTRIES,
         }
@@ -132,7 +135,13 @@ impl<'a> Cursor<'a> {
             let call = Call::new("ReadIndex", Method::GET, self.bucket).query("limit", &self.limit.to_string());
             return fetch(self.client, call.optional("start", self.start.as_deref())).await;
         };
-        let search = json!([{"partitionKey": partition, "start": self.start, "limit": self.limit, "tombstones": true}]);
+        let search = json!([{
+            "partitionKey": partition,
+            "start": self.start,
+            "end": self.end,
+            "limit": self.limit,
+            "tombstones": true,
+        }]);
         let call = Call::new("ReadBatch", Method::POST, self.bucket)
             .query("search", "")
             .body(search.to_string());

@@ -14,6 +14,7 @@ use crate::error::{Error, Result};
 use crate::ledger::{Ledger, Subject};
 use crate::listing::{KeyVersions, Merge};
 use crate::loss::Loss;
+use crate::object::grantees::Grantees;
 use crate::options::Options;
 use crate::plan::Policy;
 use crate::session::Session;
@@ -24,8 +25,8 @@ use crate::transfer::Upload;
 const VERSIONS_IN_PROGRESS_MAX: u32 = 100_000;
 /// The run ends once this many keys in a row have exhausted their retries, because a store is then unreachable.
 const OUTAGES_MAX: u32 = 16;
-/// The key of the upload that tests whether two buckets are the same.
-const PROBE_KEY: &str = ".trellis-mirror-probe";
+/// The key of the uploads that only test the destination, and are never completed.
+pub(crate) const PROBE_KEY: &str = ".trellis-mirror-probe";
 
 /// The state that the tasks of one bucket share.
 pub(crate) struct Job {
@@ -59,6 +60,10 @@ pub(crate) struct Job {
     pub(crate) rejections: Mutex<BTreeMap<(Loss, String), String>>,
     /// The shapes of writes that the destination has stored faithfully.
     pub(crate) confirmed_shapes: Mutex<BTreeSet<String>>,
+    /// The grantees of a restore.
+    pub(crate) grantees: Grantees,
+    /// Whether the content of existing copies is read, to find those that the destination has lost.
+    pub(crate) reads_copies: bool,
     pub(crate) permission_check: OnceCell<()>,
     /// Set once the suspended versioning of the destination has been enabled.
     pub(crate) resumption: OnceCell<()>,
@@ -90,6 +95,8 @@ impl Job {
             uploads: Mutex::default(),
             rejections: Mutex::default(),
             confirmed_shapes: Mutex::default(),
+            grantees: Grantees::default(),
+            reads_copies: false,
             permission_check: OnceCell::new(),
             resumption: OnceCell::new(),
             gaps: AtomicU64::new(0),
@@ -100,6 +107,16 @@ impl Job {
 
     pub(crate) fn options(&self) -> &Options {
         &self.session.options
+    }
+
+    /// Whether the source is a snapshot.
+    pub(crate) fn is_restore(&self) -> bool {
+        self.source.client.snapshot.is_some()
+    }
+
+    /// Whether this is a restore that must leave every existing object as it is.
+    pub(crate) fn keeps_existing(&self) -> bool {
+        self.is_restore() && !self.options().overwrite
     }
 
     pub(crate) fn policy(&self) -> Policy {

@@ -148,6 +148,8 @@ impl Job {
     pub(crate) fn may_replace(&self, subject: Subject<'_>, existing: Option<&impl Serialize>) -> bool {
         let is_copy = match &self.ledger {
             Some(ledger) => self.or_note(ledger.contains(subject, digest_of(existing))),
+            // A restore sends the attributes with the object, so one that is absent has been removed.
+            None if self.is_restore() && matches!(subject, Subject::Attribute(..)) => false,
             None => existing.is_none(),
         };
         if is_copy {
@@ -170,7 +172,7 @@ impl Job {
     pub(crate) fn conflict(&self, key: Option<&str>, subject: &str) {
         let detail = format!("{subject}: the destination has another value, which is not known to be an earlier copy");
         self.lose(Loss::Conflicts, key, detail);
-        if self.source.client.snapshot.is_some() {
+        if self.is_restore() {
             return;
         }
         let place = self.options().ledger_directory.as_ref();

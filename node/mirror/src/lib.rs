@@ -13,6 +13,7 @@
 //! | `object` | The attributes of a version: reading, comparing and updating them. |
 //! | `transfer` | The content of a version. |
 //! | `key`, `items`, `settings` | The mirror of one key, of a bucket's K2V items, and of its settings. |
+//! | `principals` | The keys and roles that a policy names. |
 //! | `job`, `run` | The mirror of one bucket, and of all. |
 //! | `backup` | Encrypted snapshots, which are restored by mirroring them. |
 //!
@@ -31,6 +32,7 @@ mod loss;
 mod object;
 mod options;
 mod plan;
+pub mod principals;
 mod profile;
 mod report;
 mod run;

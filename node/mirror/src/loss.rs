@@ -25,13 +25,14 @@ pub enum Loss {
     Annotations,
     BucketSettings,
     K2v,
+    Repositories,
     Integrity,
     Conflicts,
 }
 
 impl Loss {
     /// All losses, in the order of a report.
-    pub const ALL: [Loss; 20] = [
+    pub const ALL: [Loss; 21] = [
         Loss::Versions,
         Loss::OlderVersions,
         Loss::ModificationTimes,
@@ -50,6 +51,7 @@ impl Loss {
         Loss::Annotations,
         Loss::BucketSettings,
         Loss::K2v,
+        Loss::Repositories,
         Loss::Integrity,
         Loss::Conflicts,
     ];
@@ -99,6 +101,10 @@ impl Loss {
             Loss::Annotations => ("annotations", "Object annotations are not copied."),
             Loss::BucketSettings => ("bucket-settings", "Bucket settings are not copied."),
             Loss::K2v => ("k2v", "K2V items are not copied."),
+            Loss::Repositories => (
+                "repositories",
+                "A snapshot of all buckets omits the files of backup repositories, or two clusters would fill each other.",
+            ),
             Loss::Integrity => (
                 "integrity",
                 "The content in the source does not match its ETag or checksum, and may be corrupt.",

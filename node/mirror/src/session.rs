@@ -29,8 +29,9 @@ pub(crate) struct Session {
     streams: Semaphore,
     report: Mutex<Report>,
     progress: Mutex<Progress>,
-    /// The monotonic time until which the rate limit is used up.
-    busy_until: Mutex<Duration>,
+    /// The monotonic times until which the rate limit is used up, in each direction.
+    receiving_until: Mutex<Duration>,
+    sending_until: Mutex<Duration>,
 }
 
 impl Session {
@@ -46,7 +47,8 @@ impl Session {
             streams: Semaphore::new(streams as usize),
             report: Mutex::default(),
             progress: Mutex::default(),
-            busy_until: Mutex::default(),
+            receiving_until: Mutex::default(),
+            sending_until: Mutex::default(),
         }
     }
 
@@ -111,10 +113,19 @@ impl Session {
     /// Counts received bytes, and waits until the rate limit allows them.
     pub(crate) async fn throttle(&self, bytes: usize) {
         self.progress().bytes += bytes as u64;
+        self.pace(&self.receiving_until, bytes).await;
+    }
+
+    /// Waits until the rate limit allows sending bytes that were buffered. A stream is paced by its download.
+    pub(crate) async fn throttle_upload(&self, bytes: usize) {
+        self.pace(&self.sending_until, bytes).await;
+    }
+
+    async fn pace(&self, busy_until: &Mutex<Duration>, bytes: usize) {
         let Some(rate) = self.options.bytes_per_s else { return };
         let now = self.env.clock.monotonic();
         let delay = {
-            let mut busy_until = self.busy_until.lock();
+            let mut busy_until = busy_until.lock();
             let duration = Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64);
             *busy_until = (*busy_until).max(now.saturating_sub(BURST)) + duration;
             busy_until.saturating_sub(now)

@@ -213,7 +213,7 @@ pub(super) fn require_complete(report: Report) -> Result<Report, Failure> {
 }
 
 /// `$XDG_STATE_HOME/trellis/mirror`, with the default of the XDG Base Directory Specification.
-fn ledger_directory() -> Option<PathBuf> {
+pub(super) fn ledger_directory() -> Option<PathBuf> {
     let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
     let state = state.filter(|path| path.is_absolute());
     let state = state.or_else(|| Some(std::env::home_dir()?.join(".local/state")))?;

@@ -15,6 +15,9 @@ pub const INSPECT: &str = "x-trellis-inspect";
 /// ListObjectVersions with [`INSPECT`].
 pub const CHANGE_TOKEN: &str = "ChangeToken";
 
+/// In a response to HeadBucket with [`INSPECT`]: the length of a day in lifecycle rules, if it is shortened.
+pub const LIFECYCLE_DAY_MS: &str = "x-trellis-lifecycle-day-ms";
+
 /// No property is present.
 pub const NONE: &str = "none";
 /// In a response to GetObject or HeadObject: the object has an ACL other than the default.

@@ -166,6 +166,11 @@ pub trait ObjectStore: KeyRing + 'static {
         ready(Ok(true))
     }
 
+    /// The length of a day in lifecycle rules, in milliseconds. A node for development can shorten it.
+    fn lifecycle_day_ms(&self) -> impl Future<Output = Result<u64, StoreError>> + Send {
+        ready(Ok(crate::settings::lifecycle::DAY_MS))
+    }
+
     /// Deletes an empty bucket.
     fn delete_bucket(
         &self,

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `B` | A backup that writes one file, and reuses the files of its base. |
 //! | `C` | A backup that also writes a checkpoint. |
+//! | `F` | A backup that writes a checkpoint, and then fails and records its end. |
 //! | `N` | A backup whose snapshot uses only its new file. |
 //! | `P` | A prune that keeps only the newest snapshot. |
 
@@ -33,6 +34,8 @@ pub(super) struct Repository {
     records: BTreeMap<Record, u8>,
     /// The writers of the existing files, in order.
     files: Vec<RunId>,
+    /// The runs that have recorded their end, as a set of bits.
+    ended: u8,
     /// The remaining requests of each actor.
     actors: Vec<Vec<Request>>,
 }
@@ -43,6 +46,7 @@ enum Request {
     Write(Record, u8),
     Confirm(Record),
     WriteFile(RunId),
+    RecordEnd(RunId),
     Delete(Record),
     ListFiles,
     ListObsolete,
@@ -69,11 +73,14 @@ impl Repository {
             Request::Confirm(base),
             Request::WriteFile(run),
         ];
-        plan.extend((letter == 'C').then_some(Request::Write((run, Kind::Checkpoint(1)), used)));
-        plan.extend([
-            Request::Write((run, Kind::Snapshot), used),
-            Request::Delete((run, Kind::Start)),
-        ]);
+        plan.extend(matches!(letter, 'C' | 'F').then_some(Request::Write((run, Kind::Checkpoint(1)), used)));
+        match letter {
+            'F' => plan.push(Request::RecordEnd(run)),
+            _ => plan.extend([
+                Request::Write((run, Kind::Snapshot), used),
+                Request::Delete((run, Kind::Start)),
+            ]),
+        }
         Some(plan)
     }
 
@@ -111,6 +118,10 @@ impl Repository {
                 self.files.sort_unstable();
                 "write a file"
             }
+            Request::RecordEnd(run) => {
+                self.ended |= run.1;
+                "record the end of the run"
+            }
             Request::Delete(record) => {
                 self.records.remove(&record);
                 "delete a record"
@@ -120,7 +131,9 @@ impl Repository {
                 "list the files"
             }
             Request::ListObsolete => {
-                self.actors[actor].splice(..0, records.obsolete().into_iter().map(Request::Delete));
+                let mut obsolete = records.obsolete();
+                obsolete.extend(records.abandoned(|run| self.ended & run.1 != 0));
+                self.actors[actor].splice(..0, obsolete.into_iter().map(Request::Delete));
                 "list the obsolete records"
             }
             // Records are immutable, and a prune stops if a root has vanished, so the reads need no separate steps.
@@ -146,6 +159,7 @@ impl System for Repository {
         Repository {
             records: [(((0, 1), Kind::Snapshot), 1)].into(),
             files: vec![(0, 1)],
+            ended: 0,
             actors: vec![vec![Request::Begin]; actors],
         }
     }

@@ -87,6 +87,9 @@ pub(crate) async fn route(
         (Method::POST, ["v1", "backups", name, "complete"]) => {
             Ok(to_json(&backups::complete(context, name, parse_body(body)?).await?))
         }
+        (Method::POST, ["v1", "backups", name, "maintenance"]) => {
+            Ok(to_json(&backups::maintain(context, name, parse_body(body)?).await?))
+        }
         (Method::DELETE, ["v1", "backups", name]) => Ok(to_json(&backups::forget(context, name).await?)),
         (Method::GET, ["v1", "notifications"]) => Ok(to_json(&destinations::list(context).await?)),
         (Method::POST, ["v1", "notifications", name]) => {

@@ -33,6 +33,30 @@ pub(super) struct Details {
     /// The buckets that `--exclude` omitted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) excluded: Vec<String>,
+    /// The names of the roles by their IDs, which change in a restore.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) roles: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) recording: Option<Recording>,
+}
+
+/// Where the runs of a repository are recorded, so that its prunes and checks can be recorded there too.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Recording {
+    /// The name of the record.
+    pub name: String,
+    /// The source's profile, and the ID of its access key, which identifies the cluster.
+    pub profile: String,
+    pub access_key: String,
+    /// The admin port; `None` for the node on the same machine.
+    pub admin_url: Option<String>,
+}
+
+impl Recording {
+    /// The recording in the details of a snapshot.
+    pub(super) fn from_details(details: &serde_json::Value) -> Option<Recording> {
+        Recording::deserialize(&details["recording"]).ok()
+    }
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -72,6 +96,9 @@ pub(super) trait Record: Clone + PartialEq + Serialize + DeserializeOwned + Send
     fn fingerprint(&self) -> Option<Vec<u8>>;
 
     fn extents(&self) -> Vec<Extent>;
+
+    /// Distinguishes the records at one position.
+    fn id(&self) -> &str;
 }
 
 /// A version or a delete marker. Those of one key are ordered oldest first.
@@ -117,6 +144,9 @@ pub(super) struct StoredItem {
     pub(super) sort_key: String,
     /// The concurrent values in Base64; `None` is a tombstone.
     pub(super) values: BTreeSet<Option<String>>,
+    /// Why the item could not be read. It then has no values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) error: Option<String>,
 }
 
 impl Document {
@@ -171,6 +201,10 @@ impl Record for StoredVersion {
         let annotations = self.annotations.values().flat_map(|annotation| &annotation.body);
         self.body.iter().chain(annotations).copied().collect()
     }
+
+    fn id(&self) -> &str {
+        &self.version
+    }
 }
 
 impl Record for StoredItem {
@@ -192,6 +226,10 @@ impl Record for StoredItem {
 
     fn extents(&self) -> Vec<Extent> {
         Vec::new()
+    }
+
+    fn id(&self) -> &str {
+        ""
     }
 }
 

@@ -19,17 +19,18 @@ use tokio::sync::oneshot;
 use trellis_env::{Boxed, Env};
 
 use crate::error::{Error, Result};
+use crate::loss::Loss;
 use crate::options::Options;
 use crate::profile::{Endpoint, Profile};
 use crate::report::{Progress, Report};
 use crate::session::Session;
 pub use create::Source;
-pub use entry::Configuration;
+pub use entry::{Configuration, Recording};
 pub use repository::{
     Address, CheckReport, Destination, InitReport, Key, Problem, PruneReport, Repository, Retention, RunId,
     SnapshotList, Summary, fuzz,
 };
-pub use restore::{Restore, Scope, Selector};
+pub use restore::{Journal, Mark, Restore, Scope, Selector};
 pub(crate) use restore::{StoredBody, View};
 
 /// A run of `trellis backup create` or `trellis backup restore`.
@@ -81,6 +82,11 @@ impl Backup {
         self.session.note(note);
     }
 
+    /// Reports a setting of a bucket that differs from the snapshot, and stays.
+    pub fn conflict(&self, bucket: &str, detail: String) {
+        self.session.lose(Loss::Conflicts, bucket, None, detail);
+    }
+
     /// Adds a failure to the report, which makes the run incomplete.
     pub fn fail(&self, detail: String) {
         self.session.fail("", None, detail);
@@ -94,6 +100,13 @@ impl Backup {
         let duration = self.session.env.clock.monotonic().saturating_sub(self.started);
         report.duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         report
+    }
+}
+
+impl Repository {
+    /// Where the newest readable snapshot was recorded, if anywhere.
+    pub async fn recording(&self) -> Result<Option<Recording>> {
+        Ok(self.newest_details().await?.as_ref().and_then(Recording::from_details))
     }
 }
 

@@ -24,6 +24,28 @@ pub(crate) enum Payload {
     Stream(mpsc::Receiver<Bytes>),
 }
 
+impl Payload {
+    /// A body in memory, which is sent no faster than the rate limit allows.
+    pub(super) fn paced(session: &Arc<Session>, mut bytes: Bytes) -> Payload {
+        if session.options.bytes_per_s.is_none() || bytes.len() <= THROTTLED_CHUNK_BYTES {
+            return Payload::Complete(bytes);
+        }
+        let (sender, receiver) = mpsc::channel(1);
+        let pacer = Arc::clone(session);
+        let task = async move {
+            while !bytes.is_empty()
+                && let Ok(slot) = sender.reserve().await
+            {
+                let chunk = bytes.split_to(THROTTLED_CHUNK_BYTES.min(bytes.len()));
+                pacer.throttle_upload(chunk.len()).await;
+                slot.send(chunk);
+            }
+        };
+        session.env.spawner.spawn("pace an upload", Box::pin(task));
+        Payload::Stream(receiver)
+    }
+}
+
 impl Body for Payload {
     type Data = Bytes;
     type Error = std::convert::Infallible;
@@ -117,9 +139,10 @@ impl Download {
             None => limit,
         };
         let chunk = self.pending.split_to(limit.min(self.pending.len()));
-        // A repository counts its own reads.
-        if matches!(self.body, Content::Network(_)) {
-            self.session.throttle(chunk.len()).await;
+        match self.body {
+            Content::Network(_) => self.session.throttle(chunk.len()).await,
+            // A repository counts its own reads, but those are large, and would be sent on in bursts.
+            Content::Snapshot(_) => self.session.throttle_upload(chunk.len()).await,
         }
         Ok(Some(chunk))
     }

@@ -30,6 +30,8 @@ pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 const SLOW_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The upload rate that the timeout of a request with a body in memory allows for.
 const UPLOAD_MIN_BYTES_PER_S: u64 = 4 << 10;
+/// The number of such requests that are expected to share a rate limit.
+const CONCURRENT_UPLOADS: u64 = 16;
 /// The largest error document that is read.
 const ERROR_MAX_BYTES: usize = 64 << 10;
 
@@ -95,12 +97,15 @@ impl Client {
 
     pub(crate) async fn send_with_retries(&self, call: Call, retries: u32) -> Result<Reply> {
         let mut retry = 0;
+        // The digests of a body in memory are correct, so a mismatch arose in transit.
+        let may_retry =
+            |error: &Error| error.is_temporary() || error.has_code(&["BadDigest", "XAmzContentSHA256Mismatch"]);
         loop {
             match self.send_once(&call).await {
-                Err(error) if error.is_temporary() && retry == retries => {
+                Err(error) if may_retry(&error) && retry == retries => {
                     return Err(Error::Unavailable(error.to_string()));
                 }
-                Err(error) if error.is_temporary() => self.session.back_off(retry).await,
+                Err(error) if may_retry(&error) => self.session.back_off(retry).await,
                 result => return result,
             }
             retry += 1;
@@ -134,7 +139,7 @@ impl Client {
 
     fn start_complete(&self, call: &Call) -> Result<Pending> {
         let (length, hash) = (call.body.len() as u64, sign::sha256(&call.body));
-        self.start(call, Payload::Complete(call.body.clone()), length, &hash)
+        self.start(call, Payload::paced(&self.session, call.body.clone()), length, &hash)
     }
 
     /// Signs a request. It is sent when the result is polled. `hash` is the SHA-256 of the body, or the name of a mode.
@@ -193,7 +198,9 @@ impl Client {
     }
 
     async fn receive_any(&self, call: &Call, response: Pending) -> Result<Download> {
-        let upload_time = Duration::from_secs(call.body.len() as u64 / UPLOAD_MIN_BYTES_PER_S);
+        let share = self.session.options.bytes_per_s.map(|rate| rate / CONCURRENT_UPLOADS);
+        let rate = share.unwrap_or(u64::MAX).clamp(1, UPLOAD_MIN_BYTES_PER_S);
+        let upload_time = Duration::from_secs(call.body.len() as u64 / rate);
         let timeout = if call.is_slow {
             SLOW_TIMEOUT
         } else {

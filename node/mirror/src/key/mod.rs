@@ -1,6 +1,8 @@
 //! The mirror of one key: executes its plan, and plans again after any error that a retry may resolve.
 
+mod compare;
 mod delete;
+mod restore;
 mod visible;
 
 use std::collections::HashSet;
@@ -8,23 +10,18 @@ use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::try_join;
-use futures_util::{StreamExt, TryStreamExt, stream};
 use trellis_locks::Mutex;
 
 use crate::bucket::Version;
 use crate::error::{Error, Result};
 use crate::job::Job;
-use crate::ledger::Subject;
 use crate::listing::{Entry, KeyVersions, NULL_VERSION};
 use crate::loss::Loss;
-use crate::object::{Comparison, Signature, fixed_differences};
 use crate::plan::{Plan, Policy, plan};
 use crate::transfer::Outcome;
 
 /// The number of times that a key may change during its mirror without any progress in between.
 const CHANGES_MAX: u32 = 4;
-/// The number of versions of one key that are compared concurrently.
-const COMPARISONS: usize = 4;
 
 /// The state of one key's mirror.
 struct KeyJob<'a> {
@@ -44,16 +41,6 @@ struct Lists {
     destination: Vec<Entry>,
     /// Whether they were looked up just now. The listing of a bucket can be hours old, and can omit keys.
     is_fresh: bool,
-}
-
-/// The result of comparing a version with one of equal content in the destination.
-enum Verdict {
-    /// That is its copy.
-    Copy,
-    /// The version must be written again.
-    Rewrite,
-    /// A client of the destination may have written it, which has been reported.
-    Conflict,
 }
 
 impl Job {
@@ -196,6 +183,9 @@ impl KeyJob<'_> {
                 (plan.has_conflict, plan.first_copy) = (false, 0);
             }
         }
+        if job.keeps_existing() && restore::changes_live_object(&plan, source, destination) {
+            (plan.has_conflict, plan.first_copy) = (true, source.len());
+        }
         let deletes = plan.deletes_key || (plan.deletes_extra && !plan.extra.is_empty());
         if deletes && !lists.is_fresh {
             return Err(Error::Changed);
@@ -240,138 +230,6 @@ impl KeyJob<'_> {
             false => usize::from(source.is_empty() && destination.last().is_some_and(|entry| !entry.is_marker())),
         };
         job.session.count(|counts| counts.extra += extra as u64);
-        Ok(())
-    }
-
-    /// Compares the versions that the destination has. Returns whether the current one must be written again.
-    async fn compare_pairs(&self, plan: &Plan, source: &[Entry], destination: &[Entry]) -> Result<bool> {
-        let compare = |index: usize| async move {
-            let (from, to) = plan.pairs[index];
-            let is_last = from + 1 == source.len();
-            let copy = plan.restored.filter(|_| is_last).unwrap_or(to);
-            let is_current = is_last && copy + 1 == destination.len();
-            if self.is_finished(&source[from]) {
-                return Ok(false);
-            }
-            if !source[from].is_marker() && !self.job.is_quick() {
-                match self.compare(&source[from], &destination[copy], is_current).await? {
-                    Verdict::Copy => {}
-                    Verdict::Rewrite => return Ok(true),
-                    Verdict::Conflict => {
-                        self.finish(&source[from]);
-                        return Ok(false);
-                    }
-                }
-            } else {
-                self.job.session.count(|counts| counts.unchanged += 1);
-            }
-            if !source[from].is_marker() {
-                self.verify(&source[from], &destination[copy]).await?;
-                if source[from].modified_ms != destination[to].modified_ms {
-                    self.job.lose_time(self.key);
-                }
-            }
-            self.finish(&source[from]);
-            Ok::<bool, Error>(false)
-        };
-        let results = stream::iter(0..plan.pairs.len())
-            .map(compare)
-            .buffer_unordered(COMPARISONS);
-        results
-            .try_fold(false, |any, needs_rewrite| async move { Ok(any || needs_rewrite) })
-            .await
-    }
-
-    /// Compares the attributes of a version with those of its copy.
-    async fn compare(&self, original: &Entry, copy: &Entry, is_current: bool) -> Result<Verdict> {
-        let (job, options) = (self.job, self.job.options());
-        let (source, destination) = (self.version(original), self.version(copy));
-        let heads = try_join(job.source.head(source), job.destination.head(destination)).await?;
-        let (Some(attributes), Some(copy_attributes)) = heads else {
-            self.lose(Loss::CustomerKeys, "not compared: no SSE-C key matches".to_owned());
-            return Ok(Verdict::Copy);
-        };
-        let comparison = Comparison {
-            source,
-            original: &job.describe(source, attributes).await?,
-            destination,
-            copy: &copy_attributes,
-            is_new: false,
-        };
-        let differences = fixed_differences(comparison);
-        // Either the source was written again with the same content, or the destination could not store the attribute.
-        // Without versions, another attempt is harmless.
-        let is_repairable =
-            |(loss, _): &(Loss, String)| matches!(loss, Loss::Headers | Loss::Metadata) && !options.accepts(*loss);
-        let may_repair =
-            options.overwrites() && !job.destination.is_versioned() && differences.iter().any(is_repairable);
-        // A restore also undoes a later write of the same content with other attributes.
-        let is_restorable = |difference: &(Loss, String)| {
-            is_repairable(difference)
-                || (matches!(difference.0, Loss::Encryption | Loss::StorageClasses) && !options.accepts(difference.0))
-        };
-        let may_repair = may_repair
-            || (options.overwrite && job.source.client.snapshot.is_some() && differences.iter().any(is_restorable));
-        let is_rewritten = !job.policy().is_plausible(original.modified_ms, copy.modified_ms, 0);
-        let needs_rewrite = is_current && !differences.is_empty() && (is_rewritten || may_repair);
-        if !job.destination.is_versioned() {
-            let is_copy = differences.is_empty() || job.may_replace_content(destination, Some(&copy_attributes));
-            let is_conflict = match needs_rewrite {
-                true => !job.may_replace_object(source, destination, true).await?,
-                false => !is_copy && differences.iter().any(is_repairable),
-            };
-            if is_conflict {
-                job.conflict(Some(self.key), "object");
-                return Ok(Verdict::Conflict);
-            } else if is_copy {
-                job.record_copy(Subject::Object(self.key), Some(&Signature::stored(copy)));
-            }
-        }
-        if needs_rewrite {
-            return Ok(Verdict::Rewrite);
-        }
-        let (is_updated, _) = job.update(comparison).await?;
-        for (loss, detail) in differences {
-            self.lose(loss, detail);
-        }
-        job.session.count(|counts| {
-            *(if is_updated {
-                &mut counts.updated
-            } else {
-                &mut counts.unchanged
-            }) += 1
-        });
-        if is_updated && options.dry_run && options.verify {
-            job.fail(
-                Some(self.key),
-                "the tags, ACL, lock or annotations of the copy differ".to_owned(),
-            );
-        }
-        Ok(Verdict::Copy)
-    }
-
-    /// Compares the content of a version with that of its copy, if the run verifies.
-    async fn verify(&self, original: &Entry, copy: &Entry) -> Result<()> {
-        let job = self.job;
-        if !job.options().verify {
-            return Ok(());
-        }
-        let _permit = job.session.stream_permit(original.size).await;
-        let (source, destination) = (self.version(original), self.version(copy));
-        let (Some(expected), Some(actual)) =
-            try_join(job.source.hash(source), job.destination.hash(destination)).await?
-        else {
-            return Ok(());
-        };
-        job.session.count(|counts| counts.verified += 1);
-        if expected != actual {
-            let detail = format!(
-                "the content of version {} differs from that of its copy, version {}; check which is intact, and delete the \
-                 other",
-                original.version, copy.version
-            );
-            job.fail(Some(self.key), detail);
-        }
         Ok(())
     }
 

@@ -26,7 +26,7 @@ impl Bucket {
         let call = self.call("ListObjectsV2", Method::GET).query("list-type", "2");
         let call = call.query("encoding-type", "url").query("max-keys", "1");
         let page = read_page(&self.client.send(call.query("prefix", key)).await?, false)?;
-        if let Some((_, entry)) = page.entries.into_iter().find(|(listed, _)| listed == key) {
+        if let Some((_, entry, _)) = page.entries.into_iter().find(|(listed, ..)| listed == key) {
             let version = CURRENT_VERSION.into();
             return Ok(Some(Entry { version, ..entry }));
         }

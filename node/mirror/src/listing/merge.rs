@@ -71,7 +71,7 @@ mod tests {
                     modified_ms: 0,
                     token: None,
                 };
-                sorter.push(key.to_owned(), entry).unwrap();
+                sorter.push((key.to_owned(), entry, false)).unwrap();
             }
             sorter
         });

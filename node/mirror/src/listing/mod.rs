@@ -51,9 +51,12 @@ impl Entry {
 /// The parameters that continue a listing.
 type Position = Vec<(&'static str, String)>;
 
+/// A key, one of its versions, and whether the listing marks that version as the latest.
+type Listed = (String, Entry, bool);
+
 struct Page {
-    /// The versions of each key are ordered from the newest to the oldest.
-    entries: Vec<(String, Entry)>,
+    /// The versions of each key are ordered from the newest to the oldest, except that the latest can be anywhere.
+    entries: Vec<Listed>,
     next: Option<Position>,
 }
 
@@ -78,8 +81,8 @@ impl Bucket {
         while let Some(current) = position {
             let page = self.page_of(with_versions, "", &current, PAGE_ENTRIES).await?;
             self.client.session.progress().done += page.entries.len() as u64;
-            for (key, entry) in page.entries {
-                sorter.push(key, entry)?;
+            for listed in page.entries {
+                sorter.push(listed)?;
             }
             position = page.next;
         }
@@ -89,6 +92,18 @@ impl Bucket {
     /// Lists the versions of one key, oldest first, and returns whether the store hides all but the current one. This
     /// also finds a key that MinIO omits from a full listing.
     pub(crate) async fn look_up(&self, key: &str) -> Result<(Vec<Entry>, bool)> {
+        let entries = match self.list_key(key).await {
+            Err(error) if error.is_invalid_key() => return Ok((Vec::new(), false)),
+            entries => entries?,
+        };
+        if entries.is_empty() && self.hides(key).await? {
+            return Ok((Vec::from_iter(self.hidden_version(key).await?), true));
+        }
+        Ok((entries, false))
+    }
+
+    /// The listed versions of one key, oldest first.
+    async fn list_key(&self, key: &str) -> Result<Vec<Entry>> {
         let (mut entries, mut position) = (Vec::new(), self.exists.then(Position::new));
         while let Some(current) = position {
             let limit = if current.is_empty() {
@@ -96,23 +111,13 @@ impl Bucket {
             } else {
                 PAGE_ENTRIES
             };
-            let page = match self.page(key, &current, limit).await {
-                Err(error) if error.is_invalid_key() => return Ok((Vec::new(), false)),
-                page => page?,
-            };
-            let has_other_keys = page.entries.iter().any(|(listed, _)| listed != key);
-            entries.extend(
-                page.entries
-                    .into_iter()
-                    .filter(|(listed, _)| listed == key)
-                    .map(|(_, entry)| entry),
-            );
+            let page = self.page(key, &current, limit).await?;
+            let has_other_keys = page.entries.iter().any(|(listed, ..)| listed != key);
+            let versions = page.entries.into_iter().filter(|(listed, ..)| listed == key);
+            entries.extend(versions.map(|(_, entry, is_latest)| (entry, is_latest)));
             position = page.next.filter(|_| !has_other_keys);
         }
-        if entries.is_empty() && self.hides(key).await? {
-            return Ok((Vec::from_iter(self.hidden_version(key).await?), true));
-        }
-        Ok((oldest_first(entries), false))
+        Ok(oldest_first(entries))
     }
 
     /// The ID of the newest version or delete marker of a key.
@@ -126,8 +131,12 @@ impl Bucket {
 
     async fn newest_listed(&self, key: &str) -> Result<Option<Entry>> {
         let page = self.page(key, &Position::new(), LOOKUP_ENTRIES).await?;
-        let newest = page.entries.into_iter().find(|(listed, _)| listed == key);
-        Ok(newest.map(|(_, entry)| entry))
+        let mut versions = page.entries.into_iter().filter(|(listed, ..)| listed == key);
+        match versions.next() {
+            Some((_, entry, is_latest)) if is_latest || !self.lists_versions => Ok(Some(entry)),
+            Some(_) => Ok(self.list_key(key).await?.pop()),
+            None => Ok(None),
+        }
     }
 
     async fn page(&self, prefix: &str, position: &Position, limit: usize) -> Result<Page> {
@@ -160,11 +169,15 @@ impl Bucket {
     }
 }
 
-/// Reverses the listed versions of a key. A page can repeat the last version of the previous one.
-fn oldest_first(mut entries: Vec<Entry>) -> Vec<Entry> {
-    entries.dedup_by(|later, earlier| later.version == earlier.version);
-    entries.reverse();
-    entries
+/// Reverses the listed versions of a key, each of which states whether it is the latest.
+fn oldest_first(mut entries: Vec<(Entry, bool)>) -> Vec<Entry> {
+    // A page can repeat the last version of the previous one.
+    entries.dedup_by(|later, earlier| later.0.version == earlier.0.version);
+    // SeaweedFS lists a null version last, even if it is the latest.
+    if let Some(latest) = entries.iter().position(|(_, is_latest)| *is_latest) {
+        entries[..=latest].rotate_right(1);
+    }
+    entries.into_iter().rev().map(|(entry, _)| entry).collect()
 }
 
 fn read_page(reply: &Reply, has_versions: bool) -> Result<Page> {
@@ -229,13 +242,13 @@ fn parse_page(root: &Element) -> Option<Page> {
         next.extend(root.get(element).map(|value| (parameter, value.to_owned())));
     }
     Some(Page {
-        entries: entries.into_iter().map(|(key, entry, _)| (key, entry)).collect(),
+        entries,
         next: (root.get("IsTruncated") == Some("true")).then_some(next),
     })
 }
 
-/// Merges the entries of two kinds, each with its key and whether it is current. Each kind keeps its order within a key.
-fn interleave(mut first: Vec<(String, Entry, bool)>) -> Vec<(String, Entry, bool)> {
+/// Merges the entries of two kinds. Each kind keeps its order within a key.
+fn interleave(mut first: Vec<Listed>) -> Vec<Listed> {
     let boundary = first.partition_point(|(_, entry, _)| entry.is_marker() == first[0].1.is_marker());
     let second = first.split_off(boundary);
     let [first, mut second] = [first, second].map(|mut entries| {
@@ -244,7 +257,7 @@ fn interleave(mut first: Vec<(String, Entry, bool)>) -> Vec<(String, Entry, bool
     });
     let mut merged = Vec::new();
     for (key, entry, is_current) in first {
-        let precedes = |other: &(String, Entry, bool)| {
+        let precedes = |other: &Listed| {
             other.0 < key || (other.0 == key && (other.2, other.1.modified_ms) > (is_current, entry.modified_ms))
         };
         while let Some(other) = second.next_if(precedes) {
@@ -283,6 +296,23 @@ mod tests {
     }
 
     #[test]
+    fn version_that_is_marked_as_the_latest_is_current_even_if_it_is_listed_last() {
+        let entries = [
+            ("Version", "a", "a2", 2),
+            ("Version", "a", "a1", 1),
+            ("Version", "a", "null", 3),
+        ];
+        let mut sorter = Sorter::default();
+        for (key, entry, _) in parse(&entries, "").entries {
+            let is_latest = &*entry.version == NULL_VERSION;
+            sorter.push((key, entry, is_latest)).unwrap();
+        }
+        let versions = sorter.finish().unwrap().take("a").unwrap();
+        let ids: Vec<&str> = versions.iter().map(|entry| &*entry.version).collect();
+        assert_eq!(ids, ["a1", "a2", "null"]);
+    }
+
+    #[test]
     fn delete_markers_that_follow_all_versions_are_ordered_by_time() {
         let entries = [
             ("Version", "a", "a3", 3),
@@ -292,7 +322,7 @@ mod tests {
             ("DeleteMarker", "b", "b2", 2),
         ];
         let page = parse(&entries, "");
-        let ids: Vec<&str> = page.entries.iter().map(|(_, entry)| &*entry.version).collect();
+        let ids: Vec<&str> = page.entries.iter().map(|(_, entry, _)| &*entry.version).collect();
         assert_eq!(ids, ["a3", "a2", "a1", "b2", "b1"]);
     }
 }

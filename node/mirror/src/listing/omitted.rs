@@ -24,7 +24,7 @@ impl Bucket {
                 omitted += u64::from(!entries.is_empty());
             }
             for entry in entries.into_iter().rev() {
-                all.push(listed.key.clone(), entry)?;
+                all.push((listed.key.clone(), entry, false))?;
             }
         }
         if omitted > 0 {

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-use super::{Entry, NULL_VERSION, oldest_first};
+use super::{Entry, Listed, NULL_VERSION, oldest_first};
 use crate::error::{Error, Result};
 use crate::settings::is_record_key;
 
@@ -20,12 +20,10 @@ const RUN_BYTES: usize = 16 << 20;
 /// The approximate memory of an entry without its key.
 const ENTRY_BYTES: usize = 200;
 
-type Record = (String, Entry);
-
 /// The entries of a listing, in the order in which they arrived.
 #[derive(Default)]
 pub(crate) struct Sorter {
-    records: Vec<Record>,
+    records: Vec<Listed>,
     record_bytes: usize,
     file: Option<File>,
     runs: Vec<Range<u64>>,
@@ -36,17 +34,17 @@ pub(crate) struct Sorter {
     /// Whether an entry has a version ID other than `null`.
     pub(crate) has_version_ids: bool,
     /// The first entry that arrived.
-    pub(crate) first: Option<Record>,
+    pub(crate) first: Option<(String, Entry)>,
 }
 
 impl Sorter {
-    pub(super) fn push(&mut self, key: String, entry: Entry) -> Result<()> {
+    pub(super) fn push(&mut self, (key, entry, is_latest): Listed) -> Result<()> {
         self.first.get_or_insert_with(|| (key.clone(), entry.clone()));
         self.count += 1;
         self.record_count += u64::from(is_record_key(&key));
         self.has_version_ids |= &*entry.version != NULL_VERSION;
         self.record_bytes += ENTRY_BYTES + key.len();
-        self.records.push((key, entry));
+        self.records.push((key, entry, is_latest));
         match self.record_bytes >= RUN_BYTES {
             true => self.write_run().map_err(file_error),
             false => Ok(()),
@@ -96,8 +94,8 @@ pub(super) struct Sorted {
     runs: Vec<Run>,
     /// The next key of each run, with the run's index. Earlier runs come first, which keeps the order of versions.
     keys: BinaryHeap<Reverse<(String, usize)>>,
-    /// The next entry of each run.
-    entries: Vec<Option<Entry>>,
+    /// The next entry of each run, and whether it is marked as the latest.
+    entries: Vec<Option<(Entry, bool)>>,
 }
 
 impl Sorted {
@@ -118,21 +116,21 @@ impl Sorted {
     }
 
     fn advance(&mut self, run: usize) -> Result<()> {
-        if let Some((key, entry)) = self.runs[run].next_record().map_err(file_error)? {
+        if let Some((key, entry, is_latest)) = self.runs[run].next_record().map_err(file_error)? {
             self.keys.push(Reverse((key, run)));
-            self.entries[run] = Some(entry);
+            self.entries[run] = Some((entry, is_latest));
         }
         Ok(())
     }
 }
 
 enum Run {
-    Memory(std::vec::IntoIter<Record>),
+    Memory(std::vec::IntoIter<Listed>),
     File(BufReader<FileRange>),
 }
 
 impl Run {
-    fn next_record(&mut self) -> io::Result<Option<Record>> {
+    fn next_record(&mut self) -> io::Result<Option<Listed>> {
         let reader = match self {
             Run::Memory(records) => return Ok(records.next()),
             Run::File(reader) if reader.buffer().is_empty() && reader.get_ref().range.is_empty() => return Ok(None),
@@ -189,7 +187,7 @@ mod tests {
                 token: None,
             };
             expected.entry(key.clone()).or_default().insert(0, entry.clone());
-            sorter.push(key, entry).unwrap();
+            sorter.push((key, entry, false)).unwrap();
             if number % 700 == 699 {
                 sorter.write_run().unwrap();
             }

@@ -1,6 +1,6 @@
 //! The ACLs of versions and buckets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use quick_xml::escape::escape;
@@ -10,7 +10,7 @@ use super::Attributes;
 use super::compare::{Comparison, Update};
 use crate::bucket::{BUCKET_ACL, Reading, Subresource, Version};
 use crate::error::Result;
-use crate::job::Job;
+use crate::job::{Job, PROBE_KEY};
 use crate::ledger::Subject;
 use crate::loss::Loss;
 use crate::xml::Element;
@@ -36,13 +36,18 @@ pub(crate) type Grants = BTreeSet<Grant>;
 pub(crate) struct Grant {
     /// An entry of [`GRANTEE_KINDS`].
     kind: (&'static str, &'static str),
-    grantee: String,
+    pub(super) grantee: String,
     permission: String,
 }
 
 impl Grant {
     pub(crate) fn is_group(&self) -> bool {
         self.kind == GRANTEE_KINDS[0]
+    }
+
+    /// Whether the grantee is an access key or a role.
+    pub(super) fn is_key(&self) -> bool {
+        self.kind == GRANTEE_KINDS[1]
     }
 
     /// The grant as a word in the value of a tag.
@@ -116,6 +121,26 @@ pub(crate) fn to_document(owner: &str, grants: &Grants) -> Vec<u8> {
     document.into_bytes()
 }
 
+/// The headers that give a new object these grants, and full control to its owner.
+pub(crate) fn to_headers(owner: Option<&str>, grants: &Grants) -> BTreeMap<String, String> {
+    let mut headers = BTreeMap::<String, String>::new();
+    let is_public_read = |grant: &Grant| grant.grantee == ALL_USERS && grant.permission == "READ";
+    if grants.is_empty() {
+        return headers;
+    } else if grants.iter().all(is_public_read) {
+        return [("x-amz-acl".to_owned(), "public-read".to_owned())].into();
+    }
+    let others = grants.iter().filter(|grant| Some(grant.grantee.as_str()) != owner);
+    let others = others.map(|grant| (grant.permission.as_str(), grant.kind.0, grant.grantee.as_str()));
+    for (permission, element, grantee) in others.chain(owner.map(|owner| ("FULL_CONTROL", "ID", owner))) {
+        let name = format!("x-amz-grant-{}", permission.to_ascii_lowercase().replace('_', "-"));
+        let list = headers.entry(name).or_default();
+        let separator = if list.is_empty() { "" } else { "," };
+        let _ = write!(list, "{separator}{}=\"{grantee}\"", element.to_ascii_lowercase());
+    }
+    headers
+}
+
 /// The grants as the ledger records them.
 fn present(grants: &Grants) -> Option<&Grants> {
     (!grants.is_empty()).then_some(grants)
@@ -149,7 +174,7 @@ impl Job {
                 format!("the copy does not belong to {owner}"),
             );
         }
-        Ok(Some(parse(&reading)))
+        self.restorable_grants(parse(&reading), version.key).await.map(Some)
     }
 
     pub(super) async fn update_acl(&self, comparison: Comparison<'_>) -> Result<Update> {
@@ -167,7 +192,10 @@ impl Job {
     pub(crate) async fn mirror_bucket_acl(&self) -> Result<()> {
         let update = match self.source_setting(BUCKET_ACL).await? {
             Reading::Denied(error) => Update::Impossible(error),
-            reading @ Reading::Present(..) => self.write_grants(BUCKET_ACL, None, &parse(&reading)).await?,
+            reading @ Reading::Present(..) => {
+                let grants = self.restorable_grants(parse(&reading), PROBE_KEY).await?;
+                self.write_grants(BUCKET_ACL, None, &grants).await?
+            }
             Reading::Absent | Reading::Unsupported => Update::Unneeded,
         };
         match update {

@@ -66,8 +66,8 @@ impl Job {
         existing: Version<'_>,
         has_equal_content: bool,
     ) -> Result<bool> {
-        if self.options().overwrites() {
-            return Ok(true);
+        if self.options().overwrites() || self.is_restore() {
+            return Ok(self.options().overwrites());
         }
         let Some(attributes) = self.destination.head(existing).await? else {
             return Ok(self.may_replace_content(existing, None));

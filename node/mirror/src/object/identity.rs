@@ -231,6 +231,9 @@ impl Job {
                          checksum or modification time for them.",
                     );
                     let entry = &entries[side][candidate.index];
+                    if side == 1 && self.is_restore() && !bucket.is_readable(Version { key, entry }).await? {
+                        continue;
+                    }
                     hashes.insert((side, candidate.index), bucket.hash(Version { key, entry }).await?);
                 }
             }

@@ -64,6 +64,7 @@ impl Job {
                 }
                 return Ok(Update::Unneeded);
             }
+            _ if self.keeps_existing() && !comparison.is_new => return Ok(Update::Conflict),
             (Some(wanted), existing) if existing.is_none_or(|existing| wanted.covers(existing)) => wanted,
             // Combining both would create a compliance retention that nobody has asked for.
             _ => {
@@ -90,7 +91,10 @@ impl Job {
                 self.record_copy(subject, has_hold.then_some(&"ON"));
                 return Ok(Update::Unneeded);
             }
-            (true, false) if !self.may_add(subject) => return Ok(Update::Conflict),
+            (true, false) if comparison.is_new && self.is_restore() => "ON",
+            (true, false) if !self.may_add(subject) => {
+                return Ok(Update::Conflict);
+            }
             (true, false) => "ON",
             // Without the permission, the source's response omits the hold.
             (false, true) if self.options().delete => {

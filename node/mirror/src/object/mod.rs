@@ -5,6 +5,7 @@ pub(crate) mod annotations;
 mod attributes;
 mod compare;
 mod copies;
+pub(crate) mod grantees;
 pub(crate) mod identity;
 mod inert;
 pub(crate) mod locks;
@@ -25,6 +26,9 @@ pub(crate) use copies::Signature;
 pub(crate) use locks::lock_headers;
 use tags::TAGGING;
 pub(crate) use tags::encode_tags;
+
+/// The retries after which content counts as unreadable, although the store lists it.
+const READ_RETRIES: u32 = 2;
 
 /// A version with all its attributes.
 pub(crate) struct Description {
@@ -111,6 +115,30 @@ impl Bucket {
             }
         }
         Ok(None)
+    }
+
+    /// Whether the content of a version can be read to its end. Fails if the store itself is unavailable.
+    pub(crate) async fn is_readable(&self, version: Version<'_>) -> Result<bool> {
+        let session = &self.client.session;
+        let _permit = session.stream_permit(version.entry.size).await;
+        let read = async || {
+            let opened = self.open_version(Method::GET, version).await?;
+            let Some((_, mut download)) = opened else { return Ok(()) };
+            while download.chunk(usize::MAX).await?.is_some() {}
+            Ok::<(), Error>(())
+        };
+        for retry in 0..=session.options.retries.min(READ_RETRIES) {
+            if retry > 0 {
+                session.back_off(retry).await;
+            }
+            match read().await {
+                Err(error) if error.is_temporary() => {}
+                result => return result.map(|()| true),
+            }
+            // This waits for the end of an outage, so that it does not use up the attempts.
+            self.look_up(version.key).await?;
+        }
+        Ok(false)
     }
 
     pub(crate) async fn head(&self, version: Version<'_>) -> Result<Option<Attributes>> {

@@ -13,16 +13,12 @@ use crate::error::Result;
 use crate::job::Job;
 use crate::loss::Loss;
 use crate::object::acl;
+use crate::principals::elements;
 use crate::xml::Element;
 
 /// The number of buckets by which a record identifies a store.
 const FINGERPRINTS_MAX: usize = 16;
 const DAY_MS: u64 = 24 * 3600 * 1000;
-
-/// A JSON array, or a value that stands for an array of one.
-fn elements(value: &Json) -> &[Json] {
-    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
-}
 
 /// Whether a policy allows anything to all principals.
 fn is_public(policy: &Value) -> bool {

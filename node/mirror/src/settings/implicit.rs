@@ -38,7 +38,8 @@ const MINIO_DIFFERENCES: [&str; 7] = [
     "If-Match also applies to deletions and to missing objects, and keys can contain //, . and .. as segments.",
     "SelectObjectContent, `mc admin` and MinIO's other extensions are not supported.",
 ];
-const GARAGE_DIFFERENCES: [&str; 3] = [
+const GARAGE_DIFFERENCES: [&str; 4] = [
+    "each part of an upload but the last needs 5 MiB, and user metadata is limited to 2 KiB.",
     "If-Match, If-None-Match, tags, and the headers for encryption and Object Lock take effect on writes.",
     "the leading slash is also dropped in forms, copy sources and DeleteObjects.",
     "imported keys cannot call GetBucketAcl or send a versionId, and can list the parts of their own multipart uploads.",

@@ -40,28 +40,30 @@ pub(crate) const PUBLIC_ACCESS_BLOCK: Subresource = setting!(
     "PublicAccessBlockConfiguration"
 );
 const OWNERSHIP: Subresource = setting!("ownershipControls", "BucketOwnershipControls", "OwnershipControls");
-const LIFECYCLE: Subresource = setting!("lifecycle", "BucketLifecycleConfiguration", "LifecycleConfiguration");
-const POLICY: Subresource = setting!("policy", "BucketPolicy");
+pub(crate) const LIFECYCLE: Subresource =
+    setting!("lifecycle", "BucketLifecycleConfiguration", "LifecycleConfiguration");
+pub(crate) const POLICY: Subresource = setting!("policy", "BucketPolicy");
 const TAGGING: Subresource = setting!("tagging", "BucketTagging", "Tagging");
-const CORS: Subresource = setting!("cors", "BucketCors", "CORSConfiguration");
-const WEBSITE: Subresource = setting!("website", "BucketWebsite", "WebsiteConfiguration");
+pub(crate) const CORS: Subresource = setting!("cors", "BucketCors", "CORSConfiguration");
+pub(crate) const WEBSITE: Subresource = setting!("website", "BucketWebsite", "WebsiteConfiguration");
 const NOTIFICATION: Subresource = setting!(
     "notification",
     "BucketNotificationConfiguration",
     "NotificationConfiguration"
 );
 
-/// The settings that are copied after the objects, in this order. The policy is last, because it can deny the others.
+/// The settings that are copied after the objects, in this order. The policy is late, because it can deny the others.
+/// The website follows it, because a policy limits what a website serves.
 pub(crate) const COPIED: [Subresource; 9] = [
     TAGGING,
     CORS,
-    WEBSITE,
     ENCRYPTION,
     NOTIFICATION,
     OWNERSHIP,
     OBJECT_LOCK,
     LIFECYCLE,
     POLICY,
+    WEBSITE,
 ];
 /// The settings that `--delete` removes. The others protect the data.
 const REMOVABLE: [&str; 5] = ["tagging", "cors", "website", "lifecycle", "policy"];
@@ -191,17 +193,16 @@ impl Job {
         if self.options().backup {
             // The default encryption only protects the copies, and the rules are disabled.
             self.mirror_setting(ENCRYPTION).await?;
-            return self.mirror_setting(LIFECYCLE).await;
+            return self.mirror_setting(LIFECYCLE).await.map(drop);
         }
         self.mirror_bucket_acl().await?;
+        let mut has_policy = true;
         for setting in COPIED {
-            let needs_all_objects = [OBJECT_LOCK.query, LIFECYCLE.query].contains(&setting.query);
-            if needs_all_objects && self.gaps.load(Ordering::Relaxed) > 0 {
-                self.session.note(
-                    "Lifecycle rules and default retention are applied only once all objects of a bucket are copied.",
-                );
-            } else {
-                self.mirror_setting(setting).await?;
+            if setting.query == WEBSITE.query && !has_policy {
+                self.postpone_website().await?;
+            } else if !self.waits_for_objects(setting) {
+                let is_applied = self.mirror_setting(setting).await?;
+                has_policy &= is_applied || setting.query != POLICY.query;
             }
             // A node of an earlier release replaces this tag together with the others.
             if let Some(dialect) = self.compatibility_mode.filter(|_| setting.query == TAGGING.query) {
@@ -211,7 +212,29 @@ impl Job {
         Ok(())
     }
 
-    fn lose_setting(&self, setting: Subresource, detail: &str) {
+    /// Whether a setting could expire or lock a partial copy, and so is not applied yet.
+    pub(crate) fn waits_for_objects(&self, setting: Subresource) -> bool {
+        let needs_all_objects = [OBJECT_LOCK.query, LIFECYCLE.query].contains(&setting.query);
+        let waits = needs_all_objects && self.gaps.load(Ordering::Relaxed) > 0;
+        if waits {
+            self.session.note(
+                "Lifecycle rules and default retention are applied only once all objects of a bucket are copied.",
+            );
+        }
+        waits
+    }
+
+    /// Reports a website that is not applied, because it would serve objects that the source's policy withholds.
+    pub(crate) async fn postpone_website(&self) -> Result<()> {
+        if Value::of(&self.source_setting(WEBSITE).await?).is_some() {
+            let name = &self.destination.name;
+            let note = format!("The website of {name} is applied only together with the bucket policy.");
+            self.session.note(&note);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn lose_setting(&self, setting: Subresource, detail: &str) {
         let loss = if setting.query == OBJECT_LOCK.query {
             Loss::Locks
         } else if setting.query == BUCKET_ACL.query {
@@ -277,12 +300,13 @@ impl Job {
         Ok(())
     }
 
-    async fn mirror_setting(&self, setting: Subresource) -> Result<()> {
+    /// Returns whether the destination has the source's value afterwards, or needs none.
+    pub(crate) async fn mirror_setting(&self, setting: Subresource) -> Result<bool> {
         let (options, destination) = (self.options(), &self.destination);
         let original = self.source_setting(setting).await?;
         if let Reading::Denied(error) = &original {
             self.lose_unless_recorded(setting, error);
-            return Ok(());
+            return Ok(false);
         }
         let (mut value, is_lifecycle) = (self.explicit_value(&original), setting.query == LIFECYCLE.query);
         let leaves_minio = self.source_dialect() == Some(Dialect::Minio) && !destination.is_minio();
@@ -301,7 +325,7 @@ impl Job {
         let may_remove = options.delete && !options.backup && REMOVABLE.contains(&setting.query) && !is_implicit;
         let may_remove = (may_remove || (is_lifecycle && options.backup)) && !matches!(original, Reading::Unsupported);
         if value.is_none() && !may_remove {
-            return Ok(());
+            return Ok(true);
         }
         let reading = destination.read(setting, None).await?;
         let existing = self.explicit_value(&reading);
@@ -313,7 +337,10 @@ impl Job {
                 );
                 (!rules.children.is_empty()).then_some(Value::Xml(rules))
             }
-            Some(Value::Xml(rules)) if is_lifecycle => Some(Value::Xml(lifecycle::for_mirror(&rules))),
+            // A snapshot of a mirror backup is restored as that backup, whose rules are disabled.
+            Some(Value::Xml(rules)) if is_lifecycle && !self.is_restore() => {
+                Some(Value::Xml(lifecycle::for_mirror(&rules)))
+            }
             Some(Value::Json(policy)) => Some(Value::Json(rename_bucket(
                 &policy,
                 self.source_record().map_or(&self.source.name, |record| &record.bucket),
@@ -329,14 +356,14 @@ impl Job {
         };
         if is_equal {
             self.record_copy(subject, existing_bytes.as_ref());
-            return Ok(());
+            return Ok(true);
         } else if reading.obstacle().is_none() && !self.may_replace(subject, existing_bytes.as_ref()) {
             self.conflict(None, setting.query);
-            return Ok(());
+            return Ok(false);
         }
         if let Some(obstacle) = reading.obstacle() {
             self.lose_unless_recorded(setting, &obstacle);
-            return Ok(());
+            return Ok(false);
         }
         if options.dry_run {
             // The destination may hold the same value in its own form.
@@ -344,7 +371,7 @@ impl Job {
                 .as_ref()
                 .is_none_or(|wanted| wanted.missing_from(existing.as_ref()).is_some());
             self.session.count(|counts| counts.settings += u64::from(is_missing));
-            return Ok(());
+            return Ok(true);
         }
         let call = match (&wanted, &original) {
             (Some(wanted), Reading::Present(reply, _)) => {
@@ -359,9 +386,9 @@ impl Job {
             // Rules that an earlier mirror has enabled in a backup stay in effect.
             Some(error) if is_lifecycle && existing.is_some() => self.lose_setting(setting, &error),
             Some(error) => self.lose_unless_recorded(setting, &error),
-            None => self.check_setting(setting, wanted, existing).await?,
+            None => return self.check_setting(setting, wanted, existing).await.map(|()| true),
         }
-        Ok(())
+        Ok(false)
     }
 
     /// Reads a setting back, because a store can accept elements that it ignores.

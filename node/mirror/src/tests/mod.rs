@@ -2,9 +2,12 @@
 
 mod backups;
 mod conflicts;
+mod disk;
 mod faults;
 mod implicit;
 mod providers;
+mod repositories;
+mod restores;
 mod snapshots;
 mod support;
 

@@ -1,123 +1,15 @@
 //! Snapshots of servers in this process. `verification/migration/history.py` tests the commands with real nodes.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use hyper::Method;
-use tempfile::TempDir;
-use tokio::sync::Notify;
-use trellis_env::Env;
 
+use super::disk::{DAY_S, Disk, all_buckets, files};
 use super::support::{Fault, Store, losses, options, with};
 use super::{LIFECYCLE, MIB};
-use crate::backup::{Address, Backup, Destination, Key, Repository, Retention, Scope, Selector, Source, Summary};
-use crate::{Options, Profile, Report};
+use crate::backup::{Retention, Scope, Selector};
 
-const DAY_S: u64 = 24 * 3600;
-
-/// A directory with a repository and its key.
-struct Disk(TempDir);
-
-fn all_buckets(profile: &Profile, day: u64) -> Source {
-    Source {
-        profile: profile.clone(),
-        bucket: None,
-        excluded: Vec::new(),
-        known_buckets: Vec::new(),
-        paused_buckets: Vec::new(),
-        configuration: BTreeMap::new(),
-        started_ms: day * DAY_S * 1000,
-    }
-}
-
-fn files(directory: &Path) -> Vec<PathBuf> {
-    let paths = directory.read_dir().unwrap().map(|entry| entry.unwrap().path());
-    paths
-        .flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] })
-        .collect()
-}
-
-impl Disk {
-    async fn new() -> Disk {
-        let disk = Disk(tempfile::tempdir().unwrap());
-        Repository::init(disk.destination(), &disk.path("key")).await.unwrap();
-        disk
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
-    }
-
-    fn destination(&self) -> Destination {
-        Destination::new(&Env::real(), &Address::Directory(self.path("backup")), None, options()).unwrap()
-    }
-
-    async fn open(&self, options: Options) -> Backup {
-        let (address, key) = (
-            Address::Directory(self.path("backup")),
-            Key::read(&self.path("key")).unwrap(),
-        );
-        Box::pin(Backup::open(Env::real(), &address, None, key, options))
-            .await
-            .unwrap()
-    }
-
-    async fn try_create(&self, source: &Profile, day: u64) -> (Option<Summary>, Report) {
-        let backup = self.open(options()).await;
-        (backup.create(&all_buckets(source, day)).await, backup.report())
-    }
-
-    async fn create(&self, source: &Store, day: u64) -> (Summary, Report) {
-        let (summary, report) = self.try_create(&source.profile, day).await;
-        assert!(report.complete, "{report:#?}");
-        (summary.unwrap(), report)
-    }
-
-    /// Starts a backup, and kills or interrupts it at this request for an object.
-    async fn abandon(&self, source: &Store, day: u64, request: u32, is_kill: bool) -> Option<Summary> {
-        let (backup, kill) = (
-            Arc::new(self.open(with(|options| options.concurrency = 2)).await),
-            Arc::new(Notify::new()),
-        );
-        let (count, victim, trigger) = (AtomicU32::new(0), Arc::clone(&backup), Arc::clone(&kill));
-        let proxy = source.behind_proxy(move |_, uri| {
-            if uri.starts_with("/photos/") && count.fetch_add(1, Ordering::Relaxed) == request {
-                if is_kill {
-                    trigger.notify_one()
-                } else {
-                    victim.interrupt()
-                }
-            }
-            Fault::None
-        });
-        let source = all_buckets(&proxy.await, day);
-        tokio::select! {
-            biased;
-            () = kill.notified() => None,
-            summary = backup.create(&source) => summary,
-        }
-    }
-
-    async fn restore(&self, day: u64, scope: Scope, target: &Store, options: Options) -> Report {
-        let backup = self.open(options).await;
-        let restore = backup
-            .select(&Selector::Time(day * DAY_S), scope, |_| ())
-            .await
-            .unwrap();
-        restore.write_store(&target.profile).await;
-        backup.report()
-    }
-
-    async fn restore_all(&self, day: u64) -> (Store, Report) {
-        let target = Store::start("target").await;
-        let report = self.restore(day, Scope::default(), &target, options()).await;
-        (target, report)
-    }
-}
-
-async fn fill(is_versioned: bool, count: u32) -> (Disk, Store) {
+pub(super) async fn fill(is_versioned: bool, count: u32) -> (Disk, Store) {
     let source = Store::with_bucket("source", is_versioned).await;
     for number in 0..count {
         source
@@ -128,7 +20,7 @@ async fn fill(is_versioned: bool, count: u32) -> (Disk, Store) {
 }
 
 /// Makes one random change. `versions` are the keys and IDs of the versions that exist.
-async fn change(source: &Store, random: &mut fastrand::Rng, versions: &mut Vec<(String, String)>) {
+pub(super) async fn change(source: &Store, random: &mut fastrand::Rng, versions: &mut Vec<(String, String)>) {
     let spread = random.u8(1..60);
     let (key, value) = (format!("k\u{1}{}", random.u8(..spread)), random.u8(..4).to_string());
     match random.u8(..12) {
@@ -169,9 +61,7 @@ async fn change(source: &Store, random: &mut fastrand::Rng, versions: &mut Vec<(
 
 async fn check_random_history(seed: u64) {
     let (mut random, (disk, source)) = (fastrand::Rng::with_seed(seed), fill(seed.is_multiple_of(2), 1).await);
-    let repository = Repository::open(disk.destination(), Key::read(&disk.path("key")).unwrap())
-        .await
-        .unwrap();
+    let repository = disk.repository().await;
     let (mut states, mut versions, mut day) = (BTreeMap::new(), Vec::new(), 0);
     for _ in 0..10 {
         for _ in 0..random.u8(..30) {

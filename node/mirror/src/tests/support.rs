@@ -182,6 +182,27 @@ impl Store {
         String::from_utf8_lossy(&self.send("GET", key, query, &[], "").await.body).into_owned()
     }
 
+    /// The status of a GET by anonymous users, and by the key `guest`.
+    pub(super) async fn foreign_statuses(&self, path: &str) -> [u16; 2] {
+        let url = format!("http://{}/{BUCKET}/{path}", self.profile.s3_endpoint().authority);
+        let client = HttpClient::new(&Env::real(), Authorities::None).unwrap();
+        let anonymous = client.send(Request::get(&url).body(Full::default()).unwrap()).await;
+        let guest = Profile {
+            access_key: "guest".to_owned(),
+            ..self.profile.clone()
+        };
+        let signed = crate::send_signed(&Env::real(), &guest, "GET", &url, Vec::new()).await;
+        [anonymous.unwrap().status().as_u16(), signed.unwrap().0]
+    }
+
+    /// The keys that have a current object, with their sizes.
+    pub(super) async fn objects(&self) -> Vec<(String, u64)> {
+        let bucket = Box::pin(Bucket::open(&self.s3, BUCKET)).await.unwrap();
+        let mut keys = Merge::new(bucket.list_current().await.unwrap(), Sorter::default(), Vec::new()).unwrap();
+        let listed = std::iter::from_fn(|| keys.next_key().unwrap());
+        listed.map(|versions| (versions.key, versions.source[0].size)).collect()
+    }
+
     pub(super) async fn has_setting(&self, subresource: &'static str) -> bool {
         let call = Call::new("a test request", Method::GET, BUCKET).query(subresource, "");
         self.s3.send(call).await.is_ok()

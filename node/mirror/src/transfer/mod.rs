@@ -27,8 +27,6 @@ pub(crate) use multipart::Upload;
 use request::{Fallback, WriteRequest};
 use stream::Digests;
 
-/// The errors for a body that does not match its digest.
-const DIGEST_ERRORS: &[&str] = &["BadDigest", "InvalidDigest", "XAmzContentChecksumMismatch"];
 /// The errors for a write whose condition does not hold.
 const CONDITION_ERRORS: &[&str] = &["PreconditionFailed", "ConditionalRequestConflict", "NoSuchKey"];
 /// The number of [shapes](WriteRequest::shape) that a job remembers.
@@ -80,6 +78,17 @@ impl Job {
         modified_ms: Option<u64>,
         replaces: Option<&Entry>,
     ) -> Result<Outcome> {
+        self.copy_as(version, None, modified_ms, replaces).await
+    }
+
+    /// Like [`Job::copy`], but the copy gets the attributes in `description`, if there is one, instead of the source's.
+    pub(crate) async fn copy_as(
+        &self,
+        version: Version<'_>,
+        description: Option<Description>,
+        modified_ms: Option<u64>,
+        replaces: Option<&Entry>,
+    ) -> Result<Outcome> {
         let (key, entry, is_dry_run) = (version.key, version.entry, self.options().dry_run);
         let is_multipart =
             (entry.parts().is_some() || entry.size > PUT_MAX_BYTES) && self.destination.content_addressing.is_none();
@@ -91,7 +100,10 @@ impl Job {
         let Some((attributes, download)) = self.source.open_version(method, version).await? else {
             return Ok(self.skip(Loss::CustomerKeys, key, "no SSE-C key matches"));
         };
-        let original = self.describe(version, attributes).await?;
+        let original = match description {
+            Some(description) => description,
+            None => self.describe(version, attributes).await?,
+        };
         let transfer = Transfer {
             job: self,
             version,
@@ -121,6 +133,8 @@ impl Job {
         }
         if !self.destination.is_versioned() {
             self.record_attempt(Subject::Object(key), Some(&request.signature(entry, replaces)));
+        }
+        if !self.destination.is_versioned() || self.is_restore() {
             request.condition = self.condition(replaces);
         }
         self.record_initial_attributes(version, &original, Stage::Attempt);
@@ -135,7 +149,7 @@ impl Job {
                 Ok(written) => break written,
                 Err(error) => error,
             };
-            if matches!(error, Error::Corrupt(_)) || error.has_code(DIGEST_ERRORS) {
+            if matches!(error, Error::Corrupt(_)) || error.is_digest_mismatch() {
                 // A mismatch that repeats is not caused by the network.
                 mismatches += 1;
                 match mismatches {

@@ -345,7 +345,7 @@ impl Transfer<'_> {
         let call = call.headers(digests.trailer.map(|_| ("content-encoding", "aws-chunked")));
         let Sent { reply, md5, checksum } = match stream_body(&destination.client, call, download, size, digests).await
         {
-            Err(error) if error.has_code(super::DIGEST_ERRORS) => return Err(Error::Network(error.to_string())),
+            Err(error) if error.is_digest_mismatch() => return Err(Error::Network(error.to_string())),
             result => result.map_err(Error::or_changed)?,
         };
         Ok(Part {

@@ -1,5 +1,7 @@
 //! The attributes that a write requests, and how they are reduced if the destination rejects one.
 
+use std::collections::BTreeMap;
+
 use trellis_s3api::object::import::LAST_MODIFIED;
 
 use crate::client::Call;
@@ -7,7 +9,7 @@ use crate::error::Error;
 use crate::job::Job;
 use crate::listing::Entry;
 use crate::loss::Loss;
-use crate::object::{Attributes, Description, Encryption, Signature, encode_tags, lock_headers};
+use crate::object::{Attributes, Description, Encryption, Signature, acl, encode_tags, lock_headers};
 
 /// Words in the code or the message of an error, and the attribute that they concern. Stores share no codes for this.
 const CAUSES: [(Loss, &[&str]); 8] = [
@@ -42,6 +44,8 @@ const CAUSES: [(Loss, &[&str]); 8] = [
 pub(super) struct WriteRequest {
     pub(super) attributes: Attributes,
     tags: Option<String>,
+    /// The headers of the ACL. A mirror sets the ACL afterwards, and its ledger records whether that is still to do.
+    acl: BTreeMap<String, String>,
     pub(super) modified_ms: Option<u64>,
     /// Whether a checksum may be sent after the body.
     pub(super) allows_trailers: bool,
@@ -71,6 +75,10 @@ impl WriteRequest {
         let mut request = WriteRequest {
             attributes: original.attributes.clone(),
             tags: original.tags.as_ref().filter(|tags| !tags.is_empty()).map(encode_tags),
+            acl: match &original.acl {
+                Some(grants) if job.is_restore() => acl::to_headers(job.destination.owner.as_deref(), grants),
+                Some(_) | None => BTreeMap::new(),
+            },
             modified_ms,
             allows_trailers: true,
             suspects_checksums: false,
@@ -98,6 +106,7 @@ impl WriteRequest {
                     .map(|class| ("x-amz-storage-class", class)),
             )
             .headers(self.tags.as_ref().map(|tags| ("x-amz-tagging", tags)))
+            .headers(&self.acl)
             .headers(lock_headers(attributes, job.session.now_ms()))
             .headers(attributes.encryption.headers())
             .headers(job.destination.customer_headers(attributes.encryption.customer_key()))
@@ -148,6 +157,7 @@ impl WriteRequest {
             }
             Loss::Locks => attributes.retention.take().is_some() | std::mem::take(&mut attributes.has_legal_hold),
             Loss::Tags => self.tags.take().is_some(),
+            Loss::Acls => !std::mem::take(&mut self.acl).is_empty(),
             Loss::Metadata => !std::mem::take(&mut attributes.metadata).is_empty(),
             Loss::Headers => !std::mem::take(&mut attributes.headers).is_empty(),
             Loss::Checksums => attributes.checksum.take().is_some() || std::mem::take(&mut self.allows_trailers),
@@ -157,11 +167,11 @@ impl WriteRequest {
             | Loss::ModificationTimes
             | Loss::Keys
             | Loss::UnlistedKeys
-            | Loss::Acls
             | Loss::CustomerKeys
             | Loss::Annotations
             | Loss::BucketSettings
             | Loss::K2v
+            | Loss::Repositories
             | Loss::Integrity
             | Loss::Conflicts => false,
         }
@@ -212,6 +222,12 @@ impl WriteRequest {
             } else {
                 self.retry_without_checksums()
             };
+        }
+        // The object is then written with a private ACL, and the attempt to change that reports the loss.
+        let may_concern_acl =
+            rejection.status == 403 || ["acl", "grant", "invalid id"].iter().any(|word| text.contains(word));
+        if may_concern_acl && self.drop_attribute(Loss::Acls) {
+            return Fallback::Retry;
         }
         for (loss, words) in CAUSES {
             // These errors name a header, but concern the encoding of the body.

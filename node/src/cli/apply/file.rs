@@ -89,6 +89,7 @@ impl DeclaredState {
             // A policy can deny the uploads. It can also restrict public access, which must not start without it.
             if bucket.policy.take().is_some() {
                 bucket.public = bucket.public.filter(|is_public| !is_public);
+                bucket.website = None;
             }
         }
     }

@@ -455,7 +455,7 @@ impl Edit {
         Some(ChangeRequest::Replicas(change.clone()))
     }
 
-    fn bucket(&self) -> Option<&String> {
+    pub(super) fn bucket(&self) -> Option<&String> {
         match self {
             Edit::ChangePermission(bucket, _)
             | Edit::BlockPublicAccess(bucket, _)

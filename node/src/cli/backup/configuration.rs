@@ -1,33 +1,27 @@
 //! The keys, policies and other configuration in a snapshot. Only a node's local socket exports secrets.
 
+use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Component, Path};
 
 use trellis_admin::{BucketDocuments, BucketSummary, Client};
 use trellis_env::secret_file;
+use trellis_identity::Role;
 use trellis_mirror::Profile;
-use trellis_mirror::backup::{Backup, Configuration, Source};
+use trellis_mirror::backup::{Backup, Configuration, Journal, Restore, Source};
 use trellis_store::KeySummary;
 
 use crate::cli::CliResult;
-use crate::cli::apply::restore::Declaration;
+use crate::cli::apply::restore::{Declaration, Stage};
 use crate::cli::mirror::Failure;
 use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::transfer::{EXPORT_FILE, export_files};
 
 const DIRECTORY_MODE: u32 = 0o700;
 
-/// The point of a restore at which the configuration is applied.
-#[derive(Clone, Copy)]
-pub(super) enum Stage {
-    BeforeObjects { overwrites: bool },
-    AfterObjects,
-    DryRun,
-}
-
-/// Connects to the node on this machine, if it belongs to the cluster of the profile. Otherwise returns the reason.
-async fn connect(profile: &Profile) -> Result<Result<Client, String>, Failure> {
+/// Connects to the node on this machine, if its cluster has this access key. Otherwise returns the reason.
+pub(super) async fn connect(access_key: &str) -> Result<Result<Client, String>, Failure> {
     let node = match AdminArgs::default().data_dir() {
         Ok(directory) => Client::connect(&directory).await.ok(),
         Err(_) => None,
@@ -36,18 +30,24 @@ async fn connect(profile: &Profile) -> Result<Result<Client, String>, Failure> {
         return Ok(Err("no node on this machine is accessible; run the command on a node with sudo, and set TRELLIS_CONFIG if necessary".to_owned()));
     };
     let keys: Vec<KeySummary> = node.get("/v1/keys").await?;
-    Ok(match keys.iter().any(|key| key.id == profile.access_key) {
+    Ok(match keys.iter().any(|key| key.id == access_key) {
         true => Ok(node),
         false => Err(format!(
-            "the node on this machine does not have the key of the profile {}; select the right node with TRELLIS_CONFIG",
-            profile.name
+            "the node on this machine does not have the key of the profile, {access_key}; select the right node with \
+             TRELLIS_CONFIG"
         )),
     })
 }
 
+/// The names of a cluster's roles, by their IDs.
+async fn roles(node: &mut Client) -> Result<BTreeMap<String, String>, Failure> {
+    let roles: Vec<Role> = node.get("/v1/roles").await?;
+    Ok(roles.into_iter().map(|role| (role.id, role.name)).collect())
+}
+
 /// Adds the configuration to the source of a backup, or notes why that is impossible.
 pub(super) async fn export(backup: &Backup, source: &mut Source) -> CliResult {
-    match connect(&source.profile).await? {
+    match connect(&source.profile.access_key).await? {
         Ok(mut node) => {
             let buckets: Vec<BucketSummary> = node.get("/v1/buckets").await?;
             for BucketSummary { name, .. } in buckets {
@@ -59,6 +59,7 @@ pub(super) async fn export(backup: &Backup, source: &mut Source) -> CliResult {
             }
             let (files, omissions) = export_files(&mut node).await?;
             source.configuration = files;
+            source.roles = roles(&mut node).await?;
             for omission in omissions {
                 backup.note(&format!("In the configuration, {omission}."));
             }
@@ -70,23 +71,58 @@ pub(super) async fn export(backup: &Backup, source: &mut Source) -> CliResult {
     Ok(())
 }
 
-/// Applies the configuration to the cluster of a profile.
-pub(super) async fn apply(files: &Configuration, profile: &Profile, stage: Stage) -> Result<(), String> {
-    let steps = async {
-        let mut node = connect(profile).await??;
-        let directory = tempfile::tempdir()?;
-        write(files, directory.path())?;
-        let with_rules = !matches!(stage, Stage::BeforeObjects { .. });
-        let declaration = Declaration::read(&directory.path().join(EXPORT_FILE), with_rules)?;
-        directory.close()?;
-        if matches!(stage, Stage::BeforeObjects { overwrites: false }) {
-            declaration.check_conflicts(&mut node).await?;
-        }
-        declaration.apply(&mut node, matches!(stage, Stage::DryRun)).await
+/// The policy of each bucket in the configuration.
+pub(super) fn bucket_policies(files: &Configuration) -> BTreeMap<String, Option<String>> {
+    let export = files.get(EXPORT_FILE).and_then(|text| text.parse::<toml::Table>().ok());
+    let buckets = export.as_ref().and_then(|export| export.get("bucket")?.as_array());
+    let policy = |bucket: &toml::Value| {
+        let text = |name: &str| bucket.get(name)?.as_str().map(str::to_owned);
+        Some((text("name")?, text("policy")))
     };
-    steps
-        .await
-        .map_err(|error| format!("cannot restore the access keys, policies and permissions: {error}"))
+    buckets.into_iter().flatten().filter_map(policy).collect()
+}
+
+/// The cluster that receives a configuration.
+pub(super) struct Target<'a> {
+    pub(super) backup: &'a Backup,
+    pub(super) profile: &'a Profile,
+    pub(super) journal: &'a Journal,
+    pub(super) overwrites: bool,
+}
+
+impl Target<'_> {
+    /// Applies one stage of the configuration. Returns the new IDs of the snapshot's roles, by their old ones.
+    pub(super) async fn apply(&self, restore: &Restore, stage: Stage) -> Result<BTreeMap<String, String>, String> {
+        let steps = async {
+            let mut node = connect(&self.profile.access_key).await??;
+            let mut replaced_roles = restore.roles().clone();
+            let current_roles = roles(&mut node).await?;
+            replaced_roles.retain(|id, _| !current_roles.contains_key(id));
+            // A policy can name a role that does not exist yet only by its name.
+            let mut files = restore.configuration().clone();
+            if let Some(export) = files.get_mut(EXPORT_FILE) {
+                for (id, name) in &replaced_roles {
+                    *export = export.replace(id, name);
+                }
+            }
+            let directory = tempfile::tempdir()?;
+            write(&files, directory.path())?;
+            let declaration = Declaration::read(&directory.path().join(EXPORT_FILE), restore, stage)?;
+            directory.close()?;
+            for (bucket, step) in declaration.apply(&mut node, self.journal, self.overwrites).await? {
+                self.backup.conflict(&bucket, format!("not applied: {step}"));
+            }
+            let current_roles = roles(&mut node).await?;
+            let new_id = |(old_id, name): (String, String)| {
+                let (id, _) = current_roles.iter().find(|(_, current)| **current == name)?;
+                Some((old_id, id.clone()))
+            };
+            Ok::<_, Failure>(replaced_roles.into_iter().filter_map(new_id).collect())
+        };
+        steps
+            .await
+            .map_err(|error| format!("cannot restore the access keys, policies and permissions: {error}"))
+    }
 }
 
 /// Writes the files so that only their owner can read them.

@@ -1,5 +1,7 @@
 //! `trellis backup create`.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use trellis_env::Env;
 use trellis_mirror::backup::{Configuration, Source};
@@ -54,13 +56,16 @@ impl Create {
     }
 
     async fn create(&self) -> Result<Outcome, Failure> {
+        let profile = Profile::load(&self.source.profile)?;
         let mut source = Source {
-            profile: Profile::load(&self.source.profile)?,
+            recording: self.record.recording(&profile),
+            profile,
             bucket: self.source.bucket.clone(),
             excluded: self.exclude.clone(),
             known_buckets: Vec::new(),
             paused_buckets: Vec::new(),
             configuration: Configuration::new(),
+            roles: BTreeMap::new(),
             started_ms: Env::real().clock.wall_us() / 1000,
         };
         let backup = self.repository.start(self.transfer.options()?).await?;

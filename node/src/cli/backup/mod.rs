@@ -73,7 +73,8 @@ fn format_list(backups: &[Record]) -> String {
         return "No backup is recorded. See docs/operate/backup.md to set one up.".to_owned();
     }
     let row = |backup: &Record| {
-        let complete = backup.complete_as_of_ms.map_or_else(|| "never".to_owned(), utc_time);
+        let absence = backup.failed_task().map_or("never", |_| "failed");
+        let complete = backup.complete_as_of_ms.map_or_else(|| absence.to_owned(), utc_time);
         [backup.name.clone(), utc_time(backup.last_started_ms), complete]
     };
     table(["NAME", "LAST RUN", "LAST COMPLETE RUN"], backups.iter().map(row))

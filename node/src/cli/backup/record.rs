@@ -3,10 +3,12 @@
 use clap::Args;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use trellis_admin::{Backup as Record, BucketSummary, Client, CompleteRun, check_backup_name};
+use trellis_admin::{Backup as Record, BucketSummary, Client, CompleteRun, MaintenanceTask, check_backup_name};
 use trellis_env::Env;
+use trellis_mirror::backup::Recording;
 use trellis_mirror::{Location, Profile, Report, send_signed};
 
+use super::configuration;
 use crate::cli::CliResult;
 use crate::cli::mirror::Failure;
 use crate::cli::terminal::admin::AdminArgs;
@@ -26,7 +28,39 @@ pub(in crate::cli) struct RecordArgs {
     admin_url: Option<String>,
 }
 
+/// Records the result of a prune or a check where the backup's runs are recorded, if this machine can reach that cluster.
+pub(super) async fn record_maintenance(recording: Recording, task: MaintenanceTask, succeeded: bool) -> CliResult {
+    let route = format!("/v1/backups/{}/maintenance", check_backup_name(&recording.name)?);
+    let is_same_cluster = match recording.admin_url {
+        Some(_) => Profile::load(&recording.profile).is_ok_and(|profile| profile.access_key == recording.access_key),
+        None => configuration::connect(&recording.access_key).await?.is_ok(),
+    };
+    if !is_same_cluster {
+        return Err("no node of the source cluster is accessible from this machine".into());
+    }
+    let source = Location {
+        profile: recording.profile,
+        bucket: None,
+    };
+    let arguments = RecordArgs {
+        record: Some(recording.name),
+        admin_url: recording.admin_url,
+    };
+    let body = json!({ "task": task, "succeeded": succeeded });
+    arguments.call(&source, &route, Some(body)).await
+}
+
 impl RecordArgs {
+    /// Where the run with this source is recorded, if it is.
+    pub(super) fn recording(&self, source: &Profile) -> Option<Recording> {
+        Some(Recording {
+            name: self.record.clone()?,
+            profile: source.name.clone(),
+            access_key: source.access_key.clone(),
+            admin_url: self.admin_url.clone(),
+        })
+    }
+
     /// Runs `copy`, and records its start and its success. The copy runs even if it cannot be recorded.
     pub(in crate::cli) fn run(&self, source: &Location, copy: impl FnOnce() -> Result<Report, Failure>) -> CliResult {
         let Some(name) = &self.record else {

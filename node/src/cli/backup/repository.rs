@@ -4,16 +4,21 @@ use std::path::PathBuf;
 use std::pin::pin;
 
 use clap::{Args, value_parser};
+use trellis_admin::MaintenanceTask;
 use trellis_env::Env;
 use trellis_mirror::backup::{
     Address, Backup, CheckReport, Destination, Key, PruneReport, Repository, Retention, Summary,
 };
 use trellis_mirror::{Options, Profile};
 
+use super::record::record_maintenance;
 use crate::cli::CliResult;
 use crate::cli::mirror::{Failure, block_on};
 use crate::cli::terminal::output::{Exit, bytes, counted, note, print, quoted, table, utc_time};
 use crate::cli::terminal::progress::{POLL_INTERVAL, Progress, Step};
+
+/// The retries of the reads that precede the recording of a result, which may itself be an outage.
+const RECORD_RETRIES: u32 = 4;
 
 /// Selects a repository and its key.
 #[derive(Debug, Args)]
@@ -44,6 +49,30 @@ impl RepositoryArgs {
     pub(super) async fn start(&self, options: Options) -> Result<Backup, Failure> {
         let (profile, key) = (self.profile()?, Key::read(&self.key_file)?);
         Ok(Backup::open(Env::real(), &self.address, profile.as_ref(), key, options).await?)
+    }
+
+    /// Records the result of a prune or a check, if the backups are recorded.
+    fn record(&self, task: MaintenanceTask, succeeded: bool) {
+        let result = block_on(async {
+            let options = Options {
+                retries: RECORD_RETRIES,
+                ..Options::default()
+            };
+            let destination = Destination::new(&Env::real(), &self.address, self.profile()?.as_ref(), options)?;
+            // The next backup fails too if the repository cannot be opened.
+            let Ok(repository) = Repository::open(destination, Key::read(&self.key_file)?).await else {
+                return Ok(());
+            };
+            match repository.recording().await? {
+                Some(recording) => record_maintenance(recording, task, succeeded).await,
+                None => Ok(()),
+            }
+        });
+        if let (Err(error), false) = (result, succeeded) {
+            note(format!(
+                "warning: `trellis status` will not report this failure: {error}"
+            ));
+        }
     }
 
     /// Opens the repository, and runs `work` while showing its progress.
@@ -94,9 +123,10 @@ impl Init {
                 "already exists"
             };
             let key = if report.key_created { "new key" } else { "key" };
+            let notes: String = report.notes.iter().map(|note| format!("\nNote: {note}")).collect();
             format!(
                 "The repository {address} {state}. Its {key} is in {}.\nKeep a copy of the key away from this machine: nothing \
-                 can be restored without it.",
+                 can be restored without it.{notes}",
                 quoted(key_file)
             )
         })
@@ -179,13 +209,12 @@ impl Check {
     pub(super) fn run(self) -> CliResult {
         let report = self
             .repository
-            .run(async |repository| repository.check(self.read_data).await)?;
+            .run(async |repository| repository.check(self.read_data).await);
+        let succeeded = report.as_ref().is_ok_and(|report| report.problems.is_empty());
+        self.repository.record(MaintenanceTask::Check, succeeded);
+        let report = report?;
         print(self.json, &report, || self.format(&report))?;
-        if report.problems.is_empty() {
-            Ok(())
-        } else {
-            Err(Exit(1).into())
-        }
+        succeeded.then_some(()).ok_or_else(|| Exit(1).into())
     }
 
     fn format(&self, report: &CheckReport) -> String {
@@ -225,6 +254,7 @@ fn parse_percent(text: &str) -> Result<u8, &'static str> {
 /// Delete old snapshots, and the files that no other snapshot uses.
 ///
 /// The newest snapshot is always kept, and an incomplete snapshot never displaces a complete one. Days and months are in UTC.
+/// The exit code is 1 if a file is missing or cannot be deleted.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
@@ -254,8 +284,14 @@ impl Prune {
         };
         let report = self
             .repository
-            .run(async |repository| repository.prune(retention, self.dry_run).await)?;
-        print(self.json, &report, || self.format(&report))
+            .run(async |repository| repository.prune(retention, self.dry_run).await);
+        let succeeded = report.as_ref().is_ok_and(|report| report.problems.is_empty());
+        if !self.dry_run {
+            self.repository.record(MaintenanceTask::Prune, succeeded);
+        }
+        let report = report?;
+        print(self.json, &report, || self.format(&report))?;
+        succeeded.then_some(()).ok_or_else(|| Exit(1).into())
     }
 
     fn format(&self, report: &PruneReport) -> String {
@@ -272,6 +308,7 @@ impl Prune {
             "{deleted} {removed} and {files} ({size}), and {kept} {remaining}."
         ));
         lines.extend(report.notes.iter().map(|note| format!("Note: {note}")));
+        lines.extend(report.problems.iter().map(|problem| format!("Problem: {problem}")));
         lines.join("\n")
     }
 }

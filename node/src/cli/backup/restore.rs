@@ -11,10 +11,13 @@ use trellis_mirror::backup::{self, Address, Backup, Scope, Selector};
 use trellis_mirror::{Finding, Loss, Options, Profile};
 
 use super::Outcome;
-use super::configuration::{self, Stage};
+use super::configuration;
 use super::repository::RepositoryArgs;
 use crate::cli::CliResult;
-use crate::cli::mirror::{Failure, TransferArgs, block_on, format_finding, format_report, require_complete};
+use crate::cli::apply::restore::Stage;
+use crate::cli::mirror::{
+    Failure, TransferArgs, block_on, format_finding, format_report, ledger_directory, require_complete,
+};
 use crate::cli::terminal::admin::seconds;
 use crate::cli::terminal::output::{note, print, quoted, utc_time};
 
@@ -24,7 +27,7 @@ const CONFIGURATION_DIRECTORY: &str = "_configuration";
 /// Restore a snapshot into a store or a directory.
 ///
 /// The command adds what the target is missing, so you can interrupt it and run it again. Objects that the snapshot does not
-/// have stay. If the repository is damaged, the command restores everything else, and names each missing object on
+/// have stay, and without --overwrite so do all others. If the repository is damaged, the command restores everything else, and names each missing object on
 /// standard error.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -53,7 +56,7 @@ pub(in crate::cli) struct Restore {
     /// Restore only this bucket, or only its objects with this prefix.
     #[arg(long, value_name = "BUCKET[/PREFIX]")]
     only: Option<String>,
-    /// Replace the objects and K2V items that have changed since the snapshot.
+    /// Replace the objects, their tags and ACLs, and the K2V items that have changed since the snapshot.
     #[arg(long)]
     overwrite: bool,
     /// Also restore the settings of existing buckets and, without --only, the access keys, policies and permissions.
@@ -88,6 +91,7 @@ impl Restore {
         let mut options = Options {
             dry_run: self.dry_run,
             overwrite: self.overwrite,
+            ledger_directory: ledger_directory(),
             ..self.transfer.options()?
         };
         // An object that replaces a newer one cannot get its old time back.
@@ -103,7 +107,7 @@ impl Restore {
         };
         let backup = self.repository.start(options).await?;
         let log = |finding: &Finding| note(format_finding(finding).trim_start());
-        let restore = backup
+        let mut restore = backup
             .select(self.at.as_ref().unwrap_or(&Selector::Newest), scope, log)
             .await?;
         note(format!(
@@ -118,7 +122,7 @@ impl Restore {
         }
         let work = async {
             match &self.target {
-                Target::Profile(name) => self.write_store(&backup, &restore, name).await,
+                Target::Profile(name) => self.write_store(&backup, &mut restore, name).await,
                 Target::Directory(root) => self.write_directory(&backup, &restore, root).await,
             }
         };
@@ -135,25 +139,36 @@ impl Restore {
         self.settings && self.only.is_none() && !restore.configuration().is_empty()
     }
 
-    async fn write_store(&self, backup: &Backup, restore: &backup::Restore, name: &str) -> CliResult {
-        let (profile, files) = (Profile::load(name)?, restore.configuration());
-        if self.includes_configuration(restore) {
+    async fn write_store(&self, backup: &Backup, restore: &mut backup::Restore, name: &str) -> CliResult {
+        let profile = Profile::load(name)?;
+        let journal = restore.journal(&profile);
+        restore.exported_policies = configuration::bucket_policies(restore.configuration());
+        let target = configuration::Target {
+            backup,
+            profile: &profile,
+            journal: &journal,
+            overwrites: self.overwrite,
+        };
+        let includes_configuration = self.includes_configuration(restore);
+        if includes_configuration {
             let stage = match self.dry_run {
                 true => Stage::DryRun,
-                false => Stage::BeforeObjects {
-                    overwrites: self.overwrite,
-                },
+                false => Stage::BeforeObjects,
             };
-            configuration::apply(files, &profile, stage).await?;
+            restore.new_ids = target.apply(restore, stage).await?;
         }
-        let has_all_objects = restore.write_store(&profile).await;
-        if !self.includes_configuration(restore) || self.dry_run {
-            return Ok(());
+        let mut is_finished = restore.write_store(&profile, &journal).await;
+        if includes_configuration && !self.dry_run {
+            is_finished &= backup.report().losses.iter().all(|loss| loss.name != Loss::Conflicts);
+            if !is_finished {
+                backup.note("Quotas and public access are applied only once everything is restored without conflicts.");
+            } else if let Err(error) = target.apply(restore, Stage::AfterObjects).await {
+                backup.fail(error);
+                is_finished = false;
+            }
         }
-        if !has_all_objects || backup.report().losses.iter().any(|loss| loss.name == Loss::Conflicts) {
-            backup.note("Quotas and public access are applied only once everything is restored without conflicts.");
-        } else if let Err(error) = configuration::apply(files, &profile, Stage::AfterObjects).await {
-            backup.fail(error);
+        if is_finished {
+            journal.close();
         }
         Ok(())
     }

@@ -9,7 +9,6 @@ use trellis_store::KeyReport;
 use trellis_store::access::identity::Attachments;
 
 use super::description::{Description, Table, format_time};
-use super::principals;
 use crate::cli::credentials::key::url_encode;
 
 const TRUST_NOBODY: &str = r#"{"Statement":{"Effect":"Deny","Principal":{"AWS":"*"},"Action":"sts:AssumeRole"}}"#;
@@ -124,7 +123,7 @@ fn trust_policy(role: &Role, keys: &[KeyReport], description: &mut Description) 
         ));
     }
     let policy = serde_json::from_str(&role.trust_policy).ok();
-    let policy = policy.and_then(|policy| principals::remove(policy, &names));
+    let policy = policy.and_then(|policy| trellis_mirror::principals::remove(policy, &names));
     policy.map_or_else(|| TRUST_NOBODY.to_owned(), |policy| policy.to_string())
 }
 

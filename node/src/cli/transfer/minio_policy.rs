@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use trellis_s3api::access::identity::{IdentityPolicy, from_minio};
 use trellis_s3api::settings::compatibility::Dialect;
 
-use super::principals::elements;
+use trellis_mirror::principals::elements;
 
 pub(super) const ALLOW_ALL: &str = concat!(
     r#"{"Version":"2012-10-17","Id":"trellis-compatibility=minio","#,

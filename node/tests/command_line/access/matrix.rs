@@ -212,6 +212,7 @@ pub(super) const ADMIN_ROUTES: &[Rule] = &[
         "POST /v1/bandwidth",
         "POST /v1/backups/{backup}/start",
         "POST /v1/backups/{backup}/complete",
+        "POST /v1/backups/{backup}/maintenance",
         "DELETE /v1/backups/{backup}",
         "POST /v1/notifications/{destination}",
         "POST /v1/notifications/{destination}/test",

@@ -8,7 +8,9 @@ use crate::bucket::{BucketInfo, Caller};
 use crate::http::error::{Code, S3Error};
 use crate::http::headers;
 use crate::http::response::S3Response;
-use crate::object::import::{HAS_ACL, HAS_ANNOTATIONS, HAS_ITEMS, INSPECT, KEEPS_TIMES, LAST_MODIFIED, NONE};
+use crate::object::import::{
+    HAS_ACL, HAS_ANNOTATIONS, HAS_ITEMS, INSPECT, KEEPS_TIMES, LAST_MODIFIED, LIFECYCLE_DAY_MS, NONE,
+};
 use crate::object::version::VersionId;
 use crate::object::{Metadata, ObjectInfo, ObjectKey};
 use crate::s3::address::Address;
@@ -16,6 +18,7 @@ use crate::s3::authorizer::Authorizer;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::compatibility;
+use crate::settings::lifecycle::DAY_MS;
 use crate::store::ObjectStore;
 use crate::store::annotations::AnnotationScan;
 
@@ -70,13 +73,16 @@ pub(super) async fn inspect_caller(
     Ok(with_properties(response, &[(KEEPS_TIMES, keeps_times)]))
 }
 
-/// Reports whether a bucket may have K2V items, and that this node implements compatibility mode.
+/// Reports whether a bucket may have K2V items, that this node implements compatibility mode, and a shortened day.
 pub(super) async fn inspect_bucket(
     server: &ServerState,
     bucket: &BucketInfo,
     response: S3Response,
 ) -> Result<S3Response, S3Error> {
     let has_items = server.store.may_have_items(bucket).await?;
+    let day_ms = server.store.lifecycle_day_ms().await?;
+    let short_day = (day_ms != DAY_MS).then(|| day_ms.to_string());
+    let response = response.opt_header(HeaderName::from_static(LIFECYCLE_DAY_MS), short_day);
     Ok(with_properties(
         response,
         &[(HAS_ITEMS, has_items), (compatibility::TAG, true)],

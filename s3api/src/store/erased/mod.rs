@@ -202,6 +202,7 @@ erase! {
         fn bucket(name: &BucketName) -> Result<BucketInfo, StoreError>;
         fn is_operator(key: &AccessKey) -> Result<bool, StoreError>;
         fn may_have_items(bucket: &BucketInfo) -> Result<bool, StoreError>;
+        fn lifecycle_day_ms() -> Result<u64, StoreError>;
         fn delete_bucket(origin: &Origin, bucket: &BucketInfo) -> Result<(), StoreError>;
         fn settings(bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError>;
         fn change_settings(origin: &Origin, bucket: &BucketInfo, change: SettingsChange) -> Result<(), StoreError>;

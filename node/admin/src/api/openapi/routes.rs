@@ -21,7 +21,7 @@ use crate::api::access::me::Profile;
 use crate::api::access::permissions::{BucketAccess, KeyPermission};
 use crate::api::access::policies::{GroupChange, GroupReport, NewPolicy, PolicyReport};
 use crate::api::buckets::search::{SearchRequest, SearchResults};
-use crate::api::operations::backups::{Backup, CompleteRun};
+use crate::api::operations::backups::{Backup, CompleteRun, MaintenanceResult};
 use crate::api::operations::clock::ConfirmedDate;
 use crate::api::operations::cluster_secret::{
     ClusterSecretReport, ExportedSecret, PreviewRotation, RotateSecret, RotationPreview,
@@ -338,6 +338,11 @@ fn cluster() -> Vec<Route> {
         get::<Vec<Backup>>("/v1/backups", "List the recorded backups"),
         post::<Backup>("/v1/backups/{backup}/start", "Record the start of a run of a backup"),
         post::<Backup>("/v1/backups/{backup}/complete", "Record a complete run of a backup").body::<CompleteRun>(),
+        post::<()>(
+            "/v1/backups/{backup}/maintenance",
+            "Record the result of a prune or a check",
+        )
+        .body::<MaintenanceResult>(),
         delete::<()>("/v1/backups/{backup}", "Remove the record of a backup"),
         get::<Vec<DestinationReport>>("/v1/notifications", "List the destinations of notifications"),
         post::<DestinationReport>("/v1/notifications/{destination}", "Test and add a destination")

@@ -1,6 +1,8 @@
 //! `/v1/backups`: the records of scheduled runs of `trellis mirror`, from which the age of each backup follows.
 //!
-//! The records are stored in the cluster, so every node reports them, wherever the command runs.
+//! The records are stored in the cluster, so every node reports them, wherever the command runs. A prune or a check that
+//! has failed is recorded as a backup named `NAME.prune` or `NAME.check` that has never completed, which the metrics and
+//! nodes of earlier releases then report too.
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -40,7 +42,44 @@ pub struct CompleteRun {
     pub started_ms: u64,
 }
 
+/// A command that maintains the repository of a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum MaintenanceTask {
+    /// `trellis backup prune`.
+    Prune,
+    /// `trellis backup check`.
+    Check,
+}
+
+/// The result of a prune or a check.
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(crate) struct MaintenanceResult {
+    /// The command.
+    task: MaintenanceTask,
+    /// Whether it has succeeded. A failure is reported until the same command succeeds.
+    succeeded: bool,
+}
+
+impl MaintenanceTask {
+    fn record_name(self, backup: &str) -> String {
+        match self {
+            MaintenanceTask::Prune => format!("{backup}.prune"),
+            MaintenanceTask::Check => format!("{backup}.check"),
+        }
+    }
+}
+
 impl Backup {
+    /// The name of the backup and of the command, if this records a failed prune or check.
+    pub fn failed_task(&self) -> Option<(&str, &str)> {
+        self.name.split_once('.')
+    }
+
     /// The time since the start of the latest complete run or, if there is none, of the first run.
     pub fn age_s(&self, now_ms: u64) -> u64 {
         // A time in the future comes from a wrong clock, and must not silence the alert until then.
@@ -72,6 +111,10 @@ pub(crate) async fn start(context: &AdminContext, name: &str) -> Result<Backup, 
         let message = format!("{BACKUPS_MAX} backups are recorded; remove one with `trellis backup forget`");
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
+    record_start(context, name).await
+}
+
+async fn record_start(context: &AdminContext, name: &str) -> Result<Backup, AdminError> {
     let now_ms = context.now_ms();
     let record_start = |previous: Option<Backup>| {
         Ok(Backup {
@@ -94,12 +137,34 @@ pub(crate) async fn complete(context: &AdminContext, name: &str, run: CompleteRu
     update(context, name, record_completion).await
 }
 
+pub(crate) async fn maintain(context: &AdminContext, name: &str, result: MaintenanceResult) -> Result<(), AdminError> {
+    check_backup_name(name).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
+    let entry = context.store().entry(ENTRY_KIND, name).await?;
+    entry.ok_or_else(|| not_found_error(name))?;
+    let record_name = result.task.record_name(name);
+    match result.succeeded {
+        true => remove(context, &record_name).await.map(drop),
+        false => record_start(context, &record_name).await.map(drop),
+    }
+}
+
 pub(crate) async fn forget(context: &AdminContext, name: &str) -> Result<(), AdminError> {
+    let mut has_existed = false;
+    for task in [MaintenanceTask::Prune, MaintenanceTask::Check] {
+        has_existed |= remove(context, &task.record_name(name)).await?;
+    }
+    has_existed |= remove(context, name).await?;
+    has_existed.then_some(()).ok_or_else(|| not_found_error(name))
+}
+
+/// Removes a record, and returns whether it existed.
+async fn remove(context: &AdminContext, name: &str) -> Result<bool, AdminError> {
     let store = context.store();
-    let entry = store.entry(ENTRY_KIND, name).await?;
-    let last_write = entry.ok_or_else(|| not_found_error(name))?.made_by;
-    let is_removed = store.change_entry(ENTRY_KIND, name, Some(last_write), None).await?;
-    is_removed.then_some(()).ok_or_else(conflict_error)
+    let Some(entry) = store.entry(ENTRY_KIND, name).await? else {
+        return Ok(false);
+    };
+    let is_removed = store.change_entry(ENTRY_KIND, name, Some(entry.made_by), None).await?;
+    is_removed.then_some(true).ok_or_else(conflict_error)
 }
 
 async fn update(

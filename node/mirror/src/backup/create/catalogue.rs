@@ -2,12 +2,14 @@
 //!
 //! Only one range of the base is in memory at a time. A range whose listing has the same digest is reused unread.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
 use ring::digest;
 use trellis_env::Boxed;
+use trellis_locks::Mutex;
 use trellis_s3api::object::hex;
 
 use crate::backup::entry::{Details, Record, ranges};
@@ -34,8 +36,13 @@ pub(super) trait Listing {
     async fn next_group(&mut self) -> Result<Option<Vec<Self::Record>>>;
 
     /// Reads the rest of the listed records, unless the base has it. The result is empty if they no longer exist.
-    fn complete(&self, listed: Vec<Self::Record>, base: Vec<Self::Record>)
-    -> Boxed<'static, Result<Vec<Self::Record>>>;
+    /// Records that are expensive to read again are also added to `partial` as soon as they are stored.
+    fn complete(
+        &self,
+        listed: Vec<Self::Record>,
+        base: Vec<Self::Record>,
+        partial: PartialGroups<Self::Record>,
+    ) -> Boxed<'static, Result<Vec<Self::Record>>>;
 
     /// Counts the records of a range that is reused unread.
     fn count_unchanged(&self, _records: u64) {}
@@ -57,6 +64,9 @@ pub(super) struct Catalogue<'a> {
 /// Records by their position.
 type Groups<R> = BTreeMap<String, Vec<R>>;
 
+/// The finished records of groups that are still being completed, which a checkpoint includes.
+pub(super) type PartialGroups<R> = Arc<Mutex<Groups<R>>>;
+
 /// The state of one listing's merge.
 struct Window<L: Listing> {
     bucket: String,
@@ -68,6 +78,7 @@ struct Window<L: Listing> {
     /// The complete records that are in no segment yet, and their JSON size.
     new: Groups<L::Record>,
     new_bytes: usize,
+    partial: PartialGroups<L::Record>,
 }
 
 impl<L: Listing> Window<L> {
@@ -109,9 +120,15 @@ impl<L: Listing> Window<L> {
     }
 
     /// The newest known records at each position.
-    fn overlay(&self) -> Vec<&L::Record> {
-        let mut groups: BTreeMap<_, _> = self.old.iter().collect();
-        groups.extend(self.new.iter());
+    fn overlay(&self) -> Vec<L::Record> {
+        let mut groups = self.old.clone();
+        for (position, finished) in self.partial.lock().iter() {
+            let ids: BTreeSet<&str> = finished.iter().map(Record::id).collect();
+            let group = groups.entry(position.clone()).or_default();
+            group.retain(|record| !ids.contains(record.id()));
+            group.extend_from_slice(finished);
+        }
+        groups.extend(self.new.clone());
         groups.into_values().flatten().collect()
     }
 }
@@ -145,6 +162,7 @@ impl<'a> Catalogue<'a> {
             old: Groups::new(),
             new: Groups::new(),
             new_bytes: 0,
+            partial: PartialGroups::default(),
         };
         let mut result = Ok(true);
         while matches!(result, Ok(true)) {
@@ -152,7 +170,10 @@ impl<'a> Catalogue<'a> {
             // An unchanged range waits for nothing, and would block the progress display and signals.
             tokio::task::yield_now().await;
         }
-        let segments = self.write(bucket, &window.overlay()).await?;
+        // These segments can become part of a snapshot, which must not use a damaged pack.
+        let mut rest = window.overlay();
+        rest.retain(|record| self.run.can_reuse_body(&record.extents()));
+        let segments = self.write(bucket, &rest).await?;
         self.segments.extend(segments);
         result.map(drop)
     }
@@ -188,7 +209,7 @@ impl<'a> Catalogue<'a> {
             return Ok(end.is_some());
         }
 
-        window.old = unless_stopped(session, read_base(backup, &self.run, &range)).await?;
+        window.old = unless_stopped(session, read_base(backup, &range)).await?;
         remaining.pop_front();
         while let Some(last) = batch.last().map(|group| group[0].position()) {
             self.complete(window, batch).await?;
@@ -228,7 +249,7 @@ impl<'a> Catalogue<'a> {
                 running.push(
                     window
                         .listing
-                        .complete(listed, base)
+                        .complete(listed, base, Arc::clone(&window.partial))
                         .map(move |result| (position, count, result)),
                 );
             }
@@ -236,6 +257,7 @@ impl<'a> Catalogue<'a> {
             match unless_stopped(session, env.timeout(limit, running.next()).map(Ok)).await? {
                 Ok(Some((position, count, result))) => {
                     let group = result?;
+                    window.partial.lock().remove(&position);
                     session.progress().done += count;
                     if !group.is_empty() {
                         window.new_bytes += json_bytes(&group);
@@ -254,17 +276,17 @@ impl<'a> Catalogue<'a> {
 
     async fn flush<L: Listing>(&mut self, window: &mut Window<L>, bytes: usize) -> Result<()> {
         let records = window.take(bytes);
-        let segments = self.write(&window.bucket, &Vec::from_iter(&records)).await?;
+        let segments = self.write(&window.bucket, &records).await?;
         self.segments.extend(segments);
         Ok(())
     }
 
     /// Writes records as one range.
-    async fn write<R: Record>(&self, bucket: &str, records: &[&R]) -> Result<Vec<Segment>> {
-        let digest = listing_digest(records.iter().copied()).unwrap_or_default();
+    async fn write<R: Record>(&self, bucket: &str, records: &[R]) -> Result<Vec<Segment>> {
+        let digest = listing_digest(records.iter()).unwrap_or_default();
         let (mut segments, mut start, mut bytes) = (Vec::new(), 0, 0);
         for (index, record) in records.iter().enumerate() {
-            bytes += json_bytes(std::slice::from_ref(*record));
+            bytes += json_bytes(std::slice::from_ref(record));
             if bytes < SEGMENT_BYTES && index + 1 < records.len() {
                 continue;
             }
@@ -326,8 +348,8 @@ impl<'a> Catalogue<'a> {
     }
 }
 
-/// Reads the records of a range whose content can be reused.
-async fn read_base<R: Record>(backup: &Backup, run: &Run, range: &[Segment]) -> Result<Groups<R>> {
+/// Reads the records of a range. Their bodies can be in retired or damaged packs.
+async fn read_base<R: Record>(backup: &Backup, range: &[Segment]) -> Result<Groups<R>> {
     let mut groups = Groups::<R>::new();
     for segment in range {
         let records: Vec<R> = match backup.repository.entries(segment).await {
@@ -340,10 +362,7 @@ async fn read_base<R: Record>(backup: &Backup, run: &Run, range: &[Segment]) -> 
             }
             Err(error) => return Err(Error::Unavailable(error.to_string())),
         };
-        for record in records
-            .into_iter()
-            .filter(|record| run.can_reuse_body(&record.extents()))
-        {
+        for record in records {
             groups
                 .entry(record.position())
                 .or_insert_with(|| Vec::with_capacity(1))

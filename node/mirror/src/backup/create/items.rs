@@ -1,11 +1,12 @@
 //! Reads the K2V items of a bucket. They have no change tokens, so every run reads all of them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use hyper::Method;
 use trellis_env::Boxed;
+use trellis_s3api::store::items::ITEM_KEY_MAX_BYTES;
 
-use super::catalogue::Listing;
+use super::catalogue::{Listing, PartialGroups};
 use crate::backup::entry::StoredItem;
 use crate::client::{Call, Client};
 use crate::error::{Error, Result};
@@ -30,7 +31,7 @@ pub(super) struct Items<'a> {
     bucket: &'a str,
     index: Cursor<'a>,
     partition: String,
-    page: VecDeque<Item>,
+    page: VecDeque<StoredItem>,
     /// The start and the size of the partition's next page, if there is one.
     next_page: Option<(Option<String>, usize)>,
 }
@@ -60,12 +61,53 @@ impl<'a> Items<'a> {
         if let Some(next_page) = self.next_page.take() {
             (cursor.start, cursor.limit) = next_page;
         }
-        cursor.fill().await?;
+        let cause = read_until_corruption(&mut cursor).await?;
+        let item = |sort_key, values, error| StoredItem {
+            partition: self.partition.clone(),
+            sort_key,
+            values,
+            error,
+        };
+        let live = cursor.items.into_iter().filter(Item::is_live);
+        self.page = live.map(|live| item(live.sk, live.v, None)).collect();
         self.next_page = cursor.has_more.then_some((cursor.start, cursor.limit));
-        self.page = cursor.items;
-        self.page.retain(Item::is_live);
+        if let Some(sort_key) = cursor.end.filter(|_| !cursor.has_more) {
+            self.client
+                .session
+                .fail(self.bucket, Some(&self.partition), cause.clone());
+            self.next_page = Some((Some(successor(&sort_key)), cursor.limit));
+            self.page.push_back(item(sort_key, BTreeSet::new(), Some(cause)));
+        }
         Ok(true)
     }
+}
+
+/// Reads a page. If it would include a corrupt item, sets the cursor's end to that item, and returns the cause.
+async fn read_until_corruption(cursor: &mut Cursor<'_>) -> Result<String> {
+    let mut cause = String::new();
+    while let Err(error) = cursor.fill().await {
+        let is_in_range =
+            |key: &String| cursor.start.as_ref() <= Some(key) && cursor.end.as_ref().is_none_or(|end| key < end);
+        match error.corrupt_item().map(|item| item.sort_key).filter(is_in_range) {
+            Some(sort_key) => {
+                cursor.has_more = cursor.start.as_deref().unwrap_or_default() != sort_key;
+                cursor.end = Some(sort_key);
+                cause = error.to_string();
+            }
+            // A long response is aborted without naming the item.
+            None if cursor.limit > 1 && matches!(error, Error::Unavailable(_)) => cursor.limit = 1,
+            None => return Err(error),
+        }
+    }
+    Ok(cause)
+}
+
+/// The first possible sort key after this one.
+fn successor(key: &str) -> String {
+    let mut next = key.to_owned();
+    let last = (key.len() >= ITEM_KEY_MAX_BYTES).then(|| next.pop()).flatten();
+    next.push(last.and_then(|last| (last..=char::MAX).nth(1)).unwrap_or('\0'));
+    next
 }
 
 impl Listing for Items<'_> {
@@ -73,19 +115,17 @@ impl Listing for Items<'_> {
 
     async fn next_group(&mut self) -> Result<Option<Vec<StoredItem>>> {
         while self.page.is_empty() && self.read_page().await? {}
-        Ok(self.page.pop_front().map(|item| {
-            vec![StoredItem {
-                partition: self.partition.clone(),
-                sort_key: item.sk,
-                values: item.v,
-            }]
-        }))
+        Ok(self.page.pop_front().map(|item| vec![item]))
     }
 
-    fn complete(&self, listed: Vec<StoredItem>, base: Vec<StoredItem>) -> Boxed<'static, Result<Vec<StoredItem>>> {
-        self.client
-            .session
-            .count(|counts| counts.items += u64::from(listed != base));
+    fn complete(
+        &self,
+        listed: Vec<StoredItem>,
+        base: Vec<StoredItem>,
+        _: PartialGroups<StoredItem>,
+    ) -> Boxed<'static, Result<Vec<StoredItem>>> {
+        let is_copied = listed != base && listed[0].error.is_none();
+        self.client.session.count(|counts| counts.items += u64::from(is_copied));
         Box::pin(std::future::ready(Ok(listed)))
     }
 }

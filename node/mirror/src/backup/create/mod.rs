@@ -4,11 +4,13 @@ mod catalogue;
 mod digest;
 mod items;
 mod objects;
+mod repositories;
+mod reuse;
 
 use std::collections::BTreeMap;
 
-use super::entry::{Configuration, Details, Document, StoredBucket};
-use super::repository::Summary;
+use super::entry::{Configuration, Details, Document, Recording, StoredBucket};
+use super::repository::{Bases, Run, Summary};
 use super::{Backup, gaps, unless_stopped};
 use crate::bucket::{BUCKET_ACL, Bucket, Reading, VERSIONING, Versioning};
 use crate::client::Client;
@@ -34,6 +36,10 @@ pub struct Source {
     /// The buckets whose lifecycle rules are paused. Those are omitted, because a restore would resume them.
     pub paused_buckets: Vec<String>,
     pub configuration: Configuration,
+    /// The names of the roles in the configuration, by their IDs.
+    pub roles: BTreeMap<String, String>,
+    /// Where this run is recorded. Without a value, the snapshot keeps that of the previous one.
+    pub recording: Option<Recording>,
     /// The time of the snapshot, which precedes the export of the configuration.
     pub started_ms: u64,
 }
@@ -48,6 +54,29 @@ impl Backup {
     async fn write_snapshot(&self, source: &Source) -> Result<Summary> {
         let (session, profile) = (&self.session, &source.profile);
         let (s3, k2v) = (Client::s3(session, profile)?, Client::k2v(session, profile)?);
+        let names = unless_stopped(session, self.select_buckets(source, &s3)).await?;
+        if let Some((client, bucket)) = k2v.as_ref().zip(names.first()) {
+            unless_stopped(session, items::check_endpoint(client, bucket)).await?;
+        }
+        let (run, bases) = unless_stopped(session, self.repository.start()).await?;
+        let clients = (&s3, k2v.as_ref());
+        let result = Box::pin(self.store_buckets(source, names, clients, run.clone(), bases)).await;
+        if result.is_err() {
+            run.end().await;
+        }
+        result
+    }
+
+    async fn store_buckets(
+        &self,
+        source: &Source,
+        names: Vec<String>,
+        (s3, k2v): (&Client, Option<&Client>),
+        run: Run,
+        bases: Bases,
+    ) -> Result<Summary> {
+        let session = &self.session;
+        let profile = &source.profile;
         let summary = Summary {
             time_ms: source.started_ms,
             source: match &source.bucket {
@@ -56,13 +85,10 @@ impl Backup {
             },
             ..Summary::default()
         };
-        let names = unless_stopped(session, self.select_buckets(source, &s3)).await?;
-        if let Some((client, bucket)) = k2v.as_ref().zip(names.first()) {
-            unless_stopped(session, items::check_endpoint(client, bucket)).await?;
-        }
-        let (run, bases) = unless_stopped(session, self.repository.start()).await?;
+        let mut recording = source.recording.clone();
         if let Some(previous) = &bases.snapshot {
             check_source(&previous.summary, &summary.source, &names)?;
+            recording = recording.or_else(|| Recording::from_details(&previous.details));
         }
         session.report().buckets.clone_from(&names);
         let mut catalogue = Catalogue::new(self, run, summary, bases.checkpoint.or(bases.snapshot));
@@ -70,10 +96,12 @@ impl Backup {
             buckets: BTreeMap::new(),
             configuration: source.configuration.clone(),
             excluded: source.excluded.clone(),
+            roles: source.roles.clone(),
+            recording,
         };
         for name in names {
             let earlier_losses = self.unaccepted_losses();
-            let result = Box::pin(self.store_bucket(&mut catalogue, &s3, k2v.as_ref(), &name)).await;
+            let result = Box::pin(self.store_bucket(&mut catalogue, s3, k2v, &name, source.bucket.is_none())).await;
             if let Some(error) = catalogue.run.failure() {
                 return Err(error);
             }
@@ -153,6 +181,7 @@ impl Backup {
         s3: &Client,
         k2v: Option<&Client>,
         name: &str,
+        omits_repositories: bool,
     ) -> Result<Option<StoredBucket>> {
         let session = &self.session;
         session.start_phase(name, Phase::Listing, 0);
@@ -186,7 +215,7 @@ impl Backup {
         let (has_items, may_have_k2v) = (bucket.has_items, bucket.may_have_k2v());
 
         session.start_phase(name, Phase::Objects, listing.count);
-        let objects = Objects::new(bucket, &stored, listing, catalogue.run.clone())?;
+        let objects = Objects::new(bucket, &stored, listing, catalogue.run.clone(), omits_repositories)?;
         catalogue.merge(name, objects).await?;
 
         session.start_phase(name, Phase::Items, 0);

@@ -1,6 +1,6 @@
 //! Reads the versions of a bucket that have changed since the previous snapshot.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hyper::Method;
@@ -8,8 +8,10 @@ use tokio::sync::OnceCell;
 use trellis_env::Boxed;
 use trellis_s3api::checksum::{Algorithm, Checksum};
 
-use super::catalogue::Listing;
+use super::catalogue::{Listing, PartialGroups};
 use super::digest::Verifier;
+use super::repositories::Repositories;
+use super::reuse::KnownVersions;
 use crate::backup::entry::{Annotation, Document, StoredBucket, StoredVersion, header_text, select_headers};
 use crate::backup::repository::{BodyWriter, Run};
 use crate::backup::spawn;
@@ -39,6 +41,8 @@ const ATTRIBUTE_HEADERS: [&str; 5] = [
 pub(super) struct Objects {
     keys: Merge,
     reader: Arc<Reader>,
+    /// The repositories whose files are omitted; `None` if they are copied too.
+    repositories: Option<Repositories>,
 }
 
 struct Reader {
@@ -52,7 +56,13 @@ struct Reader {
 }
 
 impl Objects {
-    pub(super) fn new(bucket: Bucket, stored: &StoredBucket, listing: Sorter, run: Run) -> Result<Objects> {
+    pub(super) fn new(
+        bucket: Bucket,
+        stored: &StoredBucket,
+        listing: Sorter,
+        run: Run,
+        omits_repositories: bool,
+    ) -> Result<Objects> {
         let ownership = stored
             .settings
             .get("ownershipControls")
@@ -70,6 +80,7 @@ impl Objects {
         Ok(Objects {
             keys: Merge::new(listing, Sorter::default(), Vec::new())?,
             reader: Arc::new(reader),
+            repositories: omits_repositories.then(Repositories::default),
         })
     }
 }
@@ -78,20 +89,27 @@ impl Listing for Objects {
     type Record = StoredVersion;
 
     async fn next_group(&mut self) -> Result<Option<Vec<StoredVersion>>> {
-        Ok(self
-            .keys
-            .next_key()?
-            .map(|versions| self.reader.records(&versions.key, versions.source)))
+        while let Some(versions) = self.keys.next_key()? {
+            if let Some(repositories) = &mut self.repositories
+                && repositories.contain(&self.reader.bucket, &versions.key).await?
+            {
+                self.reader.session.progress().done += versions.source.len() as u64;
+                continue;
+            }
+            return Ok(Some(self.reader.records(&versions.key, versions.source)));
+        }
+        Ok(None)
     }
 
     fn complete(
         &self,
         listed: Vec<StoredVersion>,
         base: Vec<StoredVersion>,
+        partial: PartialGroups<StoredVersion>,
     ) -> Boxed<'static, Result<Vec<StoredVersion>>> {
         spawn(
             &self.reader.session.env,
-            Box::pin(Arc::clone(&self.reader).read_key(listed, base)),
+            Box::pin(Arc::clone(&self.reader).read_key(listed, base, partial)),
         )
     }
 
@@ -120,15 +138,23 @@ impl Reader {
         self: Arc<Self>,
         mut versions: Vec<StoredVersion>,
         base: Vec<StoredVersion>,
+        partial: PartialGroups<StoredVersion>,
     ) -> Result<Vec<StoredVersion>> {
-        let (key, mut known) = (versions[0].key.clone(), by_id(base));
+        let key = versions[0].key.clone();
+        let mut known = KnownVersions::default();
+        known.extend(base);
         let (mut index, mut changes) = (0, 0);
         while let Some(listed) = versions.get(index) {
-            let previous = known.remove(&listed.version);
-            let previous = previous.filter(|previous| previous.error.is_none() && previous.entry() == listed.entry());
+            let previous = known.find(listed, &self.bucket, &self.run).await;
+            let is_new = previous.as_ref().is_none_or(|previous| previous.etag.is_none());
             let result = self.read_version(listed, previous).await;
             versions[index] = match result {
-                Ok(stored) => stored,
+                Ok(stored) => {
+                    if is_new && index + 1 < versions.len() {
+                        partial.lock().entry(key.clone()).or_default().push(stored.clone());
+                    }
+                    stored
+                }
                 Err(error) => {
                     if let Some(failure) = self.run.failure() {
                         return Err(failure);
@@ -137,7 +163,7 @@ impl Reader {
                     let (entries, _) = Box::pin(self.bucket.look_up(&key)).await?;
                     if matches!(error, Error::Changed) && changes < CHANGES_MAX {
                         versions.truncate(index);
-                        known.extend(by_id(versions));
+                        known.extend(versions);
                         (versions, index, changes) = (self.records(&key, entries), 0, changes + 1);
                         continue;
                     }
@@ -222,14 +248,17 @@ impl Reader {
             }
             stored.headers.insert("etag".to_owned(), attributes.etag.clone());
         }
+        stored.parts = match previous.filter(|previous| previous.etag == listed.etag) {
+            Some(previous) => previous.parts.clone(),
+            None => {
+                let sizes = bucket.part_sizes(version, attributes.encryption.customer_key()).await?;
+                sizes.unwrap_or_default()
+            }
+        };
         if let Some(previous) = previous {
             drop(writer);
-            (stored.parts, stored.body) = (previous.parts.clone(), previous.body.clone());
+            stored.body.clone_from(&previous.body);
         } else {
-            stored.parts = bucket
-                .part_sizes(version, attributes.encryption.customer_key())
-                .await?
-                .unwrap_or_default();
             let verifier = Verifier::new(&attributes, &stored.parts, bucket.is_trellis() || bucket.is_amazon());
             if !self
                 .download(version, &attributes, download, &mut writer, verifier)
@@ -395,13 +424,6 @@ impl Reader {
     fn lose(&self, loss: Loss, key: &str, detail: String) {
         self.session.lose(loss, &self.bucket.name, Some(key), detail);
     }
-}
-
-fn by_id(versions: Vec<StoredVersion>) -> HashMap<Box<str>, StoredVersion> {
-    versions
-        .into_iter()
-        .map(|version| (version.version.clone(), version))
-        .collect()
 }
 
 fn unreadable(listed: &StoredVersion, error: String) -> StoredVersion {

@@ -34,7 +34,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    fn new(detail: String, snapshot: Option<RunId>) -> Problem {
+    pub(super) fn new(detail: String, snapshot: Option<RunId>) -> Problem {
         Problem {
             detail,
             snapshots: snapshot.into_iter().collect(),
@@ -68,7 +68,7 @@ impl Repository {
         }
         report.files = usages.len() as u64;
         let inventory = self.inventory(&[CATALOGUE, PACKS, RETIRED]).await?;
-        for run in inventory.lost_runs(&self.records().await?) {
+        for run in self.lost_runs(&inventory).await? {
             let path = self.destination.path(&record_name((run, Kind::Snapshot)));
             let detail = format!("{path} is missing; replace that file from a copy, or run `trellis backup create`");
             report.problems.push(Problem::new(detail, Some(run)));
@@ -103,7 +103,7 @@ impl Repository {
         }
         if !damaged.is_empty() {
             let files = damaged.keys().copied().collect();
-            report.notes.push(match self.retire(files, &inventory).await {
+            report.notes.push(match self.retire_damaged(files, &inventory).await {
                 Ok(()) => "run `trellis backup create`: a new snapshot does not use the damaged files".to_owned(),
                 Err(error) => format!("new snapshots may use the damaged files, which could not be marked: {error}"),
             });
@@ -125,7 +125,7 @@ impl Repository {
     }
 
     /// Adds the users of each file, and removes the files whose snapshots a concurrent prune has deleted.
-    async fn attribute(&self, damaged: &mut BTreeMap<FileId, Problem>) -> Result<()> {
+    pub(super) async fn attribute(&self, damaged: &mut BTreeMap<FileId, Problem>) -> Result<()> {
         for run in self.records().await?.snapshots() {
             for segment in split_damage(self.snapshot(run).await)?.unwrap_or_default().segments {
                 for file in segment.files() {

@@ -4,12 +4,14 @@ use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use trellis_env::Env;
 
 use super::directory::Directory;
 use super::format::FILE_MAX_BYTES;
+use super::names::HEADER;
 use super::prefix::Prefix;
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -113,6 +115,7 @@ impl Destination {
                 client: Client::s3(session, profile)?,
                 bucket: bucket.clone(),
                 prefix: format!("{prefix}/").trim_start_matches('/').to_owned(),
+                is_versioned: AtomicBool::new(false),
             })),
         };
         let (session, address) = (Arc::clone(session), Arc::new(address.clone()));
@@ -147,6 +150,19 @@ impl Destination {
         match &self.backend {
             Backend::Directory(directory) => on_thread(directory, "", |directory, _| directory.create()).await,
             Backend::Prefix(prefix) => prefix.create().await,
+        }
+    }
+
+    /// Fails if the destination does not respond, or its disk has been removed.
+    pub(super) async fn require_presence(&self) -> Result<()> {
+        self.get(HEADER, None).await.map(drop)
+    }
+
+    /// A warning if the destination keeps deleted files indefinitely.
+    pub(super) async fn versioning_note(&self) -> Option<String> {
+        match &self.backend {
+            Backend::Directory(_) => None,
+            Backend::Prefix(prefix) => Box::pin(prefix.versioning_note()).await,
         }
     }
 

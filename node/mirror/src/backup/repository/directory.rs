@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
+use std::os::unix::fs::{MetadataExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -32,9 +33,30 @@ pub(super) fn sync_parent(path: &Path) -> io::Result<()> {
     }
 }
 
-fn create_directory(path: &Path) -> io::Result<()> {
+/// The user and the group of the repository's directory.
+///
+/// New files and directories get this owner, so that a run as root leaves nothing that the owner cannot read or delete.
+/// That fails for other users, and on file systems without owners, which both do not need it.
+#[derive(Clone, Copy, Default)]
+struct Owner {
+    user: Option<u32>,
+    group: Option<u32>,
+}
+
+fn create_file(path: &Path, owner: Owner) -> io::Result<File> {
+    match File::create_new(path) {
+        // An existing name could be a link, whose target must keep its owner.
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => File::create(path),
+        result => result.inspect(|file| drop(fchown(file, owner.user, owner.group))),
+    }
+}
+
+fn create_directory(path: &Path, owner: Owner) -> io::Result<()> {
     match fs::create_dir(path) {
-        Ok(()) => sync_parent(path),
+        Ok(()) => {
+            let _ = lchown(path, owner.user, owner.group);
+            sync_parent(path)
+        }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         Err(error) => Err(error),
     }
@@ -58,7 +80,7 @@ impl Directory {
 
     /// Creates the directory but not its parent, which may be on a disk that is not mounted.
     pub(super) fn create(&self) -> Result<()> {
-        create_directory(&self.root).map_err(|cause| self.error("create", "", &cause))
+        create_directory(&self.root, Owner::default()).map_err(|cause| self.error("create", "", &cause))
     }
 
     /// Whether a file, which need not exist, is inside the directory.
@@ -93,7 +115,7 @@ impl Directory {
             (ErrorKind::QuotaExceeded, FULL),
             (
                 ErrorKind::PermissionDenied,
-                "the repository must be owned by the user that runs the backup",
+                "give the repository to the user that runs the backup, with `chown -R`",
             ),
             (ErrorKind::NotADirectory, "specify the directory of the repository"),
             (
@@ -104,19 +126,28 @@ impl Directory {
         let advice = known.iter().find(|(kind, _)| *kind == cause.kind());
         let advice = advice.map_or("check that the disk is connected and mounted", |(_, advice)| advice);
         let message = format!("cannot {action} {}: {cause}; {advice}", self.root.join(name).display());
-        self.require_presence().err().unwrap_or(Error::Other(message))
+        let error = match advice == FULL {
+            true => Error::Full(message),
+            false => Error::Other(message),
+        };
+        self.require_presence().err().unwrap_or(error)
     }
 
     pub(super) fn put(&self, name: &str, content: &[u8]) -> Result<()> {
         self.require_presence()?;
         let (path, temporary) = (self.root.join(name), self.root.join(format!("{name}{TEMPORARY}")));
         let write = || -> io::Result<()> {
+            let root = fs::metadata(&self.root)?;
+            let owner = Owner {
+                user: Some(root.uid()),
+                group: Some(root.gid()),
+            };
             let creation = self.creation.lock();
             for (end, _) in name.match_indices('/') {
-                create_directory(&self.root.join(&name[..end]))?;
+                create_directory(&self.root.join(&name[..end]), owner)?;
             }
             drop(creation);
-            let mut file = File::create(&temporary)?;
+            let mut file = create_file(&temporary, owner)?;
             file.write_all(content)?;
             file.sync_all()?;
             drop(file);

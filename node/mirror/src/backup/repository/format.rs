@@ -24,6 +24,12 @@ pub(super) struct Header {
     pub(super) key_check: String,
 }
 
+/// Whether a file is the header of a repository.
+pub(crate) fn is_header(content: &[u8]) -> bool {
+    let header = serde_json::from_slice::<Header>(content);
+    header.is_ok_and(|header| !header.id.is_empty() && !header.key_check.is_empty())
+}
+
 /// The description of a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {

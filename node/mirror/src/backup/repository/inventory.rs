@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::endings::Endings;
 use super::format::Usage;
 use super::key::stored_bytes;
 use super::names::{CATALOGUE, FileId, PACKS, RETIRED, RunId, parse_temporary};
 use super::{Records, Repository};
 use crate::error::Result;
+
+/// The content of the marker that retires a damaged file.
+const DAMAGED: &str = "damaged\n";
 
 /// A listing of some top-level directories.
 #[derive(Default)]
@@ -36,16 +40,22 @@ impl Inventory {
         files.map(|file| file.run).collect()
     }
 
-    /// The runs after the newest snapshot that have segments but no record. No prune leaves this state, so their snapshots
-    /// were lost. The records must have been listed after the files.
-    pub(super) fn lost_runs(&self, records: &Records) -> BTreeSet<RunId> {
+    /// The runs after the newest snapshot that have segments but neither a record nor an ending. No prune leaves this
+    /// state, so their snapshots were lost. The records and the endings must have been listed after the files.
+    fn lost_runs(&self, records: &Records, endings: &Endings) -> BTreeSet<RunId> {
         let (mut runs, newest) = (self.runs(), records.snapshots().pop());
         runs.retain(|run| Some(*run) > newest && records.select(|other, _| other == *run).is_empty());
+        runs.retain(|run| !endings.contains(*run));
         runs
     }
 
     pub(super) fn is_retired(&self, file: FileId) -> bool {
         self.size(RETIRED, file).is_some()
+    }
+
+    /// Whether a check or a prune has reported a file as damaged.
+    pub(super) fn is_known_damaged(&self, file: FileId) -> bool {
+        self.size(RETIRED, file).is_some_and(|size| size > 0)
     }
 
     /// The defect of a file, if its directory was listed and shows one.
@@ -72,12 +82,25 @@ impl Repository {
         Ok(inventory)
     }
 
-    /// Makes the next backup copy the contents of these files from the source again.
+    /// The runs whose snapshots were lost.
+    pub(super) async fn lost_runs(&self, inventory: &Inventory) -> Result<BTreeSet<RunId>> {
+        // A prune deletes the records of a run only after its ending exists, so the endings are listed last.
+        let records = self.records().await?;
+        Ok(inventory.lost_runs(&records, &self.endings().await?))
+    }
+
+    /// Makes the next backup store the contents of these mostly unused files again.
     pub(super) async fn retire(&self, files: Vec<FileId>, inventory: &Inventory) -> Result<()> {
-        for file in files {
-            if !inventory.is_retired(file) {
-                self.destination.put(&file.name(RETIRED), Bytes::new()).await?;
-            }
+        for file in files.into_iter().filter(|file| !inventory.is_retired(*file)) {
+            self.destination.put(&file.name(RETIRED), Bytes::new()).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the next backup store the contents of these damaged files again.
+    pub(super) async fn retire_damaged(&self, files: Vec<FileId>, inventory: &Inventory) -> Result<()> {
+        for file in files.into_iter().filter(|file| !inventory.is_known_damaged(*file)) {
+            self.destination.put(&file.name(RETIRED), DAMAGED.into()).await?;
         }
         Ok(())
     }

@@ -5,14 +5,17 @@
 //! | `names`, `key`, `format` | The names, the encryption and the contents of files. |
 //! | `destination`, `directory`, `prefix` | Their storage. |
 //! | `open`, `inventory` | The creation and identification of a repository; the listing of its data files. |
-//! | `writer`, `reader` | The files of one backup run; the bodies in packs. |
+//! | `writer`, `endings` | The files of one backup run; the runs that have ended without a snapshot. |
+//! | `body`, `reader` | Writing and reading the bodies in packs. |
 //! | `check`, `prune` | Verification and deletion. [`trellis_spec::backup`] decides what may be deleted. |
 //!
 //! [`Error::Corrupt`] means that one file is missing or damaged. After any other error, the destination is unusable.
 
+mod body;
 mod check;
 mod destination;
 mod directory;
+mod endings;
 mod format;
 mod fuzzing;
 mod inventory;
@@ -36,18 +39,20 @@ use trellis_spec::backup::Kind;
 
 use crate::error::{Error, Result};
 use crate::report::Progress;
+pub(crate) use body::BodyWriter;
 pub use check::{CheckReport, Problem};
 pub use destination::{Address, Destination};
 pub use format::Summary;
-pub(crate) use format::{Extent, Label, Segment, Snapshot};
+pub(crate) use format::{Extent, Label, Segment, Snapshot, is_header};
 pub use fuzzing::fuzz;
 pub use key::Key;
 pub use names::RunId;
 use names::{CATALOGUE, RECORDS, Record, parse_record, record_name};
+pub(crate) use names::{HEADER, repository_prefix};
 pub use open::InitReport;
 pub use prune::{PruneReport, Retention};
 pub(crate) use reader::BodyReader;
-pub(crate) use writer::{BodyWriter, Run};
+pub(crate) use writer::{Bases, Run};
 
 type Records = trellis_spec::backup::Records<RunId>;
 
@@ -110,6 +115,23 @@ impl Repository {
 
     pub(crate) async fn snapshot(&self, run: RunId) -> Result<Snapshot> {
         self.record((run, Kind::Snapshot)).await
+    }
+
+    /// The details of the newest readable snapshot.
+    pub(crate) async fn newest_details(&self) -> Result<Option<serde_json::Value>> {
+        for run in self.records().await?.snapshots().into_iter().rev() {
+            if let Ok(snapshot) = split_damage(self.snapshot(run).await)? {
+                return Ok(Some(snapshot.details));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether a snapshot has been deleted. A prune does that before it deletes any of the snapshot's files.
+    pub(crate) async fn is_pruned(&self, run: RunId) -> Result<bool> {
+        let name = record_name((run, Kind::Snapshot));
+        let start = split_damage(self.destination.get(&name, Some(0..1)).await)?;
+        Ok(matches!(start, Ok(None)))
     }
 
     pub(crate) async fn entries<T: DeserializeOwned>(&self, segment: &Segment) -> Result<Vec<T>> {

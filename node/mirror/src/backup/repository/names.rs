@@ -5,11 +5,11 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use trellis_spec::backup::Kind;
 
-pub(super) const HEADER: &str = "repository";
+pub(crate) const HEADER: &str = "repository";
 pub(super) const RECORDS: &str = "snapshots";
 pub(super) const PACKS: &str = "packs";
 pub(super) const CATALOGUE: &str = "catalogue";
-/// Has an empty file for each pack or segment that new snapshots should not reuse.
+/// Has a file for each pack or segment that new snapshots should not reuse. It is empty unless damage is the reason.
 pub(super) const RETIRED: &str = "retired";
 /// The suffix of a file in a directory until it is complete.
 pub(super) const TEMPORARY: &str = ".tmp";
@@ -33,6 +33,14 @@ pub(super) struct FileId {
 }
 
 pub(super) type Record = (RunId, Kind);
+
+/// Why a run has ended without a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
+    Stopped,
+    /// The destination had no space.
+    Full,
+}
 
 impl RunId {
     fn parse(text: &str) -> Option<RunId> {
@@ -87,10 +95,39 @@ pub(super) fn parse_record(name: &str) -> Option<Record> {
     (record_name(record) == name).then_some(record)
 }
 
+pub(super) fn ending_name(run: RunId, ending: Ending) -> String {
+    match ending {
+        Ending::Stopped => format!("{RECORDS}/{run}.stopped"),
+        Ending::Full => format!("{RECORDS}/{run}.full"),
+    }
+}
+
+pub(super) fn parse_ending(name: &str) -> Option<(RunId, Ending)> {
+    let run = RunId::parse(name.split_once('/')?.1.split_once('.')?.0)?;
+    let endings = [Ending::Stopped, Ending::Full];
+    let ending = endings.into_iter().find(|ending| ending_name(run, *ending) == name)?;
+    Some((run, ending))
+}
+
+/// The prefix of the repository that an object would belong to, if its key ends like the name of a repository's file.
+pub(crate) fn repository_prefix(key: &str) -> Option<&str> {
+    let is_file = |name: &str| {
+        let is_data = [PACKS, CATALOGUE, RETIRED]
+            .iter()
+            .any(|area| name.split('/').next() == Some(area));
+        (is_data && FileId::from_name(name).is_some()) || parse_record(name).is_some() || parse_ending(name).is_some()
+    };
+    // A name has at most three components.
+    let starts = key.rmatch_indices('/').map(|(index, _)| index + 1).chain([0]);
+    let start = starts.take(3).find(|start| is_file(&key[*start..]))?;
+    Some(&key[..start])
+}
+
 /// The run that a temporary file belongs to.
 pub(super) fn parse_temporary(name: &str) -> Option<RunId> {
     let name = name.strip_suffix(TEMPORARY)?;
     let of_record = parse_record(name).map(|(run, _)| run);
+    let of_record = of_record.or(parse_ending(name).map(|(run, _)| run));
     of_record.or(FileId::from_name(name).map(|file| file.run))
 }
 

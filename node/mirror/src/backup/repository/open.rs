@@ -19,6 +19,7 @@ const KEY_TRIALS_MAX: usize = 8;
 pub struct InitReport {
     pub created: bool,
     pub key_created: bool,
+    pub notes: Vec<String>,
 }
 
 impl Repository {
@@ -35,9 +36,10 @@ impl Repository {
         let records = destination.list(RECORDS).await?;
         let has_records = records.iter().any(|(name, _)| parse_record(name).is_some());
         let exists = has_records || destination.get(HEADER, None).await?.is_some();
-        let report = InitReport {
+        let mut report = InitReport {
             created: !exists,
             key_created: key.is_none(),
+            notes: Vec::new(),
         };
         let key = match key {
             Some(key) => key,
@@ -59,6 +61,7 @@ impl Repository {
             let text = serde_json::to_string(&header).expect("a header is valid JSON") + "\n";
             destination.put(HEADER, text.into()).await?;
         }
+        report.notes.extend(destination.versioning_note().await);
         Ok(report)
     }
 

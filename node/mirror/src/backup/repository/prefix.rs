@@ -1,6 +1,7 @@
-//! A repository under a prefix of a bucket. It uses only PutObject, GetObject, ListObjectsV2 and DeleteObject.
+//! A repository under a prefix of a bucket. It needs only PutObject, GetObject, ListObjectsV2 and DeleteObject.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use hyper::Method;
@@ -9,14 +10,20 @@ use super::format::FILE_MAX_BYTES;
 use super::names::HEADER;
 use crate::client::{Call, Client, Reply};
 use crate::error::{Error, Result};
+use crate::listing::NULL_VERSION;
 use crate::profile::DEFAULT_REGION;
 use crate::xml::Element;
+
+const VERSIONING_NOTE: &str = "the bucket has versioning, so pruning frees no space without a lifecycle rule that expires \
+                               noncurrent versions (docs/operate/backup-schedule.md)";
 
 pub(super) struct Prefix {
     pub(super) client: Client,
     pub(super) bucket: String,
     /// Empty, or ends with a slash.
     pub(super) prefix: String,
+    /// Whether a response has shown that the bucket has versioning.
+    pub(super) is_versioned: AtomicBool,
 }
 
 impl Prefix {
@@ -25,14 +32,48 @@ impl Prefix {
     }
 
     async fn send(&self, call: Call) -> Result<Reply> {
-        Box::pin(self.client.send(call)).await
+        let reply = Box::pin(self.client.send(call)).await?;
+        if reply.header("x-amz-version-id").is_some_and(|id| id != NULL_VERSION) {
+            self.is_versioned.store(true, Ordering::Relaxed);
+        }
+        Ok(reply)
+    }
+
+    /// The warning for a bucket with versioning, unless a lifecycle rule is known to remove the deleted files.
+    pub(super) async fn versioning_note(&self) -> Option<String> {
+        if !self.is_versioned.load(Ordering::Relaxed) {
+            return None;
+        }
+        let call = Call::new("GetBucketLifecycleConfiguration", Method::GET, &self.bucket).query("lifecycle", "");
+        let reply = self.client.send_once(&call).await;
+        let rules = reply.and_then(|reply| reply.xml(&["LifecycleConfiguration"]));
+        let removes_files = |rule: &Element| {
+            let filter = rule.child("Filter").unwrap_or(rule);
+            let filter = filter.child("And").unwrap_or(filter);
+            rule.get("Status") == Some("Enabled")
+                && rule.child("NoncurrentVersionExpiration").is_some()
+                && self.prefix.starts_with(filter.get("Prefix").unwrap_or_default())
+        };
+        let has_rule = rules.is_ok_and(|rules| rules.all("Rule").any(removes_files));
+        (!has_rule).then(|| VERSIONING_NOTE.to_owned())
     }
 
     /// Adds the next step to an error. The result is no rejection, so callers cannot mistake it for one by the source.
     fn explain(&self, error: Error) -> Error {
         let region = error.rejection().and_then(|rejection| rejection.region.as_ref());
-        let advice = if error.has_status(&[507]) || error.to_string().to_lowercase().contains("quota") {
-            "; earlier snapshots are unaffected; free space with `trellis backup prune`, or raise the quota".to_owned()
+        let text = error
+            .rejection()
+            .map(|rejection| format!("{} {}", rejection.code, rejection.message).to_lowercase());
+        // Backblaze B2 calls its quota a cap.
+        let is_full =
+            error.has_status(&[507]) || text.is_some_and(|text| text.contains("quota") || text.contains("storage cap"));
+        let advice = if is_full {
+            let advice =
+                "; earlier snapshots are unaffected; free space with `trellis backup prune`, or raise the quota";
+            match self.is_versioned.load(Ordering::Relaxed) {
+                true => format!("{advice}; {VERSIONING_NOTE}"),
+                false => advice.to_owned(),
+            }
         } else if error.has_code(&["NoSuchBucket"]) {
             "; check the name, or create the repository with `trellis backup init`".to_owned()
         } else if error.has_code(&["InvalidObjectState"]) {
@@ -42,10 +83,14 @@ impl Prefix {
         } else {
             String::new()
         };
-        Error::Other(format!(
+        let message = format!(
             "cannot use the repository in the bucket {}: {error}{advice}",
             self.bucket
-        ))
+        );
+        match is_full {
+            true => Error::Full(message),
+            false => Error::Other(message),
+        }
     }
 
     /// Creates the bucket unless it exists.
@@ -127,9 +172,13 @@ impl Prefix {
         }
     }
 
+    /// Fails with [`Error::Unavailable`] if the retries were exhausted.
     pub(super) async fn delete(&self, name: &str) -> Result<()> {
         match self.send(self.call("DeleteObject", Method::DELETE, name)).await {
-            Err(error) if !error.has_code(&["NoSuchKey"]) => Err(self.explain(error)),
+            Err(Error::Unavailable(cause)) => Err(Error::Unavailable(format!("cannot delete {name}: {cause}"))),
+            Err(error) if !error.has_code(&["NoSuchKey"]) => {
+                Err(Error::Other(format!("cannot delete {name}: {}", self.explain(error))))
+            }
             Ok(_) | Err(_) => Ok(()),
         }
     }

@@ -2,21 +2,26 @@
 //!
 //! None of its writes has to succeed, so it also works on a full disk.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use trellis_spec::backup::Kind;
 
+use super::endings::Endings;
 use super::format::Usages;
 use super::inventory::Inventory;
-use super::names::{CATALOGUE, PACKS, RECORDS, RETIRED, record_name};
-use super::{ATTEMPTS_MAX, Records, Repository, RunId, Summary, split_damage};
+use super::names::{CATALOGUE, FileId, PACKS, RECORDS, RETIRED, ending_name, record_name};
+use super::{ATTEMPTS_MAX, Problem, Records, Repository, RunId, Summary, split_damage};
 use crate::error::{Error, Result};
 use crate::xml::format_time;
 
 const DELETIONS_MAX: usize = 8;
+/// A prune ends once this many deletions have exhausted their retries.
+const OUTAGES_MAX: usize = 16;
+/// The number of damaged or undeletable files that a report names.
+const PROBLEMS_MAX: usize = 100;
 /// A smaller pack is not worth copying again.
 const SPARSE_MIN_BYTES: u64 = 1 << 20;
 
@@ -36,6 +41,15 @@ pub struct PruneReport {
     pub files: u64,
     pub bytes: u64,
     pub notes: Vec<String>,
+    /// The damage that was found, and the first files that could not be deleted. The prune has failed if there are any.
+    pub problems: Vec<String>,
+}
+
+impl PruneReport {
+    fn add_problem(&mut self, problem: String) {
+        self.problems
+            .extend((self.problems.len() < PROBLEMS_MAX).then_some(problem));
+    }
 }
 
 impl Retention {
@@ -69,29 +83,28 @@ impl Repository {
     /// Deletes the snapshots that the retention does not keep, and the files that no snapshot or running backup uses.
     pub async fn prune(&self, retention: Retention, dry_run: bool) -> Result<PruneReport> {
         self.require_header()?;
-        let (records, mut report) = (self.records().await?, PruneReport::default());
+        let records = self.records().await?;
         let list = self.summaries(&records).await?;
         if let Some((_, detail)) = list.unreadable.first() {
             return Err(unreadable(detail));
         }
-        let Some(newest) = list.snapshots.last().map(|snapshot| snapshot.id) else {
-            report
-                .notes
-                .push("the repository has no snapshots, so nothing was deleted".to_owned());
-            return Ok(report);
-        };
+        let newest = list.snapshots.last().map(|snapshot| snapshot.id);
         // The files are listed before the records that decide about them. A backup writes its start record before its
         // first file, so every listed file of a running backup is then protected.
         let inventory = self.inventory(&[CATALOGUE, PACKS, RETIRED, RECORDS]).await?;
-        if !inventory.lost_runs(&self.records().await?).is_empty() {
+        if !self.lost_runs(&inventory).await?.is_empty() {
             let message = "nothing was deleted, because the newest snapshot is missing; run `trellis backup check`";
             return Err(Error::Other(message.to_owned()));
         }
-        let current = self.snapshot(newest).await?.usages();
+        let current = match newest {
+            Some(newest) => self.snapshot(newest).await?.usages(),
+            None => Usages::new(),
+        };
+        let mut report = PruneReport::default();
         let is_damaged = self.is_damaged(&current, &inventory).await?;
         if is_damaged {
-            let note = "all snapshots are kept, because the newest one is damaged; run `trellis backup check`";
-            report.notes.push(note.to_owned());
+            let problem = "all snapshots are kept, because the newest one is damaged; run `trellis backup create`";
+            report.add_problem(problem.to_owned());
         }
         let kept = retention.select(&list.snapshots);
         (report.kept, report.removed) = list
@@ -99,18 +112,21 @@ impl Repository {
             .into_iter()
             .partition(|snapshot| is_damaged || kept.contains(&snapshot.id));
         assert!(
-            report.removed.iter().all(|snapshot| snapshot.id != newest),
+            report.removed.iter().all(|snapshot| Some(snapshot.id) != newest),
             "every retention keeps the newest snapshot"
         );
 
         // Records are deleted before files, so that an interrupted prune leaves no snapshot without its data. The roots
         // are listed in between: a backup either finds that its base is gone, or its start record is in this listing.
+        let endings = self.endings().await?;
+        let is_full = endings.is_full(&records);
+        let is_abandoned = |run| is_full && endings.contains(run);
         let (records, usages) = if dry_run {
-            let records = predict(&records, &report.removed);
+            let records = predict(&records, &report.removed, is_abandoned);
             let usages = self.read_roots(&records).await?.ok_or_else(|| self.busy())?;
             (records, usages)
         } else {
-            self.remove_records(&records, &mut report).await?;
+            self.remove_records(&records, is_abandoned, &mut report).await?;
             self.list_roots().await?
         };
         // Otherwise, a store that omits files from a listing would cause the loss of their data.
@@ -122,29 +138,31 @@ impl Repository {
             current.keys().all(|file| usages.contains_key(file)),
             "the newest snapshot is a root, so none of its files is garbage"
         );
-        let garbage = garbage(&inventory, &records, &usages, newest);
-        (report.files, report.bytes) = (garbage.len() as u64, garbage.iter().map(|(_, size)| size).sum());
+        let garbage = garbage(&inventory, &records, &usages, newest, &endings);
+        let damaged = self.report_damage(&usages, &inventory, &mut report).await?;
+        if newest.is_none() && garbage.is_empty() {
+            let note = "the repository has no snapshots, so nothing was deleted";
+            report.notes.push(note.to_owned());
+        }
+        if is_full {
+            self.explain_unfinished(&records, &endings, &mut report);
+        }
         if dry_run {
-            return Ok(report);
+            report.files = garbage.len() as u64;
+            report.bytes = garbage.iter().map(|(_, size)| size).sum();
+        } else {
+            self.delete_files(garbage, &mut report).await?;
+            self.delete_endings(&endings, newest).await;
+            if let Err(error) = self.retire_damaged(damaged, &inventory).await {
+                report.add_problem(format!("the damaged files could not be marked: {error}"));
+            }
+            if let Err(error) = self.retire(sparse(&current, &usages, &inventory), &inventory).await {
+                report.notes.push(format!(
+                    "mostly unused packs could not be marked for replacement: {error}"
+                ));
+            }
         }
-        self.start_progress(garbage.len());
-        let deletions = stream::iter(garbage).map(|(name, _)| async move { self.destination.delete(&name).await });
-        let mut deletions = deletions.buffer_unordered(DELETIONS_MAX);
-        while let Some(result) = deletions.next().await {
-            result?;
-            self.destination.session.progress().done += 1;
-        }
-
-        let mut sparse: Vec<_> = current.into_keys().collect();
-        sparse.retain(|file| {
-            let sizes = inventory.size(PACKS, *file).zip(usages.get(file));
-            sizes.is_some_and(|(size, usage)| size >= SPARSE_MIN_BYTES && u64::from(usage.bytes) < size / 2)
-        });
-        if let Err(error) = self.retire(sparse, &inventory).await {
-            report.notes.push(format!(
-                "mostly unused packs could not be marked for replacement: {error}"
-            ));
-        }
+        report.notes.extend(self.destination.versioning_note().await);
         Ok(report)
     }
 
@@ -160,7 +178,50 @@ impl Repository {
         Ok(false)
     }
 
-    async fn remove_records(&self, records: &Records, report: &mut PruneReport) -> Result<()> {
+    /// Reports and returns the missing and truncated files of snapshots, unless they were reported before.
+    async fn report_damage(
+        &self,
+        usages: &Usages,
+        inventory: &Inventory,
+        report: &mut PruneReport,
+    ) -> Result<Vec<FileId>> {
+        let mut damaged = BTreeMap::new();
+        for (&file, &usage) in usages {
+            // A running backup may have written the file after the listing, so only a read is evidence.
+            if inventory.defect(file, usage).is_some()
+                && !inventory.is_known_damaged(file)
+                && let Err(detail) = split_damage(self.read(&file.name(usage.area())).await)?
+            {
+                damaged.insert(file, Problem::new(detail, None));
+            }
+        }
+        if !damaged.is_empty() {
+            self.attribute(&mut damaged).await?;
+        }
+        for Problem { detail, .. } in damaged.values() {
+            report.add_problem(format!("{detail}; `trellis backup check` lists the affected snapshots"));
+        }
+        Ok(damaged.into_keys().collect())
+    }
+
+    /// Explains how to free the space of runs that were killed, which cannot be distinguished from running ones.
+    fn explain_unfinished(&self, records: &Records, endings: &Endings, report: &mut PruneReport) {
+        let may_be_running = |run| records.is_unfinished(run) && !endings.contains(run);
+        for (run, _) in records.select(|run, kind| kind == Kind::Start && may_be_running(run)) {
+            let path = self.destination.path(&record_name((run, Kind::Cancellation)));
+            report.notes.push(format!(
+                "the files of the run {run} are kept, because it may be in progress; if no backup is running, create the \
+                 empty file {path}, and prune again"
+            ));
+        }
+    }
+
+    async fn remove_records(
+        &self,
+        records: &Records,
+        is_abandoned: impl Fn(RunId) -> bool,
+        report: &mut PruneReport,
+    ) -> Result<()> {
         for run in records.superseded() {
             if let Err(error) = self
                 .destination
@@ -174,17 +235,64 @@ impl Repository {
         }
         // This listing follows the cancellations, so a run's records become obsolete only if its cancellation exists.
         // They are deleted before the old snapshots, because a start record without its snapshot is a running backup.
-        let mut obsolete = self.records().await?.obsolete();
+        let records = self.records().await?;
+        let mut obsolete = records.obsolete();
+        obsolete.extend(records.abandoned(is_abandoned));
         obsolete.extend(report.removed.iter().map(|snapshot| (snapshot.id, Kind::Snapshot)));
-        for record @ (_, kind) in obsolete {
+        let mut undeletable = BTreeSet::new();
+        for record @ (run, kind) in obsolete {
             assert_ne!(
                 kind,
                 Kind::Cancellation,
                 "a cancelled backup may still write its snapshot"
             );
-            self.destination.delete(&record_name(record)).await?;
+            // A record that stays is still a root, and so keeps its files.
+            if !undeletable.contains(&run)
+                && let Err(error) = self.destination.delete(&record_name(record)).await
+            {
+                self.destination.require_presence().await?;
+                report.add_problem(error.to_string());
+                undeletable.insert(run);
+            }
+        }
+        let remaining = report
+            .removed
+            .extract_if(.., |snapshot| undeletable.contains(&snapshot.id));
+        report.kept.extend(remaining);
+        report.kept.sort_by_key(|snapshot| snapshot.id);
+        Ok(())
+    }
+
+    /// Deletes files, and continues past those that cannot be deleted.
+    async fn delete_files(&self, garbage: Vec<(String, u64)>, report: &mut PruneReport) -> Result<()> {
+        self.start_progress(garbage.len());
+        let delete = async |(name, size): (String, u64)| self.destination.delete(&name).await.map(|()| size);
+        let mut deletions = stream::iter(garbage).map(delete).buffer_unordered(DELETIONS_MAX);
+        let mut outages = 0;
+        while let Some(result) = deletions.next().await {
+            self.destination.session.progress().done += 1;
+            match result {
+                Ok(size) => {
+                    report.files += 1;
+                    report.bytes += size;
+                }
+                Err(error) => {
+                    outages += usize::from(matches!(error, Error::Unavailable(_)));
+                    if outages == OUTAGES_MAX {
+                        return Err(error);
+                    }
+                    report.add_problem(error.to_string());
+                }
+            }
         }
         Ok(())
+    }
+
+    /// Deletes the endings that a later snapshot has made irrelevant. One that stays has no effect.
+    async fn delete_endings(&self, endings: &Endings, newest: Option<RunId>) {
+        for (&run, &ending) in endings.0.iter().filter(|(run, _)| Some(**run) < newest) {
+            let _ = self.destination.delete(&ending_name(run, ending)).await;
+        }
     }
 
     async fn list_roots(&self) -> Result<(Records, Usages)> {
@@ -212,26 +320,52 @@ impl Repository {
 }
 
 /// The records that would remain after [`Repository::remove_records`].
-fn predict(records: &Records, removed: &[Summary]) -> Records {
-    let (obsolete, mut runs) = (records.obsolete(), records.superseded());
+fn predict(records: &Records, removed: &[Summary], is_abandoned: impl Fn(RunId) -> bool) -> Records {
+    let obsolete = [records.obsolete(), records.abandoned(is_abandoned)].concat();
+    let mut runs = records.superseded();
     runs.extend(removed.iter().map(|snapshot| snapshot.id));
     Records::from_iter(records.select(|run, kind| !runs.contains(&run) && !obsolete.contains(&(run, kind))))
 }
 
 /// The names and sizes of the files to delete.
-fn garbage(inventory: &Inventory, records: &Records, usages: &Usages, newest: RunId) -> Vec<(String, u64)> {
+fn garbage(
+    inventory: &Inventory,
+    records: &Records,
+    usages: &Usages,
+    newest: Option<RunId>,
+    endings: &Endings,
+) -> Vec<(String, u64)> {
+    let has_failed = |run| {
+        endings.contains(run)
+            || !records
+                .select(|other, kind| (other, kind) == (run, Kind::Cancellation))
+                .is_empty()
+    };
+    // Without any snapshot, the files of other runs may be all that is left of lost snapshots.
+    let is_garbage = |run, is_used| records.is_garbage(run, is_used) && (newest.is_some() || has_failed(run));
     let mut garbage = Vec::new();
     for (area, files) in &inventory.areas {
         let unused = files
             .iter()
-            .filter(|(file, _)| records.is_garbage(file.run, usages.contains_key(*file)));
+            .filter(|(file, _)| is_garbage(file.run, usages.contains_key(*file)));
         garbage.extend(unused.map(|(file, size)| (file.name(area), *size)));
     }
     for (run, name, size) in &inventory.temporary {
         // A later run may be writing its start record.
-        if run.sequence <= newest.sequence && records.is_garbage(*run, false) {
+        let has_started = newest.is_some_and(|newest| run.sequence <= newest.sequence) || has_failed(*run);
+        if has_started && is_garbage(*run, false) {
             garbage.push((name.clone(), *size));
         }
     }
     garbage
+}
+
+/// The packs of the newest snapshot of which no root uses half.
+fn sparse(current: &Usages, usages: &Usages, inventory: &Inventory) -> Vec<FileId> {
+    let is_sparse = |file: &FileId| {
+        let sizes = inventory.size(PACKS, *file).zip(usages.get(file));
+        let is_intact = inventory.defect(*file, current[file]).is_none();
+        is_intact && sizes.is_some_and(|(size, usage)| size >= SPARSE_MIN_BYTES && u64::from(usage.bytes) < size / 2)
+    };
+    current.keys().copied().filter(is_sparse).collect()
 }

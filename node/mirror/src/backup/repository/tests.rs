@@ -299,6 +299,32 @@ async fn full_disk_leaves_no_snapshot_and_the_checkpoint_survives_a_prune() {
 }
 
 #[tokio::test]
+async fn files_of_ended_runs_are_freed_only_if_the_destination_is_full() {
+    let (fixture, repository) = Fixture::new().await;
+    let stopped = start(&repository).await;
+    stopped
+        .checkpoint(&snapshot(&[store(&stopped, 1).await]))
+        .await
+        .unwrap();
+    stopped.end().await;
+    assert_eq!(repository.prune(NEWEST, false).await.unwrap().files, 0);
+
+    let killed = start(&repository).await;
+    killed.checkpoint(&snapshot(&[store(&killed, 2).await])).await.unwrap();
+    let name = names::ending_name(RunId { sequence: 3, nonce: 0 }, names::Ending::Full);
+    fs::write(fixture.path(&name), "").unwrap();
+    let report = repository.prune(NEWEST, false).await.unwrap();
+    assert!(
+        report.notes.iter().any(|note| note.contains(".cancelled")),
+        "{report:#?}"
+    );
+    // The start record of the second run reserves the files of the first.
+    assert_eq!(report.files, 0);
+    killed.end().await;
+    assert_eq!(repository.prune(NEWEST, false).await.unwrap().files, 4);
+}
+
+#[tokio::test]
 async fn prune_keeps_the_base_of_a_running_backup_and_cancels_a_superseded_one() {
     let (fixture, repository) = Fixture::new().await;
     let base = back_up(&repository, &[1]).await;

@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use bytes::Bytes;
 use serde::Serialize;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 use trellis_locks::Mutex;
 use trellis_spec::backup::Kind;
 
 use super::format::encode;
 use super::key::stored_bytes;
-use super::names::{CATALOGUE, FileId, PACKS, RETIRED, record_name};
-use super::{ATTEMPTS_MAX, Extent, Label, Repository, RunId, Segment, Snapshot, Summary};
+use super::names::{CATALOGUE, Ending, FileId, PACKS, RETIRED, ending_name, record_name};
+use super::{ATTEMPTS_MAX, BodyWriter, Extent, Label, Repository, RunId, Segment, Snapshot, Summary};
 use crate::error::{Error, Result};
 
 pub(super) const PACK_MAX_BYTES: usize = 8 << 20;
@@ -22,7 +23,7 @@ const SMALL_BODY_MAX_BYTES: u64 = 1 << 20;
 /// Each large body and each upload holds up to one pack in memory.
 const LARGE_BODIES_MAX: usize = 6;
 const UPLOADS_MAX: usize = 4;
-/// A run that reuses more files of a bucket than this does not list them to find missing ones.
+/// A run that reuses more files of a bucket than this does not list them to find missing ones. A prune does.
 const LISTED_MAX_FILES: usize = 10_000;
 
 /// The records whose segments and bodies a run may reuse.
@@ -33,6 +34,16 @@ pub(crate) struct Bases {
     /// The newest checkpoint, unless a snapshot is newer.
     pub(crate) checkpoint: Option<Snapshot>,
 }
+
+/// Old data has outlived its first pack, and is likely to stay. It gets separate packs, which then need no retirement.
+#[derive(Clone, Copy)]
+pub(super) enum Age {
+    New,
+    Old,
+}
+
+/// A pack that is being filled, and its plaintext.
+type OpenPack = (FileId, Vec<u8>);
 
 /// A backup in progress.
 #[derive(Clone)]
@@ -45,8 +56,12 @@ struct State {
     reserved: BTreeMap<FileId, bool>,
     next_file: AtomicU32,
     checkpoints: AtomicU32,
-    /// The pack that collects small bodies.
-    shared_pack: Mutex<Option<(FileId, Vec<u8>)>>,
+    /// No record uses the files from this number on.
+    first_unpublished: AtomicU32,
+    /// Whether the snapshot may have been written.
+    may_have_snapshot: AtomicBool,
+    /// The packs that collect small bodies, by their [`Age`].
+    shared_packs: Mutex<[Option<OpenPack>; 2]>,
     large_bodies: Arc<Semaphore>,
     uploads: watch::Sender<Uploads>,
 }
@@ -57,16 +72,8 @@ struct Uploads {
     bytes: u64,
     /// The first error. No record is written after it.
     failure: Option<String>,
-}
-
-/// Stores one body. Dropping it leaves at most unreferenced packs.
-pub(crate) struct BodyWriter {
-    run: Run,
-    /// The expected bytes that are not in `extents` yet.
-    remaining: u64,
-    buffer: Vec<u8>,
-    extents: Vec<Extent>,
-    _permit: Option<OwnedSemaphorePermit>,
+    /// Whether a write has failed for lack of space.
+    is_full: bool,
 }
 
 impl Repository {
@@ -87,6 +94,7 @@ impl Repository {
         // The catalogue also shows the runs whose snapshots were lost.
         let mut runs = self.inventory(&[CATALOGUE]).await?.runs();
         runs.extend(records.select(|_, _| true).pop().map(|(run, _)| run));
+        runs.extend(self.endings().await?.0.into_keys());
         let last = runs.last().map_or(0, |run| run.sequence);
         let id = RunId {
             sequence: last.saturating_add(1),
@@ -118,7 +126,11 @@ impl Repository {
         }
         start.segments.sort_by_key(|segment| segment.file);
         start.segments.dedup_by_key(|segment| segment.file);
-        self.write_record((id, Kind::Start), &start).await?;
+        let result = self.write_record((id, Kind::Start), &start).await;
+        if let Err(Error::Full(_)) = result {
+            let _ = self.destination.put(&ending_name(id, Ending::Full), Bytes::new()).await;
+        }
+        result?;
         let records = self.records().await?;
         if !used.into_iter().all(|base| records.confirms(base)) {
             return Ok(None);
@@ -139,7 +151,9 @@ impl Repository {
                 .collect(),
             next_file: AtomicU32::new(0),
             checkpoints: AtomicU32::new(0),
-            shared_pack: Mutex::default(),
+            first_unpublished: AtomicU32::new(0),
+            may_have_snapshot: AtomicBool::new(false),
+            shared_packs: Mutex::default(),
             large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_MAX)),
             uploads: watch::Sender::new(Uploads::default()),
         };
@@ -172,13 +186,11 @@ impl Run {
             true => Arc::clone(&self.0.large_bodies).acquire_owned().await.ok(),
             false => None,
         };
-        BodyWriter {
-            run: self.clone(),
-            remaining: size,
-            buffer: Vec::new(),
-            extents: Vec::new(),
-            _permit: permit,
-        }
+        BodyWriter::new(self.clone(), size, permit)
+    }
+
+    pub(crate) fn repository(&self) -> &Repository {
+        &self.0.repository
     }
 
     /// Stores catalogue entries. `extents` are all those in the entries.
@@ -215,6 +227,33 @@ impl Run {
         Ok(snapshot.summary)
     }
 
+    /// Records that the run ends without a snapshot, so that a prune can free its files if the destination is full. The
+    /// caller must write nothing more. Without this record, the files stay until a later run has a snapshot.
+    pub(crate) async fn end(&self) {
+        let state = &*self.0;
+        let destination = &state.repository.destination;
+        let _ = self.wait_until(|uploads| uploads.in_flight.is_empty()).await;
+        let is_full = state.uploads.borrow().is_full;
+        // After any other failure of an upload, a further write would only delay the error.
+        if state.may_have_snapshot.load(Ordering::Relaxed) || (self.failure().is_some() && !is_full) {
+            return;
+        }
+        let name = ending_name(state.id, if is_full { Ending::Full } else { Ending::Stopped });
+        if !matches!(destination.put(&name, Bytes::new()).await, Err(Error::Full(_))) {
+            return;
+        }
+        // Even an empty file does not fit. No record can use these packs, because the run writes no further one.
+        for number in state.first_unpublished.load(Ordering::Relaxed)..state.next_file.load(Ordering::Relaxed) {
+            let file = FileId { run: state.id, number };
+            if destination.delete(&file.name(PACKS)).await.is_err() {
+                break;
+            }
+        }
+        let _ = destination
+            .put(&ending_name(state.id, Ending::Full), Bytes::new())
+            .await;
+    }
+
     async fn publish(&self, kind: Kind, content: &Snapshot) -> Result<()> {
         let State {
             repository,
@@ -235,7 +274,18 @@ impl Run {
         if !repository.records().await?.is_unfinished(*id) {
             return Err(cancelled());
         }
-        repository.write_record((*id, kind), content).await?;
+        // These are set first, because a write that fails can have taken effect.
+        let file_count = self.0.next_file.load(Ordering::Relaxed);
+        self.0.first_unpublished.store(file_count, Ordering::Relaxed);
+        self.0
+            .may_have_snapshot
+            .store(kind == Kind::Snapshot, Ordering::Relaxed);
+        let result = repository.write_record((*id, kind), content).await;
+        if let Err(Error::Full(_)) = result {
+            self.0.may_have_snapshot.store(false, Ordering::Relaxed);
+            self.0.uploads.send_modify(|uploads| uploads.is_full = true);
+        }
+        result?;
         repository
             .records()
             .await?
@@ -269,14 +319,15 @@ impl Run {
     }
 
     /// Adds at most a pack's size of data to a pack.
-    fn append(&self, data: Vec<u8>) -> Extent {
+    pub(super) fn append(&self, data: Vec<u8>, age: Age) -> Extent {
         let length = data.len() as u32;
         if data.len() >= SEPARATE_MIN_BYTES {
             let file = self.new_file();
             self.upload(PACKS, file, data);
             return Extent(file, 0, length);
         }
-        let mut shared = self.0.shared_pack.lock();
+        let mut shared_packs = self.0.shared_packs.lock();
+        let shared = &mut shared_packs[age as usize];
         if let Some((file, full)) = shared.take_if(|(_, pack)| pack.len() + data.len() > PACK_MAX_BYTES) {
             self.upload(PACKS, file, full);
         }
@@ -299,6 +350,7 @@ impl Run {
             state.uploads.send_modify(|uploads| {
                 uploads.in_flight.remove(&file);
                 if let Err(error) = result {
+                    uploads.is_full |= matches!(error, Error::Full(_));
                     uploads.failure.get_or_insert(error.to_string());
                 }
             });
@@ -309,8 +361,8 @@ impl Run {
     /// Waits until all data that was added before the call is durable.
     async fn flush(&self) -> Result<()> {
         let pending = {
-            let mut shared = self.0.shared_pack.lock();
-            if let Some((file, pack)) = shared.take() {
+            let mut shared_packs = self.0.shared_packs.lock();
+            for (file, pack) in shared_packs.iter_mut().filter_map(Option::take) {
                 self.upload(PACKS, file, pack);
             }
             self.0.uploads.borrow().in_flight.clone()
@@ -319,45 +371,12 @@ impl Run {
             .await
     }
 
-    async fn wait_for_capacity(&self) -> Result<()> {
+    pub(super) async fn wait_for_capacity(&self) -> Result<()> {
         self.wait_until(|uploads| uploads.in_flight.len() < UPLOADS_MAX).await
     }
 
     async fn wait_until(&self, condition: impl Fn(&Uploads) -> bool + Send) -> Result<()> {
         drop(self.0.uploads.subscribe().wait_for(condition).await);
         self.failure().map_or(Ok(()), Err)
-    }
-}
-
-impl BodyWriter {
-    pub(crate) async fn write(&mut self, mut bytes: &[u8]) -> Result<()> {
-        while !bytes.is_empty() {
-            if self.buffer.is_empty() {
-                self.buffer
-                    .reserve_exact(stored_bytes(self.remaining.min(PACK_MAX_BYTES as u64) as usize));
-            }
-            let (head, rest) = bytes.split_at(bytes.len().min(PACK_MAX_BYTES - self.buffer.len()));
-            self.buffer.extend_from_slice(head);
-            bytes = rest;
-            if self.buffer.len() == PACK_MAX_BYTES {
-                self.store().await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the location of the body, which is durable after the next checkpoint or snapshot.
-    pub(crate) async fn finish(mut self) -> Result<Vec<Extent>> {
-        if !self.buffer.is_empty() {
-            self.store().await?;
-        }
-        Ok(self.extents)
-    }
-
-    async fn store(&mut self) -> Result<()> {
-        self.run.wait_for_capacity().await?;
-        self.remaining = self.remaining.saturating_sub(self.buffer.len() as u64);
-        self.extents.push(self.run.append(std::mem::take(&mut self.buffer)));
-        Ok(())
     }
 }

@@ -161,7 +161,7 @@ impl File {
                         .write_all(&bytes)
                         .map_err(|error| self.error(&error))?,
                     Ok(None) => break,
-                    Err(error @ Error::Corrupt(_)) => return Err(error),
+                    Err(error @ Error::Corrupt(_)) => return self.context.require_snapshot().await.and(Err(error)),
                     Err(error) => return Err(self.context.halt(&error)),
                 }
             }

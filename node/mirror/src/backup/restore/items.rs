@@ -1,5 +1,7 @@
 //! Restores K2V items. A write has the target's causality token, so it replaces exactly the values that were read.
 
+use std::collections::BTreeSet;
+
 use futures_util::{StreamExt, TryStreamExt, stream};
 use hyper::Method;
 use serde_json::json;
@@ -35,7 +37,14 @@ impl Restore {
         };
         job.session.start_phase(&job.source.name, Phase::Items, total);
         for range in ranges {
-            let writes = stream::iter(self.read::<StoredItem>(range).await?).map(|item| write_item(job, client, item));
+            let mut items = self.read::<StoredItem>(range).await?;
+            for item in items.extract_if(.., |item| item.error.is_some()) {
+                let cause = item.error.unwrap_or_default();
+                let detail = format!("the backup could not read a K2V item: {cause}");
+                self.context
+                    .report_missing(&job.source.name, Some(&item.partition), detail);
+            }
+            let writes = stream::iter(items).map(|item| write_item(job, client, item));
             writes
                 .buffer_unordered(job.options().concurrency as usize)
                 .try_collect::<()>()
@@ -46,17 +55,22 @@ impl Restore {
 }
 
 async fn write_item(job: &Job, client: &Client, item: StoredItem) -> Result<()> {
-    let existing = read_item(job, client, &item).await?;
-    let (token, values) = existing.map(|existing| (existing.ct, existing.v)).unwrap_or_default();
+    let (token, values) = match read_item(job, client, &item).await {
+        Ok(Some(existing)) => (existing.ct, Some(existing.v)),
+        Ok(None) => (None, Some(BTreeSet::new())),
+        Err(error) => (Some(error.corrupt_item().ok_or(error)?.token), None),
+    };
     job.session.progress().done += 1;
-    if values == item.values {
+    if values.as_ref() == Some(&item.values) {
         return Ok(());
     }
-    if !job.options().overwrites() && values.difference(&item.values).any(Option::is_some) {
-        job.conflict(
-            Some(&item.partition),
-            &format!("K2V item with the sort key {:?}", item.sort_key),
-        );
+    let has_other_value = values
+        .as_ref()
+        .is_none_or(|values| values.difference(&item.values).any(Option::is_some));
+    if !job.options().overwrites() && has_other_value {
+        let state = if values.is_some() { "" } else { "unreadable " };
+        let subject = format!("{state}K2V item with the sort key {:?}", item.sort_key);
+        job.conflict(Some(&item.partition), &subject);
         return Ok(());
     }
     let write = |v| Write {

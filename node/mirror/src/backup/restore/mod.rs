@@ -1,10 +1,16 @@
 //! Restores a snapshot. A damaged file affects only the versions that it holds, and each of those is reported.
 
 mod directory;
+mod expiry;
 mod items;
+mod journal;
+mod policy;
+mod selection;
+mod settings;
 mod store;
 mod view;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -12,23 +18,16 @@ use trellis_env::Boxed;
 use trellis_s3api::object::unhex;
 
 use super::entry::{Configuration, Details, Record, StoredBucket, StoredItem, StoredVersion, ranges};
-use super::repository::{Label, Repository, RunId, Segment, SnapshotList, Summary};
+use super::repository::{Label, Repository, RunId, Segment, Summary};
 use super::{Backup, spawn};
 use crate::error::{Error, Result};
 use crate::listing::NULL_VERSION;
 use crate::report::{Finding, Phase};
 use crate::session::Session;
 use crate::xml::format_time;
+pub use journal::{Journal, Mark};
+pub use selection::Selector;
 pub(crate) use view::{StoredBody, View};
-
-/// Selects a snapshot.
-#[derive(Debug, Clone)]
-pub enum Selector {
-    Newest,
-    /// The newest snapshot that started in this second since the Unix epoch, or earlier.
-    Time(u64),
-    Id(String),
-}
 
 /// The part of a snapshot to restore.
 #[derive(Debug, Clone, Default)]
@@ -44,6 +43,10 @@ pub struct Scope {
 /// A snapshot that is ready to be restored.
 pub struct Restore {
     pub summary: Summary,
+    /// The current IDs of restored roles, by their IDs in the snapshot.
+    pub new_ids: BTreeMap<String, String>,
+    /// The policy that the configuration has for each of its buckets.
+    pub exported_policies: BTreeMap<String, Option<String>>,
     context: Context,
     scope: Scope,
     details: Details,
@@ -55,13 +58,16 @@ pub struct Restore {
 struct Context {
     session: Arc<Session>,
     repository: Repository,
+    snapshot: RunId,
     log: fn(&Finding),
 }
 
 impl Backup {
     /// Reads a snapshot. `log` receives every missing or renamed object, whereas a report keeps only the first ones.
     pub async fn select(&self, selector: &Selector, scope: Scope, log: fn(&Finding)) -> Result<Restore> {
-        let id = choose(&self.repository.snapshots().await?, selector).map_err(Error::Other)?;
+        let list = self.repository.snapshots().await?;
+        let (id, note) = selection::choose(&list, selector, self.session.now_ms()).map_err(Error::Other)?;
+        note.inspect(|note| self.note(note));
         let snapshot = self.repository.snapshot(id).await?;
         let mut details: Details = serde_json::from_value(snapshot.details).map_err(|error| {
             Error::Other(format!(
@@ -89,10 +95,13 @@ impl Backup {
         let context = Context {
             session: Arc::clone(&self.session),
             repository: self.repository.clone(),
+            snapshot: id,
             log,
         };
         Ok(Restore {
             summary: snapshot.summary,
+            new_ids: BTreeMap::new(),
+            exported_policies: BTreeMap::new(),
             context,
             scope,
             details,
@@ -101,36 +110,26 @@ impl Backup {
     }
 }
 
-/// Never substitutes an older snapshot for one that is unreadable, because that could overwrite newer data.
-fn choose(list: &SnapshotList, selector: &Selector) -> std::result::Result<RunId, String> {
-    let index = list.snapshots.iter().rposition(|summary| match selector {
-        Selector::Newest => true,
-        Selector::Time(time_s) => summary.time_ms / 1000 <= *time_s,
-        Selector::Id(id) => summary.id.to_string() == *id,
-    });
-    let chosen = index.map(|index| list.snapshots[index].id);
-    let next = list.snapshots.get(index.map_or(0, |index| index + 1));
-    let unreadable = list.unreadable.iter().find(|(id, _)| match selector {
-        Selector::Id(wanted) => id.to_string() == *wanted,
-        Selector::Newest | Selector::Time(_) => Some(*id) > chosen && next.is_none_or(|next| *id < next.id),
-    });
-    match (unreadable, chosen, next) {
-        (Some((id, cause)), ..) => Err(format!(
-            "snapshot {id} is unreadable; pass another ID from `trellis backup snapshots` with --at: {cause}"
-        )),
-        (None, Some(id), _) => Ok(id),
-        (None, None, Some(oldest)) => Err(format!(
-            "no snapshot matches --at; the oldest is from {}, and `trellis backup snapshots` lists all",
-            format_time(oldest.time_ms)
-        )),
-        (None, None, None) => Err("the repository has no snapshot; `trellis backup create` adds one".to_owned()),
-    }
-}
-
 impl Restore {
     /// The exported configuration of the cluster; empty if the snapshot has none.
     pub fn configuration(&self) -> &Configuration {
         &self.details.configuration
+    }
+
+    /// The names of the roles in the configuration, by their IDs. Snapshots of 0.3.0 and earlier have none.
+    pub fn roles(&self) -> &BTreeMap<String, String> {
+        &self.details.roles
+    }
+
+    /// Whether the restore of a bucket also covers the setting with this query parameter, or its absence.
+    pub fn covers_setting(&self, bucket: &str, setting: &str) -> bool {
+        let stored = self.details.buckets.get(bucket).filter(|stored| stored.error.is_none());
+        stored.is_some_and(|stored| {
+            stored
+                .settings
+                .get(setting)
+                .is_none_or(|document| !document.body.is_empty())
+        })
     }
 
     /// The buckets that can be restored. Reports those that the backup missed, entirely or in part.
@@ -167,9 +166,12 @@ impl Restore {
 
     /// The ranges of a bucket that may have records in the scope.
     fn ranges<R: Record>(&self, bucket: &str) -> Vec<&[Segment]> {
-        let prefix = &self.scope.prefix;
+        self.ranges_with::<R>(bucket, &self.scope.prefix)
+    }
+
+    fn ranges_with<R: Record>(&self, bucket: &str, prefix: &str) -> Vec<&[Segment]> {
         let is_selected = |label: &Label| {
-            let has_prefix = label.last >= *prefix && (label.first < *prefix || label.first.starts_with(prefix));
+            let has_prefix = *label.last >= *prefix && (*label.first < *prefix || label.first.starts_with(prefix));
             label.bucket == bucket
                 && label.kind == R::KIND
                 && (prefix.is_empty() || (R::KIND == StoredVersion::KIND && has_prefix))
@@ -186,6 +188,7 @@ impl Restore {
             match self.context.repository.entries::<R>(segment).await {
                 Ok(entries) => records.extend(entries),
                 Err(Error::Corrupt(cause)) => {
+                    self.context.require_snapshot().await?;
                     let detail = format!("{}: {cause}", describe_range(&segment.label));
                     self.context.report_missing(&segment.label.bucket, None, detail);
                 }
@@ -262,6 +265,19 @@ impl Context {
             self.report_version(bucket, version, &format!("the backup could not read it: {error}"));
         }
         version.error.is_none()
+    }
+
+    /// Ends the run if a prune has deleted the snapshot. Its missing files must then not be skipped like damaged ones,
+    /// because another snapshot could not fill the gap below a later version.
+    async fn require_snapshot(&self) -> Result<()> {
+        match self.repository.is_pruned(self.snapshot).await {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(self.halt(&Error::Other(format!(
+                "a prune has deleted snapshot {} during the restore; stop the backup's schedule, and restore another snapshot",
+                self.snapshot
+            )))),
+            Err(error) => Err(self.halt(&error)),
+        }
     }
 
     /// Ends the run, and returns an error that is not retried.

@@ -7,8 +7,10 @@ use futures_util::future::join_all;
 use hyper::Method;
 use trellis_locks::Mutex;
 
-use super::Restore;
+use super::policy::Policy;
+use super::settings::{self, Pending};
 use super::view::{Content, History, View};
+use super::{Journal, Mark, Restore};
 use crate::backup::entry::{StoredBucket, StoredVersion};
 use crate::backup::unless_stopped;
 use crate::bucket::{Bucket, Versioning};
@@ -16,45 +18,56 @@ use crate::client::Client;
 use crate::error::Result;
 use crate::job::Job;
 use crate::listing::{KeyVersions, VERSION_ROOTS};
-use crate::loss::Loss;
 use crate::profile::Profile;
 use crate::run::list_buckets;
-use crate::settings::{COPIED, PUBLIC_ACCESS_BLOCK};
+use crate::settings::{POLICY, PUBLIC_ACCESS_BLOCK};
 use crate::xml::Element;
 
-/// The settings that can publish or expire objects, and are removed if the snapshot does not have them.
-const REMOVED_SETTINGS: [&str; 4] = ["cors", "website", "lifecycle", "policy"];
-
 /// The restore of one bucket.
-struct Target {
-    job: Job,
-    view: Arc<View>,
+pub(super) struct Target {
+    pub(super) job: Job,
+    pub(super) view: Arc<View>,
+    /// Whether this run, or an interrupted one, has created the bucket.
+    pub(super) is_created: bool,
+    /// `None` if the bucket keeps its settings.
+    pub(super) pending: Option<Pending>,
     /// Whether the scope was empty in the store, so that keys need no lookup.
     was_empty: bool,
-    gets_settings: bool,
     /// The owner of the bucket in the snapshot.
     owner: Option<String>,
-    /// The public access block, if a [relaxed](relax_block) one applies until the end.
-    postponed_block: Option<String>,
+}
+
+/// The store that receives the buckets.
+struct Store<'a> {
+    s3: Client,
+    k2v: Option<Client>,
+    keeps_times: bool,
+    journal: &'a Journal,
 }
 
 impl Restore {
     /// Restores into a store. Returns whether the store has all intact objects, so that rules and quotas may take effect.
-    pub async fn write_store(&self, profile: &Profile) -> bool {
-        let result = Box::pin(self.write_buckets(profile)).await;
+    pub async fn write_store(&self, profile: &Profile, journal: &Journal) -> bool {
+        let result = Box::pin(self.write_buckets(profile, journal)).await;
         result
             .inspect_err(|error| self.context.session.halt(error.to_string()))
             .unwrap_or(false)
     }
 
-    async fn write_buckets(&self, profile: &Profile) -> Result<bool> {
+    async fn write_buckets(&self, profile: &Profile, journal: &Journal) -> Result<bool> {
         let session = &self.context.session;
-        let (s3, k2v) = (Client::s3(session, profile)?, Client::k2v(session, profile)?);
-        let keeps_times = unless_stopped(session, list_buckets(&s3, false)).await?.keeps_times;
+        let s3 = Client::s3(session, profile)?;
+        let store = Store {
+            k2v: Client::k2v(session, profile)?,
+            keeps_times: unless_stopped(session, list_buckets(&s3, false)).await?.keeps_times,
+            s3,
+            journal,
+        };
         let mut is_finished = true;
         for (name, stored) in self.buckets() {
-            let result = match unless_stopped(session, Box::pin(self.prepare(&s3, name, stored, keeps_times))).await {
-                Ok(target) => Box::pin(self.write_bucket(&Arc::new(target), k2v.as_ref())).await,
+            let result = match unless_stopped(session, Box::pin(self.prepare(&store, name, stored))).await {
+                Ok(Some(target)) => Box::pin(self.write_bucket(&Arc::new(target), &store)).await,
+                Ok(None) => Ok(true),
                 Err(error) => Err(error),
             };
             is_finished &= matches!(result, Ok(true));
@@ -63,19 +76,32 @@ impl Restore {
         Ok(is_finished && !session.stop.is_cancelled())
     }
 
-    async fn prepare(&self, client: &Client, name: &str, stored: &StoredBucket, keeps_times: bool) -> Result<Target> {
-        let (mut destination, mut bucket) = (Bucket::open(client, name).await?, stored.clone());
-        let gets_settings = !destination.exists || self.scope.with_settings;
-        let postponed_block = match bucket.settings.get_mut(PUBLIC_ACCESS_BLOCK.query) {
-            Some(block) if gets_settings => relax_block(&mut block.body, &destination).await?,
+    /// Makes a bucket ready for its objects. Returns `None` if an interrupted run has already written them.
+    async fn prepare(&self, store: &Store<'_>, name: &str, stored: &StoredBucket) -> Result<Option<Target>> {
+        let journal = store.journal;
+        let mut destination = match Bucket::open(&store.s3, name).await {
+            // Only the final policy denies the restoring key.
+            Err(error) if error.has_code(&["AccessDenied"]) && journal.contains(Mark::Finished(name)) => {
+                return Ok(None);
+            }
+            destination => destination?,
+        };
+        if !destination.exists {
+            journal.insert(Mark::Created(name));
+        }
+        let is_created = journal.contains(Mark::Created(name));
+        let gets_settings = is_created || self.scope.with_settings;
+        let mut bucket = stored.clone();
+        let block = match bucket.settings.get_mut(PUBLIC_ACCESS_BLOCK.query) {
+            Some(block) if gets_settings => settings::relax_block(&mut block.body, &destination).await?,
             Some(_) | None => None,
         };
         let view = Arc::new(View {
             context: self.context.clone(),
-            bucket,
+            bucket: Mutex::new(bucket),
             keys: Mutex::default(),
         });
-        let mut source = client.clone();
+        let mut source = store.s3.clone();
         (source.snapshot, source.profile.name) = (Some(Arc::clone(&view)), "the snapshot".to_owned());
         let source = Bucket::open(&source, name).await?;
         if destination.versioning == Versioning::Unknown {
@@ -85,61 +111,64 @@ impl Restore {
                 Versioning::Off
             };
         }
-        let was_empty = !destination.exists || has_no_versions(&destination, &self.scope.prefix).await?;
-        let mut job = Job::new(source, destination, keeps_times);
+        let mut job = Job::new(source, destination, store.keeps_times);
+        job.reads_copies = !is_created;
+        job.grantees.new_ids.clone_from(&self.new_ids);
+        let policy = Policy::new(stored, self.exported_policies.get(name), &self.new_ids);
+        if journal.contains(Mark::Finished(name)) {
+            if job.destination.read(POLICY, None).await?.obstacle().is_none() {
+                Box::pin(settings::finish(&job, policy.as_ref(), block.as_deref(), journal)).await?;
+            }
+            return Ok(None);
+        }
+        let was_empty = !job.destination.exists || has_no_versions(&job.destination, &self.scope.prefix).await?;
+        settings::plan_versioning(&job, gets_settings, journal);
+        let mut pending = None;
         if gets_settings {
-            remove_later_settings(&job, stored).await?;
-            job.prepare_destination().await?;
+            let policy = Box::pin(settings::restrict(&mut job, stored, policy)).await?;
+            pending = Some(Pending { policy, block });
         } else if self.scope.prefix.is_empty() {
-            job.session.note(
-                "Buckets that already existed keep their settings, even if an interrupted restore created them. --settings \
-                 restores those of the snapshot.",
-            );
+            job.session
+                .note("Buckets that already existed keep their settings. --settings restores those of the snapshot.");
         }
         // The mirror would report the objects of other owners as a loss, even those that still have their owner.
         let owner = job.source.owner.take();
-        Ok(Target {
-            owner,
+        let target = Target {
             job,
             view,
+            is_created,
+            pending,
             was_empty,
-            gets_settings,
-            postponed_block,
-        })
+            owner,
+        };
+        self.check_current_rules(&target).await?;
+        Ok(Some(target))
     }
 
     /// Returns whether the bucket has all intact objects.
-    async fn write_bucket(&self, target: &Arc<Target>, k2v: Option<&Client>) -> Result<bool> {
-        let (job, destination) = (&target.job, &target.job.destination);
+    async fn write_bucket(&self, target: &Arc<Target>, store: &Store<'_>) -> Result<bool> {
+        let job = &target.job;
         let has_all = || job.gaps.load(Ordering::Relaxed) == 0;
         let work = async {
-            self.for_each_key(&destination.name, |versions| {
+            self.for_each_key(&job.destination.name, |versions| {
                 Box::pin(Arc::clone(target).write_key(versions))
             })
             .await?;
             if has_all() && self.scope.prefix.is_empty() {
                 job.abort_labelled_uploads().await?;
             }
-            self.write_items(job, k2v).await?;
-            if target.gets_settings {
-                Box::pin(job.mirror_settings()).await?;
-            }
-            if let Some(block) = target.postponed_block.clone().filter(|_| !job.options().dry_run)
-                && let Some(error) = destination
-                    .try_write(destination.put(PUBLIC_ACCESS_BLOCK, None, block.into_bytes()))
-                    .await?
-            {
-                job.lose(Loss::BucketSettings, None, error);
-            }
-            Ok(())
+            self.write_items(job, store.k2v.as_ref()).await
         };
         let result = unless_stopped(&job.session, work).await;
         let uploads = std::mem::take(&mut *job.uploads.lock());
         join_all(uploads.iter().map(|upload| job.abort_upload(upload))).await;
-        if !target.gets_settings && job.resumption.initialized() {
-            destination.client.send(destination.put_versioning("Suspended")).await?;
+        settings::suspend_versioning(job, store.journal).await?;
+        result?;
+        if let Some(pending) = &target.pending {
+            let settings = Box::pin(self.write_settings(target, pending, store.journal));
+            unless_stopped(&job.session, settings).await?;
         }
-        result.map(|()| has_all())
+        Ok(has_all())
     }
 }
 
@@ -210,51 +239,6 @@ impl Target {
         job.session.progress().done += uncounted as u64;
         Ok(())
     }
-}
-
-/// Removes the settings that were added after the snapshot, before they can affect restored objects.
-async fn remove_later_settings(job: &Job, stored: &StoredBucket) -> Result<()> {
-    let destination = &job.destination;
-    // The policy is first, because it can deny the other requests.
-    for setting in COPIED.into_iter().rev() {
-        let (bucket, name) = (&destination.name, setting.query);
-        if !REMOVED_SETTINGS.contains(&name)
-            || stored.settings.contains_key(name)
-            || destination.read(setting, None).await?.document().is_none()
-        {
-            continue;
-        }
-        if !job.options().overwrite {
-            job.lose(
-                Loss::Conflicts,
-                None,
-                format!("{name}: the snapshot does not have this setting"),
-            );
-        } else if !job.options().dry_run
-            && let Some(error) = destination.try_write(destination.remove(setting)).await?
-        {
-            job.lose(Loss::BucketSettings, None, format!("{name}: {error}"));
-        } else {
-            job.session.note(&format!(
-                "The {name} setting of {bucket} is removed, because the snapshot has none."
-            ));
-        }
-    }
-    Ok(())
-}
-
-/// Lets a public access block accept the public ACLs and the policy that preceded it, and returns the original. The two
-/// settings that deny public access stay. Does nothing if the destination already has another block.
-async fn relax_block(document: &mut String, destination: &Bucket) -> Result<Option<String>> {
-    let mut relaxed = Element::parse(document.as_bytes()).unwrap_or_default();
-    for name in ["BlockPublicAcls", "BlockPublicPolicy"] {
-        if relaxed.get(name).is_some() {
-            relaxed.set(name, "false");
-        }
-    }
-    let reading = destination.read(PUBLIC_ACCESS_BLOCK, None).await?;
-    let is_applicable = reading.obstacle().is_none() && reading.document().is_none_or(|existing| *existing == relaxed);
-    Ok(is_applicable.then(|| std::mem::replace(document, relaxed.to_document())))
 }
 
 /// Whether a bucket is known to have no version with this prefix.

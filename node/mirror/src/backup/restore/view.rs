@@ -14,7 +14,7 @@ use trellis_s3api::object::import::{HAS_ACL, HAS_ANNOTATIONS, INSPECT, NONE};
 use super::Context;
 use crate::backup::entry::{Annotation, Document, Headers, StoredBucket, StoredVersion, header_map};
 use crate::backup::repository::{BodyReader, Extent};
-use crate::bucket::CONTENT_ADDRESSED;
+use crate::bucket::{CONTENT_ADDRESSED, Subresource};
 use crate::client::{Call, Download, header};
 use crate::error::{Error, Rejection, Result};
 use crate::listing::NULL_VERSION;
@@ -27,7 +27,7 @@ const PAGE_ENTRIES: usize = if cfg!(test) { 3 } else { 1000 };
 /// The bucket. It contains only the keys that are being restored at the moment.
 pub(crate) struct View {
     pub(super) context: Context,
-    pub(super) bucket: StoredBucket,
+    pub(super) bucket: Mutex<StoredBucket>,
     pub(super) keys: Mutex<HashMap<String, Arc<History>>>,
 }
 
@@ -75,6 +75,7 @@ impl StoredBody {
         match read(&mut self.reader).await {
             Ok(chunk) => Ok(chunk),
             Err(Error::Corrupt(cause)) => {
+                require_snapshot(&self.context).await?;
                 let _ = self.history.damage.set((self.content.clone(), cause.clone()));
                 Err(Error::Other(cause))
             }
@@ -84,6 +85,16 @@ impl StoredBody {
 }
 
 impl View {
+    /// Changes the document of a setting, and keeps its headers.
+    pub(super) fn replace_setting(&self, setting: Subresource, body: String) {
+        self.bucket
+            .lock()
+            .settings
+            .entry(setting.query.to_owned())
+            .or_default()
+            .body = body;
+    }
+
     /// Serves the requests that a mirror sends to its source.
     pub(crate) fn respond(&self, call: &Call) -> Result<Download> {
         if call.key.is_empty() {
@@ -92,6 +103,7 @@ impl View {
                     let mut headers = Headers::from([(INSPECT.to_owned(), NONE.to_owned())]);
                     headers.extend(
                         self.bucket
+                            .lock()
                             .content_addressing
                             .clone()
                             .map(|value| (CONTENT_ADDRESSED.to_owned(), value)),
@@ -99,7 +111,7 @@ impl View {
                     self.response(&headers, String::new(), None)
                 }
                 "ListObjectVersions" => self.xml("ListVersionsResult", self.list(call).unwrap_or_default()),
-                _ => self.document(call, &self.bucket.settings),
+                _ => self.document(call, &self.bucket.lock().settings),
             });
         }
         let history = self.keys.lock().get(&call.key).cloned().ok_or(Error::Changed)?;
@@ -186,6 +198,11 @@ impl View {
 /// The box breaks a cycle of future types, because the repository itself reads through a [`Download`].
 fn read(reader: &mut BodyReader) -> Boxed<'_, Result<Option<Bytes>>> {
     Box::pin(reader.chunk())
+}
+
+/// Boxed for the same reason.
+fn require_snapshot(context: &Context) -> Boxed<'_, Result<()>> {
+    Box::pin(context.require_snapshot())
 }
 
 fn parameter(call: &Call, name: &str) -> Option<String> {

@@ -115,6 +115,10 @@ impl ObjectStore for ClusterStore {
         self.buckets.may_have_items(bucket).await
     }
 
+    async fn lifecycle_day_ms(&self) -> Result<u64, StoreError> {
+        Ok(self.lifecycle.day_ms)
+    }
+
     async fn delete_bucket(&self, _: &Origin, bucket: &BucketInfo) -> Result<(), StoreError> {
         self.buckets.remove_bucket(bucket).await
     }

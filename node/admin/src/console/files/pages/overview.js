@@ -70,12 +70,14 @@ function Backups() {
   const backups = useLoad(() => admin("GET", "/v1/backups"), [], BACKUPS_POLL_SECONDS).value;
   if (!backups?.length) return null;
   const age = (/** @type {number} */ ms) => duration(Math.max(0, Math.round((now() - ms) / 1000)));
+  // A name such as `snapshots.prune` stands for a failed prune or check.
+  const outcome = (/** @type {string} */ name) => (name.includes(".") ? "Failed" : "Not completed");
   return html`<h2 class="section">Last backup</h2>
     <div class="cards quarters">
       ${backups.map(
         ({ name, last_started_ms: started, complete_as_of_ms: complete }) => html`<section class="card" key=${name}>
           <h3>${name}</h3>
-          <p class="figure">${complete === null ? "Not completed" : `${age(complete)} ago`}</p>
+          <p class="figure">${complete === null ? outcome(name) : `${age(complete)} ago`}</p>
           <p class="hint">
             ${complete !== null && `Contains the data written before ${date(complete)}.`}
             ${started !== complete && ` The run of ${date(started)} is in progress or has failed.`}

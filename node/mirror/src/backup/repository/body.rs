@@ -1,0 +1,79 @@
+//! Stores bodies in the packs of a run.
+
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::key::stored_bytes;
+use super::writer::{Age, PACK_MAX_BYTES};
+use super::{Extent, Run};
+use crate::error::Result;
+
+/// Stores one body. Dropping it leaves at most unreferenced packs.
+pub(crate) struct BodyWriter {
+    run: Run,
+    /// The expected bytes that are not in `extents` yet.
+    remaining: u64,
+    buffer: Vec<u8>,
+    extents: Vec<Extent>,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl BodyWriter {
+    pub(super) fn new(run: Run, size: u64, permit: Option<OwnedSemaphorePermit>) -> BodyWriter {
+        BodyWriter {
+            run,
+            remaining: size,
+            buffer: Vec::new(),
+            extents: Vec::new(),
+            _permit: permit,
+        }
+    }
+
+    pub(crate) async fn write(&mut self, mut bytes: &[u8]) -> Result<()> {
+        while !bytes.is_empty() {
+            if self.buffer.is_empty() {
+                self.buffer
+                    .reserve_exact(stored_bytes(self.remaining.min(PACK_MAX_BYTES as u64) as usize));
+            }
+            let (head, rest) = bytes.split_at(bytes.len().min(PACK_MAX_BYTES - self.buffer.len()));
+            self.buffer.extend_from_slice(head);
+            bytes = rest;
+            if self.buffer.len() == PACK_MAX_BYTES {
+                self.store().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the location of the body, which is durable after the next checkpoint or snapshot.
+    pub(crate) async fn finish(mut self) -> Result<Vec<Extent>> {
+        if !self.buffer.is_empty() {
+            self.store().await?;
+        }
+        Ok(self.extents)
+    }
+
+    async fn store(&mut self) -> Result<()> {
+        self.run.wait_for_capacity().await?;
+        self.remaining = self.remaining.saturating_sub(self.buffer.len() as u64);
+        self.extents
+            .push(self.run.append(std::mem::take(&mut self.buffer), Age::New));
+        Ok(())
+    }
+}
+
+impl Run {
+    /// Moves the parts of a body that are in retired packs to new ones, and updates its extents. Fails if they are damaged.
+    pub(crate) async fn relocate(&self, extents: &mut [Extent]) -> Result<()> {
+        for extent in extents.iter_mut().filter(|extent| !self.can_reuse_body(&[**extent])) {
+            let _memory = self.body(extent.length()).await;
+            let mut reader = self.repository().body(&[*extent], 0..extent.length());
+            let mut data = Vec::with_capacity(stored_bytes(extent.length() as usize));
+            while let Some(chunk) = reader.chunk().await? {
+                data.extend_from_slice(&chunk);
+            }
+            self.wait_for_capacity().await?;
+            *extent = self.append(data, Age::Old);
+        }
+        Ok(())
+    }
+}

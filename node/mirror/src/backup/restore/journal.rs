@@ -1,0 +1,117 @@
+//! The steps of an unfinished restore that the target does not show.
+//!
+//! The journal is a local directory with an empty file for each mark. Without it, a rerun takes the effects of these steps
+//! for changes by an operator, and reports them as conflicts.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use trellis_locks::Mutex;
+use trellis_s3api::checksum::{Algorithm, Checksum};
+use trellis_s3api::object::hex;
+
+use super::Restore;
+use crate::profile::Profile;
+use crate::session::Session;
+
+/// A step of a restore. It is recorded before the step is taken.
+#[derive(Clone, Copy)]
+pub enum Mark<'a> {
+    /// The keys and buckets of the configuration are being created.
+    Configuration,
+    /// The restore has created this bucket.
+    Created(&'a str),
+    /// The versioning of this bucket must be suspended after its objects have been written.
+    Suspension(&'a str),
+    /// This bucket needs nothing but its final policy, which may deny the restoring key.
+    Finished(&'a str),
+}
+
+/// The marks of the restores of one snapshot and scope into one store.
+pub struct Journal {
+    session: Arc<Session>,
+    directory: Option<PathBuf>,
+    marks: Mutex<BTreeSet<String>>,
+}
+
+fn digest(text: &str) -> String {
+    hex(&Checksum::of(Algorithm::Sha256, text.as_bytes()).to_bytes()[..16])
+}
+
+impl Restore {
+    /// Opens the journal of this restore into a store.
+    pub fn journal(&self, profile: &Profile) -> Journal {
+        let session = Arc::clone(&self.context.session);
+        let (id, authority) = (self.summary.id, profile.s3_endpoint().authority);
+        let bucket = self.scope.bucket.as_deref().unwrap_or_default();
+        let name = digest(&format!("{id} {authority} {bucket}/{}", self.scope.prefix));
+        let parent = session.options.ledger_directory.as_ref();
+        let directory = parent.map(|parent| parent.join(format!("restore-{name}")));
+        let files = directory.iter().flat_map(fs::read_dir).flatten().flatten();
+        let marks = files.filter_map(|file| file.file_name().into_string().ok()).collect();
+        Journal {
+            session,
+            directory,
+            marks: Mutex::new(marks),
+        }
+    }
+}
+
+impl Journal {
+    fn name(&self, mark: Mark<'_>) -> String {
+        match mark {
+            Mark::Configuration => "configuration".to_owned(),
+            Mark::Created(bucket) => format!("created-{}", digest(bucket)),
+            Mark::Suspension(bucket) => format!("suspension-{}", digest(bucket)),
+            // A run that overwrites has more to do than one that has reported conflicts.
+            Mark::Finished(bucket) => format!("finished-{}-{}", digest(bucket), self.session.options.overwrite),
+        }
+    }
+
+    pub fn contains(&self, mark: Mark<'_>) -> bool {
+        self.marks.lock().contains(&self.name(mark))
+    }
+
+    pub fn insert(&self, mark: Mark<'_>) {
+        if let Mark::Created(bucket) = mark {
+            // These describe a bucket that has been deleted since.
+            self.remove(Mark::Finished(bucket));
+            self.remove(Mark::Suspension(bucket));
+        }
+        let name = self.name(mark);
+        if let Some(directory) = self.writable_directory() {
+            let result = fs::create_dir_all(directory)
+                .and_then(|()| fs::File::create(directory.join(&name)))
+                .and_then(|_| fs::File::open(directory)?.sync_all());
+            if let Err(error) = result {
+                self.session.note(&format!(
+                    "Cannot write to {}: {error}. After an interruption, the restore may need --settings and --overwrite. \
+                     Set XDG_STATE_HOME to a writable directory.",
+                    directory.display()
+                ));
+            }
+        }
+        self.marks.lock().insert(name);
+    }
+
+    pub fn remove(&self, mark: Mark<'_>) {
+        let name = self.name(mark);
+        if let Some(directory) = self.writable_directory() {
+            let _ = fs::remove_file(directory.join(&name));
+        }
+        self.marks.lock().remove(&name);
+    }
+
+    /// Deletes the journal, because the restore has finished.
+    pub fn close(self) {
+        if let Some(directory) = self.writable_directory() {
+            let _ = fs::remove_dir_all(directory);
+        }
+    }
+
+    fn writable_directory(&self) -> Option<&PathBuf> {
+        self.directory.as_ref().filter(|_| !self.session.options.dry_run)
+    }
+}

@@ -1,0 +1,167 @@
+//! The space that a repository uses, and the faults of its destination.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use hyper::Method;
+
+use super::MIB;
+use super::disk::{Disk, all_buckets, files};
+use super::snapshots::fill;
+use super::support::{Fault, Store, losses, options, with};
+use crate::backup::Retention;
+
+const NEWEST: Retention = Retention { daily: 1, monthly: 0 };
+
+/// Each night replaces a dump, and adds a small object that stays.
+async fn check_growth(nights: u64, retention: Retention) {
+    let (disk, source) = fill(false, 0).await;
+    let repository = disk.repository().await;
+    let sizes = [("video", 8 * MIB + 50_000), ("dump", MIB + 1000), ("note", 150_000)];
+    let [video_bytes, dump_bytes, note_bytes] = sizes.map(|(_, size)| size as u64);
+    source.put("video", &[], &"v".repeat(sizes[0].1)).await;
+    let mut uploaded = 0;
+    for night in 1..=nights {
+        source
+            .put("dump", &[], &format!("{night:08}").repeat(sizes[1].1 / 8))
+            .await;
+        source
+            .put(&format!("notes/{night:03}"), &[], &"n".repeat(sizes[2].1))
+            .await;
+        uploaded += disk.create(&source, night).await.0.added_bytes;
+        let report = repository.prune(retention, false).await.unwrap();
+        let stored: u64 = files(&disk.path("backup"))
+            .iter()
+            .map(|file| file.metadata().unwrap().len())
+            .sum();
+        let lasting = video_bytes + night * note_bytes;
+        assert!(
+            stored * 10 <= (lasting + report.kept.len() as u64 * dump_bytes) * 12,
+            "night {night}: {stored} bytes"
+        );
+        assert!(
+            uploaded * 10 <= (lasting + night * dump_bytes) * 12,
+            "night {night}: {uploaded} bytes"
+        );
+    }
+    assert_eq!(
+        disk.restore_all(nights).await.0.contents().await,
+        source.contents().await
+    );
+}
+
+#[tokio::test]
+async fn unchanged_data_is_uploaded_once() {
+    Box::pin(check_growth(8, NEWEST)).await;
+}
+
+mod extended {
+    #[tokio::test]
+    async fn year_of_backups_stores_little_more_than_the_data_and_its_changes() {
+        Box::pin(super::check_growth(365, super::Retention { daily: 30, monthly: 12 })).await;
+    }
+}
+
+#[tokio::test]
+async fn restored_store_is_not_copied_again() {
+    let (disk, source) = fill(true, 5).await;
+    source.put_with_customer_key("sse-c", "").await;
+    source.put_parts("parts", &[], &[5 * MIB, 3]).await;
+    disk.create(&source, 1).await;
+    let packs = files(&disk.path("backup/packs")).len();
+    let restored = Store::start("source").await;
+    // This shifts the version IDs that the store assigns.
+    restored
+        .send("PUT", "", &[], &[("x-amz-bucket-object-lock-enabled", "true")], "")
+        .await;
+    restored.put("empty", &[], "").await;
+    assert!(disk.restore(1, Default::default(), &restored, options()).await.complete);
+    disk.create(&restored, 2).await;
+    assert_eq!(files(&disk.path("backup/packs")).len(), packs);
+    assert_eq!(disk.restore_all(2).await.0.contents().await, restored.contents().await);
+}
+
+#[tokio::test]
+async fn version_with_a_known_etag_and_other_content_is_not_reused() {
+    let (disk, source) = fill(true, 1).await;
+    disk.create(&source, 1).await;
+    source.put("00", &[], "content 0").await;
+    // The first read stands for content whose MD5 collides.
+    let is_first = AtomicBool::new(true);
+    let proxy = source.behind_proxy(move |method, uri| {
+        Fault::Corrupt.only_if(
+            method == Method::GET && uri.starts_with("/photos/00?versionId") && is_first.swap(false, Ordering::Relaxed),
+        )
+    });
+    assert_eq!(disk.try_create(&proxy.await, 2).await.1.counts.versions, 1);
+    source.put("00", &[], "content 0").await;
+    assert_eq!(disk.create(&source, 3).await.1.counts.versions, 0);
+}
+
+#[tokio::test]
+async fn interrupted_backup_continues_within_the_versions_of_a_key() {
+    let (disk, source) = fill(true, 0).await;
+    for number in 0..40 {
+        source.put("history", &[], &number.to_string()).await;
+    }
+    assert_eq!(disk.abandon(&source, 1, 30, false).await, None);
+    let counts = disk.create(&source, 1).await.1.counts;
+    assert!(
+        counts.unchanged >= 20 && counts.unchanged + counts.versions == 40,
+        "{counts:?}"
+    );
+    assert_eq!(disk.restore_all(1).await.0.contents().await, source.contents().await);
+}
+
+#[tokio::test]
+async fn only_the_files_of_a_repository_are_left_out_of_a_backup_of_all_buckets() {
+    let (disk, source) = fill(false, 1).await;
+    let (_, neighbour) = fill(false, 1).await;
+    Disk::at(Some(source.profile.clone())).await.create(&neighbour, 1).await;
+    let others = [
+        "00",
+        "backup/notes",
+        "backup/packs/a/b",
+        "other/packs/00000001-00000000-0/1",
+    ];
+    for key in others {
+        source.put(key, &[], "").await;
+    }
+    let (summary, report) = disk.try_create(&source.profile, 1).await;
+    assert_eq!((summary.unwrap().objects, losses(&report)), (4, vec!["repositories"]));
+    assert!(report.losses[0].examples[0].detail.contains("--exclude photos"));
+
+    let mut one_bucket = all_buckets(&source.profile, 1);
+    one_bucket.bucket = Some("photos".to_owned());
+    let other_disk = Disk::new().await;
+    let summary = other_disk.open(options()).await.create(&one_bucket).await.unwrap();
+    assert_eq!(
+        (summary.objects, summary.failures),
+        (source.objects().await.len() as u64, 0)
+    );
+}
+
+#[tokio::test]
+async fn errors_in_transit_are_retried_and_an_undeletable_file_stops_no_other_deletion() {
+    let (_, source) = fill(false, 1).await;
+    let provider = Store::with_bucket("provider", true).await;
+    let uploads = AtomicU32::new(0);
+    let proxy = provider.behind_proxy(
+        move |method, uri| match (method.as_str(), uri.contains("/packs/00000001")) {
+            ("PUT", true) => match uploads.fetch_add(1, Ordering::Relaxed) {
+                0 => Fault::Reject(522),
+                1 => Fault::BadRequest("BadDigest", "The Content-MD5 did not match."),
+                _ => Fault::None,
+            },
+            ("DELETE", true) => Fault::Reject(403),
+            _ => Fault::None,
+        },
+    );
+    let disk = Disk::at(Some(proxy.await)).await;
+    let backup = disk.open(with(|options| options.retries = 2)).await;
+    assert!(backup.create(&all_buckets(&source.profile, 1)).await.is_some());
+    source.put("00", &[], "changed").await;
+    disk.create(&source, 2).await;
+    let report = disk.repository().await.prune(NEWEST, false).await.unwrap();
+    assert_eq!((report.files, report.problems.len()), (1, 1), "{report:#?}");
+    assert!(report.notes[0].contains("pruning frees no space"), "{report:#?}");
+}
