@@ -52,7 +52,7 @@ pub(crate) async fn authenticate<'f, F: Future<Output = Result<Option<Verifier>,
     now: WallTime,
     find_verifier: impl FnOnce(AccessKey, Option<&'f str>) -> F,
 ) -> Result<SignedForm, S3Error> {
-    let token = fields.get(SECURITY_TOKEN);
+    let token = fields.get(SECURITY_TOKEN).filter(|token| !token.is_empty());
     let (key, scope, signature, policy) =
         match (required_fields(fields, VERSION_4)?, required_fields(fields, VERSION_2)?) {
             (Some([algorithm, credential, date, signature, policy]), _) => {

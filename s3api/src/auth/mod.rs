@@ -298,8 +298,12 @@ fn check_signed_headers(params: &AuthParams<'_>, parts: &Parts) -> Result<(), S3
     if missing.is_empty() {
         return Ok(());
     }
+    Err(unsigned_headers_error(&missing.join(", ")))
+}
+
+pub(crate) fn unsigned_headers_error(names: &str) -> S3Error {
     let text = "There were headers present in the request which were not signed";
-    Err(S3Error::with(Code::AccessDenied, text).field("HeadersNotSigned", missing.join(", ")))
+    S3Error::with(Code::AccessDenied, text).field("HeadersNotSigned", names)
 }
 
 /// The payload hashes that the signature may cover. For a presigned URL, the hash in its query comes first.

@@ -22,7 +22,9 @@ pub(crate) fn find<'r>(
         .filter(|(name, _)| name.eq_ignore_ascii_case(SECURITY_TOKEN));
     let mut tokens = in_headers
         .map(|value| value.as_bytes())
-        .chain(in_query.map(|(_, value)| value.as_bytes()));
+        .chain(in_query.map(|(_, value)| value.as_bytes()))
+        // Some SDKs send an empty token if AWS_SESSION_TOKEN is set but empty.
+        .filter(|token| !token.is_empty());
     let Some(token) = tokens.next() else { return Ok(None) };
     if tokens.any(|other| other != token) {
         return Err(Rejection::SeveralTokens);

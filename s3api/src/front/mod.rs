@@ -236,6 +236,7 @@ impl ServerState {
         query: Query,
         raw_body: &RawBody,
     ) -> Result<S3Response, S3Error> {
+        let had_unsigned_acl = ops::compatibility::take_unsigned_acl(&mut parts.headers, &query);
         let path = uri::full_path(self.path(parts), self.host(parts), self.config.domain.as_deref());
         let now = (self.config.clock)();
         let is_logged = self.config.log_request.is_some() || changes::is_change(&parts.method, &target);
@@ -297,6 +298,9 @@ impl ServerState {
             body,
             context,
         };
+        if had_unsigned_acl {
+            Box::pin(ops::compatibility::check_unsigned_acl(self, &request)).await?;
+        }
         if !may_be_slow(operation) {
             task_context::with(|context| context.cause = Some(cause));
             let response = ops::run(self, operation, request).await?;

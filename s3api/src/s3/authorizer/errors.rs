@@ -10,6 +10,8 @@ use crate::http::clock;
 use crate::http::error::{Code, DELETE_MARKER, S3Error};
 use crate::object::ObjectKey;
 use crate::object::version::VERSION_ID;
+use crate::s3::ops::compatibility;
+use crate::s3::server::ServerState;
 
 impl Authorizer<'_> {
     /// Converts a store error about an object. A caller that may not list the bucket does not learn that the object is
@@ -19,6 +21,24 @@ impl Authorizer<'_> {
             true => Code::AccessDenied.into(),
             false => self.convert_error(error, key, self.version.is_some()),
         }
+    }
+
+    /// The error for an action that is not allowed. In compatibility mode, a writer needs no permission to learn that ACLs are
+    /// not supported, but an explicit denial is still reported as one.
+    pub(super) async fn rejection(
+        &self,
+        server: &ServerState,
+        action: &'static str,
+        key: Option<&ObjectKey>,
+        verdict: Verdict,
+    ) -> S3Error {
+        if matches!(&verdict, Verdict::Denied(reason) if !reason.is_explicit())
+            && let Some(error) = compatibility::acl_change_error(self.request, &self.settings)
+            && matches!(self.allows(server, "PutObject", Action::Write, key).await, Ok(true))
+        {
+            return error;
+        }
+        self.deny(action, key, &verdict)
     }
 
     /// The error for a key that is stored with a leading slash, which compatibility mode would drop. A caller that may

@@ -281,7 +281,9 @@ impl<'c> Authorizer<'c> {
         }
         match verdict {
             Verdict::Allowed => Ok(()),
-            Verdict::Denied(_) | Verdict::NeedsObject => Err(self.deny(action, key, &verdict)),
+            Verdict::Denied(_) | Verdict::NeedsObject => {
+                Err(Box::pin(self.rejection(server, action, key, verdict)).await)
+            }
         }
     }
 

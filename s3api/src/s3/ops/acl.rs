@@ -7,7 +7,7 @@ use hyper::header::{HeaderMap, HeaderName};
 
 use super::read::object_error;
 use super::response::with_version;
-use super::{identity_xml, required_grant};
+use super::{compatibility, identity_xml, required_grant};
 use crate::access::acl::{ACL, Acl, AclGrant, Grantee, Permission};
 use crate::access::{Ownership, Rules};
 use crate::bucket::{AccessKey, Action, BucketInfo, Caller};
@@ -252,6 +252,7 @@ pub(crate) async fn handle(
         )));
     }
     let origin = request.origin()?;
+    let expected_error = compatibility::acl_change_error(&request, &settings);
     let owner = stored.as_deref().and_then(Acl::parse).and_then(|acl| acl.owner);
     let in_headers = parse_headers(&request.headers)?;
     let document = request
@@ -267,7 +268,11 @@ pub(crate) async fn handle(
         }
         (None, true) => return Err(S3Error::new(Code::MissingSecurityHeader).field("MissingHeaderName", ACL)),
     };
-    check(server, rules, &bucket.owner, &acl).await?;
+    let result = check(server, rules, &bucket.owner, &acl).await;
+    result.map_err(|error| {
+        let is_unsupported = error.code == Code::AccessControlListNotSupported;
+        expected_error.filter(|_| is_unsupported).unwrap_or(error)
+    })?;
     acl.owner = owner;
     let text = stored_text(&acl);
     if text != stored {

@@ -4,16 +4,17 @@
 
 use std::ops::Bound;
 
-use hyper::header::{HeaderMap, USER_AGENT};
+use hyper::header::{AUTHORIZATION, HeaderMap, USER_AGENT};
 use tracing::warn;
 
 use super::acl::{CREATING_OPERATIONS, GRANT_HEADERS};
 use crate::access::acl::ACL;
 use crate::access::{Ownership, PublicAccessBlock};
+use crate::auth::unsigned_headers_error;
 use crate::bucket::{Action, BucketInfo};
 use crate::error::StoreError;
 use crate::http::error::{Code, S3Error};
-use crate::http::uri::Target;
+use crate::http::uri::{self, Target};
 use crate::object::ObjectKey;
 use crate::routing::headers::OWNERSHIP;
 use crate::s3::authorizer::Authorizer;
@@ -26,6 +27,44 @@ use crate::store::listing::{Query, list_uploads};
 use crate::store::scan::UploadBound;
 use crate::store::versions::list_versions;
 use crate::tags::{Tag, Tags};
+
+/// Removes an `x-amz-acl` that the signature of a presigned URL does not cover, and returns whether there was one. The
+/// request must then pass [`check_unsigned_acl`]. Neither a policy nor an operation ever sees the header.
+pub(crate) fn take_unsigned_acl(headers: &mut HeaderMap, query: &uri::Query) -> bool {
+    let signed = query.text("X-Amz-SignedHeaders");
+    let is_unsigned = signed.is_some_and(|names| names.split(';').all(|name| name != ACL));
+    is_unsigned && !headers.contains_key(AUTHORIZATION) && headers.remove(ACL).is_some()
+}
+
+/// Rejects a request that had an unsigned ACL, unless it is an upload whose ACL the mode would discard anyway.
+pub(crate) async fn check_unsigned_acl(server: &ServerState, request: &S3Request) -> Result<(), S3Error> {
+    if let Target::Object(name, _) = &request.target
+        && CREATING_OPERATIONS.contains(&request.context.operation.name)
+    {
+        let bucket = server.store.bucket(name).await?;
+        if dialect(request, &*server.store.settings(&bucket).await?).is_some() {
+            return Ok(());
+        }
+    }
+    Err(unsigned_headers_error(ACL))
+}
+
+/// The error for a PutObjectAcl that would otherwise fail with another code. Applications of MinIO and Garage expect this one.
+pub(crate) fn acl_change_error(request: &S3Request, settings: &Settings) -> Option<S3Error> {
+    let is_expected = request.context.operation.name == "PutObjectAcl" && dialect(request, settings).is_some();
+    is_expected.then(|| {
+        S3Error::with(
+            Code::NotImplemented,
+            "Object ACLs are not supported in compatibility mode.",
+        )
+    })
+}
+
+/// Whether an anonymous request may set this `Content-Disposition`, of which only the type takes effect.
+pub(super) fn allows_disposition(settings: &Settings, value: &str) -> bool {
+    let kind = value.split(';').next().unwrap_or_default();
+    settings.dialect().is_some() && kind.trim().eq_ignore_ascii_case("attachment")
+}
 
 /// Whether the mode would change the request. Other requests need no additional lookup of their bucket.
 pub(super) fn may_adapt(request: &S3Request) -> bool {

@@ -5,7 +5,7 @@ pub(crate) mod acl;
 pub(super) mod annotations;
 mod attributes;
 pub(crate) mod bucket;
-mod compatibility;
+pub(crate) mod compatibility;
 mod content_addressing;
 mod copy;
 pub(crate) mod delete;

@@ -1,6 +1,7 @@
 //! GetObject and HeadObject.
 
 use std::pin::pin;
+use std::sync::Arc;
 
 use hyper::StatusCode;
 use hyper::header::{
@@ -24,8 +25,10 @@ use crate::object::{Etag, ObjectInfo, ObjectKey, Timestamp};
 use crate::s3::authorizer::Authorizer;
 use crate::s3::caching;
 use crate::s3::consistency::ReadWithMode;
+use crate::s3::ops::compatibility;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
+use crate::settings::Settings;
 use crate::store::erased::AnyReader;
 use crate::store::multipart::PART_NUMBER_MAX;
 use crate::store::{ObjectReader, ObjectStore};
@@ -273,6 +276,12 @@ fn with_overrides(mut response: S3Response, request: &S3Request) -> Result<S3Res
             continue;
         };
         if request.caller == Caller::Anonymous {
+            let may_download = |settings: &Arc<Settings>| compatibility::allows_disposition(settings, value);
+            if header == "content-disposition" && request.context.settings.get().is_some_and(may_download) {
+                // A file name would let anyone pass the object off as another type of file.
+                response = response.header(HeaderName::from_static(header), "attachment");
+                continue;
+            }
             let text = "Request specific response headers cannot be used for anonymous GET requests.";
             return Err(S3Error::with(Code::InvalidRequest, text));
         }

@@ -45,7 +45,11 @@ async fn put_object_covers_tags_and_discarded_acls() {
             (put("/bucket/b", "x-amz-copy-source", "bucket/a"), status),
             (put("/bucket/b", "x-amz-grant-read", &format!("id={GUEST}")), status),
             (put("/bucket/a", "x-amz-acl", "public-read"), status),
-            (put("/bucket/a?acl", "x-amz-acl", "public-read"), 403),
+            (
+                put("/bucket/a?acl", "x-amz-acl", "public-read"),
+                if mode == "off" { 403 } else { 501 },
+            ),
+            (put("/bucket/secret/a?acl", "x-amz-acl", "public-read"), 403),
             (put("/bucket/untagged", "x-amz-tagging", "a=b"), 403),
             (Request::new("GET", "/bucket/a?tagging"), 403),
             (Request::new("PUT", "/bucket/a?tagging"), 403),
@@ -57,6 +61,56 @@ async fn put_object_covers_tags_and_discarded_acls() {
             ["FULL_CONTROL"]
         );
     }
+}
+
+#[tokio::test]
+async fn harmless_requests_are_tolerated_and_publish_nothing() {
+    for (mode, is_tolerant) in [("garage", true), ("off", false)] {
+        let server = in_mode(mode).await;
+        let status = |tolerated, rejected| if is_tolerant { tolerated } else { rejected };
+        let with_unsigned = |path: &str, header: &str| {
+            let presigned = Request::new("PUT", path).presigned(&server, 60);
+            presigned.header(header, "public-read")
+        };
+        let anonymous = |path: &str| Request::new("GET", path).anonymous();
+        server.put("/bucket/a", "").await.expect(200, "");
+        for (request, expected) in [
+            (with_unsigned("/bucket/a", "x-amz-acl"), status(200, 403)),
+            (with_unsigned("/bucket/a?acl", "x-amz-acl"), 403),
+            (with_unsigned("/bucket/a", "x-amz-meta-acl"), 403),
+            (anonymous("/bucket/a"), 403),
+        ] {
+            assert_eq!(request.send(&server).await.status, expected, "{mode}");
+        }
+
+        let ownership = "<OwnershipControls><Rule><ObjectOwnership>BucketOwnerEnforced</ObjectOwnership></Rule></OwnershipControls>";
+        server.put("/bucket?ownershipControls", ownership).await.expect(200, "");
+        let change = put("/bucket/a?acl", "x-amz-acl", "public-read");
+        assert_eq!(change.send(&server).await.status, status(501, 400));
+
+        let policy = json!({"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bucket/*"}});
+        server.put("/bucket?policy", policy.to_string()).await.expect(204, "");
+        let link = anonymous("/bucket/a?response-content-disposition=attachment%3B%20filename%3Da.exe");
+        let download = link.send(&server).await;
+        assert_eq!(download.status, status(200, 400));
+        assert_eq!(
+            download.header("content-disposition"),
+            is_tolerant.then_some("attachment")
+        );
+        for query in [
+            "response-content-disposition=inline",
+            "response-content-type=attachment",
+        ] {
+            assert_eq!(anonymous(&format!("/bucket/a?{query}")).send(&server).await.status, 400);
+        }
+    }
+}
+
+#[tokio::test]
+async fn empty_session_token_is_no_token() {
+    let server = Server::start().await;
+    let request = Request::new("GET", "/bucket").header("x-amz-security-token", "");
+    request.send(&server).await.expect(200, "");
 }
 
 #[tokio::test]
