@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use trellis_cluster::folder::has_run;
 use trellis_config::SECRET_VARIABLE;
-use trellis_config::membership::joining::CREDENTIALS_FILE;
+use trellis_config::membership::joining::{CREDENTIALS_FILE, Invitation};
 use trellis_config::variables::{ADDRESS, DATA_DIR, JOIN, Variables, WITNESS, ZONE, invalid};
 use trellis_env::advice::advice;
 use trellis_env::ownership::create_dirs;
@@ -18,6 +18,7 @@ use crate::cli::CliResult;
 use crate::cli::joining::{Join, Up};
 use crate::cli::terminal::admin::{CONFIG_VARIABLE, path_variable};
 use crate::cli::terminal::output::Messages;
+use crate::cli::terminal::zone;
 
 const DEFAULT_DATA: &str = "/var/lib/trellis/data";
 const DEFAULT_ZONE: &str = "home";
@@ -146,9 +147,13 @@ impl Volume {
 
     /// The options that `up` and `join` share.
     fn options(&self, variables: &Variables) -> Result<Vec<OsString>, Failure> {
+        let in_command = variables.value(JOIN)?.and_then(|text| Invitation::zone_in(&text));
+        let in_command = in_command.filter(|name| name != zone::PLACEHOLDER);
+        let zone = variables.text(ZONE)?.or(in_command.as_deref()).unwrap_or(DEFAULT_ZONE);
+        let zone = zone::parse(zone).map_err(|problem| invalid(ZONE, problem))?;
         let mut options: Vec<OsString> = vec![
             "--foreground".into(),
-            format!("--zone={}", variables.text(ZONE)?.unwrap_or(DEFAULT_ZONE)).into(),
+            format!("--zone={zone}").into(),
             "--config".into(),
             self.config.clone().into(),
             "--data".into(),

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use clap::builder::NonEmptyStringValueParser;
 use serde_json::json;
 use trellis_cluster::folder::{NodeFolder, disk_size};
 use trellis_config::membership::discovery::{Discovery, Offer, Plan};
@@ -55,7 +54,7 @@ pub(in crate::cli) struct Discover {
     #[arg(long, value_name = "HOST")]
     address: String,
     /// The zone of this node in a new cluster.
-    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_parser = crate::cli::terminal::zone::parse)]
     zone: String,
     /// The capacity of this node in a new cluster, such as `2TB`. The default is the size of the data directory's disk.
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]

@@ -52,11 +52,11 @@ Examples:
   trellis join LINE --replace garden --yes          replace the failed node in zone garden")]
 pub(in crate::cli) struct Join {
     /// The invitation that `trellis up` or `trellis invite` printed. The default is TRELLIS_JOIN, or the content of the
-    /// file in TRELLIS_JOIN_FILE.
+    /// file in TRELLIS_JOIN_FILE. Line breaks, spaces and quotes in it are ignored.
     #[arg(value_name = "LINE")]
-    invitation: Option<Invitation>,
+    invitation: Vec<String>,
     /// The zone of this machine. Nodes in one zone can fail together, for example because they share a building or power supply.
-    #[arg(long, required_unless_present = "replace", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, required_unless_present = "replace", value_parser = crate::cli::terminal::zone::parse)]
     zone: Option<String>,
     /// Replace this node, given by its ID, a unique prefix of its ID, its zone, its host name or a tag.
     ///
@@ -101,10 +101,11 @@ impl Join {
             yes,
             machine,
         } = self;
+        let invitation = (!invitation.is_empty()).then(|| invitation.join(" ").parse::<Invitation>());
+        let invitation =
+            invitation.map(|parsed| parsed.unwrap_or_else(|error| exit_with_usage_error(&error.to_string())));
         let (env, (installation, mut setup)) = (Env::real(), machine.installation()?);
-        let invitation = invitation
-            .clone()
-            .map_or_else(|| invitation_from(&setup.variables), Ok)?;
+        let invitation = invitation.map_or_else(|| invitation_from(&setup.variables), Ok)?;
         FirstStart::from_variables(&setup.variables)?.require_owner()?;
         let announced_zone = zone.clone().filter(|_| replace.is_none()).unwrap_or_default();
         let mut newcomer = machine.newcomer(&env, &installation, announced_zone)?;

@@ -41,7 +41,7 @@ Examples:
   trellis up --zone home --prepare              write the files without starting the node")]
 pub(in crate::cli) struct Up {
     /// The zone of this machine. Nodes in one zone can fail together, for example because they share a building or power supply.
-    #[arg(long)]
+    #[arg(long, value_parser = crate::cli::terminal::zone::parse)]
     zone: String,
     /// The number of machines in the cluster, including this one.
     #[arg(long, value_name = "N", default_value = "3", value_parser = clap::value_parser!(u32).range(1..=100))]

@@ -34,7 +34,7 @@ pub(in crate::cli) struct Assign {
     /// The node: its ID, a unique prefix of its ID, or its name in `trellis status`.
     node: String,
     /// The zone of the node. Nodes in one zone can fail together.
-    #[arg(long)]
+    #[arg(long, value_parser = crate::cli::terminal::zone::parse)]
     zone: Option<String>,
     /// The storage capacity of the node, such as 500GB, 2TB or 1.5TiB.
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]

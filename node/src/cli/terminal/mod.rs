@@ -6,3 +6,4 @@ pub(crate) mod durations;
 pub(crate) mod output;
 pub(crate) mod progress;
 pub(crate) mod wait;
+pub(crate) mod zone;
