@@ -78,7 +78,7 @@ pub use access::keys::sessions::{IssueError, TemporaryCredentials};
 pub use access::keys::{Authority, ImportOutcome, KeyError, KeyReport, KeyRights, KeySummary, NewKey, SecretWrapping};
 pub use access::secret_rotation::{OutdatedKey, RotationError, decided_secrets};
 pub use api::entries::StoredEntry;
-pub use buckets::exposure::PublicObjects;
+pub use buckets::exposure::{ObjectGrants, PublicObjects, SharedObjects};
 pub use buckets::permissions::{RightChange, RightsError};
 pub use data::object::OpenObject;
 pub use data::restore::{

@@ -40,6 +40,15 @@ const OPERATIONS: [Operation; 5] = [
     ] },
 ];
 
+/// The ways to delete versions permanently: directly, or by changing a setting that protects them.
+#[rustfmt::skip]
+const DESTRUCTION: [Operation; 2] = [
+    Operation { name: "delete", grant: Action::Write, is_on_objects: true, actions: &["DeleteObjectVersion"] },
+    Operation { name: "manage", grant: Action::Administer, is_on_objects: false, actions: &[
+        "PutBucketPolicy", "DeleteBucketPolicy", "PutBucketVersioning", "PutLifecycleConfiguration",
+    ] },
+];
+
 /// An operation that a caller may perform under a key prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -70,6 +79,22 @@ struct Surveyor<'s> {
 ///
 /// The result for a key or role can omit what anonymous users may do as well.
 pub fn in_bucket(identities: &[Identity], name: &str, bucket: &BucketInfo, settings: &Settings) -> Vec<Finding> {
+    survey(identities, name, bucket, settings, &OPERATIONS)
+}
+
+/// Whether a caller may be able to delete versions permanently, unless they are locked. The arguments are those of
+/// [`in_bucket`].
+pub fn may_destroy_history(identities: &[Identity], name: &str, bucket: &BucketInfo, settings: &Settings) -> bool {
+    !survey(identities, name, bucket, settings, &DESTRUCTION).is_empty()
+}
+
+fn survey(
+    identities: &[Identity],
+    name: &str,
+    bucket: &BucketInfo,
+    settings: &Settings,
+    operations: &[Operation],
+) -> Vec<Finding> {
     let (rules, first) = (settings.rules(bucket), identities.first());
     let caller = first.map_or(Caller::Anonymous, Identity::caller);
     let has_rules = rules.parsed_policy().is_some() || rules.acl.is_some();
@@ -89,7 +114,7 @@ pub fn in_bucket(identities: &[Identity], name: &str, bucket: &BucketInfo, setti
         }),
         identities: [first].into_iter().chain(identities.iter().skip(1).map(Some)).collect(),
     };
-    surveyor.findings()
+    surveyor.findings(operations)
 }
 
 /// Whether a caller can create some bucket other than the `existing` ones. `is_granted` means that it needs no policy.
@@ -111,7 +136,7 @@ fn is_possible(identity: &Identity, query: Query<'_>, is_granted: bool, excluded
 }
 
 impl Surveyor<'_> {
-    fn findings(&self) -> Vec<Finding> {
+    fn findings(&self, operations: &[Operation]) -> Vec<Finding> {
         let root = format!("{}/", self.bucket.name);
         let resources = self.resource_prefixes(&root);
         let lower = self.evaluation(Bound::Lower, BTreeSet::new());
@@ -119,7 +144,7 @@ impl Surveyor<'_> {
         let mut findings: Vec<Finding> = Vec::new();
         for prefix in resources.iter().filter_map(|resource| resource.strip_prefix(&root)) {
             let applies = |operation: &&Operation| operation.is_on_objects || prefix.is_empty();
-            for operation in OPERATIONS.iter().filter(applies) {
+            for operation in operations.iter().filter(applies) {
                 let complete = self.complete_source(operation, prefix, &lower);
                 let is_partial = complete.is_none();
                 for source in complete.map_or_else(|| self.partial_sources(operation, prefix, &upper), |one| vec![one])

@@ -2,13 +2,15 @@
 //!
 //! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::website::Website;
 use super::{Setting, Settings, SettingsChange};
-use crate::access::acl::{ACL, Acl};
+use crate::access::acl::{ACL, Acl, Grantee, Permission};
 use crate::access::{PolicyRule, PublicAccessBlock};
-use crate::bucket::{Access, BucketInfo, EVERYONE};
+use crate::bucket::{Access, AccessKey, BucketInfo, EVERYONE};
 use crate::object::Metadata;
 
 /// A setting that opens a bucket to anonymous users or to every access key.
@@ -96,6 +98,33 @@ pub fn honors_public_acls(bucket: &BucketInfo, settings: &Settings) -> bool {
 pub fn has_public_acl(metadata: &Metadata) -> bool {
     let acl = metadata.beside.get(ACL).and_then(|text| Acl::parse(text));
     acl.is_some_and(|acl| acl.is_public())
+}
+
+/// Whether the ACLs and the owners of objects give access to keys.
+pub fn honors_acls(bucket: &BucketInfo, settings: &Settings) -> bool {
+    settings.rules(bucket).acls_enabled()
+}
+
+/// The keys to which an object gives access through its ACL or as its owner, each with whether it may change that ACL.
+/// [`EVERYONE`] stands for anonymous users, and for all keys.
+pub fn object_grantees(metadata: &Metadata) -> BTreeMap<AccessKey, bool> {
+    let Some(acl) = metadata.beside.get(ACL).and_then(|text| Acl::parse(text)) else {
+        return BTreeMap::new();
+    };
+    let mut grantees: BTreeMap<AccessKey, bool> = acl.owner.into_iter().map(|owner| (owner, true)).collect();
+    for grant in acl.grants {
+        let key = match grant.grantee {
+            Grantee::Key(key) => key,
+            Grantee::AllUsers | Grantee::AuthenticatedUsers => AccessKey(EVERYONE.to_owned()),
+            Grantee::Owner | Grantee::LogDelivery => continue,
+        };
+        // `WRITE` has no effect on an object.
+        if grant.permission != Permission::Write {
+            *grantees.entry(key).or_default() |=
+                matches!(grant.permission, Permission::WriteAcp | Permission::FullControl);
+        }
+    }
+    grantees
 }
 
 /// The change that turns all four settings of the public access block on, or removes the block.

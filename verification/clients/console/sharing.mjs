@@ -69,6 +69,8 @@ export function sharingChecks(browser, page, address, run) {
       await as(friend, async (theirs, tab) => {
         await theirs("PUT", BUCKET, "small", { body: "x".repeat(1000) });
         await assert.rejects(theirs("PUT", BUCKET, "more", { body: "x".repeat(100) }), /quota/i);
+        const asPublic = { body: "", headers: { "x-amz-acl": "public-read" } };
+        await assert.rejects(theirs("PUT", BUCKET, "index.html", asPublic), /BlockPublicAcls/);
         await assert.rejects(theirs("GET", OTHER, "diary"), /Access Denied/i);
         await assert.rejects(theirs("GET", OTHER), /Access Denied/i);
         await assert.rejects(theirs("PUT", `second-${run}`), /Access Denied|create/i);

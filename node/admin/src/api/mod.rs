@@ -305,7 +305,12 @@ pub(crate) async fn route(
         (Method::POST, ["v1", "buckets", name, "shards", "merge"]) => {
             shards::merge(context, actor, &bucket(name).await?, body).await
         }
-        (Method::GET, ["v1", "buckets", name, "access"]) => permissions::show(context, &bucket(name).await?).await,
+        (Method::GET, ["v1", "buckets", name, "access"]) => {
+            permissions::show(context, &bucket(name).await?, permissions::ObjectAcls::Omitted).await
+        }
+        (Method::GET, ["v1", "buckets", name, "access", "objects"]) => {
+            permissions::show(context, &bucket(name).await?, permissions::ObjectAcls::Included).await
+        }
         (Method::GET, ["v1", "buckets", name, "exposure"]) => exposure::show(context, &bucket(name).await?).await,
         (Method::POST, ["v1", "buckets", name, "public-access-block"]) => {
             exposure::set_block(context, &bucket(name).await?, true).await

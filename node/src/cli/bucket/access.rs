@@ -1,6 +1,8 @@
 //! Prints the report of effective access.
 
-use trellis_admin::{BucketAccess, Client, ClientError, EffectiveAccess, KeyPermission};
+use trellis_admin::{BucketAccess, Client, ClientError, EffectiveAccess, KeyPermission, NewRight};
+use trellis_s3api::bucket::EVERYONE;
+use trellis_store::RightChange;
 
 use super::configuration::escape_controls;
 use crate::cli::terminal::output::note;
@@ -11,6 +13,33 @@ pub(super) async fn read(node: &mut Client, bucket: &str) -> Result<Option<Bucke
         Err(ClientError::Refused(error)) if error.status == 404 => Ok(None),
         result => result,
     }
+}
+
+/// Everyone who can use a bucket after a change of permissions. After a revocation, this includes the ACLs of objects, and
+/// warns about the access that remains.
+pub(super) async fn review(
+    node: &mut Client,
+    bucket: &str,
+    change: &NewRight,
+) -> Result<Option<BucketAccess>, ClientError> {
+    if !matches!(change.change, RightChange::DenyWrite | RightChange::DenyAll) {
+        return read(node, bucket).await;
+    }
+    // A revocation from everyone has searched the objects already.
+    let report = match change.key == EVERYONE {
+        true => read(node, bucket).await?,
+        false => match node.get(&format!("/v1/buckets/{bucket}/access/objects")).await {
+            Err(ClientError::Refused(error)) if error.status == 404 => {
+                note("warning: the node runs an earlier version, which does not search the ACLs of objects");
+                read(node, bucket).await?
+            }
+            result => result?,
+        },
+    };
+    if let Some(report) = &report {
+        warn_about_remaining(report, bucket, &change.key, change.change == RightChange::DenyWrite);
+    }
+    Ok(report)
 }
 
 /// One line of the report. The owner of a bucket chooses parts of it, so control characters are escaped.
@@ -50,6 +79,13 @@ pub(super) fn section(report: &BucketAccess) -> String {
             report.operators.join(", ")
         ));
     }
+    lines.extend(report.history_destroyers.as_deref().map(|names| match names {
+        [] => "no key can destroy history".to_owned(),
+        names => format!(
+            "keys that can destroy history, unless it is locked: {}",
+            names.join(", ")
+        ),
+    }));
     let verb = if report.public_acls { "can" } else { "cannot" };
     lines.push(format!("objects {verb} be public through their own ACLs"));
     format!("\n\nAccess:\n  {}", lines.join("\n  "))
@@ -64,13 +100,14 @@ pub(super) fn without_grant(report: &BucketAccess) -> impl Iterator<Item = Strin
 }
 
 /// Warns about the access that a key, given by its ID or name, still has after a revocation.
-pub(super) fn warn_about_remaining(report: &BucketAccess, key: &str, only_writes: bool) {
+fn warn_about_remaining(report: &BucketAccess, bucket: &str, key: &str, only_writes: bool) {
     let named = |is_match: &dyn Fn(&KeyPermission) -> bool| report.permissions.iter().find(|other| is_match(other));
     let permission = named(&|other| other.key == key || other.name == key)
         .or_else(|| named(&|other| other.name == format!("{}/{key}", other.bucket)));
     let own = permission.into_iter().flat_map(|permission| &permission.access);
     let public = report.public.iter().map(|access| ("everyone", access));
     let name = permission.map_or(key, |permission| permission.name.as_str());
+    let mut concerns_objects = report.search_timed_out;
     for (caller, access) in own.map(|access| (name, access)).chain(public) {
         if !only_writes
             || ["write", "delete", "manage"]
@@ -78,7 +115,20 @@ pub(super) fn warn_about_remaining(report: &BucketAccess, key: &str, only_writes
                 .any(|operation| access.allows(operation))
         {
             note(format!("warning: {caller} can still {}", describe(access)));
+            concerns_objects |= access.is_through_objects();
         }
+    }
+    if report.search_timed_out {
+        note(format!(
+            "warning: {bucket} has too many objects to search all their ACLs, which may still give {name} access"
+        ));
+    }
+    if concerns_objects {
+        note(format!(
+            "The owner of the bucket removes the grants of one object with `aws s3api put-object-acl --acl private`. This \
+             disables the ACLs and owners of all objects, including public ACLs:\n  aws s3api put-bucket-ownership-controls \
+             --bucket {bucket} --ownership-controls 'Rules=[{{ObjectOwnership=BucketOwnerEnforced}}]'"
+        ));
     }
     if report.operators.iter().any(|operator| operator == name) {
         note(format!(

@@ -97,7 +97,8 @@ pub(super) struct Allow {
 
 /// Revoke access to a bucket from an access key, or from everyone.
 ///
-/// With `--key`, the command removes the grant, and warns about access that remains, such as through a policy or a role.
+/// With `--key`, the command removes the grant, and warns about access that remains, such as through a policy, a role or the
+/// ACL of an object.
 /// With `--everyone`, the command fails if a policy, an ACL or a website keeps the bucket public, and names the cause. Other
 /// nodes apply the change within `limits.metadata_cache_ttl_ms` (2 seconds by default).
 #[derive(Debug, Args)]
@@ -417,11 +418,13 @@ fn change_permission(
         let request = NewRight { key, change };
         let bucket: BucketSummary = node.post(&path, &request).await?;
         let mut others = vec![other_permissions(&bucket)];
-        if let Some(report) = access::read(&mut node, name).await? {
+        if let Some(report) = access::review(&mut node, name, &request).await? {
             others.extend(access::without_grant(&report));
-            if matches!(change, RightChange::DenyWrite | RightChange::DenyAll) {
-                access::warn_about_remaining(&report, &request.key, change == RightChange::DenyWrite);
-            }
+            others.extend(
+                report
+                    .search_timed_out
+                    .then(|| "possibly keys in the ACLs of objects".to_owned()),
+            );
         }
         others.retain(|text| !text.is_empty());
         admin.print(&bucket, |bucket| match others.join(", ") {

@@ -31,8 +31,9 @@ use crate::common::ids::bucket_id;
 use crate::common::support::require_reconciled;
 use crate::data::versions::convert::stored_id;
 use crate::{
-    Authority, BucketMove, ClusterStore, ImportOutcome, KeyError, KeyReport, KeyRights, KeySummary, NewKey, Provenance,
-    PublicObjects, RightChange, RightsError, SecretError, SecretSummary, ShardError, ShardReport, StoredEntry,
+    Authority, BucketMove, ClusterStore, ImportOutcome, KeyError, KeyReport, KeyRights, KeySummary, NewKey,
+    ObjectGrants, Provenance, PublicObjects, RightChange, RightsError, SecretError, SecretSummary, ShardError,
+    ShardReport, StoredEntry,
 };
 
 /// Buckets.
@@ -180,6 +181,11 @@ impl ClusterStore {
         buckets: &[(BucketInfo, Arc<Settings>)],
     ) -> impl Future<Output = BTreeMap<BucketId, (Usage, Option<ObjectCounts>)>> {
         self.buckets.usage_with_counts(buckets)
+    }
+
+    /// Searches a bucket for the keys to which the ACLs of its objects give access.
+    pub fn find_object_grants(&self, bucket: &BucketInfo) -> impl Future<Output = Result<ObjectGrants, StoreError>> {
+        self.buckets.find_object_grants(bucket)
     }
 
     /// Searches a bucket for an object with a public ACL.

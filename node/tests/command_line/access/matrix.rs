@@ -126,6 +126,7 @@ pub(super) const ADMIN_ROUTES: &[Rule] = &[
     ]),
     (&[Operator, ReadToken, BucketsToken, AllToken], &[
         "GET /v1/buckets/{bucket}/access",
+        "GET /v1/buckets/{bucket}/access/objects",
         "GET /v1/buckets/{bucket}/shards",
         "GET /v1/buckets/{bucket}/documents",
         "GET /v1/keys",

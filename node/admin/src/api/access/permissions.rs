@@ -11,15 +11,20 @@ use trellis_s3api::access::survey::{self, Finding};
 use trellis_s3api::bucket::{Access, AccessKey, Action, BucketInfo, Caller, EVERYONE, access};
 use trellis_s3api::object::hex;
 use trellis_s3api::settings::access::keys_in_policy;
-use trellis_s3api::settings::exposure::honors_public_acls;
+use trellis_s3api::settings::exposure::{honors_acls, honors_public_acls};
+use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::settings::{Setting, Settings};
+use trellis_store::ObjectGrants;
 
 use super::callers::{self, Principal};
 use crate::api::to_json;
 use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
-/// The permissions of one access key or role in one bucket. Public access and the ACLs of objects are not included.
+/// The start of the [source](EffectiveAccess::source) of access that individual objects give.
+const OBJECT_ACL_SOURCE: &str = "the ACLs of individual objects";
+
+/// The permissions of one access key or role in one bucket. Public access is not included.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct KeyPermission {
@@ -79,6 +84,20 @@ pub struct BucketAccess {
     pub operators: Vec<String>,
     /// The names of the keys and roles that can write to the bucket and create other buckets, which its quota does not limit.
     pub bucket_creators: Vec<String>,
+    /// The names of the keys and roles that can permanently delete versions that are not locked, or change a setting so
+    /// that they are deleted. Null if the bucket has never had versioning.
+    #[serde(default)]
+    pub history_destroyers: Option<Vec<String>>,
+    /// Whether the ACLs of objects were searched, but not all of them, because the search timed out.
+    #[serde(default)]
+    pub search_timed_out: bool,
+}
+
+/// Whether a report includes the ACLs of individual objects, which takes a search of the bucket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ObjectAcls {
+    Omitted,
+    Included,
 }
 
 /// Lists the permissions of all keys, ordered by bucket.
@@ -94,23 +113,38 @@ pub(super) async fn in_all_buckets(
 ) -> Result<Vec<KeyPermission>, AdminError> {
     let mut permissions = Vec::new();
     for (bucket, settings) in context.store().buckets_with_settings(|_| true).await? {
-        permissions.extend(in_bucket(principals, &bucket, &settings, context.now_ms()).await);
+        permissions.extend(in_bucket(principals, &bucket, &settings, &[], context.now_ms()).await);
         yield_now().await;
     }
     Ok(permissions)
 }
 
 #[boxed]
-pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
+pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo, acls: ObjectAcls) -> Result<Bytes, AdminError> {
     let (store, now_ms) = (context.store(), context.now_ms());
     let (settings, buckets) = tokio::try_join!(store.settings_uncached(bucket), store.all_buckets())?;
     let mut principals = callers::principals(context).await?;
-    let permissions = in_bucket(&principals, bucket, &settings, now_ms).await;
+    let grants = match acls == ObjectAcls::Included && honors_acls(bucket, &settings) {
+        true => store.find_object_grants(bucket).await?,
+        false => ObjectGrants::default(),
+    };
+    let (public_grants, key_grants): (Vec<_>, Vec<_>) =
+        object_access(&grants, bucket).partition(|(id, _)| id == EVERYONE);
+    let permissions = in_bucket(&principals, bucket, &settings, &key_grants, now_ms).await;
+    let public_acls = honors_public_acls(bucket, &settings);
+    let mut public = combine(survey::in_bucket(&[], "", bucket, &settings));
+    public.extend(
+        public_grants
+            .into_iter()
+            .filter(|_| public_acls)
+            .map(|(_, access)| access),
+    );
     principals.retain(|principal| principal.is_usable(now_ms));
 
     let operators: BTreeSet<&String> = (principals.iter().filter(|principal| principal.is_operator()))
         .flat_map(|operator| operator.assumed_by.iter().chain([operator.id()]))
         .collect();
+    let history_destroyers = history_destroyers(&principals, &operators, bucket, &settings).await;
     let operators = principals.iter().filter(|principal| operators.contains(principal.id()));
     let writers: BTreeSet<&String> = (permissions.iter())
         .filter(|permission| permission.access.iter().any(|access| access.allows("write")))
@@ -123,12 +157,70 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<
         writers.contains(&key.id) && key.parent.is_none() && principal.identities.first().is_some_and(may_create)
     });
     Ok(to_json(&BucketAccess {
-        public: combine(survey::in_bucket(&[], "", bucket, &settings)),
-        public_acls: honors_public_acls(bucket, &settings),
+        public,
+        public_acls,
+        history_destroyers,
+        search_timed_out: grants.has_timed_out,
         operators: operators.map(Principal::label).collect(),
         bucket_creators: creators.map(Principal::label).collect(),
         permissions,
     }))
+}
+
+/// The access that the ACLs of objects give, by the ID of the key or role.
+fn object_access(grants: &ObjectGrants, bucket: &BucketInfo) -> impl Iterator<Item = (String, EffectiveAccess)> {
+    let mut by_id = BTreeMap::<String, EffectiveAccess>::new();
+    for (grantee, objects) in grants
+        .by_grantee
+        .iter()
+        .filter(|(grantee, _)| **grantee != bucket.owner)
+    {
+        // A user of a role owns objects as `ROLE_ID:PROVIDER:SUBJECT`.
+        let id = grantee.as_str().split(':').next().unwrap_or_default();
+        let access = by_id.entry(id.to_owned()).or_insert_with(|| EffectiveAccess {
+            operations: vec!["read".to_owned()],
+            prefix: String::new(),
+            partial: true,
+            source: format!("{OBJECT_ACL_SOURCE}, such as {:?}", objects.first),
+            through_role: None,
+        });
+        if objects.changes_acls && !access.allows("write") {
+            access.operations.push("write".to_owned());
+        }
+    }
+    by_id.into_iter()
+}
+
+/// The name by which the bucket's policy knows a principal; `None` if the principal is restricted to another bucket.
+fn name_in<'p>(principal: &'p Principal, bucket: &BucketInfo) -> Option<&'p str> {
+    let key = &principal.report.key;
+    let is_at_home = key.is_for_bucket(&hex(&bucket.id.0));
+    let has_name = is_at_home || key.qualified_name.is_none();
+    (is_at_home || key.parent.is_none()).then_some(if has_name { key.name.as_str() } else { "" })
+}
+
+/// See [`BucketAccess::history_destroyers`]. `operators` are the IDs of those who can grant themselves any access.
+async fn history_destroyers(
+    principals: &[Principal],
+    operators: &BTreeSet<&String>,
+    bucket: &BucketInfo,
+    settings: &Settings,
+) -> Option<Vec<String>> {
+    if settings.versioning() == Versioning::Unversioned {
+        return None;
+    } else if survey::may_destroy_history(&[], "", bucket, settings) {
+        return Some(vec!["everyone".to_owned()]);
+    }
+    let mut ids = operators.clone();
+    for principal in principals {
+        let may_destroy = |name| survey::may_destroy_history(&principal.identities, name, bucket, settings);
+        if name_in(principal, bucket).is_some_and(may_destroy) {
+            ids.extend(principal.assumed_by.iter().chain([principal.id()]));
+        }
+        yield_now().await;
+    }
+    let destroyers = principals.iter().filter(|principal| ids.contains(principal.id()));
+    Some(destroyers.map(Principal::label).collect())
 }
 
 /// The permissions of the keys that the bucket names, and of those `principals` that have access, ordered by ID.
@@ -136,9 +228,10 @@ async fn in_bucket(
     principals: &[Principal],
     bucket: &BucketInfo,
     settings: &Settings,
+    object_access: &[(String, EffectiveAccess)],
     now_ms: u64,
 ) -> Vec<KeyPermission> {
-    let (policy_keys, bucket_id) = (keys_in_policy(bucket, settings), hex(&bucket.id.0));
+    let policy_keys = keys_in_policy(bucket, settings);
     let public = survey::in_bucket(&[], "", bucket, settings);
     let has_policy = settings.get(Setting::Policy).is_some();
     let mut by_key: BTreeMap<&String, Vec<EffectiveAccess>> = (bucket.grants.iter().map(|grant| &grant.key))
@@ -149,14 +242,8 @@ async fn in_bucket(
         .collect();
     for principal in principals {
         let key = &principal.report.key;
-        let is_at_home = key.is_for_bucket(&bucket_id);
-        if key.parent.is_some() && !is_at_home {
+        let Some(name) = name_in(principal, bucket) else {
             continue;
-        }
-        let name = if is_at_home || key.qualified_name.is_none() {
-            key.name.as_str()
-        } else {
-            ""
         };
         let mut findings = survey::in_bucket(&principal.identities, name, bucket, settings);
         if has_policy {
@@ -164,7 +251,11 @@ async fn in_bucket(
             yield_now().await;
         }
         findings.retain(|finding| !public.contains(finding));
-        for access in combine(findings) {
+        let through_objects = object_access.iter().filter(|(id, _)| *id == key.id);
+        for access in combine(findings)
+            .into_iter()
+            .chain(through_objects.map(|(_, access)| access.clone()))
+        {
             for id in principal.assumed_by.iter().filter(|_| principal.is_usable(now_ms)) {
                 by_key.entry(id).or_default().push(EffectiveAccess {
                     through_role: Some(principal.label()),
@@ -211,6 +302,11 @@ fn combine(findings: Vec<Finding>) -> Vec<EffectiveAccess> {
 }
 
 impl EffectiveAccess {
+    /// Whether the ACLs or the ownership of individual objects give this access.
+    pub fn is_through_objects(&self) -> bool {
+        self.source.starts_with(OBJECT_ACL_SOURCE)
+    }
+
     /// Whether this is one of the operations.
     pub fn allows(&self, operation: &str) -> bool {
         self.operations.iter().any(|other| other == operation)

@@ -232,6 +232,10 @@ post::<RedundancyPreview>("/v1/buckets/{bucket}/redundancy/preview", "Preview a 
         )
         .body::<NewRight>(),
         get::<BucketAccess>("/v1/buckets/{bucket}/access", "List everyone who can use a bucket"),
+        get::<BucketAccess>(
+            "/v1/buckets/{bucket}/access/objects",
+            "List everyone who can use a bucket, also through the ACLs of objects; scans objects for up to 30 seconds",
+        ),
         get::<Exposure>(
             "/v1/buckets/{bucket}/exposure",
             "List what makes a bucket or its objects public; scans objects for up to 30 seconds",

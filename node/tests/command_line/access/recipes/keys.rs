@@ -68,7 +68,7 @@ fn sharing() {
             ("Block public access", block_public_access),
             ("Give a friend a bucket", |recipe| {
                 let first = recipe.create_key("first");
-                recipe.run(4);
+                recipe.run(5);
                 recipe.take("export AWS_ACCESS_KEY_ID=");
                 recipe.take("aws --endpoint-url");
                 let friend = recipe.key("friend");

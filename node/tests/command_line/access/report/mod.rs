@@ -169,3 +169,42 @@ fn personal_folders_hide_neither_a_mapped_group_nor_a_key_with_the_name_of_a_use
     fails(3, &node.arguments(check));
     node.run(&format!("{check} --context jwt:email_verified=true"));
 }
+
+#[test]
+fn revocation_names_the_access_that_object_acls_still_give_and_its_remedy() {
+    let node = Node::start();
+    let friend = node.key("friend");
+    node.run("bucket allow photos --key friend --write");
+    let grant = format!("id={}", friend.id());
+    node.as_owner("PUT /photos/diary", &[("x-amz-grant-full-control", &grant)], "");
+    let revocation = "bucket deny photos --key friend";
+    let remaining = r#"friend can still read, write (some requests): the ACLs of individual objects, such as "diary""#;
+    assert_contains(&warnings(&node, revocation), &[remaining, "BucketOwnerEnforced"]);
+    assert_contains(&node.run(revocation), &["friend (without a grant)"]);
+    assert_eq!(node.s3.send(&friend, "GET /photos/diary", "").status, 200);
+
+    let controls =
+        "<OwnershipControls><Rule><ObjectOwnership>BucketOwnerEnforced</ObjectOwnership></Rule></OwnershipControls>";
+    node.as_owner("PUT /photos?ownershipControls", &[], controls);
+    assert_eq!(warnings(&node, revocation), "");
+    assert_eq!(node.s3.send(&friend, "GET /photos/diary", "").status, 403);
+}
+
+#[test]
+fn bucket_report_names_the_keys_that_can_destroy_history() {
+    let node = Node::start();
+    let destroyers = || node.json("bucket show photos")["access"]["history_destroyers"].take();
+    let can_destroy = |name: &str| destroyers().as_array().unwrap().contains(&name.into());
+    for key in ["laptop", "reader"] {
+        node.key(key);
+    }
+    node.run("bucket allow photos --key laptop --write");
+    node.run("bucket allow photos --key reader --read");
+    assert_eq!(destroyers(), Value::Null);
+    node.run("bucket versioning photos enable");
+    assert_eq!(["owner", "laptop", "reader"].map(can_destroy), [true, true, false]);
+    let denial = json!({"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObjectVersion", "Resource": "arn:aws:s3:::photos/*"});
+    node.as_owner("PUT /photos?policy", &[], &json!({ "Statement": denial }).to_string());
+    assert_eq!(["owner", "laptop", "reader"].map(can_destroy), [true, false, false]);
+    assert_contains(&node.run("bucket show photos"), &["keys that can destroy history"]);
+}

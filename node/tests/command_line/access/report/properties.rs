@@ -129,6 +129,18 @@ impl Fixture {
             String::new()
         };
         self.admin("POST /v1/keys/laptop/policies", &json!({ "limit": limit }));
+        let role_id = self.node.json("role show people")["id"].as_str().unwrap().to_owned();
+        for folder in FOLDERS {
+            let grantee = format!("id={}", rng.choice([self.anna.id(), &role_id]).unwrap());
+            let header = match rng.u8(..12) {
+                0 => ("x-amz-acl", "public-read"),
+                1 => ("x-amz-grant-read", grantee.as_str()),
+                2 => ("x-amz-grant-full-control", grantee.as_str()),
+                _ => ("x-amz-acl", "private"),
+            };
+            let request = format!("PUT /photos/{folder}r?acl").replace(':', "%3A");
+            self.node.as_owner(&request, &[header], "");
+        }
         if rng.u8(..4) > 0 {
             self.node.as_owner("PUT /photos?policy", &[], &random_policy(rng, true));
         }
@@ -247,6 +259,8 @@ fn compare_report_with_requests(seeds: Range<u64>) {
             fixture.admin("GET /v1/keys/anna", &Value::Null)["permissions"],
             json!(Vec::from_iter(of_anna))
         );
+        let report = fixture.admin("GET /v1/buckets/photos/access/objects", &Value::Null);
+        let report: BucketAccess = serde_json::from_value(report).unwrap();
         for (caller, name, role, claims) in &callers {
             for probe in probes() {
                 let case = format!("seed {seed}: {name} {role:?} {claims}: {}", probe.request);

@@ -119,6 +119,8 @@ export function ShareDialog({ me, status, bucket, onChanged, onClose }) {
         done.push(`The bucket ${name} was created.`);
       }
       ifUnknown = "";
+      // Otherwise the key could publish objects on this cluster's domain through their ACLs.
+      if (!bucket) await admin("POST", `/v1/buckets/${name}/public-access-block`);
       const { quota, usage } = await loadBucket(name);
       if (wanted !== null && wanted !== quota.bytes) {
         if (usage && wanted <= usage.bytes) {
@@ -183,7 +185,7 @@ export function ShareDialog({ me, status, bucket, onChanged, onClose }) {
         ${shownQuota ? `The bucket's quota is ${shownQuota}.` : "The bucket has no size limit."} Only an operator can set a quota.
       </p>`
     }
-    ${!bucket && html`<p class="hint">You own the new bucket and can read its objects. To share an existing bucket, open its Sharing tab.</p>`}
+    ${!bucket && html`<p class="hint">You own the new bucket and can read its objects. Public access to it is blocked. To share an existing bucket, open its Sharing tab.</p>`}
   <//>`;
 }
 

@@ -12,7 +12,7 @@ import { ShareDialog } from "./share.js";
  * @typedef {{ operations: string[], prefix: string, partial: boolean, source: string, through_role: string | null }} Access
  * @typedef {{ key: string, name: string, bucket: string, owns: boolean, reads: boolean, writes: boolean, in_policy: boolean,
  *   role: boolean, inactive: boolean, access: Access[] }} Permission
- * @typedef {{ permissions: Permission[], public: Access[], public_acls: boolean, operators: string[], bucket_creators: string[] }} BucketAccess
+ * @typedef {{ permissions: Permission[], public: Access[], public_acls: boolean, operators: string[], bucket_creators: string[], history_destroyers?: string[] | null, search_timed_out?: boolean }} BucketAccess
  */
 
 /** @param {import("./bucket.js").BucketProps} props */
@@ -23,6 +23,7 @@ export function Sharing({ me, bucket, status }) {
   const change = async (/** @type {string} */ key, /** @type {string} */ how) => {
     // A request to make the bucket private removes the anonymous permission even if it fails for another cause.
     await admin("POST", `/v1/buckets/${bucket}/rights`, { key, change: how }).finally(reload);
+    if (how === "deny-all" && key !== "*" && me.operator) await checkObjectAcls(bucket, key);
   };
 
   const setState = (/** @type {string} */ key, /** @type {"disable" | "enable"} */ action) =>
@@ -86,6 +87,19 @@ export function Sharing({ me, bucket, status }) {
 /** @param {string} bucket @returns {Promise<BucketAccess>} */
 export const loadAccess = (bucket) => admin("GET", `/v1/buckets/${bucket}/access`);
 
+/** Fails if the ACLs of objects may still give access to a key whose grant was revoked.
+ * @param {string} bucket @param {string} key
+ */
+async function checkObjectAcls(bucket, key) {
+  /** @type {Omit<BucketAccess, "permissions"> & { permissions: { key: string, access: Access[] }[] }} */
+  const report = await admin("GET", `/v1/buckets/${bucket}/access/objects`);
+  const remaining = report.permissions.find((permission) => permission.key === key)?.access ?? [];
+  const rule = remaining.find(({ source }) => source.startsWith("the ACLs of individual objects"));
+  if (!rule && !report.search_timed_out) return;
+  const cause = rule ? `keeps access through ${rule.source}` : "may keep access through the ACLs of objects";
+  throw new Error(`The grant was revoked, but the key ${cause}. "trellis bucket deny" shows how to remove them.`);
+}
+
 /** @param {Access} access */
 export function describeAccess({ operations, prefix, partial, source, through_role: role }) {
   const limits = [prefix && ` under ${prefix}`, partial && " (some requests)", role && ` as the role ${role}`];
@@ -109,6 +123,7 @@ function EffectiveAccess({ bucket }) {
       ${lines("Everyone", "can", value.public)}
     </ul>
     <p>Operators can grant any access: <${Name} text=${value.operators.join(", ")} />.</p>
+    ${value.history_destroyers && html`<p>Keys that can destroy history, unless it is locked: <${Name} text=${value.history_destroyers.join(", ") || "none"} />.</p>`}
     <p>Objects ${value.public_acls ? "can" : "cannot"} be public through their own ACLs.</p>
   </section>`;
 }
