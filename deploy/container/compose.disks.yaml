@@ -10,6 +10,7 @@
 #   docker compose exec disk-1 trellis layout config --erasure-code 2+2
 #   docker compose exec disk-1 trellis layout apply --wait
 #   docker compose exec disk-1 cat /var/lib/trellis/credentials.env
+# Only the containers resolve the endpoint in that file, http://disk-1:3900. On the host, use http://127.0.0.1:3900.
 # Then create buckets, and run `trellis bucket redundancy NAME coded` for each. For 4+2, add two more services.
 # Every node serves all buckets, so clients can use another port when the first disk fails.
 name: trellis-disks
