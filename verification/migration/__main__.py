@@ -15,6 +15,8 @@ import drill
 import garage
 import history
 import minio
+import ransomware
+import recovery
 import seaweed
 from processes import REPOSITORY, Workspace
 
@@ -27,6 +29,8 @@ SCENARIOS: dict[str, Callable[[Workspace], None]] = {
     "alerts": alerts,
     "drill": drill.run,
     "format": backup_format.run,
+    "recovery": recovery.run,
+    "ransomware": ransomware.run,
     "history": history.run,
     "providers": drill.run_with_providers,
     "seaweed": seaweed.run,
