@@ -234,7 +234,7 @@ async fn imported_key_creates_buckets_without_acls_and_leaves_existing_ones_unch
         ("/new/a", "private", 200),
         ("/new/a", "public-read", 200),
         ("/new/a?acl", "private", 200),
-        ("/new/a?acl", "public-read", 400),
+        ("/new/a?acl", "public-read", 501),
     ] {
         assert_eq!(put(path, "x-amz-acl", acl).send(&server).await.status, status);
     }

@@ -97,9 +97,17 @@ impl Fixture {
         }
     }
 
+    fn set_object_acl(&self, folder: &str, header: (&str, &str)) {
+        let request = format!("PUT /photos/{folder}r?acl").replace(':', "%3A");
+        self.node.as_owner(&request, &[header], "");
+    }
+
     fn set_random_rules(&self, rng: &mut Rng) {
         self.node.as_owner("DELETE /photos?policy", &[], "");
         self.node.as_owner("PUT /photos?acl", &[("x-amz-acl", "private")], "");
+        for folder in FOLDERS {
+            self.set_object_acl(folder, ("x-amz-acl", "private"));
+        }
         self.grant("*", if rng.u8(..6) == 0 { "allow-read" } else { "deny-all" });
         for key in ["anna", "people"] {
             self.grant(
@@ -138,8 +146,7 @@ impl Fixture {
                 2 => ("x-amz-grant-full-control", grantee.as_str()),
                 _ => ("x-amz-acl", "private"),
             };
-            let request = format!("PUT /photos/{folder}r?acl").replace(':', "%3A");
-            self.node.as_owner(&request, &[header], "");
+            self.set_object_acl(folder, header);
         }
         if rng.u8(..4) > 0 {
             self.node.as_owner("PUT /photos?policy", &[], &random_policy(rng, true));
