@@ -49,6 +49,8 @@ def check_failures_are_recorded(cluster: Cluster) -> None:
         f"the last {task} of backup nightly failed" for task in ("check", "prune")
     ]
     backup(cluster, "create cluster ./disk")
+    (advice,) = backup(cluster, "check ./disk", status=1)["notes"]
+    assert advice.startswith("the newest snapshot does not use the damaged files"), advice
     backup(cluster, "prune ./disk --keep-daily 1")
     backup(cluster, "check ./disk")
     assert backup_problems(cluster) == []

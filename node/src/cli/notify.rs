@@ -1,20 +1,16 @@
 //! `trellis notify`.
 
-use std::io::{self, IsTerminal, Read, stdin};
+use std::io;
 
 use clap::Subcommand;
-use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 use serde_json::json;
 use trellis_admin::notify::{DestinationKind, DestinationReport, NewDestination, check_destination_name};
 use trellis_env::units::format_seconds;
 
 use super::CliResult;
 use super::terminal::admin::{AdminArgs, seconds};
-use super::terminal::output::{counted, note, table};
-
-const INPUT_MAX_BYTES: u64 = 64 << 10;
-/// The pause after which a paste into the terminal has ended.
-const PASTE_PAUSE_DECISECONDS: u8 = 3;
+use super::terminal::input::read_line;
+use super::terminal::output::{counted, table};
 
 /// Report the cluster's problems to ntfy, a chat or a monitor.
 #[derive(Debug, Subcommand)]
@@ -107,37 +103,14 @@ impl Notify {
     }
 }
 
-/// Reads a URL from standard input. A second line is rejected, because a URL that was cut is often still valid.
 fn read_url() -> io::Result<String> {
-    let text = match stdin().is_terminal() {
-        true => prompt_for_url()?,
-        false => io::read_to_string(stdin().take(INPUT_MAX_BYTES))?,
-    };
-    let mut words = text.trim_start_matches('\u{feff}').split_whitespace();
-    match (words.next(), words.next()) {
-        (Some(url), None) => Ok(url.to_owned()),
-        (Some(_), Some(_)) => Err(io::Error::other(
-            "the URL contains a line break or a space; if it was wrapped, join its parts, and run the command again",
+    let url = read_line("URL:", "URL")?;
+    match url.contains(char::is_whitespace) {
+        true => Err(io::Error::other(
+            "the URL contains a space; if it was wrapped, join its parts",
         )),
-        (None, _) => Err(io::Error::other("standard input contains no URL")),
+        false => Ok(url),
     }
-}
-
-/// Reads a line from the terminal, and any text that was pasted with it.
-fn prompt_for_url() -> io::Result<String> {
-    note("URL:");
-    let mut text = String::new();
-    while text.trim().is_empty() && stdin().read_line(&mut text)? > 0 {}
-    // In this mode, a read also returns an unfinished line, and returns nothing after a pause.
-    let original = tcgetattr(stdin())?;
-    let mut unbuffered = original.clone();
-    unbuffered.local_modes.remove(LocalModes::ICANON);
-    unbuffered.special_codes[SpecialCodeIndex::VMIN] = 0;
-    unbuffered.special_codes[SpecialCodeIndex::VTIME] = PASTE_PAUSE_DECISECONDS;
-    tcsetattr(stdin(), OptionalActions::Now, &unbuffered)?;
-    let result = stdin().take(INPUT_MAX_BYTES).read_to_string(&mut text);
-    tcsetattr(stdin(), OptionalActions::Now, &original)?;
-    result.map(|_| text)
 }
 
 fn content(destination: &DestinationReport) -> String {

@@ -125,9 +125,10 @@ fn warn_about_remaining(report: &BucketAccess, bucket: &str, key: &str, only_wri
     }
     if concerns_objects {
         note(format!(
-            "The owner of the bucket removes the grants of one object with `aws s3api put-object-acl --acl private`. This \
-             disables the ACLs and owners of all objects, including public ACLs:\n  aws s3api put-bucket-ownership-controls \
-             --bucket {bucket} --ownership-controls 'Rules=[{{ObjectOwnership=BucketOwnerEnforced}}]'"
+            "The owner of the bucket removes the grants of one object with `aws s3api put-object-acl --acl private`, with \
+             `--version-id` for a noncurrent version. To remove all grants instead, including public ones and those of other keys, \
+             disable ACLs:\n  aws s3api put-bucket-acl --bucket {bucket} --acl private\n  aws s3api \
+             put-bucket-ownership-controls --bucket {bucket} --ownership-controls 'Rules=[{{ObjectOwnership=BucketOwnerEnforced}}]'"
         ));
     }
     if report.operators.iter().any(|operator| operator == name) {

@@ -1,7 +1,6 @@
 //! `trellis key`.
 
 use std::fmt;
-use std::io::{IsTerminal, stdin};
 
 use clap::{Args, Subcommand};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -16,6 +15,7 @@ use super::key_policies::{Check, Inherit, Restrict};
 use super::key_state::{Disable, Enable, Show};
 use crate::cli::CliResult;
 use crate::cli::terminal::admin::{AdminArgs, seconds};
+use crate::cli::terminal::input::read_line;
 use crate::cli::terminal::output::{note, table, utc_time};
 
 /// Manage access keys.
@@ -296,14 +296,9 @@ impl Import {
             no_buckets,
             admin,
         } = self;
-        if stdin().is_terminal() {
-            note("Secret access key:");
-        }
-        let mut secret = String::new();
-        stdin().read_line(&mut secret)?;
         let request = NewImportedKey {
             id,
-            secret: secret.trim().to_owned(),
+            secret: read_line("Secret access key:", "secret")?,
             key: NewKeyName {
                 name,
                 creates_buckets: !no_buckets,

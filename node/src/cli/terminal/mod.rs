@@ -3,6 +3,7 @@
 pub(crate) mod admin;
 pub(crate) mod confirm;
 pub(crate) mod durations;
+pub(crate) mod input;
 pub(crate) mod output;
 pub(crate) mod progress;
 pub(crate) mod wait;

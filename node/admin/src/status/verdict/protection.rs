@@ -78,7 +78,9 @@ pub(super) fn notes(status: &Status, has_no_backup: bool) -> Vec<String> {
 pub(crate) fn backup_problem(backup: &Backup, now_ms: u64) -> Option<Problem> {
     if let Some((name, task)) = backup.failed_task() {
         let summary = format!("the last {task} of backup {name} failed");
-        let action = format!("run `trellis backup {task}` to see the cause; this problem ends when that succeeds");
+        let action = format!(
+            "the output of that `trellis backup {task}` has the cause; this problem ends when a {task} succeeds"
+        );
         return Some(Problem::new(ProblemCode::BackupFailing, summary, action).about(&backup.name));
     }
     let (name, hours) = (&backup.name, backup.age_s(now_ms) / 3600);

@@ -104,12 +104,27 @@ impl Repository {
         if !damaged.is_empty() {
             let files = damaged.keys().copied().collect();
             report.notes.push(match self.retire_damaged(files, &inventory).await {
-                Ok(()) => "run `trellis backup create`: a new snapshot does not use the damaged files".to_owned(),
+                Ok(()) => self.advice(&damaged).await?,
                 Err(error) => format!("new snapshots may use the damaged files, which could not be marked: {error}"),
             });
         }
         report.problems.extend(damaged.into_values());
         Ok(report)
+    }
+
+    /// The next step for damaged files that new snapshots no longer use.
+    async fn advice(&self, damaged: &BTreeMap<FileId, Problem>) -> Result<String> {
+        let affected: BTreeSet<RunId> = damaged.values().flat_map(|problem| problem.snapshots.clone()).collect();
+        let newest = self.records().await?.snapshots().pop();
+        if newest.is_none_or(|newest| affected.contains(&newest)) {
+            return Ok("run `trellis backup create`: a new snapshot does not use the damaged files".to_owned());
+        }
+        let path = |run| self.destination.path(&record_name((run, Kind::Snapshot))).to_string();
+        Ok(format!(
+            "the newest snapshot does not use the damaged files; replace them from a copy, or give up the affected snapshots \
+             permanently by deleting {}",
+            Vec::from_iter(affected.into_iter().map(path)).join(", ")
+        ))
     }
 
     /// Removes the packs that are not to be read. Retired packs remain, so that known corruption is reported again.
