@@ -25,7 +25,7 @@ use crate::search::check::Search;
 use crate::workbench::guarantee::Guarantee::{self, Converges, ReadAfterWrite};
 use crate::workbench::state::Progress;
 use crate::workbench::trial::NO_CRASHES;
-use crate::workbench::{self, Conditions, Context, Links, Membership, Party, Protocol, State};
+use crate::workbench::{self, Conditions, Context, Links, Membership, Party, Protocol, Reductions, State};
 use crate::worlds::rules::{MutantRules, sound, without};
 
 pub(super) const KEEPS_WRITES: Guarantee = Guarantee::Invariant("unread writes are kept");
@@ -152,6 +152,7 @@ impl Protocol for Causal {
     const LINKS: Links = Links::Unordered;
     const MEMBERSHIP: Membership = Membership::Fixed;
     const CONDITIONS: Conditions = Conditions::NotOffered;
+    const REDUCTIONS: Reductions = Reductions::All;
 
     fn begin(&self, request: workbench::Request, ctx: &mut Context<'_, Message>) -> Self::Client {
         let op = request.op.0;

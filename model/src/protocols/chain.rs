@@ -23,7 +23,7 @@ use crate::operations::value::OpIndex;
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{self, Converges, Linearizable, ReadAfterWrite};
 use crate::workbench::trial::{FAILOVER, FALSE_SUSPICION, JOINED, JOINED_FAILOVER, JOINED_FAILOVERS, TWO_FAILOVERS};
-use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Request, State};
+use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Reductions, Request, State};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -144,6 +144,7 @@ impl Protocol for Chain {
     const LINKS: Links = Links::Ordered;
     const MEMBERSHIP: Membership = Membership::Service;
     const CONDITIONS: Conditions = Conditions::Offered;
+    const REDUCTIONS: Reductions = Reductions::All;
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
         let config = ctx.config;

@@ -28,7 +28,9 @@ use crate::operations::value::{Key, OpIndex};
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{self, MonotonicReads, ReadAfterWrite};
 use crate::workbench::trial::NO_CRASHES;
-use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Request, State, causality};
+use crate::workbench::{
+    Conditions, Config, Context, Links, Membership, Party, Protocol, Reductions, Request, State, causality,
+};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -225,6 +227,7 @@ impl Protocol for ChainReaction {
     const LINKS: Links = Links::Ordered;
     const MEMBERSHIP: Membership = Membership::Fixed;
     const CONDITIONS: Conditions = Conditions::NotOffered;
+    const REDUCTIONS: Reductions = Reductions::All;
     const SESSIONS: bool = true;
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) -> Session {

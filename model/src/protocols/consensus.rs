@@ -19,7 +19,7 @@ use crate::operations::value::OpIndex;
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::Linearizable;
 use crate::workbench::trial::NO_CRASHES;
-use crate::workbench::{Conditions, Context, Links, Membership, Nodes, Party, Protocol, Request};
+use crate::workbench::{Conditions, Context, Links, Membership, Nodes, Party, Protocol, Reductions, Request};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -135,6 +135,7 @@ impl Protocol for Consensus {
     const LINKS: Links = Links::Unordered;
     const MEMBERSHIP: Membership = Membership::Fixed;
     const CONDITIONS: Conditions = Conditions::Offered;
+    const REDUCTIONS: Reductions = Reductions::All;
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) -> Proposer {
         let mut proposer = Proposer {

@@ -18,7 +18,7 @@ use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{self, Linearizable, MonotonicReads, ReadAfterWrite, Sequential};
 use crate::workbench::show::words;
 use crate::workbench::trial::{FAILOVER, FALSE_SUSPICION, JOINED, JOINED_FAILOVER, NO_CRASHES};
-use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Request, State};
+use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Reductions, Request, State};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -112,6 +112,7 @@ impl Protocol for Craq {
     const LINKS: Links = Links::Ordered;
     const MEMBERSHIP: Membership = Membership::Service;
     const CONDITIONS: Conditions = Conditions::Offered;
+    const REDUCTIONS: Reductions = Reductions::All;
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
         let is_member = ctx.config.members.contains(&ctx.nearest);

@@ -25,7 +25,9 @@ use crate::workbench::guarantee::Guarantee::{Converges, Linearizable};
 use crate::workbench::trial::{
     FAILOVER, FALSE_SUSPICION, JOINED, JOINED_FAILOVER, JOINED_TWO_SUSPICIONS, TWO_SUSPICIONS_AND_CRASH,
 };
-use crate::workbench::{Conditions, Config, Context, Links, Membership, Nodes, Party, Place, Protocol, Request};
+use crate::workbench::{
+    Conditions, Config, Context, Links, Membership, Nodes, Party, Place, Protocol, Reductions, Request,
+};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -129,6 +131,7 @@ impl Protocol for Elastic {
     const LINKS: Links = Links::Ordered;
     const MEMBERSHIP: Membership = Membership::Service;
     const CONDITIONS: Conditions = Conditions::Offered;
+    const REDUCTIONS: Reductions = Reductions::All;
     const NEWCOMERS: Place = Place::First;
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {

@@ -34,7 +34,7 @@ use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{self, Linearizable, ReadAfterWrite};
 use crate::workbench::trial::{FAILOVER, FALSE_SUSPICION, JOINED, JOINED_FAILOVER};
 use crate::workbench::world::Action;
-use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Request, State};
+use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Reductions, Request, State};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -246,6 +246,7 @@ impl Protocol for Fawn {
     const LINKS: Links = Links::Ordered;
     const MEMBERSHIP: Membership = Membership::Service;
     const CONDITIONS: Conditions = Conditions::NotOffered;
+    const REDUCTIONS: Reductions = Reductions::All;
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
         ctx.send(Party::Node(ctx.config.head()), Message::Request(request));

@@ -32,7 +32,7 @@ use crate::workbench::guarantee::Guarantee::{self, Linearizable, ReadAfterWrite}
 use crate::workbench::state::{Envelope, Progress};
 use crate::workbench::trial::{FAILOVER, FALSE_SUSPICION, JOINED, JOINED_FAILOVER};
 use crate::workbench::world::FaultProfile;
-use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Request, State};
+use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Reductions, Request, State};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -255,6 +255,7 @@ impl Protocol for Hibari {
     const LINKS: Links = Links::Ordered;
     const MEMBERSHIP: Membership = Membership::Service;
     const CONDITIONS: Conditions = Conditions::Offered;
+    const REDUCTIONS: Reductions = Reductions::All;
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
         let has_moved = self.has_destination(ctx.config);

@@ -31,7 +31,9 @@ use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{self, Linearizable};
 use crate::workbench::state::Progress;
 use crate::workbench::trial::NO_CRASHES;
-use crate::workbench::{Conditions, Config, Context, Links, Membership, Nodes, Party, Protocol, Request, State};
+use crate::workbench::{
+    Conditions, Config, Context, Links, Membership, Nodes, Party, Protocol, Reductions, Request, State,
+};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -208,6 +210,7 @@ impl Protocol for HyperDex {
     const LINKS: Links = Links::Ordered;
     const MEMBERSHIP: Membership = Membership::Fixed;
     const CONDITIONS: Conditions = Conditions::Offered;
+    const REDUCTIONS: Reductions = Reductions::All;
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) -> Search {
         if request.kind == Kind::List {

@@ -19,7 +19,7 @@ use crate::operations::value::OpIndex;
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{Converges, Linearizable, ReadAfterWrite};
 use crate::workbench::trial::{FAILOVER, FALSE_SUSPICION, TWO_FAILOVERS};
-use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Request};
+use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Reductions, Request};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -110,6 +110,7 @@ impl Protocol for PrimaryBackup {
     const LINKS: Links = Links::Ordered;
     const MEMBERSHIP: Membership = Membership::Service;
     const CONDITIONS: Conditions = Conditions::Offered;
+    const REDUCTIONS: Reductions = Reductions::All;
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
         ctx.send(Party::Node(ctx.config.head()), Message::Ask(request));

@@ -19,7 +19,7 @@ use crate::operations::value::OpIndex;
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{Linearizable, MonotonicReads, ReadAfterWrite, Sequential};
 use crate::workbench::trial::NO_CRASHES;
-use crate::workbench::{Conditions, Context, Links, Membership, Nodes, Party, Protocol, Request};
+use crate::workbench::{Conditions, Context, Links, Membership, Nodes, Party, Protocol, Reductions, Request};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -119,6 +119,7 @@ impl Protocol for Quorum {
     const LINKS: Links = Links::Unordered;
     const MEMBERSHIP: Membership = Membership::Fixed;
     const CONDITIONS: Conditions = Conditions::NotOffered;
+    const REDUCTIONS: Reductions = Reductions::All;
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) -> Client {
         ctx.send_all(&Message::Query);

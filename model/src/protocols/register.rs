@@ -27,7 +27,7 @@ use crate::operations::value::{Body, Key, OpIndex, RowValue, writer};
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::Linearizable;
 use crate::workbench::trial::NO_CRASHES;
-use crate::workbench::{Conditions, Context, Links, Membership, Party, Protocol, State};
+use crate::workbench::{Conditions, Context, Links, Membership, Party, Protocol, Reductions, State};
 use crate::worlds::rows::show::{show_call, show_cell, show_reply};
 
 /// The register, with the guards that the rules `R` enable.
@@ -106,6 +106,7 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
     const LINKS: Links = Links::Unordered;
     const MEMBERSHIP: Membership = Membership::Fixed;
     const CONDITIONS: Conditions = Conditions::Offered;
+    const REDUCTIONS: Reductions = Reductions::All;
 
     fn begin(&self, request: crate::workbench::Request, ctx: &mut Context<'_, Message>) -> Client {
         const GAP: u64 = 100;

@@ -24,7 +24,9 @@ use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{self, Linearizable};
 use crate::workbench::show::{fields, words};
 use crate::workbench::trial::{FAILOVER, FALSE_SUSPICION, TWO_SUSPICIONS};
-use crate::workbench::{Conditions, Config, Context, Links, Membership, Nodes, Party, Protocol, Request, State};
+use crate::workbench::{
+    Conditions, Config, Context, Links, Membership, Nodes, Party, Protocol, Reductions, Request, State,
+};
 
 const NODES: u8 = 3;
 
@@ -225,6 +227,7 @@ impl Protocol for Ring {
     const LINKS: Links = Links::Ordered;
     const MEMBERSHIP: Membership = Membership::Shards;
     const CONDITIONS: Conditions = Conditions::Offered;
+    const REDUCTIONS: Reductions = Reductions::All;
 
     /// Sends the request to the first replica that the client does not suspect, or else to the last replica.
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {

@@ -8,11 +8,14 @@
 //! - a simulation with message delays ([`Run`](measure::run::Run)), and the costs and availability that it measures
 //!   ([`Sheet`](measure::sheet::Sheet)).
 //!
+//! [`check`] checks a protocol that is defined in another crate, as in `examples/own_protocol.rs`.
+//!
 //! Each file in [`protocols`](crate::protocols) ends with its claims, including the guarantees that the protocol is
 //! known to violate, and its mutants. [`compare`](crate::protocols::compare) tabulates the results. The protocols
 //! provide registers to their clients; manifests and bulk data transfers are out of scope.
 
 pub mod causality;
+mod check;
 pub mod context;
 mod diagram;
 pub mod guarantee;
@@ -42,6 +45,7 @@ moved! {
 use std::fmt::{self, Debug, Formatter};
 use std::hash::Hash;
 
+pub use check::{Finding, check};
 #[doc(hidden)]
 pub use context as here;
 #[doc(hidden)]
@@ -49,6 +53,7 @@ pub use context::Context as Here;
 pub use context::{Config, Context, Nodes, Party, Place, Sent};
 use show::{fields, words};
 pub use state::State;
+pub use trial::Reductions;
 use world::Action;
 
 use crate::operations::coordinator::Outcome;
@@ -56,14 +61,6 @@ use crate::operations::script::{Kind, Script};
 use crate::operations::value::OpIndex;
 
 /// A replication protocol for one register.
-///
-/// The search's reductions require two properties of every implementation:
-///
-/// 1. If a message changes neither its recipient nor, through the responses, any client, it will not do so later
-///    either. Worlds discard such messages.
-/// 2. The result of a client's round does not depend on the order of the responses.
-///
-/// `tests/model/crosscheck.rs` repeats searches without these reductions.
 pub trait Protocol: Clone + Debug + PartialEq + Eq + Hash + Send + Sync + 'static {
     /// A message between two parties.
     type Message: Datum + Ord;
@@ -82,6 +79,13 @@ pub trait Protocol: Clone + Debug + PartialEq + Eq + Hash + Send + Sync + 'stati
     const CONDITIONS: Conditions;
     /// Whether a client keeps its state from one operation to the next. See [`Protocol::resume`].
     const SESSIONS: bool = false;
+    /// The reductions that searches may use. [`Reductions::All`] gives fewer states, but can hide violations unless the
+    /// protocol has two properties, which the search does not verify:
+    ///
+    /// 1. If a message changes neither its recipient nor, through the responses, any client, it will not do so later
+    ///    either. Worlds discard such messages.
+    /// 2. The result of a client's round does not depend on the order of the responses.
+    const REDUCTIONS: Reductions = Reductions::None;
 
     /// Starts an operation on a client.
     fn begin(&self, request: Request, ctx: &mut Context<'_, Self::Message>) -> Self::Client;

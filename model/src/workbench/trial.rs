@@ -19,25 +19,25 @@ use crate::story::walk::{ReplayError, Replayable, Scenario, Walk};
 use crate::worlds::rows::{Fusion, Table};
 
 /// Only delayed and lost messages. For a protocol with fixed membership, this also covers crashes.
-pub(crate) const NO_CRASHES: FaultProfile = faults(0, 0, Suspicion::Right);
+pub const NO_CRASHES: FaultProfile = faults(0, 0, Suspicion::Right);
 /// One node crashes and is then removed.
-pub(crate) const FAILOVER: FaultProfile = faults(1, 1, Suspicion::Right);
+pub const FAILOVER: FaultProfile = faults(1, 1, Suspicion::Right);
 /// Two nodes crash and are then removed.
-pub(crate) const TWO_FAILOVERS: FaultProfile = faults(2, 2, Suspicion::Right);
+pub const TWO_FAILOVERS: FaultProfile = faults(2, 2, Suspicion::Right);
 /// One node is removed although it may be alive.
-pub(crate) const FALSE_SUSPICION: FaultProfile = faults(0, 1, Suspicion::Wrong);
+pub const FALSE_SUSPICION: FaultProfile = faults(0, 1, Suspicion::Wrong);
 /// Two nodes are removed although they may be alive.
-pub(crate) const TWO_SUSPICIONS: FaultProfile = faults(0, 2, Suspicion::Wrong);
+pub const TWO_SUSPICIONS: FaultProfile = faults(0, 2, Suspicion::Wrong);
 /// Two nodes are removed although they may be alive, and one node crashes.
-pub(crate) const TWO_SUSPICIONS_AND_CRASH: FaultProfile = faults(1, 2, Suspicion::Wrong);
+pub const TWO_SUSPICIONS_AND_CRASH: FaultProfile = faults(1, 2, Suspicion::Wrong);
 /// The last node is not a member at first, and joins later.
-pub(crate) const JOINED: FaultProfile = joined(NO_CRASHES);
+pub const JOINED: FaultProfile = joined(NO_CRASHES);
 /// A node joins, and one node, possibly the new one, crashes and is then removed.
-pub(crate) const JOINED_FAILOVER: FaultProfile = joined(FAILOVER);
+pub const JOINED_FAILOVER: FaultProfile = joined(FAILOVER);
 /// A node joins, and two nodes crash and are then removed.
-pub(crate) const JOINED_FAILOVERS: FaultProfile = joined(TWO_FAILOVERS);
+pub const JOINED_FAILOVERS: FaultProfile = joined(TWO_FAILOVERS);
 /// A node joins, and two nodes are removed although they may be alive.
-pub(crate) const JOINED_TWO_SUSPICIONS: FaultProfile = joined(TWO_SUSPICIONS);
+pub const JOINED_TWO_SUSPICIONS: FaultProfile = joined(TWO_SUSPICIONS);
 
 const fn joined(base: FaultProfile) -> FaultProfile {
     FaultProfile { newcomers: 1, ..base }
@@ -63,7 +63,7 @@ pub struct Trial {
     pub guarantee: Guarantee,
     /// The expected verdict.
     pub verdict: Verdict,
-    /// The reductions of the state space.
+    /// The reductions of the state space, as far as the protocol [permits](Protocol::REDUCTIONS) them.
     pub reductions: Reductions,
 }
 
@@ -84,8 +84,7 @@ pub enum Reductions {
     /// A client receives a response in the step that sends it (*fusion*), and messages without effect are discarded
     /// (*purging*).
     All,
-    /// Receiving a response is a separate step, and messages without effect are kept. This is used to cross-check the
-    /// reductions.
+    /// Receiving a response is a separate step, and messages without effect are kept.
     None,
 }
 
@@ -171,7 +170,7 @@ fn bench<P: Protocol>(protocol: &P, case: &Case) -> Bench<P> {
 
 /// The actions up to the first state that violates the guarantee. A search may report a path that continues beyond that
 /// state.
-fn up_to_failure<P: Protocol>(world: &Bench<P>, mut actions: Vec<Action>) -> Vec<Action> {
+pub(super) fn up_to_failure<P: Protocol>(world: &Bench<P>, mut actions: Vec<Action>) -> Vec<Action> {
     let (mut state, mut taken) = (world.init_states().swap_remove(0), 0);
     while taken < actions.len() && world.verdict(&state) == Verdict::Kept {
         state = world.next_state(&state, actions[taken]).unwrap_or(state);

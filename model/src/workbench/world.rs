@@ -1,21 +1,20 @@
 //! A workbench protocol as a *world*: a small system of clients, nodes and faults that the model checker explores.
 //!
-//! A lost message is modelled as one that is never delivered. The reductions are those of [`crate::worlds::rows`]:
+//! A lost message is modelled as one that is never delivered. An operation starts in the step that handles its first
+//! message, which gives the strictest real-time order, and is sound for every protocol. Two further reductions apply
+//! only if the protocol [declares](Protocol::REDUCTIONS) that it meets their assumptions:
 //!
-//! - *Fusion*: a client receives a response in the step that sends it, or never. This is sound because receiving
-//!   changes only the client, and the order of the responses in a round does not matter.
-//! - *Late starts*: an operation starts in the step that handles its first message.
+//! - *Fusion*: a client receives a response in the step that sends it, or never.
 //! - *Purge*: a message is discarded if it changes neither its recipient nor, through the responses, any client.
-//!   [`Protocol`] requires that such a message has no effect later either.
 //!
-//! `tests/model/crosscheck.rs` compares the results with those of worlds that use neither fusion nor purging.
+//! `tests/model/crosscheck.rs` checks the protocols of this crate without these two.
 
 use serde::{Deserialize, Serialize};
 use stateright::{Model, Path, Property};
 
 use super::guarantee::Guarantee;
 use super::state::{Envelope, Origin, Progress};
-use super::{Links, Membership, Party, Protocol, Request, Sent, State};
+use super::{Links, Membership, Party, Protocol, Reductions, Request, Sent, State};
 use crate::operations::script::Script;
 use crate::operations::value::OpIndex;
 use crate::story::svg::picture;
@@ -34,9 +33,9 @@ pub struct Bench<P> {
     pub harm: FaultProfile,
     /// The guarantee to check.
     pub guarantee: Guarantee,
-    /// Whether a client receives a response in the step that sends it.
+    /// Whether a client receives a response in the step that sends it, if the protocol permits that.
     pub fusion: Fusion,
-    /// Whether messages without effect are discarded.
+    /// Whether messages without effect are discarded, if the protocol permits that.
     pub purge: Purge,
 }
 
@@ -135,6 +134,14 @@ impl Action {
 const DELIVERIES: [Delivery; 2] = [Delivery::Heard, Delivery::Lost];
 
 impl<P: Protocol> Bench<P> {
+    fn fuses(&self) -> bool {
+        self.fusion == Fusion::Fused && P::REDUCTIONS == Reductions::All
+    }
+
+    fn purges(&self) -> bool {
+        self.purge == Purge::Purged && P::REDUCTIONS == Reductions::All
+    }
+
     fn add_starts(&self, state: &State<P>, actions: &mut Vec<Action>) {
         let ops = (0..self.script.deeds.len()).filter(|op| self.may_start(state, *op));
         for op in ops.map(|op| OpIndex(op as u8)) {
@@ -261,7 +268,7 @@ impl<P: Protocol> Bench<P> {
     fn send_all(&self, state: &mut State<P>, from: Party, sent: Vec<Sent<P::Message>>, delivery: Delivery) -> usize {
         let mut responses = 0;
         for sent in sent {
-            let fused = self.fusion == Fusion::Fused && matches!(sent.to, Party::Client(_));
+            let fused = self.fuses() && matches!(sent.to, Party::Client(_));
             let envelope = Envelope::of(from, sent);
             responses += usize::from(fused);
             match (fused, delivery) {
@@ -299,7 +306,7 @@ impl<P: Protocol> Bench<P> {
             Party::Node(node) => state.nodes[usize::from(node)].is_none(),
             Party::Client(op) => state.outcome(op).is_some(),
         };
-        is_unreachable || (self.purge == Purge::Purged && !is_blocked && self.changes_nothing(state, envelope))
+        is_unreachable || (self.purges() && !is_blocked && self.changes_nothing(state, envelope))
     }
 
     fn changes_nothing(&self, state: &State<P>, envelope: &Envelope<P::Message>) -> bool {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
-use trellis_model::claim::{self, Size, WorldConfig};
+use trellis_model::claim::{self, Effort, Size, WorldConfig};
 use trellis_model::operations::coordinator::Outcome;
 use trellis_model::operations::script::{Kind, Script};
 use trellis_model::operations::value::{Condition, OpIndex};
@@ -202,22 +202,28 @@ fn small_trials() -> Vec<(String, Size)> {
     small.map(|size| (size.title(), size)).collect()
 }
 
+fn without_reductions(size: &Size) -> Option<Case> {
+    let WorldConfig::Bench(reduced) = size.particulars else {
+        return None;
+    };
+    Some(Case {
+        trial: Trial {
+            reductions: Reductions::None,
+            ..reduced
+        },
+        script: size.script,
+        nodes: size.replicas,
+    })
+}
+
 fn compare_without_reductions(is_selected: fn(&Size) -> bool) {
     let mut compared = 0;
     for (title, size) in small_trials().into_iter().filter(|(_, size)| is_selected(size)) {
-        let WorldConfig::Bench(reduced) = size.particulars else {
+        let Some(unreduced) = without_reductions(&size) else {
             continue;
         };
-        let unreduced = Case {
-            trial: Trial {
-                reductions: Reductions::None,
-                ..reduced
-            },
-            script: size.script,
-            nodes: size.replicas,
-        };
         let report = unreduced.search(size.search);
-        assert_eq!(report.failure.is_some(), reduced.verdict == Verdict::Broken, "{title}");
+        assert_eq!(report.failure.is_some(), size.verdict() == Verdict::Broken, "{title}");
         compared += 1;
     }
     assert!(compared > 10, "only {compared}");
@@ -228,14 +234,39 @@ fn verdicts_of_the_smallest_workbench_sizes_are_the_same_without_reductions() {
     compare_without_reductions(|size| size.unique.map_or(size.script.len() <= 3, |unique| unique < 3_000));
 }
 
+/// Searches each small size in which a guarantee holds without the reductions that its protocol declares, and returns the
+/// claims of the searches that were incomplete.
+fn check_small_sizes_without_reductions(search: Search) -> Vec<&'static str> {
+    let mut incomplete = Vec::new();
+    for claim in claim::all() {
+        let is_selected = |size: &&Size| size.effort == Effort::Small && size.verdict() == Verdict::Kept;
+        for size in claim.sizes.iter().filter(is_selected) {
+            let Some(report) = without_reductions(size).map(|case| case.search(search)) else {
+                continue;
+            };
+            assert!(report.failure.is_none(), "{} {}", claim.name, size.title());
+            incomplete.extend((!report.complete).then_some(claim.name));
+        }
+    }
+    incomplete
+}
+
 mod extended {
+    use super::Search;
+
+    #[test]
+    fn declared_reductions_hide_no_violation_in_a_small_size() {
+        let incomplete = super::check_small_sizes_without_reductions(Search::Nearest(3_000_000));
+        assert_eq!(incomplete, ["abd", "caspaxos", "trellis"]);
+    }
+
     #[test]
     fn unsorted_replicas_give_the_same_verdict_for_competing_creators() {
         super::compare_with_unsorted_replicas("INM|INM");
     }
 
     #[test]
-    fn workbench_verdicts_are_the_same_without_reductions() {
-        super::compare_without_reductions(|_| true);
+    fn workbench_violations_are_also_found_without_reductions() {
+        super::compare_without_reductions(|size| size.verdict() == super::Verdict::Broken);
     }
 }

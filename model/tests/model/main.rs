@@ -11,6 +11,7 @@ mod history;
 mod mermaid;
 mod program;
 mod proof;
+mod reductions;
 mod shards;
 mod strides;
 mod svg;

@@ -100,7 +100,7 @@ fn saved_scenarios_render_as_mermaid() {
         (
             "suspects-read-again.json",
             SUSPECTS_PREFIX,
-            "no order of effects explains the client results, violated: the specification holds",
+            "no order of effects explains the client results, violated: the consistency guarantee",
         ),
         (
             "gate-settled.json",

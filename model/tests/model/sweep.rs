@@ -172,7 +172,7 @@ fn counterexample_of_a_sweep_is_saved_and_replayed() {
     assert!(!passed && text.contains("VIOLATION in "), "{text}");
     let (passed, text) = output_of(&["replay", file]);
     std::fs::remove_file(file).unwrap();
-    assert!(passed && text.contains("violated: the specification holds"), "{text}");
+    assert!(passed && text.contains("violated: the consistency guarantee"), "{text}");
 }
 
 /// The sweep runs on one thread here, so that the order of its search does not depend on timing.

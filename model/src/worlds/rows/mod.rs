@@ -372,7 +372,7 @@ impl Model for World {
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
-            Property::always("the specification holds", |_, state: &State| {
+            Property::always("the consistency guarantee", |_, state: &State| {
                 state.verdict == Verdict::AnswersRight
             }),
             Property::sometimes("every request has a response", |_, state: &State| state.has_finished()),
