@@ -69,6 +69,19 @@ pub enum SurvivorLevel {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReplicaSets(Vec<ReplicaSet>);
 
+impl Verdict {
+    /// The result for a quorum of `needed` replicas, if `yes` have agreed and `open` have not replied.
+    pub const fn of(needed: usize, yes: usize, open: usize) -> Self {
+        if yes >= needed {
+            Verdict::Reached
+        } else if yes + open >= needed {
+            Verdict::Pending
+        } else {
+            Verdict::Impossible
+        }
+    }
+}
+
 impl SurvivorLevel {
     /// Classifies a set of `replicas` of which `survivors` survive.
     pub const fn of(survivors: usize, replicas: usize) -> Self {
@@ -137,14 +150,7 @@ impl ReplicaSet {
     fn verdict(&self, quorum_reduction: usize, vote: &impl Fn(NodeId) -> Vote) -> Verdict {
         let needed = self.needed.saturating_sub(quorum_reduction).max(1);
         let count = |kind| self.nodes.iter().filter(|node| vote(**node) == kind).count();
-        let yes = count(Vote::Yes);
-        if yes >= needed {
-            Verdict::Reached
-        } else if yes + count(Vote::Open) >= needed {
-            Verdict::Pending
-        } else {
-            Verdict::Impossible
-        }
+        Verdict::of(needed, count(Vote::Yes), count(Vote::Open))
     }
 }
 

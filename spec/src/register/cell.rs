@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::message::{Fetch, Reply, Request};
 use crate::flaw::{Flaw, Rules};
+pub use crate::stamp::OpId;
 use crate::stamp::Stamp;
 
 /// A value that a register can hold. It is opaque to the protocol.
@@ -32,11 +33,6 @@ pub trait Value: Clone + Debug + PartialEq + Eq + PartialOrd + Ord + Hash {
         true
     }
 }
-
-/// The ID of the S3 operation that wrote a value. It is preserved when the value is accepted again under a higher
-/// ballot.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct OpId(pub [u8; 16]);
 
 /// A live value or a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

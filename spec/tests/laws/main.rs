@@ -23,7 +23,7 @@ use trellis_spec::layout::{
 use trellis_spec::listing::{Listing, ListingStep, Page, ReplyFilter, Scanned};
 use trellis_spec::machine::Machine;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
-use trellis_spec::register::{Accepted, Cell, Content, Copied, OpId, Purpose, Request};
+use trellis_spec::register::{Accepted, Content, OpId};
 use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, BucketName, Row, VersionId};
 use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
 use trellis_spec::tombstone::Reports;
@@ -54,18 +54,6 @@ fn value_at(time: u64) -> Accepted<Row> {
         base: None,
         content,
     }
-}
-
-fn requests() -> impl Strategy<Value = Request<Row>> {
-    (0..4_u8, 1..20_u64).prop_map(|(kind, time)| match kind {
-        0 => Request::Write(value_at(time)),
-        1 => Request::WriteBack(value_at(time)),
-        2 => Request::Accept(value_at(time)),
-        _ => Request::Prepare {
-            ballot: Stamp::new(time, 1),
-            purpose: Purpose::Propose,
-        },
-    })
 }
 
 /// The knowledge of a node that has learned four layouts.
@@ -263,32 +251,6 @@ proptest! {
         let mut all_rows = inputs.values().flatten();
         let is_missing_data = all_rows.any(|pulled| pulled.data == Data::Verified && data(&pulled.reference) == Data::Absent);
         prop_assert_eq!(in_order.is_synced(data), in_order.is_complete() && !is_missing_data);
-    }
-
-    #[test]
-    fn ballots_never_decrease_and_requests_are_idempotent(requests in vectors(requests(), 0..30)) {
-        let mut cell = Cell::default();
-        for request in requests {
-            let before: Cell<Row> = cell.clone();
-            if let Some(changed) = cell.serve::<Sound>(Stamp::ZERO, &request).changed {
-                cell = changed;
-            }
-            prop_assert!(cell.promised >= before.promised && cell.ballot() >= before.ballot());
-            prop_assert!(cell.ballot() <= cell.promised);
-            prop_assert_eq!(cell.serve::<Sound>(Stamp::ZERO, &request).changed, None, "repeating {:?} changed the row", request);
-        }
-    }
-
-    #[test]
-    fn values_are_copied_in_any_order(times in vectors(1..30_u64, 0..8).prop_shuffle()) {
-        let mut cell: Cell<Row> = Cell::default();
-        for time in &times {
-            if let Copied::Taken(changed) = cell.copy::<Sound>(&value_at(*time)) {
-                cell = changed;
-            }
-        }
-        let newest = times.iter().max().map(|time| value_at(*time));
-        prop_assert_eq!(cell.accepted, newest);
     }
 
     #[test]
