@@ -36,6 +36,7 @@ mod peers_refusal;
 mod peers_trust;
 mod peers_trust_rotation;
 mod replica_cells;
+mod replica_guards;
 mod replica_known_runs;
 mod replica_shards_sizes;
 mod replica_step;

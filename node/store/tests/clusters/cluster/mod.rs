@@ -67,7 +67,7 @@ use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::store::{ObjectStore, PutObject};
 use trellis_spec::layout::{Layout, Member, initial};
 use trellis_spec::peer::{Call, CallReply, Envelope};
-use trellis_storage::{BlockName, Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows};
+use trellis_storage::{BlockName, Blocks, Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows};
 use trellis_store::assembly::{NodeBuilder, NodeParts};
 use trellis_store::{ClusterStore, SecretWrapping};
 
@@ -165,6 +165,17 @@ struct Cluster {
 
 /// Starts a node from its durable state, with all workers except [`STARTED_BY_TESTS`].
 fn start_node(world: &World, node: SimulatedNode, member: &Member, durable: DurableState) -> Node {
+    start_node_with_blocks(world, node, member, durable, |blocks| Arc::new(blocks))
+}
+
+/// Like [`start_node`], with the block store that `wrap` returns.
+fn start_node_with_blocks(
+    world: &World,
+    node: SimulatedNode,
+    member: &Member,
+    durable: DurableState,
+    wrap: impl FnOnce(MemoryBlocks) -> Arc<dyn Blocks>,
+) -> Node {
     let World {
         network,
         layout,
@@ -185,7 +196,7 @@ fn start_node(world: &World, node: SimulatedNode, member: &Member, durable: Dura
         layout: layout.clone(),
         rows: Arc::new(rows),
         opened,
-        blocks: Arc::new(blocks),
+        blocks: wrap(blocks),
         peer_logs: durable.peer_logs.clone(),
         limits: limits.clone(),
     };

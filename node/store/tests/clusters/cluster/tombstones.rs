@@ -263,6 +263,28 @@ fn tombstone_is_not_purged_while_one_replica_holds_a_newer_value() {
     });
 }
 
+/// Detects `Flaw::FloorTakenForReport` in the node.
+#[test]
+fn report_of_a_missing_row_is_zero_although_the_purge_watermark_covers_its_tombstone() {
+    Simulation::run(38, |simulation| async move {
+        let cluster = Cluster::start_purging(&simulation, 3, 3, AGE).await;
+        cluster.delete(0, "object").await.unwrap();
+        // The replicas now accept a purge, but do not start one yet.
+        simulation.sleep(AGE * 2 / 3).await;
+        let StoredRow { epoch, key, cell } = cluster.object_rows(2).remove(0);
+        let coordinator = &cluster.nodes[2].coordinator;
+        let place = coordinator.place_of(epoch.partition, Spread::Majorities);
+        let send = |call| coordinator.replica.serve_call(place.envelope(call), Payload::Nothing);
+        let report = Call::Report(vec![key.clone()]);
+        assert_eq!(send(report.clone()).await.0, CallReply::Reported(vec![cell.ballot()]));
+
+        let purge = Call::Forget(vec![(key, cell.ballot())]);
+        assert_eq!(send(purge).await.0, CallReply::Forgotten(1));
+        assert!(cluster.purge_watermark(2, epoch.partition) >= cell.ballot());
+        assert_eq!(send(report).await.0, CallReply::Reported(vec![Stamp::ZERO]));
+    });
+}
+
 #[test]
 fn unused_promises_are_settled_and_purged() {
     Simulation::run(34, |simulation| async move {

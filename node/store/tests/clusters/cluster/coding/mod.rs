@@ -2,6 +2,7 @@
 
 mod conversion;
 mod failures;
+mod paused_disk;
 mod retries;
 mod witness;
 
