@@ -134,6 +134,8 @@ claim_tests! {
     read_modes,
     version_pages,
     lost_values,
+    full_items,
+    page_settling,
     handover,
     cleanup,
     healing,

@@ -928,6 +928,32 @@ flaws! {
     RelocationUnnoticed,
     /// After a forced layout, no block is deleted until the lost references have been restored.
     DeletesBeforeReferencesRestored,
+    /// A row of a page that was not reported as settled is set aside.
+    UnreportedRowSettled,
+    /// A row is settled above every promise that the sources of its page have reported.
+    RowSettledBelowPromise,
+    /// The result of settling one row announces no layout.
+    RowSyncAnnounced,
+    /// A node applies each adoption only once.
+    AdoptionAppliedAgain,
+    /// An adoption does not clear a rejection for a position that a peer has stored after it.
+    EarlierAdoptionClearsRejection,
+    /// A position from before an adoption does not reject the adopted directory.
+    PositionBeforeAdoptionRejects,
+    /// A survey counts a placeholder as a corrupt head.
+    PlaceholderCountsAsIntact,
+    /// Without a force, only the current row of a key may revert, because it is derived from the versions.
+    VersionTakenForDerivedRow,
+    /// A row is replaced without promises only after its bucket has been deleted.
+    DiscardsDuringDeletion,
+    /// A sync waits for a block that a source has reported.
+    ReportedBlockNotAwaited,
+    /// A full replica that joins only some items of a page does not merge the source's vector.
+    PartialPageMergesVector,
+    /// An item that a source has omitted as identical does not count as deleted.
+    OmittedItemTakenForDeleted,
+    /// The parts of an upload are collected only with a proof for every row that a completion can write.
+    OneProofCoversUpload,
 }
 
 /// Selects the guards that are removed from the protocols.

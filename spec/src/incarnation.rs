@@ -13,6 +13,9 @@
 //! soon make its log as long as the lost one. But the snapshot also restores the last position that the process had
 //! reported to each peer. A peer that has stored a later one has [received it from a lost run](was_reported).
 //!
+//! Only an [adoption](crate::layout::Forced::adoption) clears a rejection. A node that [applies](applies_adoption) one
+//! also discards the positions that it has stored.
+//!
 //! Earlier releases do not record their starts, and the history can be lost. The check then uses an upper bound for the
 //! end of an incarnation, so it can miss a stale copy, but never rejects a directory that is current.
 
@@ -21,6 +24,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::flaw::{Flaw, Rules};
+use crate::layout::LayoutVersion;
 
 /// The upper half of the ID of an incarnation whose start was recorded durably. Earlier releases choose all 64 bits at
 /// random.
@@ -91,6 +95,11 @@ impl History {
         self.rejection.get_or_insert(commit);
     }
 
+    /// Clears the rejection, because the node [applies an adoption](applies_adoption).
+    pub fn clear_rejection(&mut self) {
+        self.rejection = None;
+    }
+
     /// Drops all but the latest `keep_count` starts once every other storage node has accepted the running incarnation,
     /// and therefore has stored a position of that incarnation. Returns whether the history changed.
     pub fn prune<R: Rules>(&mut self, keep_count: usize, is_accepted_by_all: bool) -> bool {
@@ -151,6 +160,27 @@ impl History {
 pub fn was_reported<R: Rules>(last_reports: impl IntoIterator<Item = Position>, stored: Position) -> bool {
     let is_exceeded = |last: Position| last.incarnation == stored.incarnation && last.commits < stored.commits;
     !last_reports.into_iter().any(is_exceeded) || R::lacks(Flaw::RunningIncarnationTrusted)
+}
+
+/// Whether a node applies the adoption `version`. `recorded` is the last one that it has applied, or that has preceded a
+/// rejection. The node encounters its latest adoption again at every start.
+pub fn applies_adoption<R: Rules>(recorded: LayoutVersion, version: LayoutVersion) -> bool {
+    version > recorded || R::lacks(Flaw::AdoptionAppliedAgain)
+}
+
+/// Decides on a position that the log does not contain, given the adoptions that this node and the peer have recorded.
+///
+/// Returns the adoption to record before the directory is rejected: the position is from after the peer's adoption, which
+/// therefore does not cover this directory. Returns `None` if the check must be repeated, because the peer discards the
+/// position as soon as it learns of this node's adoption.
+pub fn adoption_at_rejection<R: Rules>(own: LayoutVersion, of_peer: LayoutVersion) -> Option<LayoutVersion> {
+    if of_peer < own {
+        return R::lacks(Flaw::PositionBeforeAdoptionRejects).then_some(own);
+    }
+    match R::lacks(Flaw::EarlierAdoptionClearsRejection) {
+        true => Some(own),
+        false => Some(of_peer),
+    }
 }
 
 /// Whether a new connection to or from a peer suspends voting with it until its stored position has been checked. A

@@ -48,15 +48,16 @@ pub(super) fn emptiness() -> Claim {
     Claim {
         name: "emptiness",
         sentence: "A deleted bucket has no acknowledged object, version or K2V item, even if it got its first version or \
-                   item during the deletion, and no read succeeds in it.",
+                   item during the deletion, and no read succeeds in it. No acknowledged object is discarded.",
         source: "own",
-        sizes: vec![size(Topic::Emptiness, "XOVIR", 252)],
+        sizes: vec![size(Topic::Emptiness, "XOVIRG", 252)],
         mutants: vec![
             mutant(Flaw::DeletionSkipsVersions, "XV"),
             mutant(Flaw::DeletionSkipsItems, "XI"),
             mutant(Flaw::UncheckedPartitionEmpty, "XI"),
             mutant(Flaw::BucketChangedDuringDeletion, "XVI"),
             mutant(Flaw::ClosedGateReadTrusted, "XR"),
+            mutant(Flaw::DiscardsDuringDeletion, "XOG"),
         ],
     }
 }
@@ -90,6 +91,7 @@ pub(super) fn uploads() -> Claim {
             completion(Flaw::WrittenUploadAborted, "AX"),
             completion(Flaw::UploadLogUnchecked, "AEG"),
             completion(Flaw::UploadObjectRowUnchecked, "AaEX"),
+            completion(Flaw::OneProofCoversUpload, "AaEXG"),
             mutant(Flaw::PartsOrderedById, Topic::Parts, "PP"),
             idle(Flaw::PartDoesNotRenewUpload),
             idle(Flaw::IdleExpiryIgnoresParts),
@@ -213,6 +215,50 @@ pub(super) fn lost_values() -> Claim {
         source: "own",
         sizes: vec![size(Topic::LostValues, "WCSR", 43)],
         mutants: flaws.map(|flaw| mutant(flaw, Topic::LostValues, "WCSR")).into(),
+    }
+}
+
+pub(super) fn full_items() -> Claim {
+    let flaws = [Flaw::PartialPageMergesVector, Flaw::OmittedItemTakenForDeleted];
+    Claim {
+        name: "full-items",
+        sentence: "A replica without free space imports the deletions of K2V items, but no content. It removes a value \
+                   only if it stores the replacement, and can still import every value that it has skipped.",
+        source: "own",
+        sizes: vec![Size {
+            about: "a full replica",
+            ..size(Topic::LostValues, "f:WWWDI", 3_497)
+        }],
+        mutants: flaws.map(|flaw| mutant(flaw, Topic::LostValues, "f:WDI")).into(),
+    }
+}
+
+pub(super) fn page_settling() -> Claim {
+    let about = "concurrent rows";
+    let size = |script, states| Size {
+        about,
+        ..size(Topic::Tenures, script, states)
+    };
+    let mutant = |flaw, script| {
+        let size = nearest(Topic::Tenures, script);
+        Mutant::rule(flaw, Size { about, ..size })
+    };
+    Claim {
+        name: "page-settling",
+        sentence: "A new owner that settles the rows of a page concurrently, and may abandon any of them, announces that it \
+                   is synced only when it has every acknowledged value, under a ballot above the promises of its sources.",
+        source: "own",
+        sizes: vec![
+            size("s3p:SRMC", 20_156),
+            size("s3w:SRMC", 25_312),
+            size("s2pw:SRM", 64_810),
+            large(size("s2pw:SRMC", 523_371)),
+        ],
+        mutants: vec![
+            mutant(Flaw::UnreportedRowSettled, "s2pw:SRM"),
+            mutant(Flaw::RowSettledBelowPromise, "s3p:SRM"),
+            mutant(Flaw::RowSyncAnnounced, "s2pw:SRM"),
+        ],
     }
 }
 
@@ -350,6 +396,8 @@ pub(super) fn lost_rows() -> Claim {
             mutant(Flaw::LossDiscardsPromise, "xxx:WXR"),
             mutant(Flaw::AbstentionTakenForLoss, "rfxx:WXL"),
             mutant(Flaw::PlaceholderReplacesValue, "rxx:WXLS"),
+            mutant(Flaw::PlaceholderCountsAsIntact, "xxx:WXR"),
+            mutant(Flaw::VersionTakenForDerivedRow, "rx:WXLR"),
         ],
     }
 }

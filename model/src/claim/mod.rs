@@ -116,6 +116,8 @@ pub fn all() -> Vec<Claim> {
         decisions::read_modes(),
         decisions::version_pages(),
         decisions::lost_values(),
+        decisions::full_items(),
+        decisions::page_settling(),
         decisions::handover(),
         decisions::cleanup(),
         decisions::healing(),

@@ -117,6 +117,7 @@ pub(super) fn e1() -> Claim {
             mutant(Flaw::TrimIgnoresView, WITNESS_ADDED),
             mutant(Flaw::SyncIgnoresFragments, REPLACED),
             mutant(Flaw::FragmentsNotAwaited, REPLACED),
+            mutant(Flaw::ReportedBlockNotAwaited, REPLACED),
             mutant(Flaw::RetireOnMajority, REPLACED),
             mutant(Flaw::SyncAcceptsAnyFragment, DISABLED),
             mutant(Flaw::SyncUnlocked, DISABLED),

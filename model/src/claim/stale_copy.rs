@@ -1,7 +1,7 @@
 //! `stale-copy`: a data directory that was restored from a snapshot is rejected permanently, and no other directory is.
 //!
 //! The letters of a script are the [events](crate::worlds::stale_copy::Event) that happen, in any order.
-//! `worlds/decisions/resumed.rs` explains the scripts with a colon.
+//! `resumed.rs` and `adoptions.rs` in `worlds/decisions` explain the scripts with a colon.
 
 use trellis_spec::flaw::Flaw;
 
@@ -20,7 +20,8 @@ pub(super) fn claim() -> Claim {
         sentence: "A node never serves a peer to which it has reported a write that its log no longer contains, however often it \
                    restarts and whatever it writes. Once it has checked the position that such a peer has stored, it serves no \
                    peer again. Until then, it can serve the others. A directory that was not restored is never rejected. \
-                   The snapshot can include memory, unless the resumed process restarts before it has sealed its last report.",
+                   The snapshot can include memory, unless the resumed process restarts before it has sealed its last report. \
+                   An adoption clears only the rejections for writes that preceded it.",
         source: "own",
         sizes: vec![
             Size::stale_copy("WWSSSR", RESTORED, 36_980),
@@ -34,6 +35,10 @@ pub(super) fn claim() -> Claim {
             decisions::size(Topic::Resumed, "wsr:EGN", 10_205),
             decisions::size(Topic::Resumed, "wwsr:EGN", 71_694),
             decisions::size(Topic::Resumed, "wssbr:EGN", 160_177),
+            Size {
+                about: "two adoptions",
+                ..decisions::size(Topic::Resumed, "a:WWRAANC", 2_095)
+            },
             Size::stale_copy("WSR", RESTORED, None).expects(Exception::UndetectedStaleCopy),
         ],
         mutants: vec![
@@ -46,6 +51,9 @@ pub(super) fn claim() -> Claim {
             decisions::mutant(Flaw::RunningIncarnationTrusted, Topic::Resumed, "wwr:EGN"),
             decisions::mutant(Flaw::ConnectionUnchecked, Topic::Resumed, "wwr:EGN"),
             decisions::mutant(Flaw::ReportUnchecked, Topic::Resumed, "wwr:EGN"),
+            decisions::mutant(Flaw::AdoptionAppliedAgain, Topic::Resumed, "a:WRANC"),
+            decisions::mutant(Flaw::EarlierAdoptionClearsRejection, Topic::Resumed, "a:WRANC"),
+            decisions::mutant(Flaw::PositionBeforeAdoptionRejects, Topic::Resumed, "a:WRANC"),
         ],
     }
 }

@@ -26,10 +26,11 @@
 //!
 //! The parts of a multipart upload belong to its object. Their references are dead when the upload's row is final, and
 //! the object's row holds a different value under a ballot later than every stamp that the upload's row recorded
-//! ([`upload_verdict`]).
+//! ([`DeadOwner`]).
 //!
 //! A forced layout can lose references. [`usage`] restores them, and removes the files that no row uses.
 
+mod dead_owner;
 mod grace;
 mod inquiry;
 mod relay;
@@ -39,6 +40,7 @@ mod sync;
 mod unreadable;
 pub mod usage;
 
+pub use dead_owner::DeadOwner;
 pub use grace::{GracePeriods, is_dependent_due};
 pub use inquiry::{Dead, Finding, Inquiry, InquirySubject, RefersToBlocks};
 pub use relay::{RelayStep, relay_steps};

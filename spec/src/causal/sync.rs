@@ -94,6 +94,32 @@ pub struct SourcePage<K, B> {
     pub generation: u64,
 }
 
+impl<K: Ord + Clone + Default, B: Clone> SourcePage<K, B> {
+    /// The part of the page that a replica without free space joins: its stored items that [need no new
+    /// content](SourceRow::adds_no_content). Removes all other items from `local_rows`. `is_omitted` is whether the source
+    /// has omitted an item as identical.
+    ///
+    /// The replica passes both to [`Replica::on_page`] in a new sync, and then abandons that sync.
+    pub fn without_new_content<R: Rules>(
+        &self,
+        local_rows: &mut BTreeMap<K, ItemRows<B>>,
+        is_omitted: impl Fn(&K) -> bool,
+    ) -> Self {
+        // An item that is in `local_rows` but not in the page counts as purged on the source.
+        local_rows.retain(|key, rows| {
+            let is_identical = is_omitted(key) && !R::lacks(Flaw::OmittedItemTakenForDeleted);
+            !is_identical && self.rows.get(key).is_none_or(|row| row.adds_no_content(rows))
+        });
+        let source_row = |key: &K| Some((key.clone(), self.rows.get(key)?.clone()));
+        SourcePage {
+            rows: local_rows.keys().filter_map(source_row).collect(),
+            // With a bound, the page is not the last one, after which the source's vector would be merged.
+            bound: (!R::lacks(Flaw::PartialPageMergesVector)).then(K::default),
+            generation: self.generation,
+        }
+    }
+}
+
 /// The next action of a sync.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncStep<K> {

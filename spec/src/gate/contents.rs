@@ -4,9 +4,11 @@
 //! both before the first one is written, and cannot change once a deletion has set its state to `Deleting`. The row as
 //! it was before that step therefore shows which tables can hold an acknowledged value.
 
-use super::{Emptiness, Gate};
+use super::{Emptiness, Gate, contents_are_dead};
 use crate::flaw::{Flaw, Rules};
+use crate::register::{Accepted, Content, OpId, Request};
 use crate::row::BucketState;
+use crate::stamp::Stamp;
 
 /// A kind of data that prevents the deletion of its bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -62,6 +64,22 @@ pub fn admits_change<R: Rules>(state: &BucketState) -> bool {
         BucketState::Deleting { .. } => R::lacks(Flaw::BucketChangedDuringDeletion),
         BucketState::Deleted => false,
     }
+}
+
+/// The request that replaces a row with a tombstone, if `state`, from a linearizable read, shows that its bucket has been
+/// deleted. The closed gate keeps a live value of such a row from being settled. The request needs neither promises nor a
+/// quorum, because the row is never served again.
+pub fn discard_request<V, R: Rules>(state: &BucketState, ballot: impl FnOnce() -> Stamp) -> Option<Request<V>> {
+    let is_claimed = matches!(state, BucketState::Deleting { .. });
+    let may_discard = contents_are_dead::<R>(state) || is_claimed && R::lacks(Flaw::DiscardsDuringDeletion);
+    may_discard.then(|| {
+        Request::Accept(Accepted {
+            ballot: ballot(),
+            op: OpId::default(),
+            base: None,
+            content: Content::Tombstone,
+        })
+    })
 }
 
 #[cfg(test)]

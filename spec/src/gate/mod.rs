@@ -55,7 +55,7 @@ use crate::row::BucketState;
 use crate::stamp::Stamp;
 
 pub use crate::row::Gate;
-pub use contents::{Contents, Table, admits_change};
+pub use contents::{Contents, Table, admits_change, discard_request};
 pub use effect::ReadEffect;
 
 // Aliases for released names.

@@ -47,7 +47,7 @@ pub use fencing::{FencingState, Tenure};
 pub use force::{Decree, Epoch, Forced};
 pub use retire::{Announcement, Certificate, Droppable, may_enter};
 pub use succession::{check_next_layout, next_layout};
-pub use sync::{GatedRow, Sync, SyncInput, SyncStep, Synced, is_open};
+pub use sync::{GatedRow, PageSettling, SettledRow, Sync, SyncInput, SyncStep, Synced, is_open};
 pub use sync_digests::{DigestComparison, needs_settling, row_digest};
 pub use sync_pages::{Pulled, pulled_rows};
 pub use sync_sources::{Health, Sources};

@@ -8,7 +8,7 @@
 //! Any other row has an operation in flight or incomplete. Merging the replies would be wrong, because a value below an
 //! outstanding promise would reach a majority that the promise's owner assumes to be without it. The new owner settles
 //! such a row under its own ballot, as any coordinator would, and counts only what it has accepted itself. This also
-//! supersedes the promises of crashed coordinators.
+//! supersedes the promises of crashed coordinators. [`PageSettling`] settles the rows of a page concurrently.
 //!
 //! Purged tombstones ([`crate::tombstone`]) are represented by the sources' purge watermarks, or *floors*, which
 //! accompany every page. The owner raises its own floor before it copies a row or serves a request ([`is_open`]),
@@ -30,6 +30,7 @@
 //! node. A write could combine the node's reply from before the loss with a reply that another replica sends after the
 //! sync has read it. The model has a counterexample. Such a node is replaced by a new one in a new layout.
 
+mod page_settling;
 mod steps;
 
 use alloc::collections::BTreeMap;
@@ -46,6 +47,8 @@ use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use crate::register::{Attempt, Reply, Settle, SettleOutcome, Step, Value};
 use crate::stamp::Stamp;
+use page_settling::RowTask;
+pub use page_settling::{PageSettling, SettledRow};
 pub use steps::{GatedRow, SyncInput, SyncStep};
 
 /// The sync of one partition on one new owner. Its state is not durable, and it can be restarted at any time.
@@ -60,6 +63,8 @@ pub struct Sync<K, V, R> {
     gates: Option<(K, K)>,
     /// Whether a row has been set aside since the first page.
     is_incomplete: bool,
+    /// The row, if the sync only settles one for another sync.
+    row: Option<RowTask<K>>,
     phase: Phase<K, V, R>,
     rules: PhantomData<R>,
 }
@@ -98,7 +103,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Machine<SyncInput<K, V>> for Sync<K, V,
 
     fn on(&mut self, input: SyncInput<K, V>) -> SyncStep<K, V> {
         match input {
-            SyncInput::Start if self.settling().is_some() => SyncStep::Again { above: Stamp::ZERO },
+            SyncInput::Start if self.settling().is_some() => self.start_row(),
             SyncInput::Start => self.start(),
             SyncInput::Pulled(round, from, pulled) => self.on_pulled(round, from, pulled),
             SyncInput::Raised => self.on_raised(),
@@ -139,6 +144,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
             floor: None,
             gates: None,
             is_incomplete: false,
+            row: None,
             phase: Phase::Pulling(BTreeMap::new()),
             rules: PhantomData,
         }
@@ -152,29 +158,6 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         sync.gates = (!is_skipped).then_some((gates.start, gates.end));
         sync.from = sync.first_key();
         sync
-    }
-
-    /// Creates a sync that only settles one row for another sync with the same sources. Rows are independent, so a
-    /// driver can run several of these at once.
-    ///
-    /// After [`SyncInput::Start`], it ends with [`SyncStep::Done`], which must not be announced, or with
-    /// [`SyncStep::Pull`] if the row was set aside. The other sync then gets [`SyncInput::Rerouted`] or
-    /// [`SyncInput::SetAside`].
-    pub fn of_row(sources: Sources, key: K) -> Self {
-        let (unsettled, bound) = (Vec::new(), None);
-        let (page, settle) = (Page { unsettled, bound }, Settle::new(sources.settled.clone(), 0));
-        let mut sync = Sync::new(sources);
-        sync.phase = Phase::Settling { page, key, settle };
-        sync
-    }
-
-    /// The rows of the page that follow the one being settled, last first, each with the stamp that its ballot must
-    /// exceed.
-    pub fn queued_rows(&self) -> &[(K, Stamp)] {
-        let Phase::Settling { page, .. } = &self.phase else {
-            return &[];
-        };
-        &page.unsettled
     }
 
     /// The replicas from which the sync pulls, and on which it settles rows.
@@ -462,6 +445,9 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
 
     fn done(&mut self) -> SyncStep<K, V> {
         self.phase = Phase::Done;
+        if self.row.is_some() {
+            return self.finish_row();
+        }
         SyncStep::Done(Synced(self.sources.announcement()))
     }
 }

@@ -15,6 +15,7 @@ use crate::flaw::{Flaw, Rules};
 use crate::layout::FencingState;
 use crate::quorum::{NodeId, ReplicaSet, ReplicaSets, Verdict, Vote, majority};
 use crate::stamp::Stamp;
+use crate::version::RowId;
 
 /// The operation ID of all placeholders.
 pub const PLACEHOLDER: OpId = OpId(*b"metadata is lost");
@@ -97,6 +98,16 @@ pub fn destroys_last_copy<V: Value, R: Rules>(state: FencingState, before: &Cell
         && !R::lacks(Flaw::PlaceholderReplacesValue)
 }
 
+/// Whether a corrupt head may be given up in favour of the other replicas' values, which may be older. `row` identifies
+/// the row within a versioned key, and `is_forced` is whether an operator has [accepted a loss of
+/// data](crate::layout::Knowledge::accepts_loss_in).
+///
+/// The current row of a key is derived from its versions, so nothing reverts with it.
+pub fn may_revert<R: Rules>(row: Option<RowId>, is_forced: bool) -> bool {
+    let is_derived = row.is_some_and(|row| row == RowId::Current || R::lacks(Flaw::VersionTakenForDerivedRow));
+    is_derived || is_forced
+}
+
 /// The row that replaces a corrupt head after a survey under `ballot`. The `ceiling` may include a higher promise to the
 /// survey of another replica.
 pub fn replacement<V, R: Rules>(placeholder: Option<Accepted<V>>, ballot: Stamp, ceiling: Stamp) -> Cell<V> {
@@ -157,20 +168,32 @@ impl<V: Value> Survey<'_, V> {
     }
 
     /// The loss of a row whose head is corrupt, or `None` if it must stay corrupt. `has_placeholder` is whether a
-    /// placeholder can stand for this kind of row, and `is_forced` whether an operator has [accepted a loss of
-    /// data](crate::layout::Knowledge::accepts_loss_in).
+    /// placeholder can stand for this kind of row, and `may_revert` is the result of [`may_revert`].
     ///
     /// The replica acts only on replies that are promises above its ceiling, so that no delayed older write can replace
     /// the placeholder.
-    pub fn loss_of_head<R: Rules>(&self, has_placeholder: bool, is_forced: bool) -> Option<Loss> {
-        if !self.is_blocked::<R>() {
+    pub fn loss_of_head<R: Rules>(&self, has_placeholder: bool, may_revert: bool) -> Option<Loss> {
+        // A replica with a placeholder has lost the row too.
+        let mut replies = self.replies.clone();
+        for holding in replies.values_mut() {
+            let is_placeholder = matches!(holding, Holding::Intact(Some(value)) if value.op == PLACEHOLDER);
+            if is_placeholder && !R::lacks(Flaw::PlaceholderCountsAsIntact) {
+                *holding = Holding::Corrupt;
+            }
+        }
+        let survey = Survey {
+            sets: self.sets,
+            remaining: self.remaining,
+            replies: &replies,
+        };
+        if !survey.is_blocked::<R>() {
             return None;
         }
-        if has_placeholder && self.values().next().is_none() {
+        if has_placeholder && survey.values().next().is_none() {
             return Some(Loss::Row);
         }
         // The other values may be older than the lost one, and nothing would show that to a client.
-        (is_forced || R::lacks(Flaw::LostRowReverts)).then_some(Loss::Revert)
+        (may_revert || R::lacks(Flaw::LostRowReverts)).then_some(Loss::Revert)
     }
 
     fn values(&self) -> impl Iterator<Item = &Accepted<V>> {

@@ -28,4 +28,7 @@ pub use conversion::{
     Confirmations, LocalBlock, REFERENCES_MAX, collected, is_convertible, may_cut, redundant, trimmed,
 };
 pub use pieces::{Code, Fragment, Pieces, Share, UnknownCode};
-pub use sync::{is_lost, is_remnant, is_source, is_synced_with, may_compare_digests, may_release, may_skip_sync};
+pub use sync::{
+    Repliers, is_lost, is_remnant, is_source, is_synced_with, may_compare_digests, may_release, may_skip_sync,
+    must_wait_for_block,
+};

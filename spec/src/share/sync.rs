@@ -54,6 +54,39 @@ pub fn is_remnant<R: Rules>(found: Pieces, have_sources_replied: bool) -> bool {
     !found.is_empty() && is_lost::<R>(found, have_sources_replied)
 }
 
+/// The nodes that have replied to a search for a block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Repliers {
+    /// Every owner that has not been declared lost.
+    All,
+    /// The quorum from which the sync has pulled, but not every owner.
+    Sources,
+    /// Not even that quorum.
+    Fewer,
+}
+
+/// Whether a transition must wait for a block that its search has not obtained, and whose version is not known to be dead.
+///
+/// `is_reported` is whether a source has reported the block's data, and `found` are the pieces that the search has
+/// received, if the block may be coded. `is_live` is whether a row uses the block; it is irrelevant if all have replied.
+pub fn must_wait_for_block<R: Rules>(
+    is_reported: bool,
+    found: Option<Pieces>,
+    repliers: Repliers,
+    is_live: bool,
+) -> bool {
+    let have_all_replied = repliers == Repliers::All;
+    // A repair can spread the fragments of a failed upload, which must not make a transition wait for a minority.
+    let is_beyond_repair = found.is_some_and(|found| {
+        is_lost::<R>(found, have_all_replied) || is_remnant::<R>(found, repliers != Repliers::Fewer)
+    });
+    let is_promised = is_reported && !is_beyond_repair && !R::lacks(Flaw::ReportedBlockNotAwaited);
+    // Data that no node of a majority has was never acknowledged, unless a disk has lost it. In that case a row uses the
+    // block, and a silent node may still have it.
+    is_promised || is_live && !have_all_replied
+}
+
 /// Whether a node that has left a partition may drop the reference of a version that is not known to be dead. `stored`
 /// are its own pieces of the block, and `found` those that owners with the same reference have just verified. A sync
 /// finishes without a [lost](is_lost) block, and a disk can fail after it. Even a single fragment can still restore the

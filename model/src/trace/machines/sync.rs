@@ -53,14 +53,14 @@ pub(crate) fn sync(node: NodeId, run: &SyncRun) -> Result<MachineCounts, Mismatc
         Some(SyncEvent::Told(_, SyncStep::Pull { from: Some(_), .. })) => {
             Sync::entering(run.sources.clone(), gate_and_fence_keys())
         }
-        Some(SyncEvent::Told(_, SyncStep::Again { .. })) => {
+        Some(SyncEvent::Told(_, SyncStep::Again { above })) => {
             let key = run.events.iter().find_map(|event| {
                 let SyncEvent::Told(_, SyncStep::Ask(key, _)) = event else {
                     return None;
                 };
                 Some(key.clone())
             });
-            Sync::of_row(run.sources.clone(), key.unwrap_or_default())
+            Sync::of_row_above(run.sources.clone(), key.unwrap_or_default(), *above)
         }
         Some(_) | None => Sync::new(run.sources.clone()),
     };
@@ -76,7 +76,13 @@ pub(crate) fn sync(node: NodeId, run: &SyncRun) -> Result<MachineCounts, Mismatc
         match event {
             SyncEvent::Told(input, recorded) => {
                 driver.check_input(input)?;
-                let step = sync_step(&driver.replayer.machine.on(input.clone()), |value| *value);
+                let mut step = sync_step(&driver.replayer.machine.on(input.clone()), |value| *value);
+                // In earlier releases, the sync of one row ended with the announcement of the partition.
+                if driver.replayer.machine.settled_row().is_some()
+                    && *recorded == SyncStep::Done(run.sources.announcement())
+                {
+                    step = recorded.clone();
+                }
                 let describe_both = |expected: &Output, recorded: &Output| {
                     describe::differing(expected, recorded, describe_output, first_differing_row)
                 };

@@ -19,13 +19,14 @@
 
 use std::collections::BTreeMap;
 
-use trellis_spec::block::{UploadVerdict, upload_verdict};
-use trellis_spec::register::OpId;
-use trellis_spec::row::{Address, BucketId, Completion, Upload, UploadId, UploadState, VersionedKey};
+use trellis_spec::block::{Dead, DeadOwner, Finding, Inquiry, UploadVerdict, upload_verdict};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::register::{Accepted, Attempt, Content, OpId, Reply, Step};
+use trellis_spec::row::{Address, BucketId, Completion, Upload, UploadId, UploadState, VersionId, VersionedKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::upload::{AbortStep, CompletionStep, FenceOutcome, state_after_fence};
 
-use super::key::object;
+use super::key::{object, replica_sets};
 use super::{Action, Findings, System};
 use crate::worlds::rules::MutantRules;
 
@@ -39,6 +40,7 @@ const COLLECTED: &str = "the parts are collected";
 
 /// The time between the stamp of a claim and its deadline.
 const VALID_US: u64 = 5;
+const UPLOAD: UploadId = UploadId([1; 16]);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Rows {
@@ -78,6 +80,28 @@ enum Progress {
     /// object was found dead.
     Inquiring(Upload, Option<usize>, usize),
     Done,
+}
+
+fn upload_address() -> Address {
+    Address::upload(BucketId::default(), 1, b"key", UPLOAD)
+}
+
+/// The result of an inquiry on a row that does not have the object, and whose ballot is after the deadline `until`.
+fn proof_of_fenced(row: Address, until: u64) -> Dead {
+    let mut inquiry =
+        Inquiry::<trellis_spec::row::Row, MutantRules>::new(replica_sets(1), row, VersionId(UPLOAD.0), until);
+    let accepted = Some(Accepted {
+        ballot: Stamp::new(until + 1, 0),
+        op: OpId::default(),
+        base: None,
+        content: Content::Tombstone,
+    });
+    if let Step::Ask(read) = inquiry.start(Stamp::new(until + 2, 0))
+        && let Step::Done(Finding::Dead(proof)) = inquiry.on_reply(read.round, NodeId(0), Reply::Row { accepted })
+    {
+        return proof;
+    }
+    unreachable!("one read proves the object dead")
 }
 
 impl Rows {
@@ -153,8 +177,7 @@ impl Rows {
 
     /// Runs the inquiry on the row with this index. Returns `None` if there is no further row.
     fn inquire(&mut self, upload: &Upload, index: usize, until: u64) -> Option<FenceOutcome> {
-        let address = Address::upload(BucketId::default(), 1, b"key", UploadId([1; 16]));
-        let rows = upload.written_rows::<MutantRules>(&address);
+        let rows = upload.written_rows::<MutantRules>(&upload_address());
         let row = match VersionedKey::of_attempt_log(&rows.get(index)?.key, 0) {
             Some(_) => &mut self.log,
             None => &mut self.object,
@@ -199,10 +222,17 @@ impl Rows {
         let UploadVerdict::UpToObject(until) = upload_verdict::<MutantRules>(&upload) else {
             return None;
         };
-        match self.inquire(&upload, index, until) {
-            Some(FenceOutcome::Written) => return None,
-            Some(FenceOutcome::Void) => self.actors[actor] = Progress::Inquiring(upload, None, index + 1),
-            None => self.is_collected = true,
+        let dead_rows = upload
+            .written_rows::<MutantRules>(&upload_address())
+            .into_iter()
+            .take(index);
+        let proofs: Vec<Dead> = dead_rows.map(|row| proof_of_fenced(row, until)).collect();
+        if DeadOwner::of_upload::<MutantRules>(&upload_address(), &upload, &proofs).is_some() {
+            self.is_collected = true;
+        } else if self.inquire(&upload, index, until)? == FenceOutcome::Void {
+            self.actors[actor] = Progress::Inquiring(upload, None, index + 1);
+        } else {
+            return None;
         }
         findings.witness(COLLECTED, self.is_collected);
         Some(if self.is_collected {

@@ -10,11 +10,13 @@
 //! | `V` | Enables versioning, and then writes a version. |
 //! | `I` | Marks the bucket, and then writes an item to either partition. |
 //! | `R` | Reads, with a cached bucket. |
+//! | `G` | Discards an object whose row the closed gate keeps from being settled. |
 
 use std::collections::BTreeSet;
 
 use trellis_spec::gate::{
-    Contents, Deletion, DeletionDecision, DeletionStep, Emptiness, Gate, GateOutcome, SwapOutcome, Table, admits_change,
+    Contents, Deletion, DeletionDecision, DeletionStep, Emptiness, Gate, GateOutcome, SwapOutcome, Table,
+    admits_change, discard_request,
 };
 use trellis_spec::register::OpId;
 use trellis_spec::row::BucketState;
@@ -25,6 +27,7 @@ use crate::worlds::rules::MutantRules;
 
 const IS_EMPTY: &str = "a deleted bucket has no acknowledged object, version or item";
 const READ_FAILS: &str = "no read succeeds in a deleted bucket";
+const KEEPS_OBJECTS: &str = "no acknowledged object is discarded";
 const DELETED: &str = "the bucket is deleted";
 const NOT_EMPTY: &str = "the bucket is found not to be empty";
 
@@ -120,7 +123,7 @@ impl Bucket {
 }
 
 impl System for Bucket {
-    const INVARIANTS: &[&str] = &[IS_EMPTY, READ_FAILS];
+    const INVARIANTS: &[&str] = &[IS_EMPTY, READ_FAILS, KEEPS_OBJECTS];
     const WITNESSES: &[&str] = &[DELETED, NOT_EMPTY];
 
     fn new(_: &str, actors: usize) -> Self {
@@ -142,6 +145,7 @@ impl System for Bucket {
             'X' => ("deletion", ITEM_PARTITIONS + 1),
             'I' => ("writer", ITEM_PARTITIONS),
             'R' => ("reader", 1),
+            'G' => ("repair", 1),
             _ => ("writer", 1),
         }
     }
@@ -153,6 +157,11 @@ impl System for Bucket {
                 let checks_bucket = self.index_gate.effect_on_read::<MutantRules>().checks_bucket;
                 findings.require(READ_FAILS, checks_bucket || self.state != BucketState::Deleted);
                 "read"
+            }
+            'G' => {
+                discard_request::<(), MutantRules>(&self.state, || Stamp::ZERO)?;
+                findings.require(KEEPS_OBJECTS, !self.live.remove(&(Table::Objects, 0)));
+                "discard the object"
             }
             _ => self.write(letter, action)?,
         };

@@ -28,6 +28,7 @@ use trellis_spec::register::{
 };
 use trellis_spec::replica::{self, Operation};
 use trellis_spec::stamp::Stamp;
+use trellis_spec::version::{RowId, VersionId};
 
 use super::{Action, Findings, System};
 use crate::operations::value::{Body, OpIndex, RowValue, writer};
@@ -170,15 +171,13 @@ impl Replica {
         Some("corrupt a body")
     }
 
-    /// The reply to a survey. A placeholder counts as a corrupt head.
+    /// The reply to a survey.
     fn holding(&mut self, request: &Request<RowValue>) -> Holding<RowValue> {
         if let Some((ceiling, promised)) = self.ceiling().zip(promised_ceiling::<_, MutantRules>(request)) {
             self.damage = Some(Damage::Head(ceiling.max(promised)));
         }
         match (self.serve(request), self.cell.accepted.clone()) {
-            (Some(Reply::Row { .. } | Reply::Promise { .. }), value) if writer(value.as_ref()) != Some(PLACEHOLDER) => {
-                Holding::Intact(value)
-            }
+            (Some(Reply::Row { .. } | Reply::Promise { .. }), value) => Holding::Intact(value),
             (None, Some(head)) if *request == Request::Read(Fetch::Full) => Holding::Bodiless(head),
             _ => Holding::Corrupt,
         }
@@ -252,9 +251,10 @@ impl Row {
             remaining: &Vec::from_iter(self.without(self.departed(silent)).map(id)),
             replies: &replies,
         };
+        let may_revert = loss::may_revert::<MutantRules>(Some(RowId::Version(VersionId::Null)), self.is_forced);
         match head {
             Some(head) => survey.loss_of_body::<MutantRules>(head),
-            None => survey.loss_of_head::<MutantRules>(true, self.is_forced),
+            None => survey.loss_of_head::<MutantRules>(true, may_revert),
         }
     }
 

@@ -7,9 +7,11 @@
 //! A script has one letter for each actor. A prefix that ends with `:` describes the initial state. The module of each
 //! topic defines its letters, and `docs/design/decisions.md` states the claims.
 
+mod adoptions;
 mod backup;
 mod completion;
 mod emptiness;
+mod full_items;
 mod grace;
 mod handover;
 mod healing_guards;
@@ -20,6 +22,7 @@ mod lifecycle;
 mod lost_rows;
 mod lost_values;
 mod modes;
+mod page_settling;
 mod pages;
 mod parts;
 mod resumed;
@@ -192,6 +195,9 @@ topics! {
     Handover: handover::Owners = (Tenures, 'h'),
     UnusedParts: unused_parts::Rows = (Completion, 'u'),
     Unreferenced: unreferenced::Cluster = (Grace, 'u'),
+    PageSettling: page_settling::Transition = (Tenures, 's'),
+    FullItems: full_items::Pair = (LostValues, 'f'),
+    Adoptions: adoptions::Pair = (Resumed, 'a'),
 }
 
 /// A topic, a script, and the guard that is missing, if any.

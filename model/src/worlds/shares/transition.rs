@@ -3,7 +3,7 @@
 use trellis_spec::flaw::{Flaw, Rules};
 use trellis_spec::layout::{Certificate, Droppable, may_enter, retains_permanently};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::share::{self, Pieces};
+use trellis_spec::share::{self, Pieces, Repliers};
 
 use super::layouts::{PARTITION, node_id};
 use super::script::Script;
@@ -86,18 +86,20 @@ pub(super) fn skip(script: &Script, state: &mut State, index: usize) -> Option<(
     may_compare.then(|| finish_pending(node, version))
 }
 
+/// Whether a sync finds that a row uses the version. Only a disk fault may depend on that check, so it otherwise fails.
+fn is_found_live(state: &State, version: usize) -> bool {
+    state.versions[version] == Version::Live && state.faults > 0
+}
+
 pub(super) fn adopt(script: &Script, state: &mut State, index: usize, setting: Setting) -> Option<()> {
     let node = &state.nodes[index];
     let version = next_pending(node)?;
     let needed = script.needed(state, index, &[version], setting)?;
     let has_data = share::is_synced_with::<MutantRules>(node.stored, needed);
     require(!node.is_locked() || MutantRules::lacks(Flaw::SyncUnlocked) && has_data && node.references.has(version))?;
-    let is_required = match state.versions[version] {
-        Version::Dead => false,
-        // A node also waits for the block of a live row if no source reported it. Only a disk fault may depend on that.
-        Version::Live if state.faults > 0 => true,
-        Version::Live | Version::Stored | Version::Placing { .. } => node.sync.with_data.has(version),
-    };
+    let is_reported = node.sync.with_data.has(version);
+    let is_required = state.versions[version] != Version::Dead
+        && share::must_wait_for_block::<MutantRules>(is_reported, None, Repliers::Fewer, is_found_live(state, version));
     if is_required && !has_data {
         require(!node.is_full && script.decodes(state, node.view))?;
         state.nodes[index].write(needed.into());
@@ -113,15 +115,17 @@ pub(super) fn abandon(script: &Script, state: &mut State, index: usize, have_all
         false => Set::from_iter([index]),
     };
     require(replied.iter().all(|node| state.nodes[node].view == view))?;
-    let is_lost = share::is_lost::<MutantRules>(script.readable(state, replied, view), have_all_replied);
-    let is_remnant = |quorum: &Set| {
-        quorum.iter().all(|node| state.nodes[node].view == view)
-            && share::is_remnant::<MutantRules>(script.readable(state, *quorum, view), true)
+    let may_finish = |replied: Set, repliers| {
+        let found = Some(script.readable(state, replied, view));
+        !share::must_wait_for_block::<MutantRules>(true, found, repliers, is_found_live(state, version))
     };
-    // As in `adopt`, only a disk fault may depend on the check of the row.
-    let is_awaited = state.versions[version] == Version::Live && state.faults > 0;
-    let may_skip =
-        is_lost || !have_all_replied && !is_awaited && script.layouts.view(view).pull_quorums.iter().any(is_remnant);
+    let suffices = |quorum: &Set| {
+        quorum.iter().all(|node| state.nodes[node].view == view) && may_finish(*quorum, Repliers::Sources)
+    };
+    let may_skip = match have_all_replied {
+        true => may_finish(replied, Repliers::All),
+        false => may_finish(replied, Repliers::Fewer) || script.layouts.view(view).pull_quorums.iter().any(suffices),
+    };
     may_skip.then(|| finish_pending(&mut state.nodes[index], version))
 }
 

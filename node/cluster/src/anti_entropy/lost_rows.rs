@@ -5,16 +5,15 @@ use std::collections::BTreeMap;
 use trellis_env::boxed;
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
-use trellis_spec::register::loss::{Holding, Loss, Survey, promises};
+use trellis_spec::register::loss::{Holding, Loss, Survey, may_revert, promises};
 use trellis_spec::register::{Accepted, Fetch, Purpose, Request};
 use trellis_spec::row::{Row, RowKey, VersionedKey};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::RowId;
 
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Spread;
-use crate::replica::rows::lost::{is_placeholder, placeholder};
+use crate::replica::rows::lost::placeholder;
 
 type Replies = BTreeMap<NodeId, Holding<Row>>;
 
@@ -67,30 +66,24 @@ pub(super) async fn resolve(
                 .read(|| replica.row_repair().give_up_body(epoch, key, head))
                 .await?);
     }
-    // The current row of a key follows from its versions, so nothing reverts with it.
-    let is_derived = matches!(VersionedKey::of_row(key, 0), Some((_, RowId::Current)));
-    let may_revert = is_derived
-        || coordinator
-            .layouts()
-            .now()
-            .peer
-            .knowledge
-            .accepts_loss_in(epoch.partition);
+    let is_forced = (coordinator.layouts().now().peer.knowledge).accepts_loss_in(epoch.partition);
+    let row = VersionedKey::of_row(key, 0).map(|(_, row)| row);
+    let may_revert = may_revert::<NodeRules>(row, is_forced);
     // The promise of a corrupt replica excludes only earlier microseconds, so the placeholder has an earlier stamp.
     let stamp = coordinator.stamp(above);
     let (ballot, purpose) = (coordinator.stamp(stamp), Purpose::Settle);
     let value = placeholder(key, stamp, replica.dates().creation_us / 1000);
-    let loss_of_head = |replies| {
-        decide(&without_placeholders(replies), &|survey| {
+    let loss_of_head = |replies: &Replies| {
+        decide(replies, &|survey| {
             survey.loss_of_head::<NodeRules>(value.is_some(), may_revert)
         })
     };
     // Promises preempt writers, so they are requested only if the reads indicate a loss.
-    if loss_of_head(replies.clone()).is_none() {
+    if loss_of_head(&replies).is_none() {
         return Ok(false);
     }
     let prepares = query(Request::Prepare { ballot, purpose }).await;
-    let Some(loss) = loss_of_head(promises::<_, NodeRules>(&replies, prepares)) else {
+    let Some(loss) = loss_of_head(&promises::<_, NodeRules>(&replies, prepares)) else {
         return Ok(false);
     };
     replica
@@ -107,14 +100,4 @@ pub(super) async fn resolve(
         .read(|| replica.row_repair().give_up_head(epoch, key, value.clone(), ballot))
         .await?;
     Ok(true)
-}
-
-/// A replica with a placeholder has lost the row too.
-fn without_placeholders(mut replies: Replies) -> Replies {
-    for holding in replies.values_mut() {
-        if matches!(holding, Holding::Intact(Some(value)) if is_placeholder(value)) {
-            *holding = Holding::Corrupt;
-        }
-    }
-    replies
 }

@@ -56,11 +56,8 @@ impl StoredReports {
         self.current.adoption
     }
 
-    /// Records an adoption, and returns whether it is new.
-    pub(super) fn record_adoption(&mut self, version: LayoutVersion) -> bool {
-        let is_new = version > self.current.adoption;
+    pub(super) fn record_adoption(&mut self, version: LayoutVersion) {
         self.current.adoption = self.current.adoption.max(version);
-        is_new
     }
 
     /// The sealed reports to a peer.

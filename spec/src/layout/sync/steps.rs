@@ -70,8 +70,8 @@ pub enum SyncInput<K, V> {
     Patience,
     /// The state of the bucket of the row that is being settled.
     Gated(GatedRow),
-    /// The driver has handled the row that is being settled, with [`Sync::of_row`] or through its shard map
-    /// ([`repair_route`](crate::shard::ShardMap::repair_route)).
+    /// The row that is being settled has been handled by a [`PageSettling`](super::PageSettling), or through its shard
+    /// map ([`repair_route`](crate::shard::ShardMap::repair_route)).
     Rerouted,
     /// The reply that a replica would have sent in this round if it had the space to store its vote.
     Unstored(u32, NodeId, Reply<V>),

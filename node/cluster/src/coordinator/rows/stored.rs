@@ -12,11 +12,11 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
-use trellis_spec::gate::contents_are_dead;
+use trellis_spec::gate::discard_request;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId, Reply, Request, Settle, SettleOutcome};
+use trellis_spec::register::{Accepted, Cell, Content, Fetch, Reply, Request, Settle, SettleOutcome};
 use trellis_spec::row::{Address, Blob, BlockName, Row, RowKey, bucket_of, gate_of};
 use trellis_spec::shard::{self, Fence, object_key_of, relocate};
 use trellis_spec::stamp::Stamp;
@@ -83,25 +83,19 @@ impl Coordinator {
             .outcome
     }
 
-    /// Replaces a row with a tombstone on the replicas that reply, if its bucket has been deleted. The closed gate keeps
-    /// a live value of such a row from being settled. No quorum is needed, because the row is never served again.
+    /// [Replaces](discard_request) a row with a tombstone on the replicas that reply, if its bucket has been deleted.
     pub(crate) async fn discard_if_bucket_deleted(&self, place: &Place, key: &RowKey, above: Stamp) {
         let Some(bucket) = bucket_of(key).filter(|_| self.allows_deletion()) else {
             return;
         };
         let found = self.read_row(&Target::of(Address::bucket(bucket)), Fetch::Head).await;
         let bucket = found.as_ref().ok().and_then(|found| found.live()?.bucket());
-        if !bucket.is_some_and(|bucket| contents_are_dead::<NodeRules>(&bucket.state)) {
+        let request = bucket.and_then(|bucket| discard_request::<_, NodeRules>(&bucket.state, || self.stamp(above)));
+        let Some(request) = request else {
             return;
-        }
-        let tombstone = Accepted {
-            ballot: self.stamp(above),
-            op: OpId::default(),
-            base: None,
-            content: Content::Tombstone,
         };
         let discard = |member| {
-            let (key, gate, request) = (key.clone(), gate_of(key), Request::Accept(tombstone.clone()));
+            let (key, gate, request) = (key.clone(), gate_of(key), request.clone());
             self.call_member(place, member, Lane::Control, Call::Row { key, gate, request })
         };
         let calls = join_all(place.sets.members().into_iter().map(discard));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::garbage_record::DEPENDENTS;
-use trellis_spec::block::{Dead, DropOutcome, is_dependent_due};
+use trellis_spec::block::{Dead, DeadOwner, DropOutcome, is_dependent_due};
 use trellis_spec::layout::Partition;
 use trellis_spec::register::{Accepted, Content, Fetch, OpId};
 use trellis_spec::row::{Address, BlockName, BlockReference, Row, VersionId};
@@ -142,7 +142,8 @@ impl Collector {
             None => self.verdict(&subject, check.is_dropped).await,
         };
         // Annotations and logs can have different owners.
-        let mut continues = matches!(verdict, Verdict::Dead(_)) || matches!(dependent.table, b'a' | b'l');
+        let is_dead = matches!(verdict, Verdict::Dead(_) | Verdict::DeadUpload(_));
+        let mut continues = is_dead || matches!(dependent.table, b'a' | b'l');
         match (&verdict, stored) {
             (Verdict::Alive, _) if dependent.table == PART => {
                 continues = self.collect_if_unused(&subject, dependent, check).await;
@@ -168,8 +169,14 @@ impl Collector {
                     let is_removed = self.coordinator.remove_attempt_log(address, &row, proofs).await;
                     self.record_removal(is_removed, check);
                 }
-                Subject::Version(..) | Subject::Upload(_) => self.delete_if_due(dependent, &row, check).await?,
+                Subject::Version(..) | Subject::Upload(_) => {
+                    if let Some(proof) = proofs.last().map(DeadOwner::of_version) {
+                        self.delete_if_due(dependent, &row, &proof, check).await?;
+                    }
+                }
             },
+            (Verdict::DeadUpload(proof), Stored::Row(row)) => self.delete_if_due(dependent, &row, proof, check).await?,
+            (Verdict::DeadUpload(_), Stored::Reference(_)) => unreachable!("the subject of a reference is a version"),
         }
         check.last = Some((subject, verdict));
         Ok(continues)
@@ -229,15 +236,18 @@ impl Collector {
         &self,
         dependent: &Dependent,
         row: &Accepted<Row>,
+        proof: &DeadOwner,
         check: &mut Check,
     ) -> Result<(), CellsError> {
         let (Some(row), Some(address)) = (row.content.live(), Address::of_key(dependent.key.clone())) else {
             return Ok(());
         };
-        assert!(
-            row.needed_by().is_some(),
-            "only the parts, pages and annotations of a dead version are deleted by the collector"
-        );
+        let is_covered = row.needed_by().is_some_and(|owner| proof.covers(&owner));
+        debug_assert!(is_covered, "the verdict is about the owner of the row");
+        if !is_covered {
+            check.wait_for(Wait::default());
+            return Ok(());
+        }
         let (coordinator, grace) = (&self.coordinator, self.grace());
         let now = coordinator.env.clock.monotonic();
         let dead_for = elapsed(&mut self.state.lock().dead_since, dependent.version, now);

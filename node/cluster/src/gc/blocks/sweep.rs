@@ -274,7 +274,7 @@ impl Collector {
                 Verdict::Undecided(wait) if is_outage && wait.reason == WaitReason::Quorum => {
                     self.sweep.progress.has_gaps = true;
                 }
-                Verdict::Dead(_) | Verdict::Undecided(_) => {
+                Verdict::Dead(_) | Verdict::DeadUpload(_) | Verdict::Undecided(_) => {
                     dependents
                         .iter()
                         .for_each(|dependent| dependent.stage_addition(&mut batch));

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_spec::block::{Dead, Finding, RefersToBlocks, UploadVerdict, upload_verdict};
+use trellis_spec::block::{Dead, DeadOwner, Finding, RefersToBlocks, UploadVerdict, upload_verdict};
 use trellis_spec::register::{Accepted, Fetch, OpId};
-use trellis_spec::row::{Address, BlockReference, NeededBy, Row, VersionId, VersionedKey, bucket_of};
+use trellis_spec::row::{Address, BlockReference, NeededBy, Row, Upload, VersionId, VersionedKey, bucket_of};
 use trellis_spec::trace::{Record, UploadVerdictStep};
 
 use super::notices::is_named;
@@ -42,6 +42,8 @@ pub(super) enum Verdict {
     Alive,
     /// The proofs for all owners.
     Dead(Vec<Dead>),
+    /// The proof for the parts of an upload.
+    DeadUpload(DeadOwner),
     Undecided(Wait),
 }
 
@@ -214,24 +216,31 @@ impl Collector {
         };
         let version = (object, VersionId(id.0));
         let otherwise = match self.finished_upload(upload).await {
-            Ok(Some((owners, until))) => {
+            Ok(Some((row, until))) => {
                 let mut proofs = Vec::new();
-                for owner in owners {
+                for owner in row.written_rows::<NodeRules>(upload) {
                     match self.version_verdict(&(owner, version.1), until).await {
                         Verdict::Dead(more) => proofs.extend(more),
-                        verdict @ (Verdict::Alive | Verdict::Undecided(_)) => return verdict,
+                        verdict @ (Verdict::Alive | Verdict::DeadUpload(_) | Verdict::Undecided(_)) => return verdict,
                     }
                 }
-                return Verdict::Dead(proofs);
+                let proof = DeadOwner::of_upload::<NodeRules>(upload, &row, &proofs);
+                debug_assert!(proof.is_some(), "the inquiries cover every row of the upload");
+                return proof.map_or_else(Verdict::unreached, Verdict::DeadUpload);
             }
             Ok(None) => Verdict::waiting(WaitReason::OpenUpload, 0),
             Err(_) => Verdict::unreached(),
         };
-        self.dead_with_bucket_or(&version, otherwise).await
+        match bucket_proof(&self.coordinator, &version.0, version.1).await {
+            Ok(proof) => proof
+                .and_then(|proof| DeadOwner::of_upload_in_deleted_bucket(upload, &proof))
+                .map_or(otherwise, Verdict::DeadUpload),
+            Err(_) => Verdict::unreached(),
+        }
     }
 
-    /// The owners of the upload's object and its proposal deadline, if no further completion can propose it.
-    async fn finished_upload(&self, upload: &Address) -> Result<Option<(Vec<Address>, u64)>, ClusterError> {
+    /// The upload's row and the proposal deadline of its object, if no further completion can propose it.
+    async fn finished_upload(&self, upload: &Address) -> Result<Option<(Upload, u64)>, ClusterError> {
         self.state.lock().steps += 1;
         let found = self
             .coordinator
@@ -250,7 +259,7 @@ impl Collector {
             }));
         }
         Ok(match verdict {
-            UploadVerdict::UpToObject(until) => Some((row.written_rows::<NodeRules>(upload), until)),
+            UploadVerdict::UpToObject(until) => Some((row.clone(), until)),
             UploadVerdict::Kept => None,
         })
     }

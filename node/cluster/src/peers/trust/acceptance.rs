@@ -11,7 +11,9 @@ use trellis_env::Env;
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_env::tags::message::RECALL;
 use trellis_link::{Lane, Message, Network, PeerId, SINCE_RECALL};
-use trellis_spec::incarnation::{History, Position, Start, checks_before_report, was_reported};
+use trellis_spec::incarnation::{
+    Position, Start, adoption_at_rejection, applies_adoption, checks_before_report, was_reported,
+};
 use trellis_spec::layout::LayoutVersion;
 
 use super::rotation::Report;
@@ -129,13 +131,14 @@ impl PeerTrust {
     /// Applies an adoption once: forgets the peers' positions, and that this directory was rejected.
     pub(crate) fn adopt(&self, version: LayoutVersion) {
         let mut logs = self.peer_logs();
-        if !logs.reports.record_adoption(version) {
+        if !applies_adoption::<NodeRules>(logs.reports.adoption(), version) {
             return;
         }
+        logs.reports.record_adoption(version);
         logs.peers.clear();
         logs.changed = true;
         logs.history.update(|history| {
-            *history = History::new(history.starts().to_vec(), None);
+            history.clear_rejection();
             true
         });
         drop(logs);
@@ -196,12 +199,7 @@ impl PeerTrust {
         };
         if let Some(Standing { adoption, .. }) = standing {
             let reports = &mut self.peer_logs().reports;
-            // The peer forgets the position as soon as it learns of the adoption.
-            if adoption < reports.adoption() {
-                return None;
-            }
-            // The position is from after the peer's last adoption, which therefore does not cover this directory.
-            reports.record_adoption(adoption);
+            reports.record_adoption(adoption_at_rejection::<NodeRules>(reports.adoption(), adoption)?);
         }
         if missing.incarnation == last.incarnation {
             // This process was rolled back. The acceptance that it remembers is no sign of a second process.

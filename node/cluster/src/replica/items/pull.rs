@@ -208,7 +208,7 @@ impl ItemReplica<'_> {
         .await
     }
 
-    /// Joins only the stored items of a page that [need no new content](trellis_spec::causal::sync::SourceRow), without
+    /// Joins only the stored items of a page that [need no new content](SourcePage::without_new_content), without
     /// the source's vector. `summary` must have been read before the page. This abandons any sync in progress.
     pub(crate) async fn import_deletions(
         &self,
@@ -218,24 +218,16 @@ impl ItemReplica<'_> {
         PulledItems { page, omitted }: &PulledItems,
     ) -> Result<Amount, ReplicaError> {
         self.update_items(context, |writer| {
-            let mut own_items = BTreeMap::new();
-            // With a bound, the page is not the last one, after which the vector would be merged.
-            let mut part = SourcePage {
-                rows: BTreeMap::new(),
-                bound: Some(RowKey::new()),
-                generation: page.generation,
-            };
             let loaded = writer.tables.page(&snapshot.from, page.bound.as_deref(), PAGE_ITEMS)?;
-            for (key, LoadedItem { rows, .. }) in loaded.value.items {
-                let digest = snapshot.page.items.get(&key).and_then(LoadedItem::digest);
-                let is_omitted = digest.is_some_and(|digest| omitted.binary_search(&digest).is_ok());
-                let row = page.rows.get(&key);
-                if !is_omitted && row.is_none_or(|row| row.adds_no_content(&rows)) {
-                    writer.tables.preload(&key);
-                    part.rows.extend(row.map(|row| (key.clone(), row.clone())));
-                    own_items.insert(key, rows);
-                }
-            }
+            let mut own_items = (loaded.value.items.into_iter())
+                .map(|(key, loaded)| (key, loaded.rows))
+                .collect();
+            let is_omitted = |key: &RowKey| {
+                let digest = snapshot.page.items.get(key).and_then(LoadedItem::digest);
+                digest.is_some_and(|digest| omitted.binary_search(&digest).is_ok())
+            };
+            let part = page.without_new_content::<NodeRules>(&mut own_items, is_omitted);
+            own_items.keys().for_each(|key| writer.tables.preload(key));
             cold::check()?;
             let id = writer.state.replica.start_sync(ReplicaSets::new(vec![vec![from]]));
             let SyncStep::Send(id, _) = writer.state.replica.on_summary(id, from, summary.clone()) else {

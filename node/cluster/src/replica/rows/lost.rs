@@ -56,10 +56,6 @@ pub(crate) fn placeholder(key: &[u8], ballot: Stamp, now_ms: u64) -> Option<Acce
     })
 }
 
-pub(crate) fn is_placeholder(value: &Accepted<Row>) -> bool {
-    value.op == PLACEHOLDER
-}
-
 /// Whether the value stands for lost metadata. A client may have changed the tags or the lock of the placeholder.
 pub(crate) fn stands_for_lost_metadata(value: &Accepted<Row>) -> bool {
     value.content.live().is_some_and(Row::is_placeholder)

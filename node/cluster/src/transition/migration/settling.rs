@@ -1,15 +1,14 @@
 //! Settles the rows of a page on which the sources of a sync disagree, many at a time.
 //!
-//! Each row has a [separate state machine](Sync::of_row) and a separate [`Pass`].
-
-use std::collections::BTreeSet;
+//! [`PageSettling`] gives each row a state machine, and decides how the sync continues. Each row also has a separate
+//! [`Pass`].
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
-use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_link::Lane;
-use trellis_spec::layout::{GatedRow, Sync, SyncInput, SyncStep};
+use trellis_spec::layout::{GatedRow, PageSettling, SettledRow, Sync, SyncInput, SyncStep};
 use trellis_spec::peer::Call;
 use trellis_spec::quorum::{Verdict, Vote};
 use trellis_spec::register::{Accepted, Audience, Fetch, Request, RoundRequest, SettleOutcome};
@@ -41,19 +40,20 @@ impl<S: Scope> PartitionSync<'_, S> {
         pass: &mut Pass,
         above: Stamp,
     ) -> Result<Step, Interrupted> {
-        let mut queued = protocol.queued_rows().to_vec();
-        queued.extend(protocol.settling().map(|key| (key.clone(), above)));
-        let (mut running, mut set_aside) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut page = PageSettling::new(protocol, above);
+        let mut running = FuturesUnordered::new();
         // The first row runs alone, because a shard map, a closed gate or a full disk usually affects the others too.
-        let (mut window_bytes, mut running_bytes) = (0_u64, 0_u64);
-        while !queued.is_empty() || !running.is_empty() {
-            let size = queued.last().and_then(|(key, _)| pass.inline_bytes.get(key));
+        let mut window_bytes = 0_u64;
+        let mut running_bytes = 0_u64;
+        while page.next_key().is_some() || !running.is_empty() {
+            let size = page.next_key().and_then(|key| pass.inline_bytes.get(key));
             let bytes = size.copied().unwrap_or(0).max(ROW_MIN_BYTES);
-            if let Some((key, above)) = queued.pop_if(|_| running_bytes == 0 || running_bytes + bytes <= window_bytes) {
+            let fits = running_bytes == 0 || running_bytes + bytes <= window_bytes;
+            if fits && let Some((key, sync)) = page.start_next() {
                 let mut row_pass = pass.for_row(&key);
                 running_bytes += bytes;
                 running.push(async move {
-                    let result = self.settle_row(&key, above, &mut row_pass).await;
+                    let result = self.settle_row(&key, sync, &mut row_pass).await;
                     (key, bytes, row_pass, result)
                 });
                 continue;
@@ -64,28 +64,25 @@ impl<S: Scope> PartitionSync<'_, S> {
                 Some(_) = pass.calls.next() => continue,
                 Some(finished) = running.next() => finished,
             };
-            (window_bytes, running_bytes) = (WINDOW_BYTES, running_bytes - bytes);
+            window_bytes = WINDOW_BYTES;
+            running_bytes -= bytes;
             pass.router = row_pass.router;
             pass.set_aside.has_discarded |= row_pass.set_aside.has_discarded;
-            if !result? {
-                pass.set_aside
-                    .add(self.coordinator.me(), key.clone(), row_pass.obstacles);
-                set_aside.insert(key);
+            match result? {
+                Some(settled) => page.record(settled),
+                None => pass.set_aside.add(self.coordinator.me(), key, row_pass.obstacles),
             }
         }
-        let mut step = SyncStep::Wait;
-        while let Some(is_set_aside) = protocol.settling().map(|key| set_aside.contains(key)) {
-            step = protocol.on(if is_set_aside {
-                SyncInput::SetAside
-            } else {
-                SyncInput::Rerouted
-            });
-        }
-        Ok(step)
+        Ok(page.finish::<_, NodeRules>(|input| protocol.on(input)))
     }
 
-    /// Settles one row above `stamp`. Returns `false` if the row is set aside because of the obstacles in `pass`.
-    async fn settle_row(&self, key: &RowKey, mut stamp: Stamp, pass: &mut Pass) -> Result<bool, Interrupted> {
+    /// Runs the sync of one row. Returns `None` if the row is set aside because of the obstacles in `pass`.
+    async fn settle_row(
+        &self,
+        key: &RowKey,
+        sync: Sync<RowKey, Row, NodeRules>,
+        pass: &mut Pass,
+    ) -> Result<Option<SettledRow<RowKey>>, Interrupted> {
         let before = self.local_value(key).await;
         let is_live = before.as_ref().is_some_and(|value| value.content.live().is_some());
         // Settling a row that does not fit would only rewrite it on the other replicas.
@@ -102,9 +99,9 @@ impl<S: Scope> PartitionSync<'_, S> {
             let full_peers = (pass.set_aside.full_nodes.iter()).filter(|node| **node != self.coordinator.me());
             pass.obstacles.extend(full_peers.map(|node| (*node, Obstacle::Full)));
         }
-        let sync = Sync::of_row(self.sources.clone(), key.clone());
         let mut protocol = recorded::sync(self.coordinator.replica.recorder(), sync, self.scope.extent());
         let (mut retries, mut is_retry) = (Retries::new(self.coordinator.env.clock.monotonic()), false);
+        let mut stamp = Stamp::ZERO;
         let mut step = protocol.on(SyncInput::Start);
         loop {
             self.check_view()?;
@@ -133,12 +130,12 @@ impl<S: Scope> PartitionSync<'_, S> {
                 }
                 SyncStep::Wait => self.next_step(&mut protocol, pass, self.step_timeout()).await?,
                 SyncStep::Done(_) => break,
-                SyncStep::Pull { .. } if !lacks(NodeFlaw::SyncStopsAtFirstRow) => return Ok(false),
+                SyncStep::Pull { .. } if !lacks(NodeFlaw::SyncStopsAtFirstRow) => return Ok(None),
                 SyncStep::Pull { .. } | SyncStep::Raise(_) | SyncStep::Copy(_) => return Err(Interrupted::Unreached),
             };
         }
         self.finish_row(key, before, pass).await;
-        Ok(true)
+        Ok(protocol.settled_row())
     }
 
     /// Counts a settled row as progress if its value is new here, and applies the bandwidth limits.

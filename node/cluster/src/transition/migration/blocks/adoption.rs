@@ -4,7 +4,7 @@ use trellis_env::seeded::NodeRules;
 use trellis_spec::peer::CallReply;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::BlockReference;
-use trellis_spec::share::{Pieces, Share, is_lost, is_remnant, is_synced_with};
+use trellis_spec::share::{Pieces, Repliers, Share, is_synced_with, must_wait_for_block};
 use trellis_storage::{Block, SpaceClass};
 
 use super::PendingReference;
@@ -49,7 +49,9 @@ impl<S: Scope> PartitionSync<'_, S> {
         if search.fetch(holders, reporters).await? {
             return Ok(None);
         }
-        let is_promised = has_holders && !is_beyond_repair(&search, reporters);
+        let found = search.may_be_coded.then_some(search.found);
+        let repliers = repliers(&search, reporters);
+        let must_wait = |is_live| must_wait_for_block::<NodeRules>(has_holders, found, repliers, is_live);
         let Search {
             unreachable, failing, ..
         } = search;
@@ -59,7 +61,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             failing,
             is_live: false,
         };
-        self.adopt_without_data(unavailable, refers, is_promised).await
+        self.adopt_without_data(unavailable, refers, must_wait).await
     }
 
     /// The data that must be fetched for a reference, given the pieces that this node has and whether it `refers` to
@@ -85,21 +87,19 @@ impl<S: Scope> PartitionSync<'_, S> {
     }
 
     /// Stores the reference of a block that no node has supplied, and returns the block if the sync must wait for it.
-    /// `is_promised` is whether a source has reported data that may still be there.
+    /// `must_wait` decides that for a transition, given whether a row uses the block.
     async fn adopt_without_data(
         &self,
         mut block: UnavailableBlock,
         refers: bool,
-        is_promised: bool,
+        must_wait: impl Fn(bool) -> bool,
     ) -> Result<Option<UnavailableBlock>, Interrupted> {
         let reference = &block.reference;
         // The holders may have deleted the data since they reported their references.
         if is_dead(self.coordinator, reference).await {
             return Ok(None);
         }
-        // A reference without data is valid. Data that no node of a majority has was never acknowledged, unless a disk
-        // lost it. In that case the row refers to it, and an unreachable node may still have it. A repair must detect
-        // every such loss.
+        // A reference without data is valid.
         match self.store_reference(reference, None).await {
             Err(error) if refers && error.is_full() => {}
             stored => _ = stored?,
@@ -107,8 +107,9 @@ impl<S: Scope> PartitionSync<'_, S> {
         let may_others_have_it = !block.unreachable.is_empty() || !block.failing.is_empty();
         let is_repair = S::PURPOSE == Purpose::Repair;
         block.is_live = (is_repair || may_others_have_it) && is_live_reference(self.coordinator, reference).await;
-        let is_missing = is_promised || block.is_live || is_repair && may_others_have_it;
-        if is_missing && !is_promised {
+        // A repair announces nothing, and must report every block that may be lost.
+        let is_missing = must_wait(block.is_live) || is_repair && (block.is_live || may_others_have_it);
+        if is_missing && !must_wait(false) {
             tracing::warn!(
                 name = %reference.block, owner = ?reference.owner,
                 "no reachable node has a referenced block; `trellis repair lost` lists the affected objects"
@@ -175,15 +176,14 @@ fn pieces_for(needed: Share) -> usize {
     }
 }
 
-/// Whether the fragments that a failed search has found are too few, so that a source's report of data promises nothing.
-fn is_beyond_repair<S: Scope>(search: &Search<'_, S>, reporters: &[NodeId]) -> bool {
+/// The nodes that have replied to a failed search. `reporters` are the sources from which the sync has pulled.
+fn repliers<S: Scope>(search: &Search<'_, S>, reporters: &[NodeId]) -> Repliers {
     let mut silent = search.unreachable.iter().chain(&search.failing).peekable();
-    let have_all_replied = silent.peek().is_none();
-    // A repair can spread fragments of a failed upload, which must not make a transition wait for a minority. If a disk
-    // has lost a fragment instead, the row is live, and the sync still waits.
-    let have_sources_replied = !silent.any(|node| reporters.contains(node));
-    // The owners keep the fragments of a lost block, and the repair reports it.
-    search.may_be_coded
-        && (is_lost::<NodeRules>(search.found, have_all_replied)
-            || is_remnant::<NodeRules>(search.found, have_sources_replied))
+    if silent.peek().is_none() {
+        Repliers::All
+    } else if silent.any(|node| reporters.contains(node)) {
+        Repliers::Fewer
+    } else {
+        Repliers::Sources
+    }
 }
