@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use rustix::fs::OFlags;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -168,12 +169,18 @@ fn second_container_on_a_volume_waits_for_the_setup_and_changes_nothing() {
     lock.lock().unwrap();
     let mut second = container.spawn();
     let process = PathBuf::from(format!("/proc/{}", second.id().unwrap().as_raw_nonzero()));
-    // A listing of the volume also opens it, but only the lock keeps it open for two checks.
-    let mut checks = 0;
+    // A listing opens the volume with O_DIRECTORY, and the descriptor that the process briefly inherits holds the lock.
+    let awaits_lock = |file: &fs::DirEntry| -> Option<bool> {
+        let info = fs::read_to_string(process.join("fdinfo").join(file.file_name())).ok()?;
+        let flags = info.lines().find_map(|line| line.strip_prefix("flags:"))?;
+        let flags = OFlags::from_bits_retain(u32::from_str_radix(flags.trim(), 8).ok()?);
+        Some(
+            fs::read_link(file.path()).ok()? == volume && !flags.contains(OFlags::DIRECTORY) && !info.contains("lock:"),
+        )
+    };
     second.wait_until("the container waits for the lock", || {
         let mut files = fs::read_dir(process.join("fd")).unwrap().flatten();
-        checks += usize::from(files.any(|file| fs::read_link(file.path()).is_ok_and(|path| path == volume)));
-        checks >= 2
+        files.any(|file| awaits_lock(&file) == Some(true))
     });
     ok(&[
         "up",
@@ -191,7 +198,7 @@ fn second_container_on_a_volume_waits_for_the_setup_and_changes_nothing() {
     let _first = container.start(&[]);
     lock.unlock().unwrap();
     assert_eq!(second.wait_for_exit().code(), Some(1));
-    assert!(second.log().contains("in use by another process"));
+    assert!(second.log().contains("in use by another process"), "{}", second.log());
     assert_eq!(container.read("cluster.secret"), secret);
 }
 
