@@ -1,6 +1,6 @@
 //! `trellis --version`, and how the build determines the commit.
 
-#[path = "../../commit/src/repository.rs"]
+#[path = "../../support/commit/src/repository.rs"]
 mod repository;
 
 use std::fs;
