@@ -156,7 +156,7 @@ impl Repository {
             if let Err(error) = self.retire_damaged(damaged, &inventory).await {
                 report.add_problem(format!("the damaged files could not be marked: {error}"));
             }
-            if let Err(error) = self.retire(sparse(&current, &usages, &inventory), &inventory).await {
+            if let Err(error) = self.retire(sparse(&current, &inventory), &inventory).await {
                 report.notes.push(format!(
                     "mostly unused packs could not be marked for replacement: {error}"
                 ));
@@ -360,12 +360,13 @@ fn garbage(
     garbage
 }
 
-/// The packs of the newest snapshot of which no root uses half.
-fn sparse(current: &Usages, usages: &Usages, inventory: &Inventory) -> Vec<FileId> {
+/// The packs of which the newest snapshot uses less than half. Waiting until older snapshots no longer use the rest would make
+/// every snapshot in between keep the entire pack too.
+fn sparse(current: &Usages, inventory: &Inventory) -> Vec<FileId> {
     let is_sparse = |file: &FileId| {
-        let sizes = inventory.size(PACKS, *file).zip(usages.get(file));
-        let is_intact = inventory.defect(*file, current[file]).is_none();
-        is_intact && sizes.is_some_and(|(size, usage)| size >= SPARSE_MIN_BYTES && u64::from(usage.bytes) < size / 2)
+        let usage = current[file];
+        let is_mostly_unused = |size| size >= SPARSE_MIN_BYTES && u64::from(usage.bytes) < size / 2;
+        inventory.defect(*file, usage).is_none() && inventory.size(PACKS, *file).is_some_and(is_mostly_unused)
     };
     current.keys().copied().filter(is_sparse).collect()
 }
