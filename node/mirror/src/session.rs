@@ -1,5 +1,6 @@
 //! The state that all tasks of a run share.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -28,6 +29,8 @@ pub(crate) struct Session {
     /// Limits the concurrent transfers of large bodies.
     streams: Semaphore,
     report: Mutex<Report>,
+    /// The kinds of findings in each bucket. The report has only the first examples.
+    reported: Mutex<BTreeSet<(String, Option<Loss>)>>,
     progress: Mutex<Progress>,
     /// The monotonic times until which the rate limit is used up, in each direction.
     receiving_until: Mutex<Duration>,
@@ -46,6 +49,7 @@ impl Session {
             stop: CancellationToken::new(),
             streams: Semaphore::new(streams as usize),
             report: Mutex::default(),
+            reported: Mutex::default(),
             progress: Mutex::default(),
             receiving_until: Mutex::default(),
             sending_until: Mutex::default(),
@@ -76,11 +80,18 @@ impl Session {
 
     pub(crate) fn lose(&self, loss: Loss, bucket: &str, key: Option<&str>, detail: String) {
         let is_accepted = self.options.accepts(loss);
+        self.reported.lock().insert((bucket.to_owned(), Some(loss)));
         self.report().add_loss(loss, is_accepted, finding(bucket, key, detail));
     }
 
     pub(crate) fn fail(&self, bucket: &str, key: Option<&str>, detail: String) {
+        self.reported.lock().insert((bucket.to_owned(), None));
         self.report().add_failure(finding(bucket, key, detail));
+    }
+
+    /// Whether this kind of loss has been reported for a bucket; with `None`, whether a failure has.
+    pub(crate) fn has_reported(&self, bucket: &str, loss: Option<Loss>) -> bool {
+        self.reported.lock().contains(&(bucket.to_owned(), loss))
     }
 
     pub(crate) fn note(&self, note: &str) {

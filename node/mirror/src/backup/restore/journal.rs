@@ -13,6 +13,7 @@ use trellis_s3api::checksum::{Algorithm, Checksum};
 use trellis_s3api::object::hex;
 
 use super::Restore;
+use crate::loss::Loss;
 use crate::profile::Profile;
 use crate::session::Session;
 
@@ -27,6 +28,8 @@ pub enum Mark<'a> {
     Suspension(&'a str),
     /// This bucket needs nothing but its final policy, which may deny the restoring key.
     Finished(&'a str),
+    /// The run that finished this bucket reported this kind of loss in it, or a failure if there is none.
+    Finding(&'a str, Option<Loss>),
 }
 
 /// The marks of the restores of one snapshot and scope into one store.
@@ -38,6 +41,10 @@ pub struct Journal {
 
 fn digest(text: &str) -> String {
     hex(&Checksum::of(Algorithm::Sha256, text.as_bytes()).to_bytes()[..16])
+}
+
+fn finding_kinds() -> impl Iterator<Item = Option<Loss>> {
+    Loss::ALL.into_iter().map(Some).chain([None])
 }
 
 impl Restore {
@@ -67,6 +74,10 @@ impl Journal {
             Mark::Suspension(bucket) => format!("suspension-{}", digest(bucket)),
             // A run that overwrites has more to do than one that has reported conflicts.
             Mark::Finished(bucket) => format!("finished-{}-{}", digest(bucket), self.session.options.overwrite),
+            Mark::Finding(bucket, loss) => {
+                let finished = self.name(Mark::Finished(bucket));
+                format!("{finished}-{}", loss.map_or("failure", Loss::name))
+            }
         }
     }
 
@@ -102,6 +113,32 @@ impl Journal {
             let _ = fs::remove_file(directory.join(&name));
         }
         self.marks.lock().remove(&name);
+    }
+
+    /// Marks a bucket as finished. A rerun may be denied access to it, so the marks include what this run has reported.
+    pub(super) fn finish(&self, bucket: &str) {
+        for loss in finding_kinds() {
+            let mark = Mark::Finding(bucket, loss);
+            if self.session.has_reported(bucket, loss) {
+                self.insert(mark);
+            } else if self.contains(mark) {
+                self.remove(mark);
+            }
+        }
+        self.insert(Mark::Finished(bucket));
+    }
+
+    /// Reports again what the run that finished a bucket has reported, so that the rerun is not taken for complete.
+    pub(super) fn repeat_findings(&self, bucket: &str) {
+        for loss in finding_kinds().filter(|loss| self.contains(Mark::Finding(bucket, *loss))) {
+            let detail = "see the report of the interrupted run, which restored this bucket";
+            match loss {
+                Some(loss) => self.session.lose(loss, bucket, None, detail.to_owned()),
+                None => self
+                    .session
+                    .fail(bucket, None, format!("not everything was restored; {detail}")),
+            }
+        }
     }
 
     /// Deletes the journal, because the restore has finished.

@@ -239,7 +239,7 @@ pub(super) async fn finish(job: &Job, policy: Option<&Policy>, block: Option<&st
         write_block(job, block).await?;
     }
     if has_denials {
-        journal.insert(Mark::Finished(name));
+        journal.finish(name);
     }
     apply(job, policy, Stage::Final).await?;
     if is_block_last {

@@ -82,6 +82,7 @@ impl Restore {
         let mut destination = match Bucket::open(&store.s3, name).await {
             // Only the final policy denies the restoring key.
             Err(error) if error.has_code(&["AccessDenied"]) && journal.contains(Mark::Finished(name)) => {
+                journal.repeat_findings(name);
                 return Ok(None);
             }
             destination => destination?,
@@ -116,6 +117,7 @@ impl Restore {
         job.grantees.new_ids.clone_from(&self.new_ids);
         let policy = Policy::new(stored, self.exported_policies.get(name), &self.new_ids);
         if journal.contains(Mark::Finished(name)) {
+            journal.repeat_findings(name);
             if job.destination.read(POLICY, None).await?.obstacle().is_none() {
                 Box::pin(settings::finish(&job, policy.as_ref(), block.as_deref(), journal)).await?;
             }
