@@ -150,21 +150,41 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<T, ClientError> {
-        let data_dir = self.data_dir.clone();
-        let response = tokio::time::timeout(timeout, self.exchange(method, path, body)).await;
-        let response =
-            response.map_err(|_| response_error(data_dir.clone(), &format!("timed out after {timeout:?}")))?;
-        let (status, bytes) = response.map_err(|error| response_error(data_dir.clone(), &*error))?;
-        let parse_error = |error| response_error(data_dir.clone(), &error);
+        let bytes = self.fetch(timeout, method, path, body).await?;
+        self.decode(&bytes)
+    }
+
+    fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, ClientError> {
+        serde_json::from_slice(bytes).map_err(|error| response_error(self.data_dir.clone(), &error))
+    }
+
+    /// Returns the body of a successful response. This function is not generic, so that it is compiled once.
+    #[boxed]
+    async fn fetch(
+        &mut self,
+        timeout: Duration,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Bytes, ClientError> {
+        let (status, bytes) = match tokio::time::timeout(timeout, self.exchange(method, path, body)).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) => return Err(response_error(self.data_dir.clone(), &*error)),
+            Err(_) => {
+                return Err(response_error(
+                    self.data_dir.clone(),
+                    &format!("timed out after {timeout:?}"),
+                ));
+            }
+        };
         if status.is_success() {
-            return serde_json::from_slice(&bytes).map_err(parse_error);
+            return Ok(bytes);
         }
-        let mut error: AdminError = serde_json::from_slice(&bytes).map_err(parse_error)?;
+        let mut error: AdminError = self.decode(&bytes)?;
         error.status = status.as_u16();
         Err(error.into())
     }
 
-    #[boxed]
     async fn exchange(
         &mut self,
         method: Method,

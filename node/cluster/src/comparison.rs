@@ -11,6 +11,7 @@
 
 use std::time::Duration;
 
+use trellis_env::CollectTree;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::digest::comparison::{Comparison, DigestScope, Roots, Summary};
@@ -113,7 +114,7 @@ async fn compare_once(coordinator: &Coordinator, place: &Place, scope: DigestSco
     let roots = replies.iter().map(|(node, summary)| (*node, summary.tree.root()));
     Some(Difference {
         doubtful: comparison.suspect_leaves(&replies)?,
-        has_same_root: comparison.evaluate_roots(&roots.collect(), |_| true) == Roots::Alike,
+        has_same_root: comparison.evaluate_roots(&roots.collect_tree(), |_| true) == Roots::Alike,
         scope,
     })
 }
@@ -268,7 +269,7 @@ async fn trees(
         let tree = tree_of(*node, root)?;
         Some((*node, Summary { tree, floor }))
     });
-    Some(summaries.collect())
+    Some(summaries.collect_tree())
 }
 
 /// The trees that are needed in addition to this node's.
@@ -282,7 +283,7 @@ enum TreeSelection {
 
 fn roots(replies: &Replies<Option<Root>>) -> Replies<Digest> {
     let roots_by_node = replies.iter().filter_map(|(node, root)| Some((*node, (*root)?.0)));
-    roots_by_node.collect()
+    roots_by_node.collect_tree()
 }
 
 fn root(call_reply: CallReply) -> Option<Root> {

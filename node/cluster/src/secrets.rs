@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use trellis_env::CollectTree;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::message::SECRET;
 use trellis_link::{Keychain, Message, PeerId, SINCE_SECRET_ROTATION};
@@ -63,7 +64,7 @@ pub async fn distribute(coordinator: &Coordinator, proposal: &History) -> BTreeS
     let stored = replies
         .into_iter()
         .filter(|(_, reply)| matches!(reply, SecretReply::Stored));
-    stored.map(|(member, _)| member).collect()
+    stored.map(|(member, _)| member).collect_tree()
 }
 
 /// Requests a proposal from these members, and returns the replies.
@@ -81,7 +82,7 @@ pub async fn fetch(
         SecretReply::Disclosure(disclosure) => Some((member, disclosure)),
         SecretReply::Stored | SecretReply::Switched(..) | SecretReply::Failed => None,
     };
-    replies.into_iter().filter_map(disclosure).collect()
+    replies.into_iter().filter_map(disclosure).collect_tree()
 }
 
 /// Queries all members, and returns those that any of them knows to have switched to the current secret of `history`.

@@ -2,13 +2,14 @@
 
 mod verifier;
 
+use std::convert::Infallible;
 use std::error::Error;
 use std::iter::successors;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http_body_util::Full;
+use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Body, Incoming};
 use hyper::rt::Executor;
 use hyper::{Request, Response};
@@ -26,7 +27,10 @@ use verifier::Verifier;
 const RESPONSE_HEADERS_MAX: usize = 1024;
 
 /// An HTTP/1.1 client that keeps its connections open. It follows no redirects and uses no proxy.
-pub struct HttpClient<B = Full<Bytes>>(Client<HttpsConnector<HttpConnector>, B>);
+pub struct HttpClient(Client<HttpsConnector<HttpConnector>, BoxedBody>);
+
+/// The one type of request body, so that the library's client is compiled once.
+type BoxedBody = UnsyncBoxBody<Bytes, Infallible>;
 
 /// The certificate authorities that a client trusts.
 #[derive(Clone, Copy)]
@@ -74,17 +78,6 @@ pub enum HttpError {
 impl HttpClient {
     /// Creates a client, and loads its certificate authorities.
     pub fn new(env: &Env, authorities: Authorities<'_>) -> Result<HttpClient, HttpError> {
-        HttpClient::streaming(env, authorities)
-    }
-}
-
-impl<B> HttpClient<B>
-where
-    B: Body<Data = Bytes> + Send + Unpin + 'static,
-    B::Error: Into<Box<dyn Error + Send + Sync>>,
-{
-    /// Like [`HttpClient::new`], for any type of request body.
-    pub fn streaming(env: &Env, authorities: Authorities<'_>) -> Result<Self, HttpError> {
         let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()?
             .dangerous()
@@ -101,7 +94,14 @@ where
     }
 
     /// Sends a request to its absolute URL. The caller sets the time limit.
-    pub fn send(&self, request: Request<B>) -> Boxed<'static, Result<Response<Incoming>, HttpError>> {
+    pub fn send<B>(&self, request: Request<B>) -> Boxed<'static, Result<Response<Incoming>, HttpError>>
+    where
+        B: Body<Data = Bytes, Error = Infallible> + Send + 'static,
+    {
+        self.send_boxed(request.map(BoxedBody::new))
+    }
+
+    fn send_boxed(&self, request: Request<BoxedBody>) -> Boxed<'static, Result<Response<Incoming>, HttpError>> {
         let authority = request.uri().authority().map_or("", |authority| authority.as_str());
         // An error must not show the password in a URL.
         let server = authority.rsplit('@').next().unwrap_or_default().to_owned();

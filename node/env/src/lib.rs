@@ -13,6 +13,7 @@ pub mod audit;
 pub mod blocking;
 pub mod choices;
 pub mod closing;
+mod collect;
 pub mod hex;
 pub mod http;
 pub mod logging;
@@ -28,6 +29,7 @@ pub mod sync;
 pub mod tags;
 pub mod text;
 
+pub use collect::CollectTree;
 pub use trellis_units as units;
 
 use std::fmt;

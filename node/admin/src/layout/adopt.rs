@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::ElectionResult;
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::transition::adoption::{self, RestoredNodes, are_irreplaceable, find_restored_nodes};
+use trellis_env::CollectTree;
 use trellis_spec::layout::assign::Role;
 use trellis_spec::layout::{Forced, Knowledge, Layout};
 use trellis_spec::quorum::NodeId;
@@ -110,7 +111,7 @@ async fn draft(knowledge: Knowledge, newest: &Layout) -> Result<Layout, AdminErr
     let left_out: BTreeSet<NodeId> = (newest.members.iter())
         .filter(|member| matches!(member.role, Role::Absent { .. }))
         .map(|member| member.id)
-        .collect();
+        .collect_tree();
     let requirements = newest.requirements();
     let plan = move || draft_forced(&knowledge, requirements, &left_out, Forced::adoption(&knowledge));
     match tokio::task::spawn_blocking(plan).await {

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use trellis_env::CollectTree;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
 use trellis_spec::layout::assign::zone_limit;
@@ -155,7 +156,10 @@ pub(super) async fn read(context: &AdminContext, knowledge: &Knowledge) -> Resul
     let entries = context.coordinator().env.timeout(READ_TIMEOUT, listing).await;
     let entries = entries.map_err(|_| failure("the request timed out"))?;
     let entries = entries.map_err(|error| failure(&error.to_string()))?;
-    Ok(desired(knowledge, &entries.into_iter().map(|(name, _)| name).collect()))
+    Ok(desired(
+        knowledge,
+        &entries.into_iter().map(|(name, _)| name).collect_tree(),
+    ))
 }
 
 /// Records that the operator chose the factor of this candidate. An earlier attempt may have done so already.

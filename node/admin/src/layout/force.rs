@@ -14,6 +14,7 @@ use std::time::Duration;
 use hyper::StatusCode;
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{self as cluster, ElectError, ElectionResult};
+use trellis_env::CollectTree;
 use trellis_link::PeerId;
 use trellis_spec::layout::{Epoch, Forced, Knowledge, Layout};
 use trellis_spec::quorum::{NodeId, majority};
@@ -107,7 +108,7 @@ async fn draft_forced_layout(context: &AdminContext, force: &Force, staged: &Sta
     let knowledge = &planner.known.peer.knowledge;
     let node_names = known_nodes(context, knowledge);
     let lost = lost_nodes(context, force, staged, &node_names)?;
-    let ids = lost.iter().map(NodeName::id).collect();
+    let ids = lost.iter().map(NodeName::id).collect_tree();
     let mut forced = Forced::assess(knowledge, Epoch(force.epoch), ids);
     if require_force_needed(knowledge, &forced).is_err() {
         forced = forced.with_stalled_transitions(knowledge);
@@ -239,7 +240,7 @@ async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
     let (electors, electors_left) = electors(Some(&draft.newest), &forced.lost);
     let members = knowledge.newest_first().flat_map(|layout| &layout.members);
     let connected = members.filter(|member| context.is_connected(PeerId(member.key)));
-    let connected = connected.map(|member| member.id).collect();
+    let connected = connected.map(|member| member.id).collect_tree();
     let losses = losses(context.coordinator(), &draft.newest, &forced, &connected).await;
     let desired = factor::read(context, knowledge).await;
     let desired = desired

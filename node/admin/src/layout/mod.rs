@@ -28,6 +28,7 @@ use hyper::StatusCode;
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{self as cluster, ElectError, ElectionResult, LayoutSnapshot};
 use trellis_config::Redundancy;
+use trellis_env::CollectTree;
 use trellis_link::PeerId;
 use trellis_spec::layout::assign::ZoneRedundancy;
 use trellis_spec::layout::{Knowledge, Layout, Member};
@@ -402,7 +403,10 @@ fn known_nodes(context: &AdminContext, knowledge: &Knowledge) -> BTreeSet<NodeNa
     let members = knowledge
         .newest_first()
         .flat_map(|layout| layout.members.iter().map(NodeName::of));
-    peers.chain(members).chain([membership.own_contact().name]).collect()
+    peers
+        .chain(members)
+        .chain([membership.own_contact().name])
+        .collect_tree()
 }
 
 fn newest(snapshot: &LayoutSnapshot) -> Result<&Layout, AdminError> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use hyper::StatusCode;
 use trellis_cluster::folder::NodeName;
 use trellis_config::{Redundancy, partitions};
+use trellis_env::CollectTree;
 use trellis_link::PeerId;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::object::hex;
@@ -42,7 +43,7 @@ pub(super) fn tolerance_of(context: &AdminContext, layout: &Layout) -> Tolerance
     let unreachable = planner(context)
         .unreachable_nodes(layout)
         .map(|member| member.id)
-        .collect();
+        .collect_tree();
     Tolerance::after_migration(layout, &unreachable, &context.relayed_links())
 }
 

@@ -9,8 +9,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
 use trellis_config::Redundancy;
-use trellis_env::blocking;
 use trellis_env::secret_file::{self, SecretFileError};
+use trellis_env::{CollectTree, blocking};
 use trellis_spec::layout::{Knowledge, Layout, LayoutRequirements, Member};
 use trellis_spec::quorum::NodeId;
 
@@ -288,7 +288,7 @@ impl Staged {
         let matches: BTreeSet<NodeName> = candidates
             .filter(|name| name.to_string().starts_with(prefix))
             .copied()
-            .collect();
+            .collect_tree();
         let mut matches = matches.into_iter();
         match (matches.next(), matches.next()) {
             (Some(name), None) if !prefix.is_empty() => Ok(name),

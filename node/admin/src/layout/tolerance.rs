@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::health::format::in_use;
+use trellis_env::CollectTree;
 use trellis_env::seeded::NodeRules;
 use trellis_link::{PeerId, RelayedLink};
 use trellis_spec::layout::{Knowledge, Layout, Partition};
@@ -88,7 +89,7 @@ impl Tolerance {
         };
         // A node is in the zone that its latest layout specifies.
         let members = in_use(knowledge).flat_map(|layout| &layout.members);
-        let mut zones: BTreeMap<NodeId, &str> = members.map(|member| (member.id, member.zone.as_str())).collect();
+        let mut zones: BTreeMap<NodeId, &str> = members.map(|member| (member.id, member.zone.as_str())).collect_tree();
         zones.retain(|node, _| !unavailable.contains(node) && !knowledge.lost().contains(node));
 
         let (mut serving, mut durable) = (Failures::UNLIMITED, Failures::UNLIMITED);
@@ -135,8 +136,8 @@ impl Tolerance {
                 links,
                 zones: members()
                     .map(|member| (PeerId(member.key), member.zone.as_str()))
-                    .collect(),
-                available: available.map(|member| (member.id, PeerId(member.key))).collect(),
+                    .collect_tree(),
+                available: available.map(|member| (member.id, PeerId(member.key))).collect_tree(),
                 replica_sets,
             };
             topology.restrict(&mut serving, &mut critical);
@@ -256,7 +257,7 @@ fn total(spread: &[(&str, usize)]) -> usize {
 /// The zone without which the storage nodes have no majority, which elections and restarts need.
 fn dominant_zone(layout: &Layout) -> Option<&str> {
     let storage = layout.members.iter().filter(|member| member.role.stores());
-    let zones: BTreeMap<NodeId, &str> = storage.map(|member| (member.id, member.zone.as_str())).collect();
+    let zones: BTreeMap<NodeId, &str> = storage.map(|member| (member.id, member.zone.as_str())).collect_tree();
     let nodes: Vec<NodeId> = zones.keys().copied().collect();
     let (zone, count) = *spread_of(&nodes, &zones).first()?;
     (nodes.len() - count < majority(nodes.len())).then_some(zone)

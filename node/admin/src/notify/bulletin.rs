@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::health::bulletin::bulletin_of;
 use trellis_cluster::inventory::bulletin::BulletinBoard;
+use trellis_env::CollectTree;
 
 use super::schedule::{Notice, Shared};
 use crate::status::context::AdminContext;
@@ -46,7 +47,7 @@ pub(super) async fn collect(context: &AdminContext, reload: bool) -> BTreeMap<St
         .await
         .into_iter()
         .flatten()
-        .collect()
+        .collect_tree()
 }
 
 /// The name of each destination to which deliveries keep failing, and a description of the failure.

@@ -9,7 +9,7 @@ use futures_util::future::{join_all, join3};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
-use trellis_env::{Env, boxed, secret_file};
+use trellis_env::{CollectTree, Env, boxed, secret_file};
 use trellis_link::fanout;
 use trellis_locks::Mutex;
 
@@ -242,7 +242,7 @@ impl Worker {
             problems: state.problems.clone(),
             schedules: schedules
                 .map(|(id, (_, schedule))| (id.clone(), schedule.shared.clone()))
-                .collect(),
+                .collect_tree(),
         };
         board(&self.context).publish(to_json(&bulletin), state.bulletin_expires);
         self.published.notify_one();
@@ -314,7 +314,7 @@ fn notice_id(code: ProblemCode, node: &str, subject: &str) -> String {
 fn offline_members(nodes: &[NodeStatus]) -> BTreeSet<String> {
     let is_member = |node: &&NodeStatus| matches!(node.role, NodeRole::Storage | NodeRole::Gateway);
     let offline = nodes.iter().filter(is_member).filter(|node| !is_reachable(node));
-    offline.map(|node| node.id.clone()).collect()
+    offline.map(|node| node.id.clone()).collect_tree()
 }
 
 impl State {
@@ -326,7 +326,7 @@ impl State {
             let makes_progress = self.migrations.observe(id, report, survey.started);
             Some((notice_id(ProblemCode::Migrating, &node.id, ""), makes_progress))
         };
-        nodes.iter().filter_map(observe).collect()
+        nodes.iter().filter_map(observe).collect_tree()
     }
 
     /// The schedule of a destination, which is added if it is new.

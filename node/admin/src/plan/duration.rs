@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use trellis_cluster::bandwidth::limit::BandwidthLimits;
+use trellis_env::CollectTree;
 use trellis_spec::layout::{Member, Partition};
 
 use super::draft::Draft;
@@ -77,6 +78,6 @@ impl Draft {
         let replicas = self.newest.replicas(partition).into_iter();
         let members = replicas.filter_map(|node| self.newest.member(node));
         let sources = members.filter(|member| !member.is_witness() && is_reachable(member));
-        sources.map(|member| member.zone.as_str()).collect()
+        sources.map(|member| member.zone.as_str()).collect_tree()
     }
 }

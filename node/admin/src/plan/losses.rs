@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::coordinator::Coordinator;
 use trellis_cluster::transition::surviving_rows::{holders, scan_surviving_rows};
 use trellis_cluster::wire::{has_been_coded, has_items, shard_map_in};
-use trellis_env::Boxed;
+use trellis_env::{Boxed, CollectTree};
 use trellis_spec::layout::{Forced, Layout, Partition};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{
@@ -115,7 +115,7 @@ pub async fn losses(
         .block_partitions()
         .filter(is_lost)
         .chain(unrecoverable.only_witness)
-        .collect();
+        .collect_tree();
     let estimator = LossEstimator {
         coordinator,
         newest,
@@ -152,7 +152,7 @@ pub async fn losses(
     let named_ids: BTreeSet<BucketId> = indexes
         .flat_map(|index| index.shards.iter().chain([&index.id]))
         .copied()
-        .collect();
+        .collect_tree();
     let nameless_buckets = match names_and_keys {
         LossOutcome::Lost | LossOutcome::SomeLost => estimator.count_nameless_buckets(&named_ids, time_left()).await,
         LossOutcome::Kept | LossOutcome::NewestInDoubt | LossOutcome::Unknown => 0,
@@ -259,7 +259,7 @@ impl LossEstimator<'_> {
             Some((index, false)) => Some((name, Some(index.clone()))),
             None => Some((name, None)),
         });
-        Some(indexed.collect())
+        Some(indexed.collect_tree())
     }
 
     fn bucket_loss(&self, name: String, index: Option<BucketIndex>, deadline: Duration) -> Boxed<'_, BucketLoss> {
@@ -282,7 +282,7 @@ impl LossEstimator<'_> {
     /// The outcome for the shards of a bucket's K2V items.
     fn items_outcome(&self, bucket: BucketId) -> LossOutcome {
         let shards = (0..ITEM_SHARDS).map(|shard| self.outcome(Placement::Items(bucket, shard).partition(self.newest)));
-        let outcomes: BTreeSet<LossOutcome> = shards.collect();
+        let outcomes: BTreeSet<LossOutcome> = shards.collect_tree();
         match outcomes.last() {
             Some(LossOutcome::Lost) if outcomes.len() > 1 => LossOutcome::SomeLost,
             worst => worst.copied().unwrap_or(LossOutcome::Kept),

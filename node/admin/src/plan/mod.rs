@@ -20,6 +20,7 @@ use trellis_cluster::coordinator::Coordinator;
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::health::absence::long_absent_nodes;
 use trellis_cluster::layouts::LayoutSnapshot;
+use trellis_env::CollectTree;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::assign::Role;
 use trellis_spec::layout::{Forced, Knowledge, Layout, LayoutRequirements, Member, Partition};
@@ -188,7 +189,7 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
         let members = newest.into_iter().flat_map(|newest| &newest.members);
         let left_out =
             members.filter(|member| matches!(member.role, Role::Absent { .. }) && !(self.is_reachable)(member));
-        left_out.map(|member| member.id).collect()
+        left_out.map(|member| member.id).collect_tree()
     }
 
     /// The nodes that store data now and would continue to, but have been offline long enough to be left out.

@@ -13,6 +13,7 @@ use trellis_cluster::common::amount::{Amount, Count};
 use trellis_cluster::coordinator::Coordinator;
 use trellis_cluster::health::census::census;
 use trellis_cluster::health::condition::Inquiry;
+use trellis_env::CollectTree;
 use trellis_spec::layout::{Knowledge, Layout, Member, Partition};
 use trellis_spec::quorum::NodeId;
 
@@ -50,7 +51,7 @@ impl PartitionSizes {
     /// Counts the partitions that the draft moves, and uses existing counts for the others.
     pub async fn count(coordinator: &Coordinator, draft: &Draft) -> Self {
         let members = draft.next.members.iter();
-        let gained: BTreeSet<Partition> = members.flat_map(|member| draft.gained(member.id)).collect();
+        let gained: BTreeSet<Partition> = members.flat_map(|member| draft.gained(member.id)).collect_tree();
         // Row and block partitions alternate, so that some of each are counted even if time runs out.
         let pairs = draft.next.row_partitions().zip(draft.next.block_partitions());
         let interleaved = pairs.flat_map(|(rows, blocks)| [rows, blocks]);
@@ -67,7 +68,7 @@ impl PartitionSizes {
         let queries: Vec<_> = draft.receivers().map(|member| query(member.id)).collect();
         let (counts, disks) = join(census(coordinator, interleaved.collect()), join_all(queries)).await;
         PartitionSizes::of(counts, coordinator.env.clock.wall_us())
-            .with_disks(disks.into_iter().flatten().collect())
+            .with_disks(disks.into_iter().flatten().collect_tree())
             .with_retained(&coordinator.layouts().now().peer.knowledge, draft)
     }
 

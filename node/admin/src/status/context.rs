@@ -20,7 +20,7 @@ use trellis_cluster::folder::NodeName;
 use trellis_cluster::{Coordinator, LayoutSnapshot, PeerTrust, ReplicaReport};
 use trellis_config::membership::Membership;
 use trellis_config::membership::joining::Invitations;
-use trellis_env::Env;
+use trellis_env::{CollectTree, Env};
 use trellis_identity::Identity;
 use trellis_link::{Mesh, PeerId, PeerStatus, RelayedLink, fanout};
 use trellis_locks::{Mutex, MutexGuard};
@@ -383,7 +383,7 @@ impl AdminContext {
     /// This node and its connected peers.
     fn connected_nodes(&self, peers: &[PeerStatus]) -> BTreeSet<PeerId> {
         let connected = peers.iter().filter(|peer| peer.is_connected()).map(|peer| peer.peer);
-        connected.chain([self.inner.components.name.key]).collect()
+        connected.chain([self.inner.components.name.key]).collect_tree()
     }
 
     fn unavailable_partitions(

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use trellis_env::boxed;
+use trellis_env::{CollectTree, boxed};
 use trellis_link::SINCE_QUIET_PEERS;
 use trellis_spec::digest::comparison::{Comparison, DigestScope, Roots};
 use trellis_spec::digest::leaves::{Digest, LeafSet};
@@ -56,7 +56,7 @@ impl Repairer {
         };
         let partitions: Vec<Partition> = candidates.iter().map(|candidate| candidate.place.partition).collect();
         let own_fingerprints = replica.fingerprints(view, newest, &partitions).await;
-        let own_fingerprints: FingerprintsByPartition = partitions.into_iter().zip(own_fingerprints).collect();
+        let own_fingerprints: FingerprintsByPartition = partitions.into_iter().zip(own_fingerprints).collect_tree();
         let mut places_by_node: BTreeMap<NodeId, Vec<&Place>> = BTreeMap::new();
         for candidate in &candidates {
             for node in candidate.place.sets.members() {
@@ -69,7 +69,7 @@ impl Repairer {
             queries.push(self.fingerprints_of(*node, places, &own_fingerprints));
         }
         let mut reports: BTreeMap<NodeId, FingerprintsByPartition> =
-            join_all(queries).await.into_iter().flatten().collect();
+            join_all(queries).await.into_iter().flatten().collect_tree();
         reports.insert(coordinator.me(), own_fingerprints);
         let difference = Difference {
             doubtful: LeafSet::default(),
@@ -120,7 +120,10 @@ impl Repairer {
         self.coordinator.layouts().durable().await.ok()?;
         let calls = &self.coordinator.calls;
         let reply: Option<Fingerprints> = calls.query(node, CHANGES_MESSAGE, &request, REPLY_TIMEOUT).await?;
-        Some((node, partitions.into_iter().zip(reply.unwrap_or(expected)).collect()))
+        Some((
+            node,
+            partitions.into_iter().zip(reply.unwrap_or(expected)).collect_tree(),
+        ))
     }
 
     /// Whether a quorum has this node's fingerprint, and no replica has reported another one. K2V items are imported

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use trellis_env::boxed;
+use trellis_env::{CollectTree, boxed};
 use trellis_locks::Mutex;
 use trellis_spec::layout::LayoutVersion;
 use trellis_spec::quorum::NodeId;
@@ -74,7 +74,7 @@ impl NodeLimit {
         NodeLimit::Share(limit.at(wall_us).map(|bytes_per_s| {
             let members = active_layouts(snapshot).flat_map(|layout| &layout.members);
             let senders = members.filter(|member| member.role.stores() && Some(member.zone.as_str()) == zone);
-            let senders: BTreeSet<NodeId> = senders.map(|member| member.id).collect();
+            let senders: BTreeSet<NodeId> = senders.map(|member| member.id).collect_tree();
             (bytes_per_s / senders.len().max(1) as u64).max(1)
         }))
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;
+use trellis_env::{Boxed, CollectTree};
 use trellis_locks::Mutex;
 use trellis_spec::events::{DeliveryBarrier, OrderReply};
 use trellis_spec::quorum::NodeId;
@@ -104,7 +104,7 @@ impl<'a> Barriers<'a> {
             }
             self.barriers.insert(key.clone(), barrier);
         }
-        let in_batch = batch.iter().map(|queued| number_of(&queued.key)).collect();
+        let in_batch = batch.iter().map(|queued| number_of(&queued.key)).collect_tree();
         let now_ms = queue.env.clock.wall_us() / 1000;
         let querying = by_node.into_iter().map(|(node, (keys, queries))| {
             let (nodes, in_batch) = (&peers.nodes, &in_batch);

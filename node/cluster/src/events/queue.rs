@@ -15,9 +15,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
-use trellis_env::Env;
 use trellis_env::tags::event_record::{EXPECTED, WAITING};
 use trellis_env::tags::table::EVENTS;
+use trellis_env::{CollectTree, Env};
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::settings::events::{Event, ObjectMetadata, Recipient};
@@ -118,7 +118,7 @@ impl Queue {
             env,
             rows,
             last_number: AtomicU64::new(0),
-            outboxes: webhooks.into_iter().map(outbox).collect(),
+            outboxes: webhooks.into_iter().map(outbox).collect_tree(),
             unresolved: Mutex::default(),
             pending: Mutex::default(),
         };

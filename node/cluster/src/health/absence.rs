@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trellis_env::CollectTree;
 use trellis_spec::quorum::NodeId;
 
 use crate::coordinator::Coordinator;
@@ -21,5 +22,5 @@ pub fn long_absent_nodes(coordinator: &Coordinator) -> BTreeSet<NodeId> {
     absent
         .filter(|(_, absence)| absence.is_long)
         .map(|(node, _)| node)
-        .collect()
+        .collect_tree()
 }

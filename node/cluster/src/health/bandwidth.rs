@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use trellis_env::boxed;
+use trellis_env::{CollectTree, boxed};
 use trellis_link::fanout::until_tick;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Fetch;
@@ -36,7 +36,7 @@ async fn sample_forever(coordinator: &Coordinator) {
     let (calls, replica, clock) = (&coordinator.calls, &coordinator.replica, &coordinator.env.clock);
     loop {
         let nodes = calls.other_nodes().into_iter();
-        let traffic = nodes.map(|node| (node, calls.traffic(node))).collect();
+        let traffic = nodes.map(|node| (node, calls.traffic(node))).collect_tree();
         replica.bandwidth.samples().record(clock.monotonic(), traffic);
         replica.repairs().workers.sample(clock.monotonic());
         clock.sleep(until_tick(clock.monotonic(), SAMPLE_INTERVAL)).await;

@@ -10,6 +10,7 @@ use std::future::ready;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use trellis_env::{CollectTree, boxed};
 use trellis_link::Lane;
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::layout::Partition;
@@ -29,6 +30,7 @@ const PARTITION_TIMEOUT: Duration = Duration::from_secs(1);
 const CONCURRENT_COUNTS: usize = 4;
 
 /// Has the replicas count these partitions, and returns the latest counts of all partitions that have been counted.
+#[boxed]
 pub async fn census(coordinator: &Coordinator, mut partitions: Vec<Partition>) -> BTreeMap<Partition, Count> {
     // The oldest counts are refreshed first, because there may not be time for all.
     let previous = assess_redundancy(coordinator).await;
@@ -41,9 +43,9 @@ pub async fn census(coordinator: &Coordinator, mut partitions: Vec<Partition>) -
         .nodes
         .values()
         .flat_map(|node_report| node_report.held.keys().copied());
-    let counted_partitions: BTreeSet<Partition> = counted_partitions.collect();
+    let counted_partitions: BTreeSet<Partition> = counted_partitions.collect_tree();
     let largest_count = |partition| Some((partition, largest_count(&report, partition)?));
-    counted_partitions.into_iter().filter_map(largest_count).collect()
+    counted_partitions.into_iter().filter_map(largest_count).collect_tree()
 }
 
 /// Requests a count from all replicas of a partition, and waits for the first reply.

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use trellis_env::boxed;
 use trellis_env::tags::message::CONDITION;
 use trellis_link::Message;
 use trellis_spec::layout::Partition;
@@ -207,6 +208,7 @@ impl Calls {
     }
 
     /// Sends an inquiry to a node, without retries.
+    #[boxed]
     pub async fn inquire(&self, node: NodeId, inquiry: &Inquiry) -> ConditionReply {
         if node == self.me {
             return ConditionReply::Condition(self.own_status().handle_inquiry(inquiry.clone()).await);

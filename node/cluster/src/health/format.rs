@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use futures_util::future::join_all;
+use trellis_env::CollectTree;
 use trellis_link::PeerId;
 use trellis_spec::compatibility::Check;
 use trellis_spec::layout::{Knowledge, Layout};
@@ -60,7 +61,7 @@ impl fmt::Display for OlderNode {
 /// The older nodes that this node is connected to. No request is sent.
 pub fn older_nodes(coordinator: &Coordinator) -> Vec<OlderNode> {
     let (calls, snapshot) = (&coordinator.calls, coordinator.layouts().now());
-    let mut peers: BTreeSet<PeerId> = members(in_use(&snapshot.peer.knowledge)).into_values().collect();
+    let mut peers: BTreeSet<PeerId> = members(in_use(&snapshot.peer.knowledge)).into_values().collect_tree();
     peers.extend(calls.known_nodes().into_iter().filter_map(|node| calls.peer_of(node)));
     let describe = |node| {
         let readable = readable_format(calls.version_of(node));
@@ -95,7 +96,7 @@ type Members = BTreeMap<NodeId, PeerId>;
 
 fn members<'l>(layouts: impl Iterator<Item = &'l Layout>) -> Members {
     let members = layouts.flat_map(|layout| &layout.members);
-    members.map(|member| (member.id, PeerId(member.key))).collect()
+    members.map(|member| (member.id, PeerId(member.key))).collect_tree()
 }
 
 /// The members that cannot read rows of this format or do not respond. Such rows may be written if there are none.
@@ -109,9 +110,9 @@ pub async fn nodes_unready_for_format(coordinator: &Coordinator, format: u32) ->
 /// The nodes that prevent a feature which changes how requests are served, but needs no new format: members that do not
 /// respond, and connected nodes, with or without a role, that have an earlier link version.
 pub async fn nodes_unready_for_version(coordinator: &Coordinator, version: u16) -> Vec<UnreadyNode> {
-    let replies: BTreeMap<_, _> = query_members(coordinator).await.into_iter().collect();
+    let replies: BTreeMap<_, _> = query_members(coordinator).await.into_iter().collect_tree();
     let calls = &coordinator.calls;
-    let mut peers: BTreeSet<PeerId> = replies.keys().copied().collect();
+    let mut peers: BTreeSet<PeerId> = replies.keys().copied().collect_tree();
     peers.extend(calls.known_nodes().into_iter().filter_map(|node| calls.peer_of(node)));
     let describe = |node: PeerId| {
         let is_older = calls.version_of(node) < version;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use trellis_env::CollectTree;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::layout_record;
 use trellis_env::tags::table::LAYOUTS;
@@ -111,7 +112,10 @@ pub fn connected_members(replica: &Replica) -> BTreeSet<NodeId> {
     };
     let members = snapshot.peer.knowledge.newest().into_iter();
     let connected = members.flat_map(|newest| &newest.members).filter(is_connected);
-    connected.map(|member| member.id).chain([snapshot.peer.me]).collect()
+    connected
+        .map(|member| member.id)
+        .chain([snapshot.peer.me])
+        .collect_tree()
 }
 
 /// Queries all connected members. The caller adds the settings and the revoked nodes.
@@ -124,7 +128,7 @@ pub async fn collect_evidence(coordinator: &Coordinator) -> Evidence {
         announcements: snapshot.announcements().clone(),
         elected_ms: versions
             .filter_map(|version| Some((version, snapshot.dates(version).decided_ms?)))
-            .collect(),
+            .collect_tree(),
         ..Evidence::default()
     };
     let nodes = connected_members(&coordinator.replica).into_iter();
@@ -188,7 +192,7 @@ async fn observe(replica: &Replica) -> Observation {
         partition_bytes: sizes
             .into_iter()
             .map(|(partition, count)| (partition, count.amount.bytes))
-            .collect(),
+            .collect_tree(),
     }
 }
 

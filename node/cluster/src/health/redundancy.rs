@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
+use trellis_env::{CollectTree, boxed};
 use trellis_link::SINCE_QUIET_PEERS;
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
@@ -152,7 +153,7 @@ async fn query_replicas(coordinator: &Coordinator, node: NodeId, is_brief: bool)
 async fn query_leaving_nodes(coordinator: &Coordinator, snapshot: &LayoutSnapshot) -> Vec<(NodeId, ReplicaReport)> {
     let knowledge = &snapshot.peer.knowledge;
     let members = in_use(knowledge).flat_map(|layout| &layout.members);
-    let mut nodes: BTreeSet<NodeId> = members.map(|member| member.id).collect();
+    let mut nodes: BTreeSet<NodeId> = members.map(|member| member.id).collect_tree();
     nodes.retain(|node| knowledge.newest().is_some_and(|newest| newest.member(*node).is_none()));
     nodes.retain(|node| *node == coordinator.me() || coordinator.is_connected(*node));
     let query = |node| async move { Some((node, query_replicas(coordinator, node, true).await?)) };
@@ -169,6 +170,7 @@ async fn add_sizes(coordinator: &Coordinator, reports: &mut BTreeMap<NodeId, Rep
     }
 }
 
+#[boxed]
 async fn assess(coordinator: &Coordinator, is_brief: bool) -> Redundancy {
     let snapshot = coordinator.layouts().now();
     let misses = &coordinator.replica.repairs().misses;

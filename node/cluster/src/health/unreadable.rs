@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use trellis_env::boxed;
+use trellis_env::{CollectTree, boxed};
 use trellis_link::Message;
 use trellis_spec::quorum::NodeId;
 
@@ -54,7 +54,11 @@ struct HoldersReply {
 impl StatusServer<'_> {
     pub(super) fn possible_holders_reply(&self) -> Message {
         let unavailable = self.replica.repairs().copies.unavailable();
-        let possible_holders = unavailable.values().flat_map(|blocks| blocks.keys()).cloned().collect();
+        let possible_holders = unavailable
+            .values()
+            .flat_map(|blocks| blocks.keys())
+            .cloned()
+            .collect_tree();
         encode_status(&HoldersReply { possible_holders })
     }
 }
@@ -64,7 +68,7 @@ impl StatusServer<'_> {
 pub async fn possible_holders(coordinator: &Coordinator, survey: &Redundancy) -> BTreeSet<PossibleHolders> {
     let is_missing_data = |reason: Reason| reason != Reason::Away && !reason.is_only_unverified();
     let incomplete = survey.lacks.iter().filter(|missing| is_missing_data(missing.why));
-    let nodes = incomplete.map(|missing| missing.node).collect();
+    let nodes = incomplete.map(|missing| missing.node).collect_tree();
     holders_known_to(coordinator, nodes).await
 }
 
@@ -77,7 +81,7 @@ async fn holders_known_to(coordinator: &Coordinator, nodes: BTreeSet<NodeId>) ->
         decode_status(&reply).map(|reply: HoldersReply| reply.possible_holders)
     };
     let replies = join_all(nodes.into_iter().map(query)).await;
-    let mut all: BTreeSet<PossibleHolders> = replies.into_iter().flatten().flatten().collect();
+    let mut all: BTreeSet<PossibleHolders> = replies.into_iter().flatten().flatten().collect_tree();
     // The next attempt can be minutes away, but the blocks are readable as soon as their nodes have returned.
     let is_offline = |node: &NodeId| *node != coordinator.me() && !coordinator.is_connected(*node);
     all.retain(|holders| !holders.failing.is_empty() || holders.unreachable.iter().any(is_offline));
@@ -94,7 +98,7 @@ pub(super) async fn unreadable_objects(coordinator: &Coordinator, max: usize) ->
         member.map_or_else(|| format!("{:016x}", node.0), |member| NodeName::of(member).to_string())
     };
     let members = knowledge.newest().into_iter().flat_map(|newest| &newest.members);
-    let members = members.map(|member| member.id).collect();
+    let members = members.map(|member| member.id).collect_tree();
     let mut groups = Vec::new();
     let mut remaining = max;
     for holders in holders_known_to(coordinator, members).await {

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trellis_env::CollectTree;
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::quorum::NodeId;
 
@@ -95,7 +96,7 @@ impl Contact {
             let is_long = since >= long_threshold;
             (*node, Absence { since, is_long })
         };
-        state.unreachable.iter().map(absence).collect()
+        state.unreachable.iter().map(absence).collect_tree()
     }
 
     fn state(&self) -> MutexGuard<'_, ContactState> {

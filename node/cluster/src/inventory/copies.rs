@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trellis_env::CollectTree;
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::digest::leaves::LeafSet;
 use trellis_spec::layout::{LayoutVersion, Partition};
@@ -174,7 +175,9 @@ impl Copies {
     pub(crate) fn lost_blocks(&self) -> BTreeMap<Partition, u64> {
         let (lost, unreadable) = (self.lost(), self.unreadable.lock());
         let entries = lost.iter().chain(unreadable.iter());
-        entries.map(|(partition, lost)| (*partition, lost.blocks())).collect()
+        entries
+            .map(|(partition, lost)| (*partition, lost.blocks()))
+            .collect_tree()
     }
 
     /// The references to lost blocks, in a stable order.

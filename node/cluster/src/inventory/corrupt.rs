@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
+use trellis_env::CollectTree;
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::layout::Partition;
 use trellis_spec::row::RowKey;
@@ -64,7 +65,8 @@ impl Unrepaired {
     pub(crate) fn lost_after(&self, after: Option<&LostKey>, limit: usize) -> LostRows {
         let (lost, from) = (self.lost.lock(), after.map_or(Bound::Unbounded, Bound::Excluded));
         let page = lost.range::<LostKey, _>((from, Bound::Unbounded)).take(limit);
-        page.map(|(key, is_confirmed)| (key.clone(), *is_confirmed)).collect()
+        page.map(|(key, is_confirmed)| (key.clone(), *is_confirmed))
+            .collect_tree()
     }
 
     fn locked(&self) -> MutexGuard<'_, (CorruptRows, BTreeSet<Partition>)> {

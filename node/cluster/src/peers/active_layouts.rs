@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use trellis_env::CollectTree;
 use trellis_link::PeerId;
 use trellis_spec::layout::{Forced, Layout, LayoutVersion};
 
@@ -65,7 +66,7 @@ pub(crate) fn active_layouts(snapshot: &LayoutSnapshot) -> impl Iterator<Item = 
         let view = knowledge.view(partition);
         view.lo.0..=view.hi.0
     });
-    let active: BTreeSet<u64> = active.collect();
+    let active: BTreeSet<u64> = active.collect_tree();
     active
         .into_iter()
         .filter_map(|version| knowledge.layout(LayoutVersion(version)))

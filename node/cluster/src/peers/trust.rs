@@ -24,9 +24,9 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
-use trellis_env::Env;
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_env::tags::message::GREETING;
+use trellis_env::{CollectTree, Env};
 use trellis_link::{Lane, Message, Network, PeerId};
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::date::Trust;
@@ -128,7 +128,7 @@ pub struct TrustState {
 
 impl TrustState {
     pub fn depend_on(&mut self, sets: Vec<Vec<PeerId>>) {
-        self.others = sets.iter().flatten().copied().collect();
+        self.others = sets.iter().flatten().copied().collect_tree();
         self.sets = sets;
         self.update_majority();
     }
@@ -196,7 +196,7 @@ impl PeerTrust {
 
     /// Sets the peers that must accept this node: the other storage nodes of each active layout.
     pub fn depend_on(self: &Arc<Self>, sets: Vec<Vec<PeerId>>) {
-        let all_peers: BTreeSet<PeerId> = sets.iter().flatten().copied().collect();
+        let all_peers: BTreeSet<PeerId> = sets.iter().flatten().copied().collect_tree();
         self.clock.set_voters(sets.clone());
         self.state().depend_on(sets);
         self.state().knows_layouts = true;

@@ -47,7 +47,7 @@ pub(crate) struct Client {
     pub(crate) snapshot: Option<Arc<View>>,
     name: Arc<str>,
     service: &'static str,
-    http: Arc<HttpClient<Payload>>,
+    http: Arc<HttpClient>,
 }
 
 impl Client {
@@ -67,7 +67,7 @@ impl Client {
             (true, Some(file)) => Authorities::File(file),
             (true, None) => Authorities::System,
         };
-        let http = HttpClient::streaming(&session.env, authorities).map_err(|error| {
+        let http = HttpClient::new(&session.env, authorities).map_err(|error| {
             let cause = error.to_string().replace("ca_file", "ca_bundle");
             Error::Other(format!("cannot set up TLS for the profile {}: {cause}", profile.name))
         })?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trellis_env::boxed;
+use trellis_env::{CollectTree, boxed};
 use trellis_identity::Provider;
 use trellis_s3api::access::identity::{AdminAccess, Identity, Session, authorize_admin};
 use trellis_s3api::access::survey::Directory;
@@ -138,5 +138,5 @@ fn kept_claims(provider: &Provider) -> BTreeSet<String> {
     configured
         .chain(["iss", "sub", "aud"])
         .map(str::to_ascii_lowercase)
-        .collect()
+        .collect_tree()
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::Usage;
+use trellis_env::CollectTree;
 use trellis_s3api::access::identity::{Context, Identity};
 use trellis_s3api::bucket::{Access, AccessKey, BucketInfo, Caller, access};
 use trellis_s3api::error::StoreError;
@@ -149,7 +150,7 @@ impl Profile {
         let shared: BTreeSet<String> = (self.me.buckets.iter())
             .filter(|bucket| (bucket.reads || bucket.writes) && (self.restricted || !bucket.owns))
             .map(|bucket| bucket.name.clone())
-            .collect();
+            .collect_tree();
         if self.me.operator || shared.is_empty() {
             return Ok(self);
         }

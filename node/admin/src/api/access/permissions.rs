@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
-use trellis_env::boxed;
+use trellis_env::{CollectTree, boxed};
 use trellis_s3api::access::identity::Identity;
 use trellis_s3api::access::survey::{self, Finding};
 use trellis_s3api::bucket::{Access, AccessKey, Action, BucketInfo, Caller, EVERYONE, access};
@@ -143,14 +143,14 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo, acls: Obje
 
     let operators: BTreeSet<&String> = (principals.iter().filter(|principal| principal.is_operator()))
         .flat_map(|operator| operator.assumed_by.iter().chain([operator.id()]))
-        .collect();
+        .collect_tree();
     let history_destroyers = history_destroyers(&principals, &operators, bucket, &settings).await;
     let operators = principals.iter().filter(|principal| operators.contains(principal.id()));
     let writers: BTreeSet<&String> = (permissions.iter())
         .filter(|permission| permission.access.iter().any(|access| access.allows("write")))
         .map(|permission| &permission.key)
-        .collect();
-    let existing: BTreeSet<String> = buckets.iter().map(|bucket| bucket.name.to_string()).collect();
+        .collect_tree();
+    let existing: BTreeSet<String> = buckets.iter().map(|bucket| bucket.name.to_string()).collect_tree();
     let creators = principals.iter().filter(|principal| {
         let key = &principal.report.key;
         let may_create = |identity: &Identity| survey::may_create_bucket(identity, key.creates_buckets, &existing);
@@ -239,7 +239,7 @@ async fn in_bucket(
         .chain(&policy_keys)
         .filter(|key| key.as_str() != EVERYONE)
         .map(|key| (&key.0, Vec::new()))
-        .collect();
+        .collect_tree();
     for principal in principals {
         let key = &principal.report.key;
         let Some(name) = name_in(principal, bucket) else {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use trellis_env::boxed;
+use trellis_env::{CollectTree, boxed};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::settings::Setting;
 use trellis_s3api::settings::access::acl_grants;
@@ -77,6 +77,9 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<
         ownership: text(Setting::Ownership),
         acl: acl_grants(bucket, &settings).into_iter().map(grant).collect(),
         public_access_block: block.split_terminator(',').map(str::to_owned).collect(),
-        tags: tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect(),
+        tags: tags
+            .iter()
+            .map(|tag| (tag.key.clone(), tag.value.clone()))
+            .collect_tree(),
     }))
 }

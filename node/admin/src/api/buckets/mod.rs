@@ -19,6 +19,7 @@ use hyper::StatusCode;
 use hyper::body::Bytes;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::ObjectCounts;
+use trellis_env::CollectTree;
 use trellis_s3api::bucket::{Access, AccessKey, BucketId, BucketInfo, BucketName, EVERYONE, Grant};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
@@ -43,7 +44,7 @@ struct KeyNames(BTreeMap<String, String>);
 
 impl KeyNames {
     fn new<'k>(keys: impl Iterator<Item = &'k KeySummary>) -> KeyNames {
-        KeyNames(keys.map(|key| (key.id.clone(), key.name.clone())).collect())
+        KeyNames(keys.map(|key| (key.id.clone(), key.name.clone())).collect_tree())
     }
 
     fn name_of(&self, id: &AccessKey) -> String {
@@ -76,7 +77,7 @@ pub(super) async fn list(context: &AdminContext, filter: impl Fn(&BucketInfo) ->
         Vec::new()
     };
     Ok(to_json(
-        &describe_all(context, buckets, coded.iter().map(|bucket| bucket.id).collect())
+        &describe_all(context, buckets, coded.iter().map(|bucket| bucket.id).collect_tree())
             .await?
             .0,
     ))

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
-use trellis_env::boxed;
+use trellis_env::{CollectTree, boxed};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
@@ -154,7 +154,7 @@ async fn stop_writes(
     };
     change.extend(no_objects.change());
     let current_value = |setting: &Setting| (*setting, settings.get(*setting).map(str::to_owned));
-    let undo: SettingsChange = change.keys().map(current_value).collect();
+    let undo: SettingsChange = change.keys().map(current_value).collect_tree();
     if change == undo {
         return Ok(());
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
+use trellis_env::CollectTree;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::query::Filter;
 use trellis_s3api::store::ObjectStore;
@@ -91,7 +92,10 @@ impl From<FoundObject> for SearchMatch {
             size: listed.size,
             modified_ms: listed.modified.ms(),
             etag: listed.etag.as_str().to_owned(),
-            tags: tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect(),
+            tags: tags
+                .iter()
+                .map(|tag| (tag.key.clone(), tag.value.clone()))
+                .collect_tree(),
         }
     }
 }

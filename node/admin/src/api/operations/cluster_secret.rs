@@ -7,6 +7,7 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::in_use;
+use trellis_env::CollectTree;
 use trellis_link::PeerId;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
@@ -300,7 +301,7 @@ fn quorum_loss(context: &AdminContext, revoke: &BTreeSet<NodeName>) -> QuorumLos
 fn active_members(knowledge: &Knowledge) -> BTreeSet<NodeName> {
     let members = in_use(knowledge).flat_map(|layout| &layout.members);
     let members = members.filter(|member| !knowledge.lost().contains(&member.id));
-    members.map(NodeName::of).collect()
+    members.map(NodeName::of).collect_tree()
 }
 
 /// The nodes that a rotation must either include or revoke.
@@ -321,7 +322,7 @@ fn resolve(context: &AdminContext, prefixes: &[String]) -> Result<BTreeSet<NodeN
 }
 
 fn keys(names: &BTreeSet<NodeName>) -> BTreeSet<NodeKey> {
-    names.iter().map(|name| name.key.0).collect()
+    names.iter().map(|name| name.key.0).collect_tree()
 }
 
 fn ids(names: impl IntoIterator<Item = NodeName>) -> Vec<String> {

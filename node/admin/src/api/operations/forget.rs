@@ -6,6 +6,7 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::in_use;
+use trellis_env::CollectTree;
 use trellis_spec::layout::{Knowledge, Layout};
 
 use crate::error::{AdminError, admin_error};
@@ -58,10 +59,10 @@ pub(crate) async fn forget(
 pub(crate) fn find_node(context: &AdminContext, knowledge: &Knowledge, prefix: &str) -> Result<NodeName, AdminError> {
     let membership = context.membership();
     let members = |layout: &Layout| layout.members.iter().map(NodeName::of).collect::<Vec<_>>();
-    let mut listed_nodes: BTreeSet<NodeName> = in_use(knowledge).flat_map(members).collect();
+    let mut listed_nodes: BTreeSet<NodeName> = in_use(knowledge).flat_map(members).collect_tree();
     listed_nodes.extend(membership.known_peers().into_iter().map(|peer| peer.name));
     listed_nodes.insert(membership.own_contact().name);
-    let mut former_nodes: BTreeSet<NodeName> = knowledge.newest_first().flat_map(members).collect();
+    let mut former_nodes: BTreeSet<NodeName> = knowledge.newest_first().flat_map(members).collect_tree();
     former_nodes.extend(membership.forgotten());
     let found = match find(&listed_nodes, prefix) {
         Err(StagedError::UnknownNode(_)) => find(&former_nodes, prefix),

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::{Map, Value};
 use trellis_cluster::folder::NodeName;
+use trellis_env::CollectTree;
 use trellis_spec::layout::assign::Role;
 use trellis_spec::layout::{Layout, LayoutRequirements, Member};
 use trellis_spec::share::Code;
@@ -69,7 +70,7 @@ impl ChangeRequest {
                 *witnesses = witnesses
                     .iter()
                     .map(|(node, is_witness)| (resolve(node), *is_witness))
-                    .collect();
+                    .collect_tree();
             }
         }
     }

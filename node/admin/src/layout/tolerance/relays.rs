@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use trellis_env::CollectTree;
 use trellis_link::{PeerId, RelayedLink};
 use trellis_spec::quorum::NodeId;
 
@@ -48,9 +49,12 @@ impl<'a> Topology<'a> {
 
     /// The outages of at most `size_max` domains that consist of all relays of some links.
     fn outages(&self, size_max: usize, domain_of: &dyn Fn(PeerId) -> Domain<'a>) -> BTreeSet<Outage<'a>> {
-        let of_links = self.links.iter().map(|link| link.relays().map(domain_of).collect());
+        let of_links = self
+            .links
+            .iter()
+            .map(|link| link.relays().map(domain_of).collect_tree());
         let mut outages = BTreeSet::from([Outage::new()]);
-        for relays in of_links.collect::<BTreeSet<Outage<'a>>>() {
+        for relays in of_links.collect_tree::<BTreeSet<Outage<'a>>>() {
             let larger = Vec::from_iter(outages.iter().map(|outage| outage | &relays));
             outages.extend(larger.into_iter().filter(|outage| outage.len() <= size_max));
         }

@@ -9,7 +9,7 @@ use trellis_cluster::folder::NodeName;
 use trellis_cluster::transition::adoption::are_irreplaceable;
 use trellis_cluster::{self as cluster, Coordinator, LayoutSnapshot, Reason, Redundancy};
 use trellis_config::partitions;
-use trellis_env::boxed;
+use trellis_env::{CollectTree, boxed};
 use trellis_s3api::front::{Health, WallTime};
 use trellis_s3api::object::hex;
 use trellis_spec::layout::{Knowledge, Layout};
@@ -322,7 +322,7 @@ pub(super) fn surveyed_facts(
     let unusable: BTreeSet<_> = (redundancy.lacks.iter())
         .filter(|missing| matches!(missing.why, Reason::OldCopy | Reason::Away))
         .map(|missing| missing.node)
-        .collect();
+        .collect_tree();
     let offline_replicas = missing_system_replicas(snapshot, &votes.connected).into_iter();
     let ids = |nodes: BTreeSet<&NodeId>| {
         let names = nodes.into_iter().copied().filter_map(name);
@@ -330,8 +330,16 @@ pub(super) fn surveyed_facts(
     };
     Facts {
         problems: problems.into_iter().map(Diagnosis::from).collect(),
-        needed_nodes: ids(survey.holders.iter().flat_map(|holders| &holders.unreachable).collect()),
-        needed_disks: ids(survey.holders.iter().flat_map(|holders| &holders.failing).collect()),
+        needed_nodes: ids(survey
+            .holders
+            .iter()
+            .flat_map(|holders| &holders.unreachable)
+            .collect_tree()),
+        needed_disks: ids(survey
+            .holders
+            .iter()
+            .flat_map(|holders| &holders.failing)
+            .collect_tree()),
         witness: witness.and_then(name).map(|name| name.to_string()),
         lacks_quorum: unavailable_among(quorums, snapshot, &votes.writers).is_some(),
         system_replicas: offline_replicas.filter_map(name).map(|name| name.to_string()).collect(),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::in_use;
+use trellis_env::CollectTree;
 use trellis_link::{PeerId, PeerStatus};
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::layout::Member;
@@ -73,7 +74,7 @@ impl AdminContext {
         let mut links = self.relayed_links();
         links.retain(|link| link.relays().all(|relay| relays.contains(&relay.0)));
         let peers = links.iter().filter_map(|link| link.other_end(self.name().key));
-        peers.filter(|peer| !relays.contains(&peer.0)).collect()
+        peers.filter(|peer| !relays.contains(&peer.0)).collect_tree()
     }
 
     /// The quorums that are impossible without these nodes, even if all other nodes are online.
@@ -85,7 +86,7 @@ impl AdminContext {
         let knowledge = &snapshot.peer.knowledge;
         let remains = |member: &&Member| !excluded.contains(&member.key);
         let members = knowledge.newest_first().flat_map(|layout| &layout.members);
-        let remaining = members.filter(remains).map(|member| PeerId(member.key)).collect();
+        let remaining = members.filter(remains).map(|member| PeerId(member.key)).collect_tree();
         let unavailable = self.unavailable_partitions(&snapshot, &remaining);
         QuorumLoss {
             partitions: unavailable.map_or(0, |unavailable| unavailable.partitions as u64),
@@ -135,7 +136,7 @@ impl AdminContext {
     fn update_members(&self) {
         let snapshot = self.layouts();
         let members = in_use(&snapshot.peer.knowledge).flat_map(|layout| &layout.members);
-        let members: BTreeSet<PeerId> = members.map(|member| PeerId(member.key)).collect();
+        let members: BTreeSet<PeerId> = members.map(|member| PeerId(member.key)).collect_tree();
         let mut expected = self.expected_peers();
         let removed = &expected.members - &members;
         (expected.departing).extend(removed.into_iter().filter(|key| self.is_connected(*key)));
@@ -156,7 +157,7 @@ impl AdminContext {
             .knowledge
             .newest_first()
             .flat_map(|layout| &layout.members);
-        let mut removed: BTreeSet<PeerId> = ever_members.map(|member| PeerId(member.key)).collect();
+        let mut removed: BTreeSet<PeerId> = ever_members.map(|member| PeerId(member.key)).collect_tree();
         let expected = self.expected_peers();
         removed.retain(|key| !expected.members.contains(key) && !expected.departing.contains(key));
         drop(expected);

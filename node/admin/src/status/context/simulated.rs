@@ -5,6 +5,7 @@ use trellis_cluster::folder::NodeName;
 use trellis_cluster::health::healing::connected_members;
 use trellis_cluster::{Coordinator, Redundancy, assess_redundancy};
 use trellis_config::membership::Contact;
+use trellis_env::CollectTree;
 use trellis_link::{PeerId, RelayedLink};
 
 use super::member;
@@ -66,7 +67,7 @@ fn evaluate(coordinator: &Coordinator, links: &[RelayedLink], survey: Survey) ->
     let keys = connected
         .iter()
         .filter_map(|node| Some(PeerId(member(&snapshot, *node)?.key)));
-    let votes = Votes::count(coordinator, keys.collect(), Some(&survey));
+    let votes = Votes::count(coordinator, keys.collect_tree(), Some(&survey));
     let mut status = surveyed_status(coordinator, &snapshot, &survey.redundancy, nodes);
     let facts = surveyed_facts(&status, &snapshot, &Quorums::of(knowledge), &survey, &votes);
     let diagnoses = diagnose(&status, facts);

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use trellis_cluster::folder::NodeName;
 use trellis_config::membership::{Contact, KnownPeer};
+use trellis_env::CollectTree;
 use trellis_link::{LaneState, LaneStatus, PeerId, PeerStatus};
 use trellis_spec::layout::{Knowledge, Member};
 
@@ -64,8 +65,8 @@ pub(crate) fn nodes(
             .or_insert_with(|| listed_node(name, LinkState::NoAddress, None));
         entry.member = Some(member);
     }
-    let names: BTreeMap<PeerId, NodeName> = listed_nodes.keys().map(|name| (name.key, *name)).collect();
-    let peers: BTreeMap<PeerId, &PeerStatus> = peers.iter().map(|status| (status.peer, status)).collect();
+    let names: BTreeMap<PeerId, NodeName> = listed_nodes.keys().map(|name| (name.key, *name)).collect_tree();
+    let peers: BTreeMap<PeerId, &PeerStatus> = peers.iter().map(|status| (status.peer, status)).collect_tree();
     let status = |listed: ListedNode<'_>| {
         let peer = peers.get(&listed.name.key).copied();
         let no_role = NoRole::of(knowledge, listed.name.id());

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use trellis_env::CollectTree;
 use trellis_link::{PeerId, RelayedLink};
 
 use crate::status::NodeStatus;
@@ -71,7 +72,7 @@ impl Routes {
         let relayed = links
             .iter()
             .filter_map(|link| Some((link.other_end(me)?, &link.in_use)));
-        let relayed: BTreeMap<PeerId, &BTreeSet<PeerId>> = relayed.collect();
+        let relayed: BTreeMap<PeerId, &BTreeSet<PeerId>> = relayed.collect_tree();
         for peer in connected {
             let relays = relayed.get(peer).map(|relays| (*relays).clone()).unwrap_or_default();
             self.0.insert(*peer, Route { relays, lost_at: None });

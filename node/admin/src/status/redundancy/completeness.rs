@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use trellis_cluster::{Reason, Redundancy};
+use trellis_env::CollectTree;
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_spec::layout::Partition;
 use trellis_spec::quorum::NodeId;
@@ -32,7 +33,7 @@ impl Completeness {
             incomplete.extend(affected.map(|(node, ..)| (*node, entry.partition)));
         }
         Completeness {
-            reporters: redundancy.nodes.keys().copied().collect(),
+            reporters: redundancy.nodes.keys().copied().collect_tree(),
             incomplete,
         }
     }

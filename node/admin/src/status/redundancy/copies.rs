@@ -10,6 +10,7 @@ use trellis_cluster::folder::NodeName;
 use trellis_cluster::{
     self as cluster, Absence, Coordinator, Missing, MissingCopies, Reason, Redundancy, ReplicaReport, UnderReplicated,
 };
+use trellis_env::CollectTree;
 use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::quorum::NodeId;
 
@@ -173,7 +174,7 @@ impl CopiesStatus {
         let matching = self.below.iter().filter(|partition| filter(partition));
         let numbers =
             matching.filter_map(|partition| u64::from(partition.partition).checked_rem(self.layout_partitions()));
-        numbers.collect::<BTreeSet<u64>>().len() as u64
+        numbers.collect_tree::<BTreeSet<u64>>().len() as u64
     }
 
     /// Counts the partitions of the layout that `missing_data` affects.
@@ -199,7 +200,7 @@ pub fn status(
         .flat_map(|layout| &layout.members);
     let names: BTreeMap<NodeId, String> = members
         .map(|member| (member.id, NodeName::of(member).to_string()))
-        .collect();
+        .collect_tree();
     let row_partitions = snapshot
         .peer
         .knowledge
@@ -209,7 +210,7 @@ pub fn status(
     let disks = disks::node_disks(&redundancy, |node| name(&names, node));
     let work = workers::node_work(&redundancy, |node| name(&names, node));
     let absences = cluster::absent_nodes(coordinator);
-    let copies = build_status(redundancy, &names, &row_partitions.collect(), &absences, now_ms);
+    let copies = build_status(redundancy, &names, &row_partitions.collect_tree(), &absences, now_ms);
     (copies, disks, work)
 }
 

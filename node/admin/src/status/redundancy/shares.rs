@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{Condition, ConversionPause, ConversionReport, LayoutSnapshot, Reason, Redundancy, in_use};
+use trellis_env::CollectTree;
 use trellis_link::PeerId;
 use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::quorum::NodeId;
@@ -177,7 +178,7 @@ impl ShareSurvey<'_> {
             .iter()
             .filter_map(|member| counted_for(member.id))
             .map(Some);
-        let hashes: BTreeSet<_> = owners.map(counted_for).chain(reported).collect();
+        let hashes: BTreeSet<_> = owners.map(counted_for).chain(reported).collect_tree();
         hashes.len() == 1 && !hashes.contains(&None)
     }
 

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::LayoutSnapshot;
 use trellis_cluster::folder::NodeName;
+use trellis_env::CollectTree;
 use trellis_link::PeerId;
 use trellis_spec::layout::{Layout, Member, assign};
 use trellis_spec::quorum::NodeId;
@@ -169,7 +170,7 @@ pub(crate) fn active_versions(snapshot: &LayoutSnapshot, newest: &Layout) -> BTr
         let view = snapshot.peer.knowledge.view(partition);
         view.lo.0..=view.hi.0
     };
-    newest.partitions().flat_map(versions_of).collect()
+    newest.partitions().flat_map(versions_of).collect_tree()
 }
 
 /// The state of the migration to the newest layout.

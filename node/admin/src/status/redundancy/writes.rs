@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use trellis_cluster::{DiskContents, DiskReport, DiskState, Reason};
+use trellis_env::CollectTree;
 
 use crate::status::{DiskReportState, LinkState, Status};
 
@@ -39,7 +40,7 @@ pub(crate) fn write_outage(
 fn writable_nodes(status: &Status, data: Data) -> BTreeSet<&str> {
     let connected =
         (status.nodes.iter()).filter(|node| matches!(node.state, LinkState::ThisNode | LinkState::Connected));
-    let mut nodes: BTreeSet<&str> = connected.map(|node| node.id.as_str()).collect();
+    let mut nodes: BTreeSet<&str> = connected.map(|node| node.id.as_str()).collect_tree();
     let mut has_disk_report = BTreeSet::new();
     for node in status.disks.iter().filter(|node| node.told == DiskReportState::Told) {
         has_disk_report.insert(&node.id);

@@ -13,7 +13,7 @@ use rustix::fs::{StatVfsMountFlags, statvfs};
 use trellis_cluster::{
     ConditionReply, Coordinator, DiskContents, DiskProbe, DiskReport, DiskState, Missing, Reason, Redundancy,
 };
-use trellis_env::Env;
+use trellis_env::{CollectTree, Env};
 use trellis_spec::quorum::NodeId;
 use trellis_storage::{
     BlockDirectoryInfo, BlockFiles, DiskRows, FolderState, Inodes, Rows, SpaceClass, StorageFault, WriteAdmission,
@@ -120,7 +120,7 @@ impl DiskMonitor {
                 false => Some((self.disks.data.display().to_string(), waited)),
             }
         };
-        progress.into_iter().filter_map(blocked).collect()
+        progress.into_iter().filter_map(blocked).collect_tree()
     }
 
     async fn current(&self) -> Vec<DiskReport> {

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::in_use;
+use trellis_env::CollectTree;
 use trellis_link::{PeerId, RelayedLink};
 use trellis_spec::layout::Knowledge;
 
@@ -40,7 +41,7 @@ impl Protection {
     ) -> Self {
         let members = in_use(knowledge).flat_map(|layout| &layout.members);
         let failed = members.filter(|member| !votes.writers.contains(&PeerId(member.key)));
-        let failed = failed.map(|member| member.id).collect();
+        let failed = failed.map(|member| member.id).collect_tree();
         let is_complete = |node, partition| completeness.includes(node, partition);
         Protection {
             tolerance: Tolerance::observed(knowledge, &failed, links, &is_complete),

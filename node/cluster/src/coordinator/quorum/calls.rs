@@ -14,7 +14,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trellis_env::tags::message::HOLD;
-use trellis_env::{Boxed, Env};
+use trellis_env::{Boxed, CollectTree, Env};
 use trellis_link::{Lane, LinkError, Message, Network, PeerId, SINCE_CONDITION, SINCE_HOLDS, SINCE_PARTS_OF_BLOCKS};
 use trellis_locks::RwLock;
 use trellis_s3api::budget;
@@ -290,7 +290,7 @@ impl Calls {
     /// has a role, and after all nodes of its first layout have left.
     pub fn set_known_nodes(&self, nodes: impl Iterator<Item = (NodeId, PeerId)>) {
         let mut known_nodes = self.known_nodes.write();
-        *known_nodes = nodes.collect();
+        *known_nodes = nodes.collect_tree();
     }
 
     pub fn known_nodes(&self) -> Vec<NodeId> {

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
+use trellis_env::{CollectTree, boxed};
 use trellis_spec::block::usage::{BlockUse, UsageScan};
 use trellis_spec::derived;
 use trellis_spec::layout::{Layout, Partition};
@@ -45,7 +45,7 @@ fn row_partitions(coordinator: &Coordinator) -> Vec<Partition> {
 /// The replicas of all row partitions in the active layouts.
 pub(super) fn row_replicas(coordinator: &Coordinator) -> BTreeSet<NodeId> {
     let members = |partition| coordinator.place_of(partition, Spread::Majorities).sets.members();
-    row_partitions(coordinator).into_iter().flat_map(members).collect()
+    row_partitions(coordinator).into_iter().flat_map(members).collect_tree()
 }
 
 impl<'a> Scan<'a> {
@@ -85,7 +85,7 @@ impl<'a> Scan<'a> {
             Some((node, decode(&reply.await?).ok()?))
         };
         let counts = join_all(row_replicas(coordinator).into_iter().map(query)).await;
-        counts.into_iter().flatten().collect()
+        counts.into_iter().flatten().collect_tree()
     }
 
     /// Returns the replicas of a partition under one view, and those that were read completely.

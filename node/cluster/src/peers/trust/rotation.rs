@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::sync::Notify;
+use trellis_env::boxed;
 use trellis_link::fanout::{is_large, rotation_rounds, until_tick};
 use trellis_link::{Network, PeerId, SINCE_QUIET_PEERS};
 
@@ -154,6 +155,7 @@ pub fn idle_interval(interval: Duration, peers: usize) -> Duration {
 }
 
 /// Greets one peer periodically. The task keeps neither the node nor its network alive.
+#[boxed]
 async fn greet_peer(trust: Weak<PeerTrust>, greeter: Greeter, peer: PeerId, position: u32, prompts: Arc<Prompts>) {
     let mut schedule = Schedule {
         interval: greeter.interval,

@@ -12,8 +12,8 @@ mod schedule;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
+use trellis_env::{CollectTree, boxed};
 use trellis_spec::layout::{LayoutVersion, Partition, retains_permanently};
 use trellis_spec::peer::Peer;
 use trellis_spec::quorum::NodeId;
@@ -79,7 +79,9 @@ impl Migrator {
         let snapshot = self.coordinator.layouts().now();
         let newest = snapshot.peer.knowledge.newest();
         let members = newest.iter().flat_map(|newest| &newest.members).map(|member| member.id);
-        members.filter(|node| !self.coordinator.is_connected(*node)).collect()
+        members
+            .filter(|node| !self.coordinator.is_connected(*node))
+            .collect_tree()
     }
 
     /// Removes the rows and blocks that this node no longer needs to keep.

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use trellis_env::Boxed;
 use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::{Boxed, CollectTree};
 use trellis_link::{Lane, SINCE_ABRIDGED_PAGES};
 use trellis_locks::Mutex;
 use trellis_spec::digest::leaves::Extent;
@@ -76,8 +76,8 @@ impl Pass {
         let mut pass = Pass {
             pages: self.pages.clone(),
             router: self.router.clone(),
-            without_space: self.without_space.take(key).into_iter().collect(),
-            remote_ballots: self.remote_ballots.remove_entry(key).into_iter().collect(),
+            without_space: self.without_space.take(key).into_iter().collect_tree(),
+            remote_ballots: self.remote_ballots.remove_entry(key).into_iter().collect_tree(),
             ..Pass::default()
         };
         pass.set_aside.is_full = self.set_aside.is_full;

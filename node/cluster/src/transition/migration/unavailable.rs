@@ -1,5 +1,6 @@
 //! Describes an unavailable block that holds up a sync: the affected object, and what the operator can do.
 
+use trellis_env::CollectTree;
 use trellis_link::PeerId;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::BlockReference;
@@ -28,8 +29,8 @@ impl UnavailableBlock {
         let has_missing_disk = coordinator.replica.block_store().has_unavailable_disk();
         let this_node = has_missing_disk.then_some(coordinator.me());
         PossibleHolders {
-            unreachable: self.unreachable.iter().copied().collect(),
-            failing: self.failing.iter().copied().chain(this_node).collect(),
+            unreachable: self.unreachable.iter().copied().collect_tree(),
+            failing: self.failing.iter().copied().chain(this_node).collect_tree(),
         }
     }
 
