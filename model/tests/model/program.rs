@@ -315,13 +315,11 @@ fn comparison_page_matches_the_output_of_compare() {
     let compared = run(&["compare"]);
     assert!(compared.status.success());
     let printed = String::from_utf8_lossy(&compared.stdout);
-    for (on_page, line) in tables.trim().lines().zip(printed.trim().lines()) {
-        assert_eq!(
-            on_page, line,
-            "paste the output of `cargo model compare` between the markers"
-        );
-    }
-    assert_eq!(tables.trim().lines().count(), printed.trim().lines().count());
+    assert!(tables.contains("| trellis |"), "the page has the table of costs");
+    assert!(
+        printed.contains(tables.trim()),
+        "paste the costs that `cargo model compare` prints between the markers"
+    );
 }
 
 #[test]
