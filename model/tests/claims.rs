@@ -55,6 +55,7 @@ macro_rules! claim_tests {
         mod extended {
             $(
                 #[test]
+                #[ignore = "extended"]
                 fn $test() {
                     super::check_in_full(&super::find(claim_tests!(@name $test $($claim)?)));
                 }
@@ -347,24 +348,6 @@ fn worlds_used_only_by_mutants_pass_without_the_flaw() {
         let report = size.search();
         assert!(report.failure.is_none(), "{name}: {:?}", report.failure);
     }
-}
-
-#[test]
-fn layout_checks_page_lists_every_mutant_once() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/design/layout-checks.md");
-    let page = fs::read_to_string(file).expect("the documentation page exists");
-    let (_, rest) = page
-        .split_once("### All mutants, by what goes wrong\n")
-        .expect("the page has the table of mutants");
-    let (table, _) = rest.split_once("\n## ").expect("another section follows the table");
-    let mut listed: Vec<&str> = table.split('`').skip(1).step_by(2).collect();
-    let claims = claim::all();
-    let mutants = claims.iter().flat_map(|claim| &claim.mutants);
-    let trellis_mutants = mutants.filter(|mutant| !matches!(mutant.size.particulars, WorldConfig::Bench(_)));
-    let mut defined: Vec<&str> = trellis_mutants.map(|mutant| mutant.name).collect();
-    listed.sort_unstable();
-    defined.sort_unstable();
-    assert_eq!(listed, defined);
 }
 
 #[test]

@@ -41,7 +41,7 @@ def tests_of(executable: Path, directory: Path) -> list[Check]:
     """Returns a check for each test of a libtest executable."""
     listing = subprocess.check_output([executable, "--list", "--format", "terse"], text=True)
     names = re.findall(r"^(.*): test$", listing, re.MULTILINE)
-    return [Check(name, [str(executable), "--exact", name], directory) for name in names]
+    return [Check(name, [str(executable), "--include-ignored", "--exact", name], directory) for name in names]
 
 
 def sizes_of(model: Path, directory: Path, states_max: int) -> list[Check]:

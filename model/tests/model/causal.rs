@@ -54,6 +54,7 @@ mod extended {
     /// Only small sizes are tested, because large ones need more walks. For large sizes, `cargo model check` reports the
     /// outcomes that were never reached.
     #[test]
+    #[ignore = "extended"]
     fn random_walks_run_every_operation_to_success() {
         for size in claims().iter().flat_map(|claim| &claim.sizes) {
             // Skip the sizes that are expected to violate their claim, because their searches stop at the violation.

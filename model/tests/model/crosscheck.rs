@@ -255,17 +255,20 @@ mod extended {
     use super::Search;
 
     #[test]
+    #[ignore = "extended"]
     fn declared_reductions_hide_no_violation_in_a_small_size() {
         let incomplete = super::check_small_sizes_without_reductions(Search::Nearest(3_000_000));
         assert_eq!(incomplete, ["abd", "caspaxos", "trellis"]);
     }
 
     #[test]
+    #[ignore = "extended"]
     fn unsorted_replicas_give_the_same_verdict_for_competing_creators() {
         super::compare_with_unsorted_replicas("INM|INM");
     }
 
     #[test]
+    #[ignore = "extended"]
     fn workbench_violations_are_also_found_without_reductions() {
         super::compare_without_reductions(|size| size.verdict() == super::Verdict::Broken);
     }

@@ -222,6 +222,7 @@ fn no_two_states_of_rows_share_a_hash() {
 
 mod extended {
     #[test]
+    #[ignore = "extended"]
     fn both_engines_count_the_same_states_and_find_nothing() {
         super::compare_engines(usize::MAX);
     }

@@ -32,6 +32,7 @@ mod extended {
     use super::*;
 
     #[test]
+    #[ignore = "extended"]
     fn random_walks_finish_every_operation_move_and_layout_change() {
         for size in SHARD_CLAIMS.map(find).iter().flat_map(|claim| &claim.sizes) {
             if let (Search::Biased { seed, .. }, Effort::Small) = (size.search, size.effort) {

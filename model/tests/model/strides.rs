@@ -145,6 +145,7 @@ fn strides_detect_the_same_flaws_as_single_steps() {
 
 mod extended {
     #[test]
+    #[ignore = "extended"]
     fn strides_reach_every_observable_state_with_two_replicas() {
         super::assert_strides_reach_every_observable_state("AB, then BC", "W");
     }
@@ -152,6 +153,7 @@ mod extended {
 
 mod deep {
     #[test]
+    #[ignore = "deep"]
     fn strides_reach_every_observable_state_with_three_replicas() {
         super::assert_strides_reach_every_observable_state("ABC, then AB", "W");
     }

@@ -242,6 +242,7 @@ fn invalid_options_are_rejected() {
 
 mod deep {
     #[test]
+    #[ignore = "deep"]
     fn sweep_finds_each_missing_guard_with_rare_violations() {
         super::assert_sweep_finds(super::DEEP_GUARDS);
     }

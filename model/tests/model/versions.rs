@@ -52,6 +52,7 @@ mod extended {
     use super::*;
 
     #[test]
+    #[ignore = "extended"]
     fn random_walks_run_every_operation_to_a_definite_result() {
         for size in claims().iter().flat_map(|claim| &claim.sizes) {
             // Skip the sizes that are expected to violate their claim, because their searches stop at the violation.

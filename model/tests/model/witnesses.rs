@@ -56,6 +56,7 @@ mod extended {
     /// The tests do not run the large sizes, so a size that cannot pass would otherwise be noticed only when the slow, deep
     /// tests are run.
     #[test]
+    #[ignore = "extended"]
     fn walks_of_large_sizes_meet_their_sometimes_properties() {
         let mut problems = Vec::new();
         for claim in claim::all() {

@@ -9,3 +9,4 @@ mod histories;
 mod pages;
 mod properties;
 mod tidy;
+mod tiers;

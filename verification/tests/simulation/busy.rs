@@ -21,6 +21,7 @@ mod deep {
     use super::*;
 
     #[test]
+    #[ignore = "deep"]
     fn replica_that_ignores_holds_is_detected() {
         let runs = Runs::search_from(3, &["--profile busy"], 30);
         runs.assert_bug_detected("hold-ignored", &["failed on a healthy cluster"]);

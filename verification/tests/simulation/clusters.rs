@@ -325,6 +325,7 @@ mod extended {
     const SEEDS_MAX: usize = 80;
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_runs_satisfy_their_claims_and_recover() {
         let runs = Runs::search(&["--profile varied"], 2 * SEEDS_MAX).at_least(16);
         assert_claims_hold(
@@ -341,17 +342,20 @@ mod extended {
     }
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_damage_loses_nothing() {
         let options = [3, 3, 5].map(|nodes| format!("--profile decay --nodes {nodes}"));
         Runs::search(&options.each_ref().map(String::as_str), SEEDS_MAX).assert_pass_with(DECAY_EVENTS);
     }
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_runs_list_thousands_of_keys() {
         assert_many_keys_are_listed(Runs::search(&["--profile plenty --nodes 3"], SEEDS_MAX).at_least(2));
     }
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_shard_moves_lose_nothing() {
         let options = "--profile shards --nodes 4 --safety-max-s 8 --clients-max 4";
         Runs::search(&[options], SEEDS_MAX)
@@ -360,6 +364,7 @@ mod extended {
     }
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_runs_detect_each_sabotage() {
         let only_crashes = format!("{PLAIN} --spare links --keys-max 2");
         let fewer_faults = "--profile varied --spare clocks --spare disks";

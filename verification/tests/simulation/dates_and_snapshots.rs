@@ -142,6 +142,7 @@ mod extended {
     }
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_wrong_dates_delete_nothing_and_block_no_key() {
         // Every third run has no crash or disk failure, which would end the slow PUT.
         let spared = ["", "", " --spare processes --spare disks"];
@@ -152,12 +153,14 @@ mod extended {
     }
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_restores_are_rejected_permanently() {
         let options = [3, 3, 3, 5].map(|nodes| options("snapshots", nodes));
         Runs::search(&options.each_ref().map(String::as_str), SEEDS_MAX).assert_pass_with(SNAPSHOT_EVENTS);
     }
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_runs_detect_the_seeded_bugs() {
         for (bug, profile, nodes, violation) in [
             (

@@ -72,6 +72,7 @@ mod deep {
     ];
 
     #[test]
+    #[ignore = "deep"]
     fn runs_without_a_filter_detect_the_seeded_bugs() {
         let options = "--safety-max-s 6 --clients-max 4 --keys-max 3 --without coding,witness";
         for (bug, feature, violation, first_seed) in BUGS {

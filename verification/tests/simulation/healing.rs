@@ -46,11 +46,13 @@ mod extended {
     use super::*;
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_runs_leave_out_and_readmit_a_dead_node() {
         Runs::search(&[FEW_FEATURES], 30).assert_pass_with(EVENTS);
     }
 
     #[test]
+    #[ignore = "extended"]
     fn dead_owner_that_stalls_a_migration_of_shares_is_left_out() {
         for (with, without) in [("coding", "witness"), ("witness", "coding")] {
             let options = format!("{FEW_FEATURES},{without} --with {with} {CHEAP} partitions=4 rival-layout=true");
@@ -63,6 +65,7 @@ mod extended {
 
     /// The model detects the same bugs in the default tier.
     #[test]
+    #[ignore = "extended"]
     fn each_missing_guard_is_detected() {
         for (number, bugs) in healing_scenarios() {
             for bug in bugs {

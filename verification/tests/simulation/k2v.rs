@@ -91,11 +91,13 @@ mod extended {
     use super::*;
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_items_satisfy_their_claims_and_their_traces_replay() {
         assert_claims_hold_and_traces_replay(Runs::search(&[SHORT], 60));
     }
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_runs_detect_writes_that_were_not_durable() {
         assert_lost_writes_detected(Runs::search(&[EAGER_WRITES], 60));
     }

@@ -85,6 +85,7 @@ mod extended {
     const SEEDS_MAX: usize = 60;
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_local_reads_satisfy_their_claims() {
         // A shard can be split only if there are more nodes than replicas.
         let options = [
@@ -95,6 +96,7 @@ mod extended {
     }
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_runs_detect_the_seeded_bugs() {
         // Runs without these features are the fastest.
         let options = "--profile reads --nodes 3 --safety-max-s 8 --clients-max 6 --without versions,shards";

@@ -26,6 +26,7 @@ mod extended {
     use super::*;
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_relayed_links_fail_no_transfer() {
         let events = [EVENTS, &["uplinks: a rebalance finished", "progress: writes succeeded"]].concat();
         Runs::search(&["--profile relays"], 60).assert_pass_with(&events);

@@ -33,6 +33,7 @@ mod extended {
     use super::*;
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_revocations_lose_nothing_and_exclude_the_thief() {
         let options = "--profile rotation --nodes 4 --safety-max-s 12 --clients-max 2";
         Runs::search(&[options], 40).assert_pass_with(&EVENTS);

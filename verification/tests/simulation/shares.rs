@@ -52,12 +52,14 @@ mod extended {
     use super::*;
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_codes_and_witnesses_lose_nothing() {
         let runs = Runs::search(&["--profile coding --safety-max-s 10 --clients-max 3"], 60);
         runs.assert_pass_with(&[CODING_EVENTS, WITNESS_EVENTS].concat());
     }
 
     #[test]
+    #[ignore = "extended"]
     fn seeded_bugs_in_the_rules_of_shares_are_detected() {
         let options = format!("{SHORT} {CHANGES_OF_CODE} bucket-coded=true");
         for (bug, violation) in [
@@ -72,6 +74,7 @@ mod extended {
     }
 
     #[test]
+    #[ignore = "extended"]
     fn shares_are_restored_after_lasting_faults() {
         let options = ["coding --without witness", "witness --without coding"];
         let options = options.map(|features| format!("--profile lasting --with {features}"));
@@ -80,6 +83,7 @@ mod extended {
     }
 
     #[test]
+    #[ignore = "extended"]
     fn code_changes_while_a_dead_node_is_replaced_beside_a_full_one() {
         let options = "--profile lasting --nodes 6 --with coding --without witness --force code=4+2,3+2 dead-node=true \
             small-disks=1 remedy=grow lasting-writes=100";

@@ -90,6 +90,7 @@ mod extended {
     ];
 
     #[test]
+    #[ignore = "extended"]
     fn correct_clusters_pass_unforced_storms() {
         Runs::search(&["--profile storm"], 180)
             .at_least(18)
@@ -97,6 +98,7 @@ mod extended {
     }
 
     #[test]
+    #[ignore = "extended"]
     fn storms_detect_bugs_that_real_processes_rarely_expose() {
         for (bug, first_seed) in DETECTED_BUGS {
             Runs::search_from(first_seed, &["--profile storm"], 200).assert_bug_detected(bug, &[ANY_VIOLATION]);

@@ -93,6 +93,7 @@ mod extended {
     use super::*;
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_traces_replay_without_mismatch() {
         let options = [1, 3, 3, 5].map(|nodes| format!("--profile varied --nodes {nodes}"));
         let runs = Runs::search(&options.each_ref().map(String::as_str), 60);
@@ -100,6 +101,7 @@ mod extended {
     }
 
     #[test]
+    #[ignore = "extended"]
     fn replay_of_unforced_traces_detects_bugs_between_a_node_and_its_disk() {
         for sabotage in SABOTAGES {
             let options = format!("--profile varied --nodes 3 --sabotage {sabotage}");

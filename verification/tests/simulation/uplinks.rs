@@ -59,12 +59,14 @@ mod extended {
     const SEEDS_MAX: usize = 60;
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_uplinks_fail_no_transfer() {
         let options = ["--profile uplinks --nodes 4", "--profile uplinks --nodes 3"];
         Runs::search(&options, SEEDS_MAX).assert_pass_with(&[EVENTS, &[FAILED_RELAY]].concat());
     }
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_runs_detect_a_fixed_deadline_on_blocks() {
         Runs::search(&["--profile uplinks"], SEEDS_MAX).assert_bug_detected(SEEDED_TRANSFER_BUG, &[VIOLATION]);
     }

@@ -60,11 +60,13 @@ mod extended {
     use super::*;
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_versioned_buckets_satisfy_their_claims() {
         Runs::search(&[SHORT], 60).assert_pass_with(EVENTS);
     }
 
     #[test]
+    #[ignore = "extended"]
     fn unforced_runs_detect_rows_that_a_new_owner_did_not_receive() {
         // The search starts at a seed that has revealed the bug.
         let runs = Runs::search_from(11, &[&format!("{SHORT} --sabotage empty-pulls")], 50);

@@ -56,6 +56,7 @@ async fn unchanged_data_is_uploaded_once() {
 
 mod extended {
     #[tokio::test]
+    #[ignore = "extended"]
     async fn year_of_backups_stores_little_more_than_the_data_and_its_changes() {
         Box::pin(super::check_growth(365, super::Retention { daily: 30, monthly: 12 })).await;
     }

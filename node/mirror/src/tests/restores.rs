@@ -207,13 +207,15 @@ async fn check_recovery(seed: u64) {
 
 #[tokio::test]
 async fn restores_onto_a_changed_store_do_no_harm() {
-    for seed in 0..3 {
+    // With seed 4, a restore with a conflict is interrupted at its last write.
+    for seed in [0, 1, 2, 4] {
         Box::pin(check_recovery(seed)).await;
     }
 }
 
 mod extended {
     #[tokio::test]
+    #[ignore = "extended"]
     async fn restores_onto_a_changed_store_do_no_harm() {
         for seed in 3..40 {
             Box::pin(super::check_recovery(seed)).await;

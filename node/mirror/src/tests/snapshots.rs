@@ -102,6 +102,7 @@ async fn every_kept_snapshot_restores_the_state_of_its_day() {
 
 mod extended {
     #[tokio::test]
+    #[ignore = "extended"]
     async fn every_kept_snapshot_restores_the_state_of_its_day() {
         for seed in 2..12 {
             Box::pin(super::check_random_history(seed)).await;

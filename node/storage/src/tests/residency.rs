@@ -62,6 +62,7 @@ fn miss() {
 }
 
 #[test]
+#[ignore = "system"]
 fn reads_are_checked_only_after_a_recent_miss() {
     let home = tempfile::tempdir().unwrap();
     let [warm, cold] = ["warm", "cold"].map(|name| {
@@ -83,6 +84,7 @@ fn reads_are_checked_only_after_a_recent_miss() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_download_does_not_read_an_evicted_block_after_a_miss() {
     let home = tempfile::tempdir().unwrap();
     let files = Arc::new(RootedFiles::open(home.path()).unwrap());
@@ -105,6 +107,7 @@ fn a_download_does_not_read_an_evicted_block_after_a_miss() {
 }
 
 #[test]
+#[ignore = "system"]
 fn pages_are_found_after_a_file_outgrows_its_mapping() {
     let writer = tempfile::tempfile().unwrap();
     let file = MappedFile::new(writer.try_clone().unwrap());
@@ -116,6 +119,7 @@ fn pages_are_found_after_a_file_outgrows_its_mapping() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_query_outside_the_mapping_is_rejected() {
     let file = tempfile::tempfile().unwrap();
     let mapping = Mapping::new(file.as_fd(), 4).unwrap();
@@ -125,6 +129,7 @@ fn a_query_outside_the_mapping_is_rejected() {
 }
 
 #[test]
+#[ignore = "system"]
 fn mincore_is_not_called_under_a_systemd_filter_that_may_forbid_it() {
     let is_fatal = |variables: &[&str], mode: u8| {
         let status = format!("Name:\ttrellis\nSeccomp:\t{mode}\n");

@@ -220,6 +220,7 @@ fn stated_tolerance_is_real_while_clusters_grow_and_shrink() {
 
 mod extended {
     #[test]
+    #[ignore = "extended"]
     fn stated_tolerance_is_real_while_clusters_grow_and_shrink() {
         super::grow_and_shrink(60..1_000);
     }

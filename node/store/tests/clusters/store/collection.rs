@@ -468,6 +468,7 @@ mod extended {
     use super::*;
 
     #[test]
+    #[ignore = "extended"]
     fn garbage_does_not_accumulate_when_it_outpaces_the_configured_rate() {
         const PER_S: u32 = 20;
         /// The tolerated backlog in seconds of garbage, which includes the delay before any block may be collected.
@@ -486,6 +487,7 @@ mod extended {
     }
 
     #[test]
+    #[ignore = "extended"]
     fn crash_during_collection_neither_loses_nor_leaks_blocks() {
         crash_during_collection(4..24);
     }

@@ -408,6 +408,7 @@ fn users_of_one_role_share_only_what_is_given_to_both() {
 
 mod extended {
     #[test]
+    #[ignore = "extended"]
     fn properties_hold_for_more_seeds() {
         super::compare_report_with_requests(12..150);
         super::compare_users_of_one_role(12..80);

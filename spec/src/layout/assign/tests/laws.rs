@@ -193,6 +193,7 @@ fn placements_of_up_to_100_nodes_verify() {
 
 mod extended {
     #[test]
+    #[ignore = "extended"]
     fn placements_of_up_to_100_nodes_verify() {
         super::verify_large_placements(200);
     }

@@ -472,6 +472,7 @@ fn known_layouts_and_announcements_are_not_traced_again() {
 
 mod extended {
     #[test]
+    #[ignore = "extended"]
     fn one_of_two_concurrent_elections_wins_and_the_loser_learns_the_winner() {
         super::hold_concurrent_elections(25..200);
     }
