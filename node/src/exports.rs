@@ -92,6 +92,11 @@ pub mod admin {
     }
 }
 
+/// The command line.
+pub mod cli {
+    pub use trellis_cli::{run, run_with_commit};
+}
+
 /// Replicas, coordinators and background workers.
 pub mod cluster {
     #[doc(hidden)]

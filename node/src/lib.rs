@@ -1,12 +1,10 @@
-//! The Trellis node: its startup, its command line, and the public interface of the internal crates in the directories
-//! below this one. `ARCHITECTURE.md` describes those crates.
+//! The Trellis node: the public interface of the internal crates in the directories below this one. `ARCHITECTURE.md`
+//! describes those crates.
 
-pub mod cli;
 mod exports;
-pub mod start;
 pub mod testing;
 
 pub use exports::membership::joining;
-pub use exports::{admin, cluster, config, env, events, folder, link, membership, size, storage, store, trace};
-pub(crate) use start::front;
+pub use exports::{admin, cli, cluster, config, env, events, folder, link, membership, size, storage, store, trace};
 pub use start::node;
+pub use trellis_cli::start;

@@ -13,7 +13,6 @@ use std::fmt::Debug;
 use std::path::Path;
 
 use bytes::{Buf, Bytes};
-use clap::Parser;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trellis_cluster::anti_entropy::scrub_log::ScrubLog;
@@ -34,8 +33,6 @@ use trellis_storage::log::format::{
     GROUP_HEADER_BYTES, GroupHeader, GroupKind, SegmentHeader, decode_payload, encode_batch,
 };
 use trellis_storage::{BLOCK_MAX_BYTES, Change};
-
-use crate::cli::Cli;
 
 pub use choices::Choices;
 pub use sessions::{sample_tokens, session_tokens, sts_requests};
@@ -178,7 +175,7 @@ pub fn config(data: &[u8]) {
 /// Parses a command line with one argument per line.
 pub fn arguments(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
-    if let Err(error) = Cli::try_parse_from(std::iter::once("trellis").chain(text.lines())) {
+    if let Err(error) = trellis_cli::check_arguments(std::iter::once("trellis").chain(text.lines())) {
         assert!(!error.to_string().is_empty());
     }
 }

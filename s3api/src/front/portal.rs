@@ -21,10 +21,10 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use sha2::{Digest as _, Sha256};
 
-use super::S3Server;
 use super::k2v::K2v;
 use super::query_protocol::QueryHandler;
 use super::serve::{RequestHandler, ResponseFuture, serve};
+use super::{S3Server, ServerState};
 use crate::access::identity::{Identity, Signer};
 use crate::auth::source::UnreadBody;
 use crate::auth::{self, Payload, Verifier};
@@ -155,6 +155,13 @@ pub trait PortalHandler: Clone + Send + Sync + 'static {
     }
 }
 
+fn with_prefix(config: S3ServerConfig) -> S3ServerConfig {
+    S3ServerConfig {
+        prefix: Some(S3_PREFIX.to_owned()),
+        ..config
+    }
+}
+
 /// A server for S3 and an application on the same port. Clones share all state.
 pub struct Portal<S, P> {
     server: S3Server<S>,
@@ -164,11 +171,16 @@ pub struct Portal<S, P> {
 impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
     /// Serves `store` below `/s3`, and `handler` on all other paths.
     pub fn new(store: S, config: S3ServerConfig, handler: P) -> Portal<S, P> {
-        let config = S3ServerConfig {
-            prefix: Some(S3_PREFIX.to_owned()),
-            ..config
+        let server = S3Server::new(store, with_prefix(config));
+        Portal { server, handler }
+    }
+
+    /// Like [`Portal::new`], with the store of another server. Nothing else is shared with that server.
+    pub fn with_store_of(other: &S3Server<S>, config: S3ServerConfig, handler: P) -> Portal<S, P> {
+        let server = S3Server {
+            store: Arc::clone(&other.store),
+            state: Arc::new(ServerState::new(other.state.store.clone(), with_prefix(config))),
         };
-        let server = S3Server::new(store, config);
         Portal { server, handler }
     }
 

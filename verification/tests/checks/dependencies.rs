@@ -39,7 +39,7 @@ struct Rule {
 /// Any crate may depend on this one, unless its rule forbids that.
 const LOCKS: &str = "trellis-locks";
 
-const RULES: [Rule; 22] = [
+const RULES: [Rule; 23] = [
     Rule {
         package: "trellis-spec",
         internal: &[],
@@ -213,8 +213,28 @@ const RULES: [Rule; 22] = [
         forbidden: &[],
     },
     Rule {
+        package: "trellis-cli",
+        internal: &[
+            "trellis-mirror",
+            "trellis-spec",
+            "trellis-s3api",
+            "trellis-env",
+            "trellis-storage",
+            "trellis-link",
+            "trellis-cluster",
+            "trellis-store",
+            "trellis-config",
+            "trellis-identity",
+            "trellis-admin",
+        ],
+        test_only: &[],
+        external_only: None,
+        forbidden: &["stateright"],
+    },
+    Rule {
         package: "trellis-node",
         internal: &[
+            "trellis-cli",
             "trellis-commit",
             "trellis-mirror",
             "trellis-spec",

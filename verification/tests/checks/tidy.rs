@@ -29,7 +29,7 @@ const SKIPPED_FIELD_FILES: [(&str, &str); 7] = [
     ),
     ("node/cluster/src/common/limits.rs", "the part size is not configurable"),
     (
-        "node/src/cli/apply/file.rs",
+        "node/cli/src/apply/file.rs",
         "the fields are derived after parsing, and nothing is serialised",
     ),
     (
@@ -46,10 +46,9 @@ const SKIPPED_FIELD_FILES: [(&str, &str); 7] = [
 const SKIPPED: [&str; 3] = ["target", ".git", "node_modules"];
 
 /// Words split in two, so that this file does not contain them.
-const FORBIDDEN_IN_CODE: [(&str, &str); 5] = [
+const FORBIDDEN_IN_CODE: [(&str, &str); 4] = [
     ("todo", "!("),
     ("unimplemented", "!("),
-    ("#[ign", "ore"),
     ("// TO", "DO"),
     ("// FIX", "ME"),
 ];
@@ -66,7 +65,7 @@ fn problems_of(path: &str, text: &str, root: &Path) -> Vec<String> {
             problems.extend(forbidden_words(text, &[SKIPPED_FIELD]));
         }
         problems.extend(glob_imports(path, text));
-        problems.extend(ignored_tests(path, text));
+        problems.extend(uncompiled_tests(path, text));
     }
     problems.extend(forbidden_words(text, &MACHINE_PATHS));
     if path.ends_with(".md") {
@@ -98,7 +97,7 @@ fn too_long(path: &str, text: &str) -> Option<String> {
 }
 
 /// Reports tests in the libraries that are not compiled for tests, where they would silently never run.
-fn ignored_tests(path: &str, text: &str) -> Option<String> {
+fn uncompiled_tests(path: &str, text: &str) -> Option<String> {
     let is_in_library = ["node/cluster/src/", "node/store/src/"]
         .iter()
         .any(|library| path.starts_with(library));

@@ -14,12 +14,14 @@ use super::LogFormat;
 
 /// Each real module path with its documented target. A submodule precedes its crate. A module that only groups others is
 /// not part of their targets.
-const TARGETS: [(&str, &str); 20] = [
+const TARGETS: [(&str, &str); 22] = [
     ("trellis_admin::api::buckets", "trellis_node::admin::api"),
     ("trellis_admin::api::operations", "trellis_node::admin::api"),
     ("trellis_admin::status::local", "trellis_node::admin::status"),
     ("trellis_admin::status::storage", "trellis_node::admin::status"),
     ("trellis_admin", "trellis_node::admin"),
+    ("trellis_cli::start", "trellis_node::start"),
+    ("trellis_cli", "trellis_node::cli"),
     ("trellis_cluster::events", "trellis_node::events"),
     ("trellis_cluster::folder", "trellis_node::folder"),
     ("trellis_cluster::trace", "trellis_node::trace"),

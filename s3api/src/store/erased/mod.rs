@@ -37,6 +37,7 @@ use crate::settings::consistency::ContentAddressing;
 use crate::settings::{Settings, SettingsChange};
 
 /// An [`ObjectStore`] whose type has been erased.
+#[derive(Clone)]
 pub(crate) struct AnyStore(Arc<dyn DynStore>);
 
 impl AnyStore {

@@ -1,0 +1,369 @@
+//! Declares and plans identity providers and roles.
+//!
+//! A role is an access key, so its policies and its permissions for buckets are planned like those of a key.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+use trellis_admin::{Client, ClientError};
+use trellis_identity::{
+    NewProvider, NewRole, ProviderChange, ProviderReport, ProviderSecret, Role, RoleChange, arn, trusted_keys,
+};
+use trellis_store::KeySummary;
+
+use super::file::{DeclaredKey, DeclaredState, DocumentSource};
+use super::inputs::json_object;
+use super::key_state::{DeclaredExpiry, DeclaredRate};
+use super::plan::{CurrentState, PlanError, check_unique, rejected};
+use super::policies::{check_groups, is_same_json};
+use crate::credentials::provider::{self, Overlay, print_warnings, read_secret, read_text};
+use crate::credentials::role;
+
+/// An OpenID Connect provider. An empty string or list removes a setting.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DeclaredProvider {
+    name: String,
+    issuer: String,
+    audiences: Option<Vec<String>>,
+    ca: Option<String>,
+    ca_file: Option<PathBuf>,
+    keys: Option<String>,
+    keys_file: Option<PathBuf>,
+    keys_url: Option<String>,
+    bearer_token_file: Option<PathBuf>,
+    claims: Option<Vec<String>>,
+    groups_claim: Option<String>,
+    groups: Option<BTreeMap<String, Vec<String>>>,
+    roles: Option<Vec<(String, String)>>,
+    default_role: Option<String>,
+    client_id: Option<String>,
+    client_secret_file: Option<PathBuf>,
+    redirect_uris: Option<Vec<String>>,
+    scopes: Option<Vec<String>>,
+}
+
+/// A role, identified by its name.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DeclaredRole {
+    name: String,
+    trust_policy: DocumentSource,
+    max_duration_s: Option<u64>,
+    #[serde(alias = "creates_buckets")]
+    create_buckets: Option<bool>,
+    operator: Option<bool>,
+    policies: Option<BTreeSet<String>>,
+    groups: Option<BTreeSet<String>>,
+    inline: Option<BTreeMap<String, DocumentSource>>,
+    limit: Option<DocumentSource>,
+    expires: Option<DeclaredExpiry>,
+    rate: Option<DeclaredRate>,
+    disabled: Option<bool>,
+}
+
+/// The files that the declarations refer to, by the name of the provider or role.
+#[derive(Debug, Default)]
+pub(super) struct FederationInputs {
+    providers: BTreeMap<String, Overlay>,
+    trust_policies: BTreeMap<String, String>,
+}
+
+/// The providers and roles of a cluster.
+#[derive(Debug, Clone, Default)]
+pub(super) struct CurrentFederation {
+    providers: Vec<ProviderReport>,
+    /// The names of the providers whose secrets differ from the declared ones.
+    other_secrets: BTreeSet<String>,
+    roles: Vec<Role>,
+}
+
+/// One step of a plan. A change lists the properties that differ.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum FederationEdit {
+    AddProvider(NewProvider),
+    ChangeProvider(String, ProviderChange, Vec<&'static str>),
+    CreateRole(NewRole),
+    ChangeRole(String, RoleChange, Vec<&'static str>),
+}
+
+impl DeclaredRole {
+    /// The properties that the role shares with access keys.
+    pub(super) fn as_key(&self) -> DeclaredKey {
+        DeclaredKey {
+            name: self.name.clone(),
+            is_role: true,
+            policies: self.policies.clone(),
+            groups: self.groups.clone(),
+            inline: self.inline.clone(),
+            limit: self.limit.clone(),
+            expires: self.expires,
+            rate: self.rate,
+            disabled: self.disabled,
+            ..DeclaredKey::default()
+        }
+    }
+
+    fn read_trust_policy(&self, directory: &Path) -> Result<String, String> {
+        match &self.trust_policy {
+            DocumentSource::Inline(table) => Ok(json_object(table).to_string()),
+            DocumentSource::Text(text) if text.trim_start().starts_with('{') => Ok(text.clone()),
+            DocumentSource::Text(file) => read_text(&directory.join(file)),
+        }
+    }
+}
+
+impl DeclaredProvider {
+    fn read(&self, directory: &Path) -> Result<Overlay, String> {
+        let file = |file: &Option<PathBuf>, read: fn(&Path) -> Result<String, String>| match file {
+            None => Ok(None),
+            Some(file) if file.as_os_str().is_empty() => Ok(Some(String::new())),
+            Some(file) => read(&directory.join(file)).map(Some),
+        };
+        let either = |name: &str, text: &Option<String>, path: &Option<PathBuf>| match (text, path) {
+            (Some(_), Some(_)) => Err(format!("specify either `{name}` or `{name}_file`")),
+            (Some(text), None) => Ok(Some(text.clone())),
+            (None, path) => file(path, read_text),
+        };
+        Ok(Overlay {
+            audiences: self.audiences.clone(),
+            ca: either("ca", &self.ca, &self.ca_file)?,
+            keys: either("keys", &self.keys, &self.keys_file)?,
+            keys_url: self.keys_url.clone(),
+            claims: self.claims.clone(),
+            groups_claim: self.groups_claim.clone(),
+            groups: self.groups.clone(),
+            roles: self.roles.clone(),
+            default_role: self.default_role.clone(),
+            client_id: self.client_id.clone(),
+            redirect_uris: self.redirect_uris.clone(),
+            scopes: self.scopes.clone(),
+            client_secret: file(&self.client_secret_file, read_secret)?.map(ProviderSecret),
+            bearer_token: file(&self.bearer_token_file, read_secret)?.map(ProviderSecret),
+        })
+    }
+}
+
+impl FederationInputs {
+    /// Reads all files. Relative paths are resolved against `directory`.
+    pub(super) fn read(declared: &DeclaredState, directory: &Path) -> Result<FederationInputs, String> {
+        let mut inputs = FederationInputs::default();
+        for provider in &declared.provider {
+            let overlay = provider.read(directory);
+            let overlay = overlay.map_err(|problem| format!("provider {}: {problem}", provider.name))?;
+            inputs.providers.insert(provider.name.clone(), overlay);
+        }
+        for role in &declared.role {
+            let text = role.read_trust_policy(directory);
+            let text = text.map_err(|problem| format!("role {}: {problem}", role.name))?;
+            inputs.trust_policies.insert(role.name.clone(), text);
+        }
+        Ok(inputs)
+    }
+}
+
+impl CurrentFederation {
+    /// Reads the state that the declarations depend on. A file without roles and providers needs none, so it also works
+    /// with a node that has no such routes.
+    pub(super) async fn read(node: &mut Client, inputs: &FederationInputs) -> Result<CurrentFederation, ClientError> {
+        let mut current = CurrentFederation::default();
+        if !inputs.trust_policies.is_empty() {
+            current.roles = node.get("/v1/roles").await?;
+        }
+        if !inputs.providers.is_empty() {
+            current.providers = node.get("/v1/providers").await?;
+        }
+        for ProviderReport { name, settings, .. } in &current.providers {
+            let Some(overlay) = inputs.providers.get(name) else {
+                continue;
+            };
+            let secrets = ProviderChange {
+                settings: settings.clone(),
+                client_secret: overlay.client_secret.clone(),
+                bearer_token: overlay.bearer_token.clone(),
+            };
+            let is_same: bool = node.post(&format!("{}/check", provider::path(name)), &secrets).await?;
+            if !is_same {
+                current.other_secrets.insert(name.clone());
+            }
+        }
+        Ok(current)
+    }
+}
+
+/// The edits of providers and roles. They follow those of groups and keys, which they can refer to.
+pub(super) fn plan(
+    declared: &DeclaredState,
+    inputs: &FederationInputs,
+    current: &CurrentState,
+) -> Result<Vec<FederationEdit>, PlanError> {
+    check_unique("provider", declared.provider.iter().map(|provider| &provider.name))?;
+    let arns: Vec<String> = (declared
+        .provider
+        .iter()
+        .map(|provider| arn::of_provider(&provider.issuer)))
+    .collect();
+    check_unique("the provider", arns.iter())?;
+    let mut edits = Vec::new();
+    for provider in &declared.provider {
+        let user = format!("provider {}", provider.name);
+        for group in provider.groups.iter().flat_map(BTreeMap::values) {
+            check_groups(
+                &user,
+                Some(&group.iter().cloned().collect()),
+                declared,
+                &current.policies,
+            )?;
+        }
+        let overlay = inputs.providers.get(&provider.name).cloned().unwrap_or_default();
+        let edit = plan_provider(provider, overlay, &current.federation);
+        edits.extend(edit.map_err(|problem| rejected(format!("{user}: {problem}")))?);
+    }
+    for role in &declared.role {
+        let trust_policy = inputs.trust_policies.get(&role.name).cloned().unwrap_or_default();
+        let edit = plan_role(role, trust_policy, declared, current);
+        edits.extend(edit.map_err(|problem| rejected(format!("role {}: {problem}", role.name)))?);
+    }
+    Ok(edits)
+}
+
+fn plan_provider(
+    provider: &DeclaredProvider,
+    overlay: Overlay,
+    current: &CurrentFederation,
+) -> Result<Option<FederationEdit>, String> {
+    let DeclaredProvider { name, issuer, .. } = provider;
+    let arn = arn::of_provider(issuer);
+    let mut related = current
+        .providers
+        .iter()
+        .filter(|other| other.name == *name || other.arn == arn);
+    if let Some(other) = related
+        .clone()
+        .find(|other| other.name != *name || other.settings.issuer != *issuer)
+    {
+        return Err(format!(
+            "the provider {} exists with the issuer {}, and neither can be changed; use both, or remove it with `trellis \
+             provider remove`",
+            other.name, other.settings.issuer
+        ));
+    }
+    let Some(existing) = related.next() else {
+        let request = overlay.new_provider(name.clone(), issuer.clone())?;
+        request.validate()?;
+        return Ok(Some(FederationEdit::AddProvider(request)));
+    };
+    let change = overlay.change(existing.settings.clone())?;
+    change.clone().with_name(name.clone()).validate()?;
+    let differences = selected([
+        (change.settings != existing.settings, "settings"),
+        (current.other_secrets.contains(name), "secrets"),
+    ]);
+    Ok((!differences.is_empty()).then(|| FederationEdit::ChangeProvider(name.clone(), change, differences)))
+}
+
+fn plan_role(
+    role: &DeclaredRole,
+    trust_policy: String,
+    declared: &DeclaredState,
+    current: &CurrentState,
+) -> Result<Option<FederationEdit>, String> {
+    let mut change = RoleChange {
+        trust_policy: Some(trust_policy.clone()),
+        max_duration_s: role.max_duration_s,
+        creates_buckets: role.create_buckets,
+        operator: role.operator,
+        ..RoleChange::default()
+    };
+    let request = role::new_role(role.name.clone(), change.clone());
+    request.validate()?;
+    let keys = resolve_keys(&trust_policy, declared, &current.keys)?;
+    let Some(existing) = current.federation.roles.iter().find(|other| other.name == role.name) else {
+        return match current
+            .keys
+            .iter()
+            .any(|key| key.id == role.name || key.has_global_name(&role.name))
+        {
+            true => Err("an access key has that name; choose another name".to_owned()),
+            false => Ok(Some(FederationEdit::CreateRole(request))),
+        };
+    };
+    // The same text must be set again if a name in it now refers to another key.
+    (change.trust_policy).take_if(|text| is_same_json(text, &existing.trust_policy) && keys == existing.trusted_keys);
+    change
+        .max_duration_s
+        .take_if(|seconds| *seconds == existing.max_duration_s);
+    change.creates_buckets.take_if(|flag| *flag == existing.creates_buckets);
+    change.operator.take_if(|flag| *flag == existing.operator);
+    let differences = selected([
+        (change.trust_policy.is_some(), "trust policy"),
+        (change.max_duration_s.is_some(), "maximum duration"),
+        (change.creates_buckets == Some(true), "creates buckets: yes"),
+        (change.creates_buckets == Some(false), "creates buckets: no"),
+        (change.operator == Some(true), "operator: yes"),
+        (change.operator == Some(false), "operator: no"),
+    ]);
+    Ok((!differences.is_empty()).then(|| FederationEdit::ChangeRole(role.name.clone(), change, differences)))
+}
+
+/// The ID of each key that a trust policy names. It is empty for a key that the plan creates.
+fn resolve_keys(
+    policy: &str,
+    declared: &DeclaredState,
+    keys: &[KeySummary],
+) -> Result<BTreeMap<String, String>, String> {
+    let resolve = |reference: String| {
+        let by_name = || keys.iter().filter(|key| key.has_global_name(&reference)).collect();
+        let by_id = keys.iter().find(|key| key.id == reference);
+        let found: Vec<&KeySummary> = by_id.map_or_else(by_name, |key| vec![key]);
+        match found[..] {
+            [key] => Ok((reference, key.id.clone())),
+            [] if declared.find_key(&reference).is_some_and(|key| !key.is_role) => Ok((reference, String::new())),
+            [] => Err(format!(
+                "the trust policy names the access key {reference}, which does not exist; add a [[key]] for it, or correct the name"
+            )),
+            _ => Err(PlanError::SeveralKeys(reference).to_string()),
+        }
+    };
+    trusted_keys(policy)?.into_iter().map(resolve).collect()
+}
+
+fn selected<const N: usize>(items: [(bool, &'static str); N]) -> Vec<&'static str> {
+    let items = items.into_iter().filter(|(is_selected, _)| *is_selected);
+    items.map(|(_, name)| name).collect()
+}
+
+impl FederationEdit {
+    pub(super) async fn execute(&self, node: &mut Client) -> Result<(), ClientError> {
+        match self {
+            FederationEdit::AddProvider(request) => {
+                let added = node.post("/v1/providers", request).await?;
+                print_warnings(node, &added).await;
+            }
+            FederationEdit::ChangeProvider(name, change, _) => {
+                let changed = node.post(&provider::path(name), change).await?;
+                print_warnings(node, &changed).await;
+            }
+            FederationEdit::CreateRole(request) => role::warn(&node.post("/v1/roles", request).await?),
+            FederationEdit::ChangeRole(name, change, _) => role::warn(&node.post(&role::path(name), change).await?),
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for FederationEdit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            FederationEdit::AddProvider(new) => write!(f, "+ provider {}, issuer {}", new.name, new.settings.issuer),
+            FederationEdit::ChangeProvider(name, _, differences) => {
+                write!(f, "~ provider {name}: {}", differences.join(", "))
+            }
+            FederationEdit::CreateRole(new) => {
+                write!(f, "+ role {}{}", new.name, if new.operator { ", operator" } else { "" })
+            }
+            FederationEdit::ChangeRole(name, _, differences) => write!(f, "~ role {name}: {}", differences.join(", ")),
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Applies the configuration in a snapshot, for `trellis backup restore --settings`.
+
+use std::path::Path;
+
+use trellis_admin::{Client, NewRight};
+use trellis_mirror::backup::{Journal, Mark, Restore};
+use trellis_s3api::bucket::EVERYONE;
+use trellis_s3api::settings::exposure::PublicThrough;
+use trellis_s3api::settings::quota::Quota;
+use trellis_store::RightChange;
+
+use super::file::DeclaredState;
+use super::inputs::Inputs;
+use super::plan::{CurrentState, Edit, PlanError, plan};
+use super::{Executor, read_current_state, read_file};
+use crate::mirror::Failure;
+use crate::terminal::output::note;
+
+/// The file for the new secrets of keys that were exported without one.
+const SECRETS_FILE: &str = "restored.credentials";
+
+/// The point of a restore at which the configuration is applied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// Omits the settings that would expire, lock, reject or publish restored objects.
+    BeforeObjects,
+    AfterObjects,
+    DryRun,
+}
+
+/// An export with the secrets that it refers to.
+pub(crate) struct Declaration {
+    stage: Stage,
+    /// The export as it is.
+    complete: DeclaredState,
+    /// The part that applies at this stage.
+    declared: DeclaredState,
+    inputs: Inputs,
+}
+
+impl Declaration {
+    pub(crate) fn read(file: &Path, restore: &Restore, stage: Stage) -> Result<Declaration, String> {
+        let complete = read_file(file)?;
+        let mut declared = complete.clone();
+        if stage == Stage::BeforeObjects {
+            declared.postpone_rules();
+        }
+        for bucket in &mut declared.bucket {
+            if stage == Stage::BeforeObjects {
+                // The restore sets the block itself, before the objects and in a form that accepts their ACLs.
+                if bucket.block_public_access.take() == Some(true) {
+                    bucket.website = None;
+                }
+                // Each old version is current for a moment, and must not be public then.
+                bucket.public.take_if(|is_public| *is_public);
+                // It also enables a suspended versioning while it writes the versions.
+                bucket.versioning.take_if(|is_enabled| !*is_enabled);
+            }
+            // It orders these documents around the objects, and can adapt them.
+            for (setting, document) in [
+                ("policy", &mut bucket.policy),
+                ("website", &mut bucket.website),
+                ("cors", &mut bucket.cors),
+                ("lifecycle", &mut bucket.lifecycle),
+            ] {
+                document.take_if(|_| restore.covers_setting(&bucket.name, setting));
+            }
+        }
+        let inputs = Inputs::read(&declared, file.parent().unwrap_or(Path::new("")))?;
+        Ok(Declaration {
+            stage,
+            complete,
+            declared,
+            inputs,
+        })
+    }
+
+    /// Plans the edits. The absence of an erasure code must not prevent a restore, so the buckets then keep full copies.
+    fn plan(&self, current: &CurrentState) -> Result<Vec<Edit>, PlanError> {
+        let mut declared = self.declared.clone();
+        if current.layout.coding.erasure_code.is_none() {
+            declared.bucket.iter_mut().for_each(|bucket| bucket.redundancy = None);
+        }
+        plan(&declared, &self.inputs, current)
+    }
+
+    /// Whether the cluster already has some of the keys or buckets.
+    fn overlaps(&self, current: &CurrentState) -> bool {
+        let is_declared = |name: &str| self.declared.bucket.iter().any(|bucket| bucket.name == name);
+        current.keys.iter().any(|key| self.declared.find_key(&key.id).is_some())
+            || current.buckets.iter().any(|bucket| is_declared(&bucket.name))
+    }
+
+    /// Whether a step gives access to existing objects, which a policy that is not in place yet may restrict.
+    fn is_premature(&self, step: &Edit, current: &CurrentState) -> bool {
+        let Edit::ChangePermission(name, NewRight { change, .. }) = step else {
+            return false;
+        };
+        let has_policy = (self.complete.bucket.iter()).any(|bucket| bucket.name == *name && bucket.policy.is_some());
+        let exists = current.buckets.iter().any(|bucket| bucket.name == *name);
+        has_policy && exists && matches!(change, RightChange::AllowRead | RightChange::AllowWrite)
+    }
+
+    /// Revokes the public access that buckets have gained since the export, because their later policies will not stay.
+    fn revocations(&self, current: &CurrentState) -> Vec<Edit> {
+        let was_private =
+            |name: &str| (self.complete.bucket.iter()).any(|bucket| bucket.name == name && bucket.public.is_none());
+        let published = (current.buckets.iter())
+            .filter(|bucket| bucket.public_through.contains(&PublicThrough::Permission) && was_private(&bucket.name));
+        let revocation = || NewRight {
+            key: EVERYONE.to_owned(),
+            change: RightChange::DenyAll,
+        };
+        published
+            .map(|bucket| Edit::ChangePermission(bucket.name.clone(), revocation()))
+            .collect()
+    }
+
+    /// Prints the changes on standard error and, unless this is a dry run, makes them. Returns the buckets and the
+    /// descriptions of the changes that would need `overwrites`, because they could undo a later restriction.
+    pub(crate) async fn apply(
+        &self,
+        node: &mut Client,
+        journal: &Journal,
+        overwrites: bool,
+    ) -> Result<Vec<(String, String)>, Failure> {
+        let current = read_current_state(node, &self.declared, &self.inputs).await?;
+        let mut steps = self.plan(&current)?;
+        let mut conflicts = Vec::new();
+        match self.stage {
+            Stage::BeforeObjects => {
+                let is_resumed = journal.contains(Mark::Configuration);
+                // The grants of a bucket that an interrupted run has created are only postponed.
+                let is_created = |step: &Edit| step.bucket().is_some_and(|name| journal.contains(Mark::Created(name)));
+                let is_postponed = |step: &Edit| is_created(step) && self.is_premature(step, &current);
+                if !overwrites && !is_resumed && self.overlaps(&current) && !steps.iter().all(is_postponed) {
+                    let advice = "review the changes with --dry-run, and add --overwrite";
+                    return Err(format!("the cluster has some of them in another state; {advice}").into());
+                }
+                steps.retain(|step| !self.is_premature(step, &current));
+                journal.insert(Mark::Configuration);
+            }
+            Stage::AfterObjects if !overwrites => {
+                let changes = steps.extract_if(.., |step| !only_adds(step, &current, journal));
+                conflicts.extend(changes.map(|step| (step.bucket().cloned().unwrap_or_default(), step.to_string())));
+            }
+            Stage::AfterObjects | Stage::DryRun => {}
+        }
+        if overwrites {
+            steps.splice(..0, self.revocations(&current));
+        }
+        let mut executor = Executor {
+            node,
+            secrets: Path::new(SECRETS_FILE),
+            new_keys: Vec::new(),
+        };
+        let has_coded_buckets = self.declared.bucket.iter().any(|bucket| bucket.redundancy.is_some());
+        if has_coded_buckets && current.layout.coding.erasure_code.is_none() {
+            note("warning: this cluster has no erasure code, so coded buckets are restored with full copies");
+        }
+        for step in steps {
+            if self.stage != Stage::DryRun {
+                if let Edit::CreateBucket(bucket) = &step {
+                    journal.insert(Mark::Created(&bucket.name));
+                }
+                executor
+                    .execute(&step)
+                    .await
+                    .map_err(|error| format!("{step}: {error}"))?;
+            }
+            note(step);
+        }
+        journal.remove(Mark::Configuration);
+        if !executor.new_keys.is_empty() {
+            note(format!(
+                "warning: the snapshot has no secret for {}; the new secrets are in {SECRETS_FILE}",
+                executor.new_keys.join(", ")
+            ));
+        }
+        Ok(conflicts)
+    }
+}
+
+/// Whether a step completes a bucket that the restore has created, or adds a missing setting to another one.
+fn only_adds(step: &Edit, current: &CurrentState, journal: &Journal) -> bool {
+    if let Edit::SetQuota(name, _) = step {
+        let is_unlimited = |quota: Quota| quota == Quota::default();
+        if (current.buckets.iter()).any(|bucket| bucket.name == *name && is_unlimited(bucket.quota)) {
+            return true;
+        }
+    }
+    if let Edit::SetDocuments(name, change) = step {
+        let existing = current.documents.get(name).map(|stored| stored.documents.present());
+        let is_set = |kind| existing.iter().flatten().any(|(other, _)| *other == kind);
+        if !change.present().into_iter().any(|(kind, _)| is_set(kind)) {
+            return true;
+        }
+    }
+    matches!(step, Edit::BlockPublicAccess(_, true))
+        || step.bucket().is_some_and(|name| journal.contains(Mark::Created(name)))
+}

@@ -1,0 +1,145 @@
+//! The keys, policies and other configuration in a snapshot. Only a node's local socket exports secrets.
+
+use std::collections::BTreeMap;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Component, Path};
+
+use trellis_admin::{BucketDocuments, BucketSummary, Client};
+use trellis_env::secret_file;
+use trellis_identity::Role;
+use trellis_mirror::Profile;
+use trellis_mirror::backup::{Backup, Configuration, Journal, Restore, Source};
+use trellis_store::KeySummary;
+
+use crate::CliResult;
+use crate::apply::restore::{Declaration, Stage};
+use crate::mirror::Failure;
+use crate::terminal::admin::AdminArgs;
+use crate::transfer::{EXPORT_FILE, export_files};
+
+const DIRECTORY_MODE: u32 = 0o700;
+
+/// Connects to the node on this machine, if its cluster has this access key. Otherwise returns the reason.
+pub(super) async fn connect(access_key: &str) -> Result<Result<Client, String>, Failure> {
+    let node = match AdminArgs::default().data_dir() {
+        Ok(directory) => Client::connect(&directory).await.ok(),
+        Err(_) => None,
+    };
+    let Some(mut node) = node else {
+        return Ok(Err("no node on this machine is accessible; run the command on a node with sudo, and set TRELLIS_CONFIG if necessary".to_owned()));
+    };
+    let keys: Vec<KeySummary> = node.get("/v1/keys").await?;
+    Ok(match keys.iter().any(|key| key.id == access_key) {
+        true => Ok(node),
+        false => Err(format!(
+            "the node on this machine does not have the key of the profile, {access_key}; select the right node with \
+             TRELLIS_CONFIG"
+        )),
+    })
+}
+
+/// The names of a cluster's roles, by their IDs.
+async fn roles(node: &mut Client) -> Result<BTreeMap<String, String>, Failure> {
+    let roles: Vec<Role> = node.get("/v1/roles").await?;
+    Ok(roles.into_iter().map(|role| (role.id, role.name)).collect())
+}
+
+/// Adds the configuration to the source of a backup, or notes why that is impossible.
+pub(super) async fn export(backup: &Backup, source: &mut Source) -> CliResult {
+    match connect(&source.profile.access_key).await? {
+        Ok(mut node) => {
+            let buckets: Vec<BucketSummary> = node.get("/v1/buckets").await?;
+            for BucketSummary { name, .. } in buckets {
+                let documents: BucketDocuments = node.get(&format!("/v1/buckets/{name}/documents")).await?;
+                source
+                    .paused_buckets
+                    .extend(documents.lifecycle_paused.then(|| name.clone()));
+                source.known_buckets.push(name);
+            }
+            let (files, omissions) = export_files(&mut node).await?;
+            source.configuration = files;
+            source.roles = roles(&mut node).await?;
+            for omission in omissions {
+                backup.note(&format!("In the configuration, {omission}."));
+            }
+        }
+        Err(reason) => backup.note(&format!(
+            "Access keys, policies and permissions are not included, because {reason}."
+        )),
+    }
+    Ok(())
+}
+
+/// The policy of each bucket in the configuration.
+pub(super) fn bucket_policies(files: &Configuration) -> BTreeMap<String, Option<String>> {
+    let export = files.get(EXPORT_FILE).and_then(|text| text.parse::<toml::Table>().ok());
+    let buckets = export.as_ref().and_then(|export| export.get("bucket")?.as_array());
+    let policy = |bucket: &toml::Value| {
+        let text = |name: &str| bucket.get(name)?.as_str().map(str::to_owned);
+        Some((text("name")?, text("policy")))
+    };
+    buckets.into_iter().flatten().filter_map(policy).collect()
+}
+
+/// The cluster that receives a configuration.
+pub(super) struct Target<'a> {
+    pub(super) backup: &'a Backup,
+    pub(super) profile: &'a Profile,
+    pub(super) journal: &'a Journal,
+    pub(super) overwrites: bool,
+}
+
+impl Target<'_> {
+    /// Applies one stage of the configuration. Returns the new IDs of the snapshot's roles, by their old ones.
+    pub(super) async fn apply(&self, restore: &Restore, stage: Stage) -> Result<BTreeMap<String, String>, String> {
+        let steps = async {
+            let mut node = connect(&self.profile.access_key).await??;
+            let mut replaced_roles = restore.roles().clone();
+            let current_roles = roles(&mut node).await?;
+            replaced_roles.retain(|id, _| !current_roles.contains_key(id));
+            // A policy can name a role that does not exist yet only by its name.
+            let mut files = restore.configuration().clone();
+            if let Some(export) = files.get_mut(EXPORT_FILE) {
+                for (id, name) in &replaced_roles {
+                    *export = export.replace(id, name);
+                }
+            }
+            let directory = tempfile::tempdir()?;
+            write(&files, directory.path())?;
+            let declaration = Declaration::read(&directory.path().join(EXPORT_FILE), restore, stage)?;
+            directory.close()?;
+            for (bucket, step) in declaration.apply(&mut node, self.journal, self.overwrites).await? {
+                self.backup.conflict(&bucket, format!("not applied: {step}"));
+            }
+            let current_roles = roles(&mut node).await?;
+            let new_id = |(old_id, name): (String, String)| {
+                let (id, _) = current_roles.iter().find(|(_, current)| **current == name)?;
+                Some((old_id, id.clone()))
+            };
+            Ok::<_, Failure>(replaced_roles.into_iter().filter_map(new_id).collect())
+        };
+        steps
+            .await
+            .map_err(|error| format!("cannot restore the access keys, policies and permissions: {error}"))
+    }
+}
+
+/// Writes the files so that only their owner can read them.
+pub(super) fn write(files: &Configuration, directory: &Path) -> CliResult {
+    for (name, text) in files {
+        if !Path::new(name)
+            .components()
+            .all(|component| matches!(component, Component::Normal(_)))
+        {
+            return Err(format!("the configuration in the snapshot has the invalid file name {name:?}").into());
+        }
+        let path = directory.join(name);
+        DirBuilder::new()
+            .recursive(true)
+            .mode(DIRECTORY_MODE)
+            .create(path.parent().unwrap_or(directory))?;
+        secret_file::write(&path, text.as_bytes())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,314 @@
+//! The commands that need only a repository: `trellis backup init`, `snapshots`, `check` and `prune`.
+
+use std::path::PathBuf;
+use std::pin::pin;
+
+use clap::{Args, value_parser};
+use trellis_admin::MaintenanceTask;
+use trellis_env::Env;
+use trellis_mirror::backup::{
+    Address, Backup, CheckReport, Destination, Key, PruneReport, Repository, Retention, Summary,
+};
+use trellis_mirror::{Options, Profile};
+
+use super::record::record_maintenance;
+use crate::CliResult;
+use crate::mirror::{Failure, block_on};
+use crate::terminal::output::{Exit, bytes, counted, note, print, quoted, table, utc_time};
+use crate::terminal::progress::{POLL_INTERVAL, Progress, Step};
+
+/// The retries of the reads that precede the recording of a result, which may itself be an outage.
+const RECORD_RETRIES: u32 = 4;
+
+/// Selects a repository and its key.
+#[derive(Debug, Args)]
+pub(super) struct RepositoryArgs {
+    /// A directory that starts with `/` or `./`, or `PROFILE/BUCKET[/PREFIX]` with a profile from ~/.aws/config.
+    #[arg(value_name = "REPOSITORY", value_parser = Address::parse)]
+    address: Address,
+    /// The file with the key that encrypts the repository.
+    #[arg(long, value_name = "FILE", env = "TRELLIS_BACKUP_KEY_FILE")]
+    key_file: PathBuf,
+}
+
+impl RepositoryArgs {
+    fn profile(&self) -> Result<Option<Profile>, Failure> {
+        Ok(self.address.profile().map(Profile::load).transpose()?)
+    }
+
+    fn destination(&self) -> Result<Destination, Failure> {
+        Ok(Destination::new(
+            &Env::real(),
+            &self.address,
+            self.profile()?.as_ref(),
+            Options::default(),
+        )?)
+    }
+
+    /// Opens the repository for a transfer.
+    pub(super) async fn start(&self, options: Options) -> Result<Backup, Failure> {
+        let (profile, key) = (self.profile()?, Key::read(&self.key_file)?);
+        Ok(Backup::open(Env::real(), &self.address, profile.as_ref(), key, options).await?)
+    }
+
+    /// Records the result of a prune or a check, if the backups are recorded.
+    fn record(&self, task: MaintenanceTask, succeeded: bool) {
+        let result = block_on(async {
+            let options = Options {
+                retries: RECORD_RETRIES,
+                ..Options::default()
+            };
+            let destination = Destination::new(&Env::real(), &self.address, self.profile()?.as_ref(), options)?;
+            // The next backup fails too if the repository cannot be opened.
+            let Ok(repository) = Repository::open(destination, Key::read(&self.key_file)?).await else {
+                return Ok(());
+            };
+            match repository.recording().await? {
+                Some(recording) => record_maintenance(recording, task, succeeded).await,
+                None => Ok(()),
+            }
+        });
+        if let (Err(error), false) = (result, succeeded) {
+            note(format!(
+                "warning: `trellis status` will not report this failure: {error}"
+            ));
+        }
+    }
+
+    /// Opens the repository, and runs `work` while showing its progress.
+    fn run<T>(&self, work: impl AsyncFnOnce(&Repository) -> Result<T, trellis_mirror::Error>) -> Result<T, Failure> {
+        block_on(async {
+            let repository = Repository::open(self.destination()?, Key::read(&self.key_file)?).await?;
+            let (mut work, mut display) = (pin!(work(&repository)), Progress::new());
+            loop {
+                if let Ok(result) = tokio::time::timeout(POLL_INTERVAL, &mut work).await {
+                    return Ok(result?);
+                }
+                let progress = repository.progress();
+                display.show(&Step {
+                    done: progress.done,
+                    total: progress.total,
+                    unit: "files",
+                    ..Step::default()
+                });
+            }
+        })
+    }
+}
+
+/// Create a repository for snapshots, and its key unless the key file exists.
+///
+/// No other command creates a repository, so a disk that is not mounted causes an error.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trellis backup init /mnt/usb/trellis --key-file backup.key
+  trellis backup init offsite/backups --key-file backup.key")]
+pub(crate) struct Init {
+    #[command(flatten)]
+    repository: RepositoryArgs,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Init {
+    pub(super) fn run(self) -> CliResult {
+        let RepositoryArgs { address, key_file } = &self.repository;
+        let report = block_on(async { Ok(Repository::init(self.repository.destination()?, key_file).await?) })?;
+        print(self.json, &report, || {
+            let state = if report.created {
+                "was created"
+            } else {
+                "already exists"
+            };
+            let key = if report.key_created { "new key" } else { "key" };
+            let notes: String = report.notes.iter().map(|note| format!("\nNote: {note}")).collect();
+            format!(
+                "The repository {address} {state}. Its {key} is in {}.\nKeep a copy of the key away from this machine: nothing \
+                 can be restored without it.{notes}",
+                quoted(key_file)
+            )
+        })
+    }
+}
+
+/// List the snapshots in a repository, oldest first.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  trellis backup snapshots /mnt/usb/trellis --key-file backup.key")]
+pub(crate) struct Snapshots {
+    #[command(flatten)]
+    repository: RepositoryArgs,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Snapshots {
+    pub(super) fn run(self) -> CliResult {
+        let list = self.repository.run(async |repository| repository.snapshots().await)?;
+        print(self.json, &list, || match list.snapshots.is_empty() {
+            true => "The repository has no snapshot to restore.".to_owned(),
+            false => format_snapshots(&list.snapshots),
+        })?;
+        if list.unfinished > 0 {
+            note(format!(
+                "{} in progress or interrupted.",
+                counted(list.unfinished, "run is", "runs are")
+            ));
+        }
+        for (id, cause) in &list.unreadable {
+            note(format!("error: snapshot {id} is unreadable: {cause}"));
+        }
+        if list.unreadable.is_empty() {
+            Ok(())
+        } else {
+            Err(Exit(1).into())
+        }
+    }
+}
+
+fn format_snapshots(snapshots: &[Summary]) -> String {
+    let row = |snapshot: &Summary| {
+        [
+            snapshot.id.to_string(),
+            utc_time(snapshot.time_ms),
+            snapshot.buckets.to_string(),
+            snapshot.objects.to_string(),
+            bytes(snapshot.bytes),
+            bytes(snapshot.added_bytes),
+            if snapshot.failures == 0 {
+                "complete"
+            } else {
+                "incomplete"
+            }
+            .to_owned(),
+        ]
+    };
+    table(
+        ["ID", "TIME", "BUCKETS", "ENTRIES", "SIZE", "ADDED", "STATE"],
+        snapshots.iter().map(row),
+    )
+}
+
+/// Check that all snapshots can be restored. The exit code is 1 if a file is missing or corrupt.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  trellis backup check /mnt/usb/trellis --key-file backup.key --read-data 10")]
+pub(crate) struct Check {
+    #[command(flatten)]
+    repository: RepositoryArgs,
+    /// Also read and verify this share of the objects' data, from 0 to 100.
+    #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = parse_percent)]
+    read_data: u8,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Check {
+    pub(super) fn run(self) -> CliResult {
+        let report = self
+            .repository
+            .run(async |repository| repository.check(self.read_data).await);
+        let succeeded = report.as_ref().is_ok_and(|report| report.problems.is_empty());
+        self.repository.record(MaintenanceTask::Check, succeeded);
+        let report = report?;
+        print(self.json, &report, || self.format(&report))?;
+        succeeded.then_some(()).ok_or_else(|| Exit(1).into())
+    }
+
+    fn format(&self, report: &CheckReport) -> String {
+        let (snapshots, files) = (
+            counted(report.snapshots, "snapshot", "snapshots"),
+            counted(report.files, "file", "files"),
+        );
+        let mut lines = vec![format!(
+            "Checked {snapshots} with {files}, and read {}.",
+            bytes(report.bytes_read)
+        )];
+        lines.extend(report.notes.iter().map(|note| format!("Note: {note}")));
+        for problem in &report.problems {
+            let snapshots = problem.snapshots.iter().map(|id| format!("snapshot {id}"));
+            let affected: Vec<String> = snapshots
+                .chain(problem.buckets.iter().map(|name| format!("bucket {name}")))
+                .collect();
+            lines.push(format!("Problem: {}", problem.detail));
+            lines.extend((!affected.is_empty()).then(|| format!("  affects {}", affected.join(", "))));
+        }
+        let verdict = match (report.problems.is_empty(), self.read_data) {
+            (true, 100) => "No problem was found.",
+            (true, _) => "No problem was found. --read-data 100 also verifies all of the objects' data.",
+            (false, _) => "The repository is damaged. Check its disk, and follow the steps above.",
+        };
+        format!("{}\n{verdict}", lines.join("\n"))
+    }
+}
+
+fn parse_percent(text: &str) -> Result<u8, &'static str> {
+    let percent = text.strip_suffix('%').unwrap_or(text).parse::<u8>().ok();
+    percent
+        .filter(|percent| *percent <= 100)
+        .ok_or("expected a whole number from 0 to 100")
+}
+
+/// Delete old snapshots, and the files that no other snapshot uses.
+///
+/// The newest snapshot is always kept, and an incomplete snapshot never displaces a complete one. Days and months are in UTC.
+/// The exit code is 1 if a file is missing or cannot be deleted.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  trellis backup prune /mnt/usb/trellis --key-file backup.key --keep-daily 14 --keep-monthly 12")]
+pub(crate) struct Prune {
+    #[command(flatten)]
+    repository: RepositoryArgs,
+    /// Keep the last snapshot of each of the last N days that have one.
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    keep_daily: u32,
+    /// Also keep the last snapshot of each of the last N months that have one.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    keep_monthly: u32,
+    /// Report what would be deleted, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Prune {
+    pub(super) fn run(self) -> CliResult {
+        let retention = Retention {
+            daily: self.keep_daily,
+            monthly: self.keep_monthly,
+        };
+        let report = self
+            .repository
+            .run(async |repository| repository.prune(retention, self.dry_run).await);
+        let succeeded = report.as_ref().is_ok_and(|report| report.problems.is_empty());
+        if !self.dry_run {
+            self.repository.record(MaintenanceTask::Prune, succeeded);
+        }
+        let report = report?;
+        print(self.json, &report, || self.format(&report))?;
+        succeeded.then_some(()).ok_or_else(|| Exit(1).into())
+    }
+
+    fn format(&self, report: &PruneReport) -> String {
+        let [deleted, kept] = if self.dry_run {
+            ["Would delete", "keep"]
+        } else {
+            ["Deleted", "kept"]
+        };
+        let [removed, remaining] =
+            [&report.removed, &report.kept].map(|list| counted(list.len() as u64, "snapshot", "snapshots"));
+        let (files, size) = (counted(report.files, "file", "files"), bytes(report.bytes));
+        let mut lines = Vec::from_iter((!report.removed.is_empty()).then(|| format_snapshots(&report.removed)));
+        lines.push(format!(
+            "{deleted} {removed} and {files} ({size}), and {kept} {remaining}."
+        ));
+        lines.extend(report.notes.iter().map(|note| format!("Note: {note}")));
+        lines.extend(report.problems.iter().map(|problem| format!("Problem: {problem}")));
+        lines.join("\n")
+    }
+}

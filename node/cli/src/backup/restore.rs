@@ -1,0 +1,242 @@
+//! `trellis backup restore`.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use trellis_mirror::backup::{self, Address, Backup, Scope, Selector};
+use trellis_mirror::{Finding, Loss, Options, Profile};
+
+use super::Outcome;
+use super::configuration;
+use super::repository::RepositoryArgs;
+use crate::CliResult;
+use crate::apply::restore::Stage;
+use crate::mirror::{
+    Failure, TransferArgs, block_on, format_finding, format_report, ledger_directory, require_complete,
+};
+use crate::terminal::admin::seconds;
+use crate::terminal::output::{note, print, quoted, utc_time};
+
+/// Where a restore into a directory writes the configuration. No bucket can have this name.
+const CONFIGURATION_DIRECTORY: &str = "_configuration";
+
+/// Restore a snapshot into a store or a directory.
+///
+/// The command adds what the target is missing, so you can interrupt it and run it again. Objects that the snapshot does not
+/// have stay, and without --overwrite so do all others. If the repository is damaged, the command restores everything else, and names each missing object on
+/// standard error.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trellis backup restore /mnt/usb/trellis new --key-file backup.key --settings
+  trellis backup restore offsite/backups owner --key-file backup.key --only photos/2026/ --at 3d --overwrite
+  trellis backup restore offsite/backups ./files --key-file backup.key --only photos
+
+Exit codes:
+  0  the restore is complete, apart from accepted losses
+  1  something failed, or the run was interrupted
+  2  invalid command line
+  3  nothing failed, but there is a conflict or another loss that was not accepted")]
+pub(crate) struct Restore {
+    #[command(flatten)]
+    repository: RepositoryArgs,
+    /// The profile of a store, or a directory that starts with `/` or `./` and receives the current objects as files.
+    #[arg(value_name = "TARGET", value_parser = parse_target)]
+    target: Target,
+    /// Restore the last snapshot up to this time, instead of the newest one.
+    ///
+    /// Give a duration ago such as `3d`, a day in UTC such as `2026-01-31`, a timestamp such as `2026-01-31T09:00:00+01:00`,
+    /// or the ID of a snapshot.
+    #[arg(long, value_name = "TIME", value_parser = parse_selector)]
+    at: Option<Selector>,
+    /// Restore only this bucket, or only its objects with this prefix.
+    #[arg(long, value_name = "BUCKET[/PREFIX]")]
+    only: Option<String>,
+    /// Replace the objects, their tags and ACLs, and the K2V items that have changed since the snapshot.
+    #[arg(long)]
+    overwrite: bool,
+    /// Also restore the settings of existing buckets and, without --only, the access keys, policies and permissions.
+    ///
+    /// Restoring keys requires a node of the target on this machine. With --overwrite, it undoes later changes to those keys,
+    /// including their deletion. Newer keys stay.
+    #[arg(long)]
+    settings: bool,
+    /// Report what would be restored, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    transfer: TransferArgs,
+}
+
+#[derive(Debug, Clone)]
+enum Target {
+    Profile(String),
+    Directory(PathBuf),
+}
+
+impl Restore {
+    pub(super) fn run(self) -> CliResult {
+        let outcome = block_on(self.restore())?;
+        print(self.transfer.json, &outcome, || {
+            format_report(&outcome.report, "restore")
+        })?;
+        require_complete(outcome.report).map(drop)
+    }
+
+    async fn restore(&self) -> Result<Outcome, Failure> {
+        let mut options = Options {
+            dry_run: self.dry_run,
+            overwrite: self.overwrite,
+            ledger_directory: ledger_directory(),
+            ..self.transfer.options()?
+        };
+        // An object that replaces a newer one cannot get its old time back.
+        options.accepted.insert(Loss::ModificationTimes);
+        let only = self
+            .only
+            .as_deref()
+            .map(|only| only.split_once('/').unwrap_or((only, "")));
+        let scope = Scope {
+            bucket: only.map(|(bucket, _)| bucket.to_owned()),
+            prefix: only.unwrap_or_default().1.to_owned(),
+            with_settings: self.settings,
+        };
+        let backup = self.repository.start(options).await?;
+        let log = |finding: &Finding| note(format_finding(finding).trim_start());
+        let mut restore = backup
+            .select(self.at.as_ref().unwrap_or(&Selector::Newest), scope, log)
+            .await?;
+        note(format!(
+            "Using snapshot {} of {}.",
+            restore.summary.id,
+            utc_time(restore.summary.time_ms)
+        ));
+        match (&self.only, self.settings, restore.configuration().is_empty()) {
+            (None, true, true) => backup.note("The snapshot has no access keys, policies or permissions."),
+            (None, false, false) => backup.note("--settings also restores the access keys, policies and permissions."),
+            _ => {}
+        }
+        let work = async {
+            match &self.target {
+                Target::Profile(name) => self.write_store(&backup, &mut restore, name).await,
+                Target::Directory(root) => self.write_directory(&backup, &restore, root).await,
+            }
+        };
+        self.transfer
+            .supervise(Box::pin(work), &|| backup.progress(), &|| backup.interrupt())
+            .await??;
+        Ok(Outcome {
+            snapshot: Some(restore.summary),
+            report: backup.report(),
+        })
+    }
+
+    fn includes_configuration(&self, restore: &backup::Restore) -> bool {
+        self.settings && self.only.is_none() && !restore.configuration().is_empty()
+    }
+
+    async fn write_store(&self, backup: &Backup, restore: &mut backup::Restore, name: &str) -> CliResult {
+        let profile = Profile::load(name)?;
+        let journal = restore.journal(&profile);
+        restore.exported_policies = configuration::bucket_policies(restore.configuration());
+        let target = configuration::Target {
+            backup,
+            profile: &profile,
+            journal: &journal,
+            overwrites: self.overwrite,
+        };
+        let includes_configuration = self.includes_configuration(restore);
+        if includes_configuration {
+            let stage = match self.dry_run {
+                true => Stage::DryRun,
+                false => Stage::BeforeObjects,
+            };
+            restore.new_ids = target.apply(restore, stage).await?;
+        }
+        let mut is_finished = restore.write_store(&profile, &journal).await;
+        if includes_configuration && !self.dry_run {
+            is_finished &= backup.report().losses.iter().all(|loss| loss.name != Loss::Conflicts);
+            if !is_finished {
+                backup.note("Quotas and public access are applied only once everything is restored without conflicts.");
+            } else if let Err(error) = target.apply(restore, Stage::AfterObjects).await {
+                backup.fail(error);
+                is_finished = false;
+            }
+        }
+        if is_finished {
+            journal.close();
+        }
+        Ok(())
+    }
+
+    async fn write_directory(&self, backup: &Backup, restore: &backup::Restore, root: &Path) -> CliResult {
+        if self.dry_run {
+            restore.write_directory(root).await;
+            return Ok(());
+        }
+        let error =
+            |cause: io::Error| format!("cannot write to {}: {cause}; check the path and its disk", quoted(root));
+        if !root.is_dir() {
+            std::fs::create_dir(root).map_err(error)?;
+        }
+        let directory = File::open(root).map_err(error)?;
+        if self.includes_configuration(restore) {
+            let path = root.join(CONFIGURATION_DIRECTORY);
+            configuration::write(restore.configuration(), &path)?;
+            backup.note(&format!(
+                "The directory {} contains unencrypted secrets.",
+                quoted(&path)
+            ));
+        }
+        restore.write_directory(root).await;
+        if let Err(cause) = rustix::fs::syncfs(directory) {
+            backup.fail(error(cause.into()));
+        }
+        Ok(())
+    }
+}
+
+fn parse_target(text: &str) -> Result<Target, String> {
+    match Address::parse(text) {
+        Ok(Address::Directory(path)) => Ok(Target::Directory(path)),
+        _ if text.is_empty() || text.contains('/') => {
+            Err("expected a profile, or a directory that starts with / or ./; select a bucket with --only".to_owned())
+        }
+        _ => Ok(Target::Profile(text.to_owned())),
+    }
+}
+
+fn parse_selector(text: &str) -> Result<Selector, String> {
+    let unix_s = |time: OffsetDateTime| u64::try_from(time.unix_timestamp()).unwrap_or(0);
+    let is_hex = |part: &str| part.len() >= 8 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if text
+        .split_once('-')
+        .is_some_and(|(number, suffix)| is_hex(number) && is_hex(suffix))
+    {
+        return Ok(Selector::Id(text.to_ascii_lowercase()));
+    } else if let Ok(ago_s) = seconds(text) {
+        return Ok(Selector::Time(unix_s(OffsetDateTime::now_utc()).saturating_sub(ago_s)));
+    }
+    let time = OffsetDateTime::parse(text, &Rfc3339)
+        .or_else(|_| OffsetDateTime::parse(&format!("{text}T23:59:59Z"), &Rfc3339));
+    let expected = "expected a duration such as 3d, a day such as 2026-01-31, a timestamp such as 2026-01-31T09:00:00Z, or \
+                    an ID from `trellis backup snapshots`";
+    Ok(Selector::Time(unix_s(time.map_err(|_| expected)?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn day_selects_its_end_and_time_requires_an_offset() {
+        assert!(matches!(parse_selector("1970-01-01"), Ok(Selector::Time(86_399))));
+        assert!(matches!(parse_selector(&utc_time(5999)), Ok(Selector::Time(5))));
+        assert!(matches!(parse_selector("00000012-9f3a6b1d"), Ok(Selector::Id(_))));
+        assert!(parse_selector("2026-01-31T09:00:00").is_err() && parse_selector("3").is_err());
+    }
+}

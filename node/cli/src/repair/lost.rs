@@ -1,0 +1,221 @@
+//! `trellis repair lost`.
+
+use clap::Args;
+use trellis_admin::{LinkState, NodeRole, NodeStatus};
+use trellis_cluster::{
+    AffectedBucket, AffectedRange, LossReport, LostObject, LostObjects, NeededDisk, UnreadableObjects,
+};
+
+use crate::CliResult;
+use crate::names::Names;
+use crate::terminal::admin::AdminArgs;
+use crate::terminal::output::note;
+
+const INCOMPLETE: &str =
+    "This report is incomplete, because the recovery from a forced layout is in progress; see `trellis status`.";
+
+/// List the objects and incomplete multipart uploads that need a block which no node has, and the corrupt objects,
+/// K2V items and other records of which no node has an intact copy. Reading them fails.
+/// Objects that an unreachable node or a missing disk may have are listed separately, as unreadable.
+/// After a forced layout, also list missing objects and the affected key ranges.
+///
+/// Lost blocks are detected by anti-entropy repair. To detect them immediately after a failure, run `trellis repair
+/// compare --wait` on each node. Corrupt records are detected by reads and by `trellis repair scrub`.
+/// After a forced layout, the nodes check all objects, and `trellis status` shows the progress.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trellis repair lost --data /var/lib/trellis
+  trellis repair lost --json | jq -r '.objects[] | [.bucket, .key] | @tsv'")]
+pub(crate) struct LostList {
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+impl LostList {
+    pub(super) fn run(self) -> CliResult {
+        let admin = self.admin;
+        admin.with_node(async |mut node| {
+            let report: LossReport = node.get("/v1/lost").await?;
+            let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
+            let is_connected = |node: &NodeStatus| matches!(node.state, LinkState::ThisNode | LinkState::Connected);
+            if (nodes.iter()).any(|node| node.role == NodeRole::Storage && !is_connected(node)) {
+                note("Some storage nodes are unreachable. Objects in partitions without a quorum are not listed.");
+            }
+            admin.print(&report, |report| format_report(report, &Names::of(&nodes)))
+        })
+    }
+}
+
+fn format_report(report: &LossReport, names: &Names<'_>) -> String {
+    let unreadable = format_unreadable(report, names);
+    let corrupt = format_corrupt(report);
+    let shows_blocks = unreadable.is_none() && corrupt.is_none() || !report.blocks.objects.is_empty();
+    let sections = [
+        shows_blocks.then(|| format_lost(&report.blocks)),
+        corrupt,
+        unreadable,
+        format_missing(report),
+        format_affected(report),
+        report.is_incomplete.then(|| INCOMPLETE.to_owned()),
+    ];
+    sections.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
+}
+
+/// The objects and records that are not known to be lost.
+fn format_unreadable(report: &LossReport, names: &Names<'_>) -> Option<String> {
+    let mut lines = Vec::new();
+    for group in &report.unreadable {
+        lines.push(format!("Unreadable without {}:", holders(group, names)));
+        let objects = &group.objects;
+        lines.extend(
+            objects
+                .objects
+                .iter()
+                .map(|object| format!("  {}", lost_object(object))),
+        );
+        lines.extend((objects.more > 0).then(|| format!("  and about {} more", objects.more)));
+    }
+    let mut rows = report.corrupt.iter().filter(|row| !row.is_confirmed).peekable();
+    if rows.peek().is_some() {
+        lines.push("Unreadable, because they are corrupt on the reachable nodes:".to_owned());
+        lines.extend(rows.map(|row| format!("  {} (an unreachable node may have a copy)", row.description)));
+    }
+    if lines.is_empty() {
+        return None;
+    }
+    lines.push(
+        "These are not known to be lost. Do not delete them, and keep the disks of those nodes. Start the node, even if it \
+         was replaced, or mount the disk. Upgrade a replaced node before you start it, because 0.3.0 and earlier then \
+         erase their data. If only its disk is readable, run `trellis repair import-blocks`. If that has failed too, see \
+         docs/operate/disaster-recovery.md."
+            .to_owned(),
+    );
+    Some(lines.join("\n"))
+}
+
+fn holders(group: &UnreadableObjects, names: &Names<'_>) -> String {
+    let disk = |disk: &NeededDisk| match &disk.directory {
+        Some(directory) => format!("disk {directory} of node {}", names.with_id(&disk.node)),
+        None => format!("a disk of node {}", names.with_id(&disk.node)),
+    };
+    let nodes = group.nodes.iter().map(|id| format!("node {}", names.with_id(id)));
+    Vec::from_iter(nodes.chain(group.disks.iter().map(disk))).join(" or ")
+}
+
+fn format_lost(lost: &LostObjects) -> String {
+    if lost.objects.is_empty() {
+        return "no objects with lost blocks are known".to_owned();
+    }
+    let mut lines: Vec<String> = lost.objects.iter().map(lost_object).collect();
+    if lost.more > 0 {
+        lines.push(format!(
+            "and about {} more, which will be listed once these are restored or deleted",
+            lost.more
+        ));
+    }
+    lines.push(
+        "\nFirst bring back any offline node or missing disk. That includes a node that was removed or replaced, but \
+         upgrade it before you start it, because 0.3.0 and earlier then erase their data. If only its disk is readable, \
+         or it was declared lost, run `trellis repair import-blocks`. That also finds intact files in a node's `damaged` \
+         directory. Restore the objects from a backup, or delete them, \
+         only if they are still listed then. For an incomplete multipart upload, upload the parts again, or abort it by \
+         its upload ID."
+            .to_owned(),
+    );
+    lines.join("\n")
+}
+
+fn format_corrupt(report: &LossReport) -> Option<String> {
+    let mut rows = report.corrupt.iter().filter(|row| row.is_confirmed).peekable();
+    rows.peek()?;
+    let mut lines = vec!["Corrupt, without an intact copy:".to_owned()];
+    lines.extend(rows.map(|row| format!("  {}", row.description)));
+    if report.corrupt_is_truncated {
+        lines.push("  and more, which will be listed once these are restored or deleted".to_owned());
+    }
+    lines.push(
+        "If a node is offline, start it first. Upgrade a removed or replaced node before that, because 0.3.0 and earlier \
+         then erase their data. Otherwise overwrite objects and items from a backup, or delete them; see \
+         docs/operate/corrupt-files.md."
+            .to_owned(),
+    );
+    Some(lines.join("\n"))
+}
+
+fn format_missing(report: &LossReport) -> Option<String> {
+    if report.missing.is_empty() && !report.missing_is_truncated {
+        return None;
+    }
+    let mut lines = vec!["These objects have blocks, but a forced layout has lost their metadata:".to_owned()];
+    for object in &report.missing {
+        lines.push(format!("  {:?} in {}", object.key, bucket(object.bucket.as_deref())));
+    }
+    if report.missing_is_truncated {
+        lines.push("  and more, which will be listed once these are restored or deleted".to_owned());
+    }
+    lines.push(
+        "Restore them from a backup, or delete their keys to accept the loss. An upload that was interrupted can appear here \
+         too."
+            .to_owned(),
+    );
+    Some(lines.join("\n"))
+}
+
+fn format_affected(report: &LossReport) -> Option<String> {
+    let mut lines: Vec<String> = report.affected_buckets.iter().flat_map(affected_parts).collect();
+    if !lines.is_empty() {
+        let heading =
+            "Compare these with a backup. Their partitions lost a majority, and not every loss leaves a trace:";
+        lines.insert(0, heading.to_owned());
+    }
+    if report.may_lack_buckets {
+        lines.push(
+            "The list of buckets lost its majority too, or was restored, so entire buckets can be missing.".to_owned(),
+        );
+    }
+    (!lines.is_empty()).then(|| lines.join("\n"))
+}
+
+fn affected_parts(affected: &AffectedBucket) -> Vec<String> {
+    let items = affected.affects_items.then(|| "K2V items".to_owned());
+    let parts = affected.ranges.iter().map(affected_range).chain(items);
+    let (bucket, layout) = (bucket(affected.bucket.as_deref()), affected.layout);
+    parts
+        .map(|part| format!("  {bucket}, layout {layout}: {part}"))
+        .collect()
+}
+
+fn affected_range(range: &AffectedRange) -> String {
+    let keys = match (range.from.as_str(), &range.to) {
+        ("", None) => "all keys".to_owned(),
+        ("", Some(to)) => format!("keys before {to:?}"),
+        (from, None) => format!("keys from {from:?}"),
+        (from, Some(to)) => format!("keys from {from:?} and before {to:?}"),
+    };
+    match range.has_surviving_replica {
+        true => format!("{keys} (recent changes can be lost)"),
+        false => format!("{keys} (no replica survived)"),
+    }
+}
+
+fn bucket(name: Option<&str>) -> String {
+    match name {
+        Some(name) => format!("bucket {name:?}"),
+        None => "a bucket whose name cannot be read now".to_owned(),
+    }
+}
+
+fn lost_object(object: &LostObject) -> String {
+    let parts: Vec<String> = object.parts.iter().map(u16::to_string).collect();
+    let parts = match parts.as_slice() {
+        [] => String::new(),
+        [part] => format!(", part {part}"),
+        several => format!(", parts {}", several.join(", ")),
+    };
+    let id = object
+        .upload_id
+        .as_ref()
+        .map_or_else(String::new, |id| format!(", upload id {id}"));
+    format!("{}{parts}{id}", object.describe(usize::MAX))
+}

@@ -1,0 +1,159 @@
+//! `trellis dev`.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use clap::Args;
+use trellis_cluster::events::WebhookConfig;
+use trellis_cluster::trace::{TRACE_MAX_BYTES, TraceSettings};
+use trellis_config::variables::{REGION, Variables};
+use trellis_config::{AdminListen, parse_admin_listen, parse_listen, partitions};
+use trellis_env::audit::QUIET_FILTER;
+use trellis_env::logging::LogFormat;
+use trellis_env::{Env, boxed};
+use trellis_s3api::front::ANY_REGION;
+
+use super::{LogOptions, Signals, runtime};
+use crate::CliResult;
+use crate::start::dev::{DevCluster, DevOptions, NODES_MAX};
+use crate::start::node::Settings;
+use crate::terminal::admin::{DATA_VARIABLE, default_data, path_variable};
+use crate::terminal::durations::{SECONDS, count_or_duration};
+use crate::terminal::output::{print_line, quoted};
+
+/// A small reserve of free space, because a development cluster shares its disk with other applications.
+const MIN_FREE_BYTES: u64 = 64 << 20;
+
+/// Run a complete cluster in this process, for evaluation and testing.
+///
+/// The first start creates an access key. DIR/credentials.env, DIR/endpoints.txt and DIR/k2v-endpoints.txt contain the
+/// connection details. All acknowledged writes survive a restart, even after a crash.
+///
+/// TRELLIS_ACCESS_KEY_ID and TRELLIS_SECRET_ACCESS_KEY choose the access key, and TRELLIS_BUCKETS lists buckets to create
+/// for it, separated by commas.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trellis dev                          one node at http://127.0.0.1:3900
+  trellis dev --nodes 3                three nodes on ports 3900 to 3902
+  trellis dev --data /tmp/try --s3 127.0.0.1:9000
+  trellis dev --tls --website          enable HTTPS and serve buckets as websites
+  TRELLIS_BUCKETS=photos trellis dev   also create a bucket
+  trellis dev --lifecycle-day 10       run a month of lifecycle rules in five minutes
+
+  set -a; . DIR/credentials.env; set +a; aws s3 mb s3://first")]
+pub(crate) struct Dev {
+    /// The number of nodes. The default is the number already in DIR, or 1.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
+    nodes: Option<u16>,
+    /// The number of partitions of a new cluster, a power of two. The default is 256, or 512 for more than 25 nodes.
+    #[arg(long, value_name = "N", value_parser = partitions::parse)]
+    partitions: Option<u32>,
+    /// The directory for all data. The default is TRELLIS_DATA or, if that is unset, trellis-dev in the user's data
+    /// directory.
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// The S3 address of the first node. The other nodes use the following ports.
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:3900", value_parser = parse_listen)]
+    s3: SocketAddr,
+    /// The K2V address of the first node. The other nodes use the following ports. The default is port 3940 on the S3
+    /// address, or any free ports if S3 is not on its default port.
+    #[arg(long, value_name = "ADDR", value_parser = parse_listen)]
+    k2v: Option<SocketAddr>,
+    /// Also serve buckets as websites, at http://BUCKET.localhost:3980 unless ADDR specifies another port.
+    #[arg(long, value_name = "ADDR", num_args = 0..=1, default_missing_value = "127.0.0.1:3980", value_parser = parse_listen)]
+    website: Option<SocketAddr>,
+    /// The address of the first node's console and admin API, or `off`. The default is 127.0.0.1:3904, or any free port
+    /// if S3 is not on its default port.
+    #[arg(long, value_name = "ADDR", value_parser = parse_admin_listen)]
+    admin: Option<AdminListen>,
+    /// Enable TLS, with a certificate that is generated in DIR.
+    #[arg(long)]
+    tls: bool,
+    /// The length of a day for lifecycle rules, in seconds. Use this to test rules quickly.
+    #[arg(long, value_name = "SECONDS", value_parser = |text: &str| count_or_duration(text, SECONDS, 86_400))]
+    lifecycle_day: Option<u64>,
+    /// Write a protocol trace to this directory, for `trellis-model replay DIR`.
+    #[arg(long, value_name = "DIR")]
+    trace: Option<PathBuf>,
+    /// The percentage of rows, listing pages, blocks and partition syncs to trace.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u8).range(1..=100))]
+    trace_percent: u8,
+    /// A webhook that can receive event notifications; see docs/use/event-notifications.md. Can be repeated.
+    #[arg(long, value_name = "NAME=URL", value_parser = WebhookConfig::parse)]
+    webhook: Vec<WebhookConfig>,
+    #[command(flatten)]
+    log: LogOptions,
+}
+
+impl Dev {
+    pub(crate) fn run(self) -> CliResult {
+        self.log.start(QUIET_FILTER, LogFormat::Human)?;
+        let data_dir = self.data.clone().or_else(|| path_variable(DATA_VARIABLE));
+        let data_dir = data_dir.map_or_else(default_data, Ok)?;
+        let options = DevOptions {
+            nodes: self.nodes,
+            data: std::path::absolute(data_dir)?,
+            s3: self.s3,
+            website: self.website,
+            admin: self.admin,
+            tls: self.tls,
+        };
+        let mut settings = Settings::default();
+        let region = Variables::from_environment().value(REGION)?;
+        settings.front.region = region.unwrap_or_else(|| ANY_REGION.to_owned());
+        settings.rows.min_free_bytes = MIN_FREE_BYTES;
+        settings.lifecycle_day_ms = self.lifecycle_day.map(|seconds| seconds * 1000);
+        settings.webhooks = self.webhook;
+        settings.trace = self.trace.map(|directory| TraceSettings {
+            folder: directory,
+            max_bytes: TRACE_MAX_BYTES,
+            percent: self.trace_percent,
+        });
+        runtime()?.block_on(serve(options, self.k2v, self.partitions, settings))
+    }
+}
+
+#[boxed(?Send)]
+async fn serve(options: DevOptions, k2v: Option<SocketAddr>, partitions: Option<u32>, settings: Settings) -> CliResult {
+    let mut signals = Signals::listen()?;
+    let env = Env::real();
+    let start = DevCluster::start_with(&env, &options, k2v, partitions, &settings);
+    let Some(started) = signals.run_until_signal(start).await else {
+        return Ok(());
+    };
+    let cluster = started?;
+    print_line(introduction(&cluster, &options, settings.front.reported_region()));
+    signals.wait_then_stop(cluster.failure(), cluster.stop()).await
+}
+
+fn introduction(cluster: &DevCluster, options: &DevOptions, region: &str) -> String {
+    let nodes = match cluster.len() {
+        1 => "1 node".to_owned(),
+        nodes => format!("{nodes} nodes"),
+    };
+    let credentials = quoted(&cluster.credentials);
+    let websites = cluster.websites.as_ref().map(|url| format!("\n  websites     {url}"));
+    let console = cluster.console.as_ref().map(|url| format!("\n  console      {url}"));
+    format!(
+        "Trellis is ready: {nodes}, data in {data}
+
+  S3           {endpoints}  (region {region})
+  K2V          {k2v}{websites}{console}
+  credentials  {credentials}
+
+Try it with the AWS CLI:
+
+  set -a; . {credentials}; set +a
+  aws s3 mb s3://first
+  aws s3 cp FILE s3://first/
+  aws s3 ls s3://first/
+
+Press Ctrl-C to stop. All data is kept for the next start.",
+        websites = websites.unwrap_or_default(),
+        console = console.unwrap_or_default(),
+        data = quoted(&options.data),
+        k2v = cluster.k2v_endpoints.join(" "),
+        endpoints = cluster.endpoints.join(" "),
+    )
+}

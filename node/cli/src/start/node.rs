@@ -1,0 +1,490 @@
+//! Assembles a complete node: storage, replica, peer connections, coordinator, object store, S3 server and admin API.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::TcpListener;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use trellis_admin::metrics::{self, Metrics};
+use trellis_admin::{self as admin, AdminContext, AdminServer, Disks, MeasuredFolders, NodeComponents, SocketError};
+use trellis_cluster::events::EventsError;
+use trellis_cluster::folder::{FolderError, NodeFolder, NodeName, check_rows};
+use trellis_cluster::peers::active_layouts::needed_by_layouts;
+use trellis_cluster::trace::{TraceFiles, TraceSettings};
+use trellis_cluster::{self as cluster, Coordinator, LayoutsError, PeerLogs, ReplicaService};
+use trellis_config::BandwidthConfig;
+use trellis_config::membership::discovery::Announcer;
+use trellis_config::membership::joining::Invitations;
+use trellis_config::membership::{Hint, Membership, MembershipConfig};
+use trellis_config::shared::{ListenAddresses, SharedSettings};
+use trellis_env::advice::advice;
+use trellis_env::{Boxed, Env, audit, seeded};
+use trellis_link::{ClusterSecret, Mesh, MeshConfig, Network};
+use trellis_s3api::budget;
+use trellis_s3api::port::Port;
+use trellis_s3api::settings::lifecycle::DAY_MS;
+use trellis_spec::layout::Layout;
+use trellis_spec::quorum::NodeId;
+use trellis_storage::{BlockFiles, BlockSetup, Compression, DiskRows, DiskWatch, OpenError, RowsError};
+use trellis_store::assembly::{AssembledNode, NodeBuilder, NodeParts};
+use trellis_store::{ClusterStore, SecretEvidence, SecretWrapping};
+
+use super::keychain_file::KeychainFile;
+pub use super::listening::listen;
+use super::provisional::Provisional;
+use super::secret_check::check_fingerprint;
+use super::{keychain_restore, listening};
+use crate::start::front::{self, ExtraPorts, Ports, ServerTask};
+pub use trellis_admin::metrics::MetricsPort;
+pub use trellis_config::settings::Settings;
+
+/// 1 January 2025. A clock that shows an earlier time has never been set.
+const CLOCK_MIN_US: u64 = 1_735_689_600_000_000;
+
+/// Everything that a node needs to start.
+pub struct Setup {
+    /// The data directory.
+    pub folder: NodeFolder,
+    /// The initial layout of the cluster.
+    pub layout: Layout,
+    /// The seed addresses from which peers are discovered. They may include this node.
+    pub addresses: Vec<Hint>,
+    /// The address that peers should connect to, if it differs from the one that they would infer.
+    pub advertise: Option<String>,
+    /// The secret that all nodes of the cluster share.
+    pub cluster_secret: ClusterSecret,
+    /// The listener for peer connections.
+    pub link: TcpListener,
+    /// The listeners for clients.
+    pub s3: Ports,
+    /// The listener for Prometheus, if metrics are enabled.
+    pub metrics: Option<MetricsPort>,
+    /// The limits and other settings.
+    pub settings: Settings,
+}
+
+/// Why a node did not start. Its stored data is unchanged.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The data directory cannot be used.
+    #[error(transparent)]
+    Folder(#[from] FolderError),
+    /// The row store or the block files cannot be opened.
+    #[error(transparent)]
+    Storage(#[from] OpenError),
+    /// The layouts in the row store cannot be used.
+    #[error(transparent)]
+    Layouts(#[from] LayoutsError),
+    /// Event notifications cannot be set up.
+    #[error(transparent)]
+    Events(#[from] EventsError),
+    /// The admin API cannot be served.
+    #[error(transparent)]
+    Admin(#[from] SocketError),
+    /// The layout lists this node's key with another disk ID.
+    #[error(
+        "the layout lists this node's key with a different disk ID than that of its data directory ({0}), so the \
+         directory does not contain the node's original data. A node that lost its data cannot resume its role. If \
+         the disk is not mounted, mount it; if the data is lost, create a new node with `trellis node init` in a \
+         new directory, and keep this one. If the ID was mistyped, correct it to the one shown here"
+    )]
+    OtherDisk(Box<NodeName>),
+    /// The address of the peer listener cannot be determined.
+    #[error("cannot determine the address of the peer listener: {0}")]
+    Address(std::io::Error),
+    /// The trace cannot be written.
+    #[error("cannot write a trace to {folder}: {source}{}", advice(source))]
+    Trace {
+        /// The trace directory.
+        folder: PathBuf,
+        /// The I/O error.
+        source: std::io::Error,
+    },
+    /// The thread that monitors the block directories cannot be started.
+    #[error("cannot start a thread: {0}")]
+    Thread(std::io::Error),
+    /// The clock was never set.
+    #[error("the system clock shows a time before 2025; set the clock, or wait for time synchronisation")]
+    Clock,
+    /// An address cannot be listened on.
+    #[error("cannot listen on {address} for {purpose}: {source}; {}", listening::advice(source))]
+    Listen {
+        /// The address.
+        address: SocketAddr,
+        /// The purpose of the listener, such as `S3`.
+        purpose: &'static str,
+        /// The I/O error.
+        source: std::io::Error,
+    },
+}
+
+/// A running node. Dropping it stops it as a crash would.
+pub struct Node {
+    context: AdminContext,
+    mesh: Arc<Mesh>,
+    rows: Arc<DiskRows>,
+    server: ServerTask,
+    stop: DropGuard,
+    admin: AdminServer,
+    trace: Option<TraceFiles>,
+    _watch: DiskWatch,
+    /// Declared last, so that the lock on the data directory is released last.
+    data_dir: NodeFolder,
+}
+
+impl Node {
+    /// Opens the node's storage and starts serving. The node reports itself as not ready until [`Node::mark_ready`] is
+    /// called.
+    pub fn start(env: &Env, setup: Setup) -> Result<Self, StartError> {
+        Self::start_with_k2v(env, setup, None)
+    }
+
+    /// Like [`Node::start`], and also serves the K2V API if there is a port for it.
+    pub fn start_with_k2v(env: &Env, setup: Setup, k2v: Option<Port>) -> Result<Self, StartError> {
+        let shared = (SharedSettings::of_runtime(&setup.settings), ListenAddresses::default());
+        let extra_ports = ExtraPorts { https: None, k2v };
+        Self::start_with(env, setup, extra_ports, &BandwidthConfig::default(), shared)
+    }
+
+    pub(crate) fn start_with(
+        env: &Env,
+        setup: Setup,
+        extra_ports: ExtraPorts,
+        bandwidth: &BandwidthConfig,
+        (shared_settings, listeners): (SharedSettings, ListenAddresses),
+    ) -> Result<Self, StartError> {
+        let Setup {
+            folder: data_dir,
+            layout,
+            addresses,
+            advertise,
+            cluster_secret,
+            link: peer_listener,
+            s3: ports,
+            metrics,
+            mut settings,
+        } = setup;
+        seeded::log_selected_bug();
+        let name = data_dir.name();
+        check(env.clock.wall_us(), &name, &layout)?;
+        if layout.members.iter().all(|member| member.key != name.key.0) {
+            tracing::info!(id = %name, "the initial layout does not include this node");
+        }
+        if !data_dir.log().exists() {
+            DiskRows::check_space_for_new_store(data_dir.folder.path(), &settings.rows)?;
+        }
+        data_dir.record_first_layout(&layout.hash())?;
+        let storage_dir = &data_dir.folder;
+        check_rows(storage_dir.path())?;
+        // Set if this node was created unattended, perhaps only because the real node's disk was not mounted.
+        let provisional = Provisional::load(storage_dir.path())?;
+        let unrecorded_secret = check_fingerprint(storage_dir.path(), &cluster_secret)?;
+        let (rows, open_report) = DiskRows::open(storage_dir, settings.rows.clone(), env.random.clone())?;
+        data_dir.mark_rows_created()?;
+        let rows = Arc::new(rows);
+        let compresses = settings.blocks.compression != Compression::None;
+        let blocks = BlockSetup {
+            node: name.disk,
+            folders: settings.block_folders,
+            min_free_bytes: settings.rows.min_free_bytes,
+            config: settings.blocks,
+        };
+        let blocks = Arc::new(BlockFiles::open(storage_dir, &blocks, env.random.as_ref())?);
+        tracing::info!(
+            id = %name,
+            start = open_report.start_counter,
+            commits = open_report.commit_counter,
+            "storage opened"
+        );
+        audit::log_queued(storage_dir.path());
+        let status_interval = Duration::from_millis(settings.limits.greet_interval_ms);
+        let limits = &settings.limits;
+        budget::share_buffer_memory((limits.blocks_in_flight_bytes).saturating_add(limits.download_ahead_bytes));
+        let cluster_id = layout.hash();
+        let parts = NodeParts {
+            id: name.id(),
+            key: name.key,
+            layout,
+            rows: rows.clone(),
+            opened: open_report,
+            blocks: blocks.clone(),
+            peer_logs: Arc::new(PeerLogs::load(data_dir.peers()).map_err(FolderError::from)?.into()),
+            limits: settings.limits,
+        };
+        let builder = NodeBuilder::open(env, parts)?;
+        builder.replica().bandwidth.configure(bandwidth.background_bytes_per_s);
+        let disk_percent = u8::try_from(bandwidth.background_disk_percent).unwrap_or(u8::MAX);
+        builder.replica().repairs().disk_share.configure(disk_percent);
+        let keychain_file = KeychainFile {
+            env: env.clone(),
+            data_dir: storage_dir.path().to_owned(),
+            configured: cluster_secret.clone(),
+        };
+        keychain_restore::run(&keychain_file, &rows, builder.replica()).inspect_err(|_| drop(rows.close()))?;
+        let keychain = keychain_file.open(&rows).map_err(FolderError::from)?;
+        let wrapping = SecretWrapping::with_keychain(keychain.clone());
+        let verified =
+            unrecorded_secret.map(|secret| secret.verify(SecretEvidence::local(builder.replica(), &wrapping)));
+        let unverified_secret = verified.transpose().inspect_err(|_| drop(rows.close()))?.flatten();
+        let trace = start_trace(env, name.id(), settings.trace.as_ref())?;
+        let recorder = trace.as_ref().map(TraceFiles::recorder);
+        let disks = Disks {
+            rows: rows.clone(),
+            blocks: blocks.clone(),
+            data: storage_dir.path().to_owned(),
+            min_free_bytes: settings.rows.min_free_bytes,
+        };
+        let disks = admin::DiskMonitor::new(env, disks);
+        let region = settings.front.reported_region().to_owned();
+        let builder = builder
+            .with_recorder(recorder)
+            .with_disks(disks.reporter())
+            .with_webhooks(settings.webhooks.clone(), region.clone())
+            .with_lifecycle_day(settings.lifecycle_day_ms.unwrap_or(DAY_MS));
+        let membership_config = MembershipConfig {
+            name,
+            listen: peer_listener.local_addr().map_err(StartError::Address)?,
+            advertise,
+            configured: addresses,
+            file: data_dir.contacts(),
+        };
+        let membership = Membership::open(env.clone(), membership_config);
+        membership.set_settings(shared_settings, listeners);
+        let data_path = storage_dir.path().to_owned();
+        let invitations = Invitations::open(
+            env.clone(),
+            data_path,
+            name,
+            cluster_secret.clone(),
+            region,
+            builder.replica().layouts().clone(),
+        );
+        invitations.use_keychain(keychain.clone());
+        let attach = |service: ReplicaService| {
+            let config = MeshConfig {
+                env: env.clone(),
+                identity: data_dir.identity.clone(),
+                secret: cluster_secret,
+                cluster: cluster_id,
+                listener: peer_listener,
+                peers: membership.peers(),
+                service: membership.wrap_service(Arc::new(service)),
+                host: Some(Announcer::new(invitations.clone(), membership.clone())),
+                timing: settings.timing,
+            };
+            let mesh = Mesh::start_with_keychain(config, keychain);
+            (mesh.clone() as Arc<dyn Network>, mesh)
+        };
+        let (node, mesh) = builder.connect(wrapping, attach)?;
+        let (peer_trust, coordinator, store) = (node.trust.clone(), node.coordinator.clone(), node.store.clone());
+        coordinator.uplink.set_deduplicates(bandwidth.deduplicate_uploads);
+        coordinator.uplink.set_compresses(compresses);
+        let watch = watch_block_directories(&blocks, &coordinator)?;
+        let stop = CancellationToken::new();
+        if let Some(guard) = provisional.map(|provisional| provisional.guard(env, &mesh, &peer_trust)) {
+            spawn_worker(env, "provisional", &stop, guard);
+        }
+        for (name, worker) in node.workers(Arc::new(|_| {})) {
+            spawn_worker(env, name, &stop, worker);
+        }
+        spawn_worker(
+            env,
+            "probes",
+            &stop,
+            disks.clone().probe_on_request(coordinator.clone()),
+        );
+        spawn_worker(env, "disks", &stop, disks.run());
+        let removal_log = admin::log_removal(env.clone(), peer_trust.clone(), coordinator.layouts().clone(), name);
+        spawn_worker(env, "removal", &stop, removal_log);
+        let needed_peers = needed_by_layouts(coordinator.layouts().clone());
+        let discovering = membership
+            .clone()
+            .run(mesh.clone(), status_interval, needed_peers, discovery_callback(node));
+        spawn_worker(env, "membership", &stop, discovering);
+        let withdrawal = membership.clone().yield_to_real_node(mesh.clone(), peer_trust.clone());
+        spawn_worker(env, "withdrawal", &stop, withdrawal);
+        let watching = membership.clone().watch_connections(mesh.clone());
+        spawn_worker(env, "connections", &stop, watching);
+        let exchange = membership.clone().exchange_settings(mesh.clone());
+        spawn_worker(env, "settings", &stop, exchange);
+        if let Some(secret) = unverified_secret {
+            spawn_worker(env, "secret", &stop, secret.verify_later(env.clone(), store.clone()));
+        }
+        let components = NodeComponents {
+            env: env.clone(),
+            store: store.clone(),
+            mesh: mesh.clone(),
+            rows: rows.clone(),
+            blocks,
+            standing: peer_trust,
+            opened: open_report,
+            coordinator,
+            membership,
+            invitations,
+            name,
+            folders: row_store_directories(&data_dir),
+            data_folder: storage_dir.path().to_owned(),
+            min_free_bytes: settings.rows.min_free_bytes,
+            console: ports.admin.as_ref().map(|admin| admin.url.clone()),
+            s3: settings
+                .public_url
+                .unwrap_or_else(|| extra_ports.https.as_ref().unwrap_or(&ports.s3).url()),
+        };
+        let context = AdminContext::with_ports(components, ports.website_url(), ports.certificates.clone());
+        spawn_worker(env, "warnings", &stop, admin::log_warnings(context.clone()));
+        spawn_worker(env, "notify", &stop, admin::notify::run(context.clone()));
+        spawn_worker(env, "join", &stop, admin::layout::join::run(context.clone()));
+        spawn_worker(env, "providers", &stop, context.identity().clone().refresh_providers());
+        let admin = admin::serve(env, storage_dir.path(), context.clone())?;
+        let request_metrics = Metrics::new(settings.front.rates.clone());
+        if let Some(port) = metrics {
+            let serving = metrics::serve(env.clone(), port, request_metrics.clone(), context.clone());
+            spawn_worker(env, "metrics", &stop, serving);
+        }
+        settings.front.webhooks = settings.webhooks.iter().map(|webhook| webhook.name.clone()).collect();
+        let front = front::configure(settings.front, env, &context, request_metrics);
+        let server = front::open(store, front, &context, ports, extra_ports, stop.child_token());
+        Ok(Node {
+            context,
+            mesh,
+            rows,
+            server,
+            stop: stop.drop_guard(),
+            admin,
+            trace,
+            _watch: watch,
+            data_dir,
+        })
+    }
+
+    /// The node's object store.
+    pub fn store(&self) -> &ClusterStore {
+        self.context.store()
+    }
+
+    /// The state that the admin API reports and operates on.
+    pub fn admin_context(&self) -> &AdminContext {
+        &self.context
+    }
+
+    /// The released name of [`Self::admin_context`].
+    #[doc(hidden)]
+    pub fn observer(&self) -> &AdminContext {
+        self.admin_context()
+    }
+
+    /// Marks the node as ready. From now on, `/health` reports the health of the cluster.
+    pub fn mark_ready(&self) {
+        self.context.enter_serving();
+    }
+
+    /// The released name of [`Self::mark_ready`].
+    #[doc(hidden)]
+    pub fn serving(&self) {
+        self.mark_ready();
+    }
+
+    /// Waits until the row store has failed. The node then serves nothing until it is restarted.
+    pub fn failure(&self) -> impl Future<Output = RowsError> + use<> {
+        let rows = self.rows.clone();
+        async move { rows.failure().await }
+    }
+
+    /// Stops accepting requests, waits for those in flight, and closes the storage.
+    pub async fn stop(self) {
+        self.context.enter_stopping();
+        self.server.close().await;
+        drop(self.stop);
+        drop(self.admin);
+        self.mesh.close().await;
+        let (rows, trace) = (self.rows, self.trace);
+        let clock = self
+            .context
+            .coordinator()
+            .replica
+            .peer_trust()
+            .map(|trust| trust.clock().clone());
+        let close = move || {
+            clock.iter().for_each(|clock| clock.record_at_shutdown(rows.as_ref()));
+            let closed = rows.close();
+            // Close the trace only once no row can change, and only if all rows are durable. Otherwise the next run of
+            // the node may start from an earlier state than the trace records.
+            if closed.is_ok() {
+                trace.into_iter().for_each(TraceFiles::close);
+            }
+            closed
+        };
+        match tokio::task::spawn_blocking(close).await {
+            Ok(Ok(())) => tracing::info!("stopped"),
+            Ok(Err(error)) => log_unclean_close(&error),
+            Err(error) => tracing::error!(%error, "failed to close the row store"),
+        }
+        drop(self.data_dir);
+    }
+}
+
+/// Starts writing a trace, if one is configured.
+fn start_trace(env: &Env, node: NodeId, settings: Option<&TraceSettings>) -> Result<Option<TraceFiles>, StartError> {
+    let Some(settings) = settings else { return Ok(None) };
+    let files = TraceFiles::start(node, env.random_u64(), settings);
+    files.map(Some).map_err(|source| StartError::Trace {
+        folder: settings.folder.clone(),
+        source,
+    })
+}
+
+/// Runs a background task until the node stops.
+fn spawn_worker(
+    env: &Env,
+    name: &'static str,
+    stop: &CancellationToken,
+    work: impl Future<Output = ()> + Send + 'static,
+) {
+    let (stop, work): (_, Boxed<'static, ()>) = (stop.clone(), Box::pin(work));
+    let task = async move {
+        // Workers can be cancelled at any point without losing data.
+        let _ = stop.run_until_cancelled(work).await;
+    };
+    env.spawner.spawn(name, Box::pin(task));
+}
+
+fn log_unclean_close(error: &RowsError) {
+    tracing::error!(%error, "the row store did not close cleanly; it will recover at the next start");
+}
+
+/// Checks that the clock has been set, and that the layout does not list this node's key with another disk ID.
+pub(crate) fn check(wall_us: u64, name: &NodeName, layout: &Layout) -> Result<(), StartError> {
+    if wall_us < CLOCK_MIN_US {
+        return Err(StartError::Clock);
+    }
+    match layout.members.iter().find(|member| member.key == name.key.0) {
+        Some(member) if member.disk != name.disk => Err(StartError::OtherDisk(Box::new(*name))),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Returns a callback that passes the nodes which the membership has discovered to the node.
+fn discovery_callback(node: AssembledNode) -> impl Fn(&[NodeName]) {
+    move |names| node.meet(&names.iter().map(|name| (name.id(), name.key)).collect::<Vec<_>>())
+}
+
+/// Monitors the block directories. When a disk disappears, its blocks are rechecked, so that they can be copied from
+/// other nodes.
+fn watch_block_directories(blocks: &BlockFiles, coordinator: &Arc<Coordinator>) -> Result<DiskWatch, StartError> {
+    let coordinator = Arc::downgrade(coordinator);
+    let on_change = move || {
+        if let Some(coordinator) = coordinator.upgrade() {
+            cluster::recheck_blocks(&coordinator.replica);
+        }
+    };
+    blocks.watch(on_change).map_err(StartError::Thread)
+}
+
+fn row_store_directories(data_dir: &NodeFolder) -> MeasuredFolders {
+    MeasuredFolders {
+        log: data_dir.log(),
+        index: data_dir.rows().join("index"),
+    }
+}

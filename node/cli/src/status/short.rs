@@ -1,0 +1,84 @@
+//! The status on a terminal: the verdict, the problems, the tolerance and one table of nodes.
+
+use trellis_admin::{LinkState, NodeRole, NodeStatus, NodeWork, Problem, Status, StatusReport, free_for_blocks};
+use trellis_cluster::Worker;
+
+use super::{own_role, protection, state, unassigned_nodes, verdict, work};
+use crate::names::Names;
+use crate::terminal::output::{bytes, short_id, table};
+
+pub(super) fn to_text(report: &StatusReport, options: &str) -> String {
+    let status = &report.status;
+    let names = Names::of(&status.nodes);
+    // A node without a role matters only while it is connected.
+    let is_shown = |node: &&NodeStatus| {
+        node.role != NodeRole::None || matches!(node.state, LinkState::ThisNode | LinkState::Connected)
+    };
+    let rows = status.nodes.iter().filter(is_shown).map(|node| row(node, status));
+    format!(
+        "health   {verdict}{problems}{protection}{work}\n\n{nodes}{own_role}{unassigned}",
+        verdict = verdict(status.overall.state),
+        problems = problems(&status.overall.problems),
+        protection = report.protection.as_ref().map_or_else(String::new, protection),
+        work = work::work(&copying(&status.work), &names),
+        nodes = table(["NODE", "ZONE", "HOST", "STATE", "LATENCY", "FREE"], rows),
+        own_role = own_role(status, options).map_or_else(String::new, |advice| format!("\nthis node {advice}")),
+        unassigned = unassigned_nodes(report, &names, options),
+    )
+}
+
+/// Lists the problems. A next step that several of them share follows the last one.
+fn problems(problems: &[Problem]) -> String {
+    let mut groups: Vec<Vec<&Problem>> = Vec::new();
+    for problem in problems {
+        match groups.iter_mut().find(|group| group[0].action == problem.action) {
+            Some(group) => group.push(problem),
+            None => groups.push(vec![problem]),
+        }
+    }
+    let mut text = String::new();
+    for group in groups {
+        text.extend(group.iter().map(|problem| format!("\n         - {}", problem.summary)));
+        text.extend(group[0].action.iter().map(|action| format!("\n           {action}")));
+    }
+    text
+}
+
+/// The work that restores redundancy.
+fn copying(nodes: &[NodeWork]) -> Vec<NodeWork> {
+    let workers = [Worker::Migration, Worker::Comparison].map(Worker::name);
+    let mut nodes = nodes.to_vec();
+    for node in &mut nodes {
+        (node.work).retain(|work| work.bytes_per_s > 0 && workers.contains(&work.worker.as_str()));
+    }
+    nodes
+}
+
+fn row(node: &NodeStatus, status: &Status) -> [String; 6] {
+    let disks = status.disks.iter().find(|disks| disks.id == node.id);
+    let cells = [
+        Some(short_id(&node.id).to_owned()),
+        (node.role != NodeRole::None).then(|| node.zone.clone()),
+        node.host.clone(),
+        Some(state(node).to_owned()),
+        node.round_trip_ms.map(|time| format!("{time:.1} ms")),
+        disks.and_then(|disks| free_for_blocks(&disks.disks)).map(bytes),
+    ];
+    cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use trellis_admin::ProblemCode;
+
+    use super::*;
+
+    #[test]
+    fn shared_next_step_is_printed_once() {
+        let listed = [("a", "start it"), ("b", "wait"), ("c", "start it")];
+        let listed = listed.map(|(summary, action)| Problem::new(ProblemCode::Other, summary, action));
+        let text = problems(&listed);
+        let lines: Vec<&str> = text.trim().lines().map(str::trim).collect();
+        assert_eq!(lines, ["- a", "- c", "start it", "- b", "wait"]);
+    }
+}
