@@ -11,6 +11,7 @@ import contextlib
 import hashlib
 import http.server
 import json
+import math
 import os
 import shutil
 import subprocess
@@ -20,6 +21,8 @@ import time
 import urllib.parse
 from collections.abc import Iterator
 from pathlib import Path
+
+from harness import Process, until
 
 KEY, SECRET = "benchmark", "benchmark-secret-key"
 KIB, MIB = 1 << 10, 1 << 20
@@ -69,15 +72,9 @@ def node(binary: str, directory: Path, buckets: list[str]) -> Iterator[str]:
     """Runs a node with these buckets, and yields its endpoint."""
     variables = {"TRELLIS_ACCESS_KEY_ID": KEY, "TRELLIS_SECRET_ACCESS_KEY": SECRET, "TRELLIS_BUCKETS": ",".join(buckets)}
     command = [binary, "dev", "--data", str(directory), "--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0"]
-    with subprocess.Popen(command, env=os.environ | variables, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
-        try:
-            while not (directory / "endpoints.txt").exists():
-                if process.poll() is not None:
-                    raise RuntimeError(f"{' '.join(command)} exited with {process.returncode}")
-                time.sleep(0.05)
-            yield (directory / "endpoints.txt").read_text().split()[0]
-        finally:
-            process.kill()
+    with Process(command, Path(os.devnull), os.environ | variables) as process:
+        until("the node listens", (directory / "endpoints.txt").exists, process, timeout_s=math.inf)
+        yield (directory / "endpoints.txt").read_text().split()[0]
 
 
 def measure_throughput(arguments: argparse.Namespace, directory: Path) -> None:

@@ -11,8 +11,6 @@ With --cache-misses, it counts the misses of simulated first-level caches instea
 
 import argparse
 import contextlib
-import hashlib
-import hmac
 import http.client
 import itertools
 import json
@@ -21,12 +19,12 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import time
 import urllib.parse
 from collections.abc import Iterator
 from pathlib import Path
 
-REGION = "us-east-1"
+from harness import UNSIGNED_PAYLOAD, Credentials, read_variables, sha256
+
 BODY = bytes(range(256)) * 4
 OPERATIONS = ("PUT", "GET", "HEAD", "DELETE")
 SESSION_ACTIONS = ["s3:GetObject", "s3:PutObject", "s3:DeleteObject"]
@@ -43,28 +41,16 @@ class Client:
     """Sends signed requests over one connection."""
 
     def __init__(self, port: int, credentials: Path) -> None:
-        variables = dict(line.split("=", 1) for line in credentials.read_text().splitlines() if "=" in line)
-        self.key, self.secret = variables["AWS_ACCESS_KEY_ID"], variables["AWS_SECRET_ACCESS_KEY"]
+        self.credentials = Credentials.from_variables(read_variables(credentials))
         self.session_headers: dict[str, str] = {}
         self.host = f"127.0.0.1:{port}"
         self.connection = http.client.HTTPConnection(self.host, timeout=60)
 
-    def signed_headers(self, method: str, path: str, service: str, payload: str) -> dict[str, str]:
-        now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-        headers = {"host": self.host, "x-amz-content-sha256": payload, "x-amz-date": now, **self.session_headers}
-        names, scope = ";".join(headers), f"{now[:8]}/{REGION}/{service}/aws4_request"
-        lines = [f"{name}:{value}" for name, value in headers.items()]
-        canonical = "\n".join([method, path, "", *lines, "", names, payload])
-        text = "\n".join(["AWS4-HMAC-SHA256", now, scope, hashlib.sha256(canonical.encode()).hexdigest()])
-        digest = f"AWS4{self.secret}".encode()
-        for part in [*scope.split("/"), text]:
-            digest = hmac.digest(digest, part.encode(), "sha256")
-        fields = f"Credential={self.key}/{scope}, SignedHeaders={names}, Signature={digest.hex()}"
-        return {**headers, "authorization": f"AWS4-HMAC-SHA256 {fields}"}
-
     def send(self, method: str, path: str, body: bytes | None = None, service: str = "s3") -> bytes:
-        payload = "UNSIGNED-PAYLOAD" if service == "s3" else hashlib.sha256(body or b"").hexdigest()
-        self.connection.request(method, path, body, self.signed_headers(method, path, service, payload))
+        payload = UNSIGNED_PAYLOAD if service == "s3" else sha256(body or b"")
+        headers = {"host": self.host} | self.session_headers
+        headers = self.credentials.sign(method, path, headers, payload, service=service)
+        self.connection.request(method, path, body, headers)
         response = self.connection.getresponse()
         content = response.read()
         if response.status >= 300:
@@ -74,7 +60,7 @@ class Client:
     def start_session(self) -> None:
         form = urllib.parse.urlencode({"Action": "AssumeRole", "Policy": json.dumps(SESSION_POLICY)})
         fields = dict(re.findall(r"<(\w+)>([^<]+)", self.send("POST", "/", form.encode(), "sts").decode()))
-        self.key, self.secret = fields["AccessKeyId"], fields["SecretAccessKey"]
+        self.credentials = Credentials(fields["AccessKeyId"], fields["SecretAccessKey"])
         self.session_headers = {"x-amz-security-token": fields["SessionToken"]}
 
     def repeat(self, method: str, prefix: str, count: int) -> None:

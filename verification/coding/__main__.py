@@ -16,7 +16,8 @@ from pathlib import Path
 
 from client import Request
 from contents import BUCKET, MIB, Contents
-from nodes import TIMEOUT_S, Binary, Node, Stuck, Violation, until
+from harness import Stuck
+from nodes import TIMEOUT_S, Binary, Node, Violation, until
 from restore import DISASTERS, Restore
 from sites import CODES, Sites, block_files
 

@@ -7,6 +7,7 @@ import re
 import shutil
 from pathlib import Path
 
+from harness import read_variables
 from nodes import (
     INITIAL_LAYOUT,
     PARTITIONS,
@@ -61,8 +62,7 @@ class Sites(Cluster):
     def create(self, count: int) -> None:
         """Starts the storage nodes, and stages their roles on the first one."""
         self.new.run("config", "generate", "--nodes", "1", "--folder", str(self.directory)).check_returncode()
-        lines = (self.directory / "credentials.env").read_text().splitlines()
-        self.credentials = dict(line.split("=", 1) for line in lines if "=" in line)
+        self.credentials = read_variables(self.directory / "credentials.env")
         first, *others = [self.add_node() for _ in range(count)]
         self.wait_until_connected()
         for node in others:

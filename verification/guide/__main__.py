@@ -17,6 +17,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
+from harness import Process, Stuck
 from hosts import Host
 from machines import Failure, find, require, wait_until
 from network import Internet, enter_isolation, run
@@ -132,8 +133,7 @@ class Journey:
     def add_notifications(self) -> None:
         command = self.laptop.command(os.path.realpath(sys.executable), str(Path(__file__).with_name("receiver.py")))
         log = self.directory / "notifications"
-        with log.open("wb") as output:
-            subprocess.Popen(command, stdout=output, stderr=output)
+        Process(command, log)
         wait_until("the notification service listens", lambda: "listening" in log.read_text())
         blocks = Section("operate/notifications.md").blocks()
         for block, request in zip(blocks, ["POST /topic", "GET /ping"], strict=True):
@@ -240,7 +240,7 @@ def run_steps(journey: Journey) -> int:
         for step in STEPS:
             print(f"--- {step.__name__.replace('_', ' ')}", flush=True)
             step(journey)
-    except (Failure, subprocess.TimeoutExpired) as failure:
+    except (Failure, Stuck, subprocess.TimeoutExpired) as failure:
         for host in journey.hosts:
             if (log := host.path("/var/log/trellis.service")).exists():
                 print(f"--- {host.name}\n{log.read_text()[-1500:]}")

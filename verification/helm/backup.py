@@ -4,6 +4,7 @@ import json
 import subprocess
 
 from control_plane import CORE, NAMESPACE, ControlPlane, Json, until
+from harness import Process
 from pod import BIN, Pod, expand, selects
 
 OFFSITE = "10.1.0.1:3900"
@@ -45,22 +46,16 @@ def run_job(api: ControlPlane, pod: Pod) -> None:
     ]
     first_key = {"TRELLIS_ACCESS_KEY_ID": "offsite", "TRELLIS_SECRET_ACCESS_KEY": "offsite-secret"}
     first_key["TRELLIS_BUCKETS"] = "backups"
-    with (
-        (work / "offsite.log").open("w") as log,
-        subprocess.Popen(command, env=first_key, stdout=log, stderr=log) as offsite,
-    ):
-        try:
-            until("the destination serves", (work / "offsite/endpoints.txt").exists)
-            init = [str(BIN / "trellis"), "backup", "init", "offsite/backups", f"--key-file={work}/profiles/key"]
-            subprocess.run(init, env={"AWS_CONFIG_FILE": f"{work}/profiles/config"}, check=True)
-            # The default mode of the files of a Secret.
-            (work / "profiles/key").chmod(0o644)
-            for container in containers:
-                variables = pod.environment(container)
-                arguments = [expand(argument, variables) for argument in container["command"]]
-                subprocess.run(pod.command(container, arguments, variables), check=True)
-        finally:
-            offsite.kill()
+    with Process(command, work / "offsite.log", first_key):
+        until("the destination serves", (work / "offsite/endpoints.txt").exists)
+        init = [str(BIN / "trellis"), "backup", "init", "offsite/backups", f"--key-file={work}/profiles/key"]
+        subprocess.run(init, env={"AWS_CONFIG_FILE": f"{work}/profiles/config"}, check=True)
+        # The default mode of the files of a Secret.
+        (work / "profiles/key").chmod(0o644)
+        for container in containers:
+            variables = pod.environment(container)
+            arguments = [expand(argument, variables) for argument in container["command"]]
+            subprocess.run(pod.command(container, arguments, variables), check=True)
     (record,) = json.loads(pod.execute("trellis", "backup", "list", "--json"))
     assert record["complete_as_of_ms"], record
     assert 'trellis_backup_completed{backup="snapshots"} 1' in pod.http("metrics", "/metrics")[1]

@@ -1,19 +1,20 @@
 """A Kubernetes control plane without a scheduler or nodes: etcd, kube-apiserver and a few controllers."""
 
+import functools
 import json
 import os
 import secrets
 import ssl
 import subprocess
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
+
+import harness
+from harness import Process
 
 Json = dict[str, Any]
-T = TypeVar("T")
 
 SERVER = "https://127.0.0.1:6443"
 NAMESPACE = "storage"
@@ -21,21 +22,14 @@ CORE = f"/api/v1/namespaces/{NAMESPACE}"
 TIMEOUT_S = 120
 CONTROLLERS = "statefulset,serviceaccount,pvc-protection,disruption"
 
+until = functools.partial(harness.until, timeout_s=TIMEOUT_S)
+
 
 def run(*command: str | Path, stdin: str | None = None) -> str:
     """Returns the output of a command that must succeed."""
     result = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert result.returncode == 0, f"{command} failed:\n{result.stdout}{result.stderr}"
     return result.stdout
-
-
-def until(description: str, condition: Callable[[], T | None]) -> T:
-    """Polls until the condition returns a true value."""
-    deadline = time.monotonic() + TIMEOUT_S
-    while not (value := condition()):
-        assert time.monotonic() < deadline, f"timed out waiting until {description}"
-        time.sleep(0.1)
-    return value
 
 
 class ControlPlane:
@@ -72,7 +66,7 @@ class ControlPlane:
             # Enabled by default since Kubernetes 1.35.
             "--feature-gates=PodTopologyLabelsAdmission=true",
         )
-        until("the API server is ready", self.is_ready)
+        until("the API server is ready", lambda: self.send("GET", "/readyz") == b"ok", ignoring=(OSError,))
         self.spawn(
             "kube-controller-manager",
             f"--kubeconfig={os.environ['KUBECONFIG']}",
@@ -96,14 +90,7 @@ class ControlPlane:
         os.environ["KUBECONFIG"] = str(path)
 
     def spawn(self, *command: str) -> None:
-        with (self.work / f"{command[0]}.log").open("w") as log:
-            subprocess.Popen(command, stdout=log, stderr=log)
-
-    def is_ready(self) -> bool:
-        try:
-            return self.send("GET", "/readyz") == b"ok"
-        except OSError:
-            return False
+        Process(command, self.work / f"{command[0]}.log")
 
     def send(self, method: str, path: str, body: Json | None = None) -> bytes:
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}

@@ -4,11 +4,11 @@ import base64
 import http.client
 import re
 import shutil
-import subprocess
 import tempfile
 from pathlib import Path
 
 from control_plane import CORE, NAMESPACE, TIMEOUT_S, ControlPlane, Json, run, until
+from harness import Process
 
 BRIDGE = "pods"
 BIN = Path("/run/bin")
@@ -135,10 +135,9 @@ class Pod:
             *arguments,
         ]
 
-    def spawn(self, container: Json, variables: dict[str, str]) -> subprocess.Popen[bytes]:
+    def spawn(self, container: Json, variables: dict[str, str]) -> Process:
         arguments = [expand(argument, variables) for argument in container["command"]]
-        with self.log.open("a") as log:
-            return subprocess.Popen(self.command(container, arguments, variables), stdout=log, stderr=log)
+        return Process(self.command(container, arguments, variables), self.log)
 
     def start(self) -> None:
         """Waits for the init container, starts the node, and waits for its startup probe."""

@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 
 from control_plane import CORE, NAMESPACE, SERVER, TIMEOUT_S, ControlPlane, run, until
+from harness import Process
 
 ENDPOINT = "http://127.0.0.1:7900"
 # The SDK obtains its credentials by itself, from its environment.
@@ -46,8 +47,7 @@ class WebIdentity:
 
     def service_account_tokens_start_sessions(self) -> None:
         addresses = ["--s3", ENDPOINT.removeprefix("http://"), "--admin", "127.0.0.1:0"]
-        with (self.work / "web-identity.log").open("w") as log:
-            node = subprocess.Popen([self.binary, "dev", "--data", self.data, *addresses], stdout=log, stderr=log)
+        node = Process([self.binary, "dev", "--data", self.data, *addresses], self.work / "web-identity.log")
         until("the node has started", (self.data / "credentials.env").exists)
         for account in "app", "other":
             self.api.create(f"{CORE}/serviceaccounts", account)

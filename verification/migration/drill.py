@@ -10,8 +10,9 @@ import permissions
 import snapshot
 from clients import Account, status_of
 from garage import Garage
+from harness import kill
 from minio import Minio
-from processes import REPOSITORY, Workspace, kill
+from processes import REPOSITORY, Workspace
 from seaweed import Seaweed
 from trellis import INCOMPLETE, Cluster
 

@@ -11,7 +11,8 @@ import contents
 import permissions
 import snapshot
 from clients import Account, http, status_of
-from processes import Workspace, free_ports, until
+from harness import reserve_ports
+from processes import Workspace, until
 from trellis import (
     INCOMPLETE,
     Cluster,
@@ -37,7 +38,7 @@ admin = {{ api_bind_addr = "127.0.0.1:{3}", admin_token = "{token}" }}
 
 class Garage:
     def __init__(self, workspace: Workspace) -> None:
-        ports = free_ports(4)
+        ports = reserve_ports(4)
         self.url, self.k2v_url, self.admin_url = (f"http://127.0.0.1:{port}" for port in ports[1:])
         (workspace.path / "garage.conf").write_text(
             CONFIGURATION.format(*ports, secret=secrets.token_hex(32), token=TOKEN)

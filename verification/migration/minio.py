@@ -8,7 +8,8 @@ import contents
 import permissions
 import snapshot
 from clients import Account, http, status_of
-from processes import Workspace, free_ports, until
+from harness import reserve_ports
+from processes import Workspace, until
 from trellis import (
     INCOMPLETE,
     Cluster,
@@ -52,7 +53,7 @@ CREDENTIALS = {
 class Minio:
     def __init__(self, workspace: Workspace) -> None:
         self.workspace = workspace
-        (port,) = free_ports(1)
+        (port,) = reserve_ports(1)
         self.account = Account(f"http://127.0.0.1:{port}", "root", "root-password")
         variables = {
             "MINIO_ROOT_USER": self.account.key,

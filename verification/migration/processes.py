@@ -1,42 +1,18 @@
 """The directory, environment and processes of one scenario."""
 
 import contextlib
+import functools
 import os
-import socket
 import subprocess
-import time
-from collections.abc import Callable
 from pathlib import Path
+
+import harness
+from harness import Process
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 TIMEOUT_S = 300
 
-
-def until(condition: str, holds: Callable[[], object], process: subprocess.Popen[bytes]) -> None:
-    """Waits for a condition that a running process brings about."""
-    deadline = time.monotonic() + TIMEOUT_S
-    while True:
-        with contextlib.suppress(OSError):
-            if holds():
-                return
-        assert process.poll() is None, f"{process.args!r} exited before {condition}"
-        assert time.monotonic() < deadline, f"timed out before {condition}"
-        time.sleep(0.1)
-
-
-def free_ports(count: int) -> list[int]:
-    """Ports below the range that the kernel assigns to outgoing connections."""
-    ports: list[int] = []
-    while len(ports) < count:
-        port = 10_000 + int.from_bytes(os.urandom(2)) % 10_000
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            ports += [port] * (port not in ports)
-    return ports
-
-
-def kill(process: subprocess.Popen[bytes]) -> None:
-    process.kill()
-    process.wait()
+until = functools.partial(harness.until, timeout_s=TIMEOUT_S, ignoring=(OSError,))
 
 
 class Workspace:
@@ -68,10 +44,7 @@ class Workspace:
         assert result.returncode == status, f"{problem}:\n{result.stdout}{result.stderr}"
         return result.stdout, result.stderr
 
-    def start(self, name: str, *command: str, variables: dict[str, str] | None = None) -> subprocess.Popen[bytes]:
+    def start(self, name: str, *command: str, variables: dict[str, str] | None = None) -> Process:
         """Starts a process, which is killed at the end of the scenario."""
-        with (self.path / f"{name}.log").open("a") as log:
-            environment = self.variables | (variables or {})
-            process = subprocess.Popen(command, cwd=self.path, env=environment, stdout=log, stderr=log)
-        self.cleanup.callback(kill, process)
-        return process
+        environment = self.variables | (variables or {})
+        return self.cleanup.enter_context(Process(command, self.path / f"{name}.log", environment, self.path))

@@ -13,7 +13,8 @@ from unittest import mock
 
 from clients import Account, http, status_of
 from drill import created_key, follow, manual_blocks
-from processes import Workspace, free_ports, until
+from harness import reserve_ports
+from processes import Workspace, until
 from trellis import Cluster
 
 BUCKET = "restic"
@@ -32,7 +33,7 @@ class Node(Cluster):
     def __init__(self, workspace: Workspace) -> None:
         self.workspace = workspace
         self.name = "first"
-        self.address = f"127.0.0.1:{free_ports(1)[0]}"
+        self.address = f"127.0.0.1:{reserve_ports(1)[0]}"
         self.account = Account(f"http://{self.address}", self.name, "secret-of-first")
         self.variables = {"TRELLIS_DATA": str(workspace.path / "data")}
         credentials = {"TRELLIS_ACCESS_KEY_ID": self.name, "TRELLIS_SECRET_ACCESS_KEY": self.account.secret}

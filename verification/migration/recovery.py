@@ -7,7 +7,8 @@ from typing import Any
 
 from clients import http, status_of
 from drill import created_key
-from processes import Workspace, kill
+from harness import kill
+from processes import Workspace
 from trellis import INCOMPLETE, Cluster
 
 NOBODY = 65534

@@ -6,14 +6,15 @@ from concurrent.futures import ThreadPoolExecutor
 import snapshot
 from botocore.exceptions import BotoCoreError, ClientError
 from clients import Account
-from processes import Workspace, free_ports, until
+from harness import reserve_ports
+from processes import Workspace, until
 from trellis import Cluster, mirror
 
 
 class Seaweed:
     def __init__(self, workspace: Workspace) -> None:
         names = [f"{service}.port{kind}" for service in ("s3", "master", "volume", "filer") for kind in ("", ".grpc")]
-        ports = dict(zip(names, free_ports(len(names)), strict=True))
+        ports = dict(zip(names, reserve_ports(len(names)), strict=True))
         self.account = Account(f"http://127.0.0.1:{ports['s3.port']}", "root", "root-password")
         (workspace.path / "seaweed").mkdir()
         command = (

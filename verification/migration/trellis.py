@@ -6,7 +6,8 @@ from collections.abc import Callable
 from typing import Any
 
 from clients import Account, http
-from processes import Workspace, free_ports, kill, until
+from harness import kill, reserve_ports
+from processes import Workspace, until
 
 # The exit code of a mirror or an import that could not preserve everything.
 INCOMPLETE = 3
@@ -16,7 +17,7 @@ class Cluster:
     def __init__(self, workspace: Workspace, name: str) -> None:
         """Creates a cluster of one node, whose operator key has the ID `name`."""
         self.workspace, self.name, self.directory = workspace, name, workspace.path / name
-        s3, k2v, links, admin, metrics = (f"127.0.0.1:{port}" for port in free_ports(5))
+        s3, k2v, links, admin, metrics = (f"127.0.0.1:{port}" for port in reserve_ports(5))
         self.account = Account(f"http://{s3}", name, f"secret-of-{name}", k2v_url=f"http://{k2v}")
         self.admin_url, self.metrics_url = f"http://{admin}", f"http://{metrics}/metrics"
         self.variables = {"TRELLIS_CONFIG": str(self.directory / "trellis.toml")}

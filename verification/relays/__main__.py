@@ -16,6 +16,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from harness import Stuck
 from machines import Failure, Machine, find, from_manual, require, wait_until
 from network import UPLINK_MBIT, Internet, enter_isolation
 
@@ -175,7 +176,7 @@ def run_steps(scenario: Scenario) -> int:
         for step in STEPS:
             print(f"--- {step.__name__.replace('_', ' ')}", flush=True)
             step(scenario)
-    except (Failure, subprocess.TimeoutExpired) as failure:
+    except (Failure, Stuck, subprocess.TimeoutExpired) as failure:
         for machine in scenario.machines:
             if machine.log.exists():
                 print(f"--- {machine.name}\n{machine.log.read_text()[-3000:]}\n{machine.attempt(['status']).stdout}")

@@ -8,6 +8,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from harness import Process, kill, until
+
 MANUAL = Path(__file__).parents[2] / "docs/deploy/relays.md"
 # This limit only ends a step that hangs.
 TIMEOUT_S = 300
@@ -24,9 +26,7 @@ def require(condition: object, problem: str) -> None:
 
 def wait_until(description: str, condition: Callable[[], object]) -> None:
     start = time.monotonic()
-    while not condition():
-        require(time.monotonic() - start < TIMEOUT_S, f"timed out before {description}")
-        time.sleep(0.5)
+    until(description, condition, timeout_s=TIMEOUT_S, interval_s=0.5)
     print(f"{description} (after {time.monotonic() - start:.1f} s)", flush=True)
 
 
@@ -50,23 +50,20 @@ class Machine:
     def __init__(self, binary: Path, directory: Path) -> None:
         self.name, self.directory, self.log = directory.name, directory, directory / "log"
         self._binary = binary
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: Process | None = None
         directory.mkdir()
 
     def start(self, arguments: list[str]) -> str:
         """Runs `up` or `join` without systemd, and returns its output. The node keeps running."""
         options = ["--foreground", "--config", str(self.directory / "trellis.toml")]
-        with self.log.open("wb") as log:
-            command = self._trellis([*arguments, *options])
-            process = self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self.log.unlink(missing_ok=True)
+        process = self._process = Process(self._trellis([*arguments, *options]), self.log)
         wait_until(f"{self.name} started", lambda: "Ctrl-C" in self.log.read_text() or process.poll() is not None)
         require("Press Ctrl-C" in self.log.read_text(), f"`trellis {arguments[0]}` failed on {self.name}")
         return self.log.read_text()
 
     def kill(self) -> None:
-        if self._process:
-            self._process.kill()
-            self._process.wait()
+        kill(self._process)
 
     def attempt(self, arguments: list[str]) -> subprocess.CompletedProcess[str]:
         return capture(self._trellis(arguments))

@@ -26,6 +26,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from harness import Stuck, until
 from large_ranges import NODES, BenchmarkError, Client, Cluster, Traffic
 
 BUCKET = "/aged"
@@ -128,11 +129,8 @@ class Benchmark:
     def wait(self, goal: str, is_reached: Callable[[], object], interval_s: float) -> float:
         """Returns the seconds that it has waited."""
         started = time.monotonic()
-        while not is_reached():
-            has_exited = any(process.poll() is not None for process in self.cluster.processes)
-            if has_exited or time.monotonic() - started > WAIT_TIMEOUT_S:
-                raise BenchmarkError(f"gave up waiting for {goal}; see {self.cluster.directory / 'log'}")
-            time.sleep(interval_s)
+        processes = self.cluster.processes
+        until(f"{goal} is complete", is_reached, *processes, timeout_s=WAIT_TIMEOUT_S, interval_s=interval_s)
         return time.monotonic() - started
 
     def is_collector_paused(self, node: int, after_runs: int = 0) -> bool:
@@ -170,7 +168,7 @@ class Benchmark:
         report("Collecting the garbage from before the start", f"{self.wait_for_collection() / 60:.1f} min")
 
     def status(self) -> None:
-        slowest_s = max(self.wait("the status", lambda: self.query(1, "status"), 0) for _ in range(10))
+        slowest_s = max(self.wait("the status query", lambda: self.query(1, "status"), 0) for _ in range(10))
         report("`trellis status`, slowest of 10", f"{slowest_s:.2f} s")
 
     def catch_up(self) -> None:
@@ -298,7 +296,7 @@ def main() -> int:
                 load(cluster, options.objects, options.deleted_percent)
             else:
                 measure(cluster, options)
-    except (BenchmarkError, OSError, http.client.HTTPException, subprocess.SubprocessError) as error:
+    except (BenchmarkError, Stuck, OSError, http.client.HTTPException, subprocess.SubprocessError) as error:
         print(f"error: {error}", file=sys.stderr)
         return 1
     return 0

@@ -10,7 +10,6 @@ import argparse
 import asyncio
 import base64
 import hashlib
-import hmac
 import http.client
 import json
 import re
@@ -25,7 +24,16 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from urllib.parse import quote
+
+from harness import (
+    Credentials,
+    Process,
+    Stuck,
+    canonical_query,
+    read_variables,
+    sha256,
+    until,
+)
 
 NODES = range(1, 4)
 # The offsets of the first node's ports from --port. Peers connect to PEER, which is a relay to RELAYED after the restart.
@@ -44,7 +52,7 @@ class BenchmarkError(Exception):
 class Client:
     """A keep-alive connection to the S3 or K2V port of the first node."""
 
-    def __init__(self, port: int, service: str, credentials: dict[str, str]) -> None:
+    def __init__(self, port: int, service: str, credentials: Credentials) -> None:
         self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)
         self.service, self.credentials = service, credentials
 
@@ -52,22 +60,12 @@ class Client:
         self.connection.close()
 
     def request(self, method: str, path: str, query: dict[str, str] | None = None, body: bytes = b"") -> bytes:
-        parameters = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted((query or {}).items()))
-        date, payload_hash = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), hashlib.sha256(body).hexdigest()
+        parameters = canonical_query((query or {}).items())
         headers = {
             "content-md5": base64.b64encode(hashlib.md5(body).digest()).decode(),
             "host": f"127.0.0.1:{self.connection.port}",
-            "x-amz-content-sha256": payload_hash,
-            "x-amz-date": date,
         }
-        names, scope = ";".join(headers), f"{date[:8]}/us-east-1/{self.service}/aws4_request"
-        lines = [method, path, parameters, *(f"{name}:{value}" for name, value in headers.items()), "", names]
-        digest = hashlib.sha256("\n".join([*lines, payload_hash]).encode()).hexdigest()
-        signature = f"AWS4{self.credentials['AWS_SECRET_ACCESS_KEY']}".encode()
-        for text in [*scope.split("/"), f"AWS4-HMAC-SHA256\n{date}\n{scope}\n{digest}"]:
-            signature = hmac.digest(signature, text.encode(), "sha256")
-        fields = f"Credential={self.credentials['AWS_ACCESS_KEY_ID']}/{scope}, SignedHeaders={names}"
-        headers["authorization"] = f"AWS4-HMAC-SHA256 {fields}, Signature={signature.hex()}"
+        headers = self.credentials.sign(method, path, headers, sha256(body), query=parameters, service=self.service)
         self.connection.request(method, f"{path}?{parameters}" if parameters else path, body, headers)
         response = self.connection.getresponse()
         content = response.read()
@@ -88,7 +86,7 @@ class Cluster:
     def __init__(self, binary: Path, directory: Path, port: int, limits: str = "") -> None:
         """Creates the nodes, unless the directory already has them."""
         self.binary, self.directory, self.port = binary, directory, port
-        self.processes: list[subprocess.Popen[bytes]] = []
+        self.processes: list[Process] = []
         self.configs = {node: directory / f"node-{node}.toml" for node in NODES}
         if not self.configs[1].exists():
             offsets = {"s3": S3, "links": PEER, "k2v": K2V}
@@ -96,7 +94,7 @@ class Cluster:
             self.run("config", "generate", "--nodes", str(len(NODES)), "--folder", str(directory), *listeners)
             for config in self.configs.values():
                 config.write_text(f"{config.read_text()}\n[limits]\n{limits}\n")
-        self.credentials = dict(re.findall(r"(\w+)=(\S+)", (directory / "credentials.env").read_text()))
+        self.credentials = Credentials.from_variables(read_variables(directory / "credentials.env"))
 
     def run(self, *arguments: str) -> bytes:
         return subprocess.check_output([self.binary, *arguments], timeout=COMMAND_TIMEOUT_S)
@@ -111,17 +109,16 @@ class Cluster:
         return closing(Client(self.port + (S3 if service == "s3" else K2V), service, self.credentials))
 
     def start(self, wrapper: Sequence[str] = ()) -> None:
-        with (self.directory / "log").open("ab") as log:
-            for node in NODES:
-                command = [*wrapper, str(self.binary), "server", "--config", str(self.configs[node])]
-                self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
-        deadline = time.monotonic() + TIMEOUT_S
-        while time.monotonic() < deadline and all(process.poll() is None for process in self.processes):
-            with suppress(OSError, BenchmarkError), self.client("s3") as client:
-                client.request("GET", "/")
-                return self.wait_for_sync()
-            time.sleep(0.2)
-        raise BenchmarkError(f"the cluster did not start:\n{(self.directory / 'log').read_text()[-2000:]}")
+        for node in NODES:
+            command = [*wrapper, str(self.binary), "server", "--config", str(self.configs[node])]
+            self.processes.append(Process(command, self.directory / "log"))
+        until("the cluster serves", self.serves, *self.processes, timeout_s=TIMEOUT_S, interval_s=0.2)
+        self.wait_for_sync()
+
+    def serves(self) -> bool:
+        with suppress(OSError, BenchmarkError), self.client("s3") as client:
+            return bool(client.request("GET", "/"))
+        return False
 
     def close(self) -> None:
         for process in self.processes:
@@ -278,7 +275,7 @@ def main() -> int:
         try:
             with closing(Cluster(options.binary.resolve(), Path(directory) / "cluster", options.port)) as cluster:
                 measure(cluster, options.rows, options.round_trip_ms)
-        except (BenchmarkError, OSError, subprocess.SubprocessError) as error:
+        except (BenchmarkError, Stuck, OSError, subprocess.SubprocessError) as error:
             print(f"error: {error}", file=sys.stderr)
             return 1
     return 0

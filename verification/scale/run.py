@@ -6,9 +6,6 @@ Requires Linux, and `ss` from iproute2 for the traffic figures.
 """
 
 import argparse
-import datetime
-import hashlib
-import hmac
 import http.client
 import json
 import os
@@ -16,7 +13,6 @@ import random
 import re
 import shutil
 import signal
-import socket
 import statistics
 import subprocess
 import sys
@@ -26,10 +22,19 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from harness import (
+    Credentials,
+    Process,
+    Stuck,
+    check_running,
+    read_variables,
+    reserve_ports,
+    sha256,
+    until,
+)
+
 HOST = "127.0.0.1"
 BUCKET = "scale"
-# Below the range from which Linux assigns the ports of outgoing connections.
-PORTS = range(20_000, 32_000)
 # The script's only time limits. They end a run that hangs, and are far above what a slow machine needs.
 COMMAND_TIMEOUT_S = 120
 WAIT_TIMEOUT_S = 600
@@ -55,8 +60,7 @@ class Node:
     zone: int
     s3_port: int
     data: Path
-    log: Path
-    process: subprocess.Popen[bytes]
+    process: Process
 
 
 @dataclass(frozen=True)
@@ -74,7 +78,7 @@ class Cluster:
         self.folder = folder
         self.size = size
         self.zones = zones
-        self.first_port = free_ports(2 * size)
+        self.first_port = reserve_ports(2 * size).start
         self.running: list[Node] = []
 
     def command(self, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -97,27 +101,22 @@ class Cluster:
             # Otherwise all nodes would compete to create the access key.
             text = re.sub(r"first_access_key_file = .*\n", "", text)
         config.write_text(text)
-        log = config.with_suffix(".log")
-        with log.open("wb") as output:
-            command = [str(self.binary), "server", "--config", str(config)]
-            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
-        node = Node(number, number % self.zones, self.first_port + number - 1, config.with_suffix(""), log, process)
+        process = Process([str(self.binary), "server", "--config", str(config)], config.with_suffix(".log"))
+        node = Node(number, number % self.zones, self.first_port + number - 1, config.with_suffix(""), process)
         self.running.append(node)
-        self.wait(lambda: None if (node.data / "admin.sock").exists() else f"node {number} does not listen", 0.05)
+        self.wait(f"node {number} listens", (node.data / "admin.sock").exists, 0.05)
 
-    def wait(self, problem: Callable[[], str | None], interval_s: float) -> None:
-        deadline = time.monotonic() + WAIT_TIMEOUT_S
-        while (found := problem()) is not None:
-            self.check_processes()
-            if time.monotonic() > deadline:
-                raise ClusterError(f"after {WAIT_TIMEOUT_S} s, {found}")
-            time.sleep(interval_s)
+    def processes(self) -> list[Process]:
+        return [node.process for node in self.running]
 
-    def check_processes(self) -> None:
-        for node in self.running:
-            if node.process.poll() is not None:
-                log = node.log.read_text(errors="replace")[-2_000:]
-                raise ClusterError(f"node {node.number} exited with status {node.process.returncode}:\n{log}")
+    def wait(self, description: str, condition: Callable[[], bool], interval_s: float) -> None:
+        until(description, condition, *self.processes(), timeout_s=WAIT_TIMEOUT_S, interval_s=interval_s)
+
+    def wait_for_status(self) -> None:
+        try:
+            self.wait("the status shows the expected cluster", lambda: self.problem() is None, 3)
+        except Stuck as error:
+            raise ClusterError(f"{error}\nstatus: {self.problem() or 'as expected'}") from error
 
     def problem(self) -> str | None:
         """Why the status of the last running node does not show the expected cluster."""
@@ -157,10 +156,7 @@ class Cluster:
 
 class Client:
     def __init__(self, credentials: Path) -> None:
-        variables = dict(line.split("=", 1) for line in credentials.read_text().splitlines())
-        self.key = variables["AWS_ACCESS_KEY_ID"]
-        self.secret = variables["AWS_SECRET_ACCESS_KEY"]
-        self.region = variables["AWS_REGION"]
+        self.credentials = Credentials.from_variables(read_variables(credentials))
         self.requests = 0
         self.retries = 0
 
@@ -172,8 +168,9 @@ class Client:
                 self.retries += 1
                 time.sleep(attempt)
             connection = http.client.HTTPConnection(HOST, node.s3_port, timeout=REQUEST_TIMEOUT_S)
+            headers = self.credentials.sign(method, path, {"host": f"{HOST}:{node.s3_port}"}, sha256(body))
             try:
-                connection.request(method, path, body, self.sign(f"{HOST}:{node.s3_port}", method, path, body))
+                connection.request(method, path, body, headers)
                 response = connection.getresponse()
                 content = response.read()
             except (OSError, http.client.HTTPException) as error:
@@ -187,20 +184,6 @@ class Client:
             if response.status < 500:
                 break
         raise ClusterError(f"{method} {path} failed on node {node.number}: {problem}")
-
-    def sign(self, host: str, method: str, path: str, body: bytes) -> dict[str, str]:
-        now = datetime.datetime.now(datetime.UTC).strftime("%Y%m%dT%H%M%SZ")
-        payload = hashlib.sha256(body).hexdigest()
-        headers = {"host": host, "x-amz-content-sha256": payload, "x-amz-date": now}
-        names = ";".join(headers)
-        lines = "".join(f"{name}:{value}\n" for name, value in headers.items())
-        request = hashlib.sha256(f"{method}\n{path}\n\n{lines}\n{names}\n{payload}".encode()).hexdigest()
-        scope = f"{now[:8]}/{self.region}/s3/aws4_request"
-        signature = f"AWS4{self.secret}".encode()
-        for part in [*scope.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{request}"]:
-            signature = hmac.digest(signature, part.encode(), "sha256")
-        fields = f"Credential={self.key}/{scope}, SignedHeaders={names}, Signature={signature.hex()}"
-        return headers | {"authorization": f"AWS4-HMAC-SHA256 {fields}"}
 
     def write(self, nodes: list[Node], numbers: range) -> None:
         for number in numbers:
@@ -216,19 +199,6 @@ class Client:
 
 def content_of(number: int) -> bytes:
     return random.Random(number).randbytes(OBJECT_SIZES[number % len(OBJECT_SIZES)])
-
-
-def free_ports(count: int) -> int:
-    """The first of `count` consecutive ports that can be bound."""
-    for first in range(PORTS.start, PORTS.stop - count, count):
-        try:
-            for port in range(first, first + count):
-                with socket.socket() as probe:
-                    probe.bind((HOST, port))
-        except OSError:
-            continue
-        return first
-    raise ClusterError(f"there are no {count} consecutive free ports from {PORTS.start} to {PORTS.stop}")
 
 
 def cpu_seconds(node: Node) -> float:
@@ -254,7 +224,7 @@ def measure(cluster: Cluster, seconds: int) -> None:
     time.sleep(seconds)
     cpu_after, cpu_s = [cpu_seconds(node) for node in nodes], time.monotonic() - cpu_started
     traffic_s, traffic_after = time.monotonic() - traffic_started, cluster.traffic()
-    cluster.check_processes()
+    check_running(cluster.processes(), "during the measurement")
 
     payload = {node.process.pid: 0 for node in nodes}
     headers = dict(payload)
@@ -282,7 +252,7 @@ def run(cluster: Cluster, partitions: int | None, idle_s: int) -> None:
     for number in range(1, cluster.size + 1):
         cluster.start(number)
     progress(f"started {cluster.size} nodes in {cluster.zones} zones")
-    cluster.wait(cluster.problem, 3)
+    cluster.wait_for_status()
     progress("all nodes are connected and in sync")
 
     client = Client(cluster.folder / "credentials.env")
@@ -300,7 +270,7 @@ def run(cluster: Cluster, partitions: int | None, idle_s: int) -> None:
     client.write(cluster.running, range(OBJECTS, 2 * OBJECTS))
     client.verify(cluster.running, range(2 * OBJECTS))
     progress(f"read all objects, and wrote and read {OBJECTS} more")
-    cluster.wait(cluster.problem, 3)
+    cluster.wait_for_status()
     progress("the status shows the zone as unreachable")
     measure(cluster, idle_s)
     progress(f"passed: {client.requests} requests with {client.retries} retries")
@@ -330,7 +300,7 @@ def main() -> int:
                 run(cluster, arguments.partitions, arguments.idle_seconds)
             finally:
                 cluster.kill(cluster.running)
-    except (ClusterError, OSError, subprocess.SubprocessError) as error:
+    except (ClusterError, Stuck, OSError, subprocess.SubprocessError) as error:
         print(f"FAILED: {error}", file=sys.stderr)
         return 1
     return 0

@@ -22,6 +22,8 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import TypeVar
 
+from harness import Stuck, until
+
 BUCKET = "search"
 QUERY = 'tags.project = "moon"'
 START_TIMEOUT_S = 300
@@ -148,11 +150,8 @@ def cluster(binary: str, nodes: int, parent: str | None) -> Iterator[str]:
         command = [binary, "dev", "--nodes", str(nodes), "--data", str(data), "--s3", "127.0.0.1:0", "--admin", "off"]
         process = subprocess.Popen([*command, "--log", "error"], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         try:
-            deadline = time.monotonic() + START_TIMEOUT_S
-            while not ((data / "endpoints.txt").exists() and (data / "credentials.env").exists()):
-                if process.poll() is not None or time.monotonic() > deadline:
-                    raise BenchmarkError("the cluster did not start")
-                time.sleep(0.1)
+            files = [data / "endpoints.txt", data / "credentials.env"]
+            until("the cluster has started", lambda: all(map(Path.exists, files)), process, timeout_s=START_TIMEOUT_S)
             create_bucket(binary, data)
             yield (data / "endpoints.txt").read_text().split()[0]
         finally:
@@ -195,7 +194,7 @@ def main() -> int:
     try:
         with cluster(options.binary, options.nodes, options.directory) as endpoint:
             asyncio.run(measure(endpoint, options))
-    except (BenchmarkError, OSError, asyncio.IncompleteReadError) as error:
+    except (BenchmarkError, Stuck, OSError, asyncio.IncompleteReadError) as error:
         print(f"error: {error}", file=sys.stderr)
         return 1
     return 0

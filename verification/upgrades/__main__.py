@@ -24,8 +24,9 @@ from pathlib import Path
 from bystander import Bystander
 from client import Client
 from feature import Feature
+from harness import Stuck
 from keys import DisabledKeys, KeyPolicies, Sessions
-from nodes import Binary, Cluster, Node, Stuck, Violation, until
+from nodes import Binary, Cluster, Node, Violation, until
 from objects import Encryption, Items, LayoutChanges, ReadModes, Search, Shards
 from versions import Lifecycle, Locks, VersionLifecycle, Versions
 

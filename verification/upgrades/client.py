@@ -1,15 +1,13 @@
 """A minimal S3 and K2V client that reports which node served each request."""
 
-import hashlib
-import hmac
 import http.client
 import time
 import uuid
 from dataclasses import dataclass, field
-from urllib.parse import quote
 from xml.etree import ElementTree
 
-from nodes import TIMEOUT_S, Cluster, Node, Stuck, Violation
+from harness import Credentials, Stuck, canonical_query, sha256
+from nodes import TIMEOUT_S, Cluster, Node, Violation
 
 RESPONSE_TIMEOUT_S = 20
 
@@ -62,9 +60,7 @@ class Client:
 
     def send_once(self, node: Node, request: Request) -> Response:
         host = f"127.0.0.1:{node.k2v_port if request.service == 'k2v' else node.s3_port}"
-        query = "&".join(
-            f"{quote(name, safe='')}={quote(value, safe='')}" for name, value in sorted(request.query.items())
-        )
+        query = canonical_query(request.query.items())
         response = Response(request, str(node), self.cluster.is_old(node), status=0)
         connection = http.client.HTTPConnection(host, timeout=RESPONSE_TIMEOUT_S)
         try:
@@ -101,19 +97,7 @@ class Client:
 
     def signed_headers(self, request: Request, host: str, query: str) -> dict[str, str]:
         """The headers with Signature Version 4. Paths must not need escaping."""
-        credentials = self.cluster.credentials | request.credentials
-        now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-        payload = hashlib.sha256(request.body).hexdigest()
-        headers = request.headers | {"host": host, "x-amz-date": now, "x-amz-content-sha256": payload}
-        names = ";".join(sorted(headers))
-        lines = "".join(f"{name}:{value}\n" for name, value in sorted(headers.items()))
-        canonical = f"{request.method}\n{request.path}\n{query}\n{lines}\n{names}\n{payload}"
-        scope = f"{now[:8]}/{credentials['AWS_REGION']}/{request.service}/aws4_request"
-        text = f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(canonical.encode()).hexdigest()}"
-        digest = f"AWS4{credentials['AWS_SECRET_ACCESS_KEY']}".encode()
-        for part in [*scope.split("/"), text]:
-            digest = hmac.digest(digest, part.encode(), "sha256")
-        fields = (
-            f"Credential={credentials['AWS_ACCESS_KEY_ID']}/{scope}, SignedHeaders={names}, Signature={digest.hex()}"
-        )
-        return headers | {"authorization": f"AWS4-HMAC-SHA256 {fields}"}
+        credentials = Credentials.from_variables(self.cluster.credentials | request.credentials)
+        headers = request.headers | {"host": host}
+        payload = sha256(request.body)
+        return credentials.sign(request.method, request.path, headers, payload, query=query, service=request.service)

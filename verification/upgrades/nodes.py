@@ -3,14 +3,13 @@
 import contextlib
 import functools
 import json
-import random
-import socket
 import subprocess
-import time
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+
+import harness
+from harness import Process, Stuck, kill, read_variables, reserve_ports
 
 TIMEOUT_S = 60
 # Few partitions make a layout change fast. Older versions of `trellis dev` cannot change the default.
@@ -34,16 +33,7 @@ class Violation(Exception):
     """The cluster broke a guarantee."""
 
 
-class Stuck(Exception):
-    """The cluster did not reach a state that the run depends on."""
-
-
-def until(description: str, is_met: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not is_met():
-        if time.monotonic() > deadline:
-            raise Stuck(f"timed out waiting until {description}")
-        time.sleep(0.1)
+until = functools.partial(harness.until, timeout_s=TIMEOUT_S)
 
 
 @dataclass(frozen=True)
@@ -65,30 +55,19 @@ def help_text(binary: Binary, command: str) -> str | None:
     return result.stdout if result.returncode == 0 else None
 
 
-def reserve_port(reservations: contextlib.ExitStack) -> int:
-    """A free loopback port that other tests avoid even while its node is stopped; see node/src/testing/ports.rs."""
-    for port in random.sample(range(12_000, 20_000), 1_000):
-        reservation = reservations.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
-        with contextlib.suppress(OSError):
-            reservation.bind(f"\0trellis-test-port-{port}")
-            socket.create_server(("127.0.0.1", port)).close()
-            return port
-    raise Stuck("there is no free port")
-
-
 class Node:
     """One node and its process."""
 
     def __init__(self, directory: Path, number: int, binary: Binary, resources: contextlib.ExitStack) -> None:
         self.number, self.binary, self.directory = number, binary, directory
-        self.s3_port, self.peer_port, self.k2v_port = (reserve_port(resources) for _ in range(3))
+        self.s3_port, self.peer_port, self.k2v_port = reserve_ports(3)
         self.data, self.log = directory / f"node-{number}", directory / f"node-{number}.log"
         self.id = ""
         # Tables of the configuration file, apart from the listeners.
         self.settings = ""
         # Only `trellis dev` can shorten the day of lifecycle rules, and a server first applies them after an hour.
         self.has_short_days = False
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: Process | None = None
         resources.callback(self.kill)
 
     def __str__(self) -> str:
@@ -105,8 +84,7 @@ class Node:
         self.binary = binary
         is_dev = self.has_short_days and binary.offers("dev", "--lifecycle-day")
         arguments = self.dev_arguments() if is_dev else self.server_arguments()
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen([binary.path, *arguments], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self.process = Process([binary.path, *arguments], self.log)
 
     def dev_arguments(self) -> list[str]:
         k2v = ["--k2v", f"127.0.0.1:{self.k2v_port}"] if self.has_k2v else []
@@ -139,9 +117,7 @@ class Node:
             self.process = None
 
     def kill(self) -> None:
-        if self.process:
-            self.process.kill()
-            self.process.wait()
+        kill(self.process)
 
     def check_alive(self) -> None:
         if self.process and self.process.poll() is not None:
@@ -188,8 +164,7 @@ class Cluster:
         if self.old.offers("dev", "--partitions") or not self.old.offers("dev", "--lifecycle-day"):
             (self.directory / "partitions").write_text(f"{PARTITIONS}\n")
             partitions = f"partitions = {PARTITIONS}"
-        lines = (self.directory / "credentials.env").read_text().splitlines()
-        self.credentials = dict(line.split("=", 1) for line in lines if "=" in line)
+        self.credentials = read_variables(self.directory / "credentials.env")
         for node in self.nodes:
             node.id = node.must("node", "id").strip()
             node.settings = INITIAL_LAYOUT.format(partitions=partitions, id=first.id, port=first.peer_port)

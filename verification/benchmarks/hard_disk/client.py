@@ -1,16 +1,14 @@
 """A minimal S3 client, and the requests of the scenarios."""
 
 import asyncio
-import hashlib
-import hmac
 import html
 import random
 import re
 import time
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple, Self
-from urllib.parse import quote
 
+from harness import UNSIGNED_PAYLOAD, Credentials, canonical_query
 from system import KIB, MIB
 
 BUCKET = "/bench"
@@ -23,8 +21,7 @@ class Endpoint(NamedTuple):
     """A port on the loopback interface, and the key for it."""
 
     port: int
-    access_key: str
-    secret_key: str
+    credentials: Credentials
 
 
 class Request(NamedTuple):
@@ -71,24 +68,11 @@ class Client:
             self.streams[1].transport.abort()
         self.streams = None
 
-    def signed_headers(self, request: Request, query: str) -> Fields:
-        port, access_key, secret_key = self.endpoint
-        now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-        headers = {"host": f"127.0.0.1:{port}", "x-amz-date": now, "x-amz-content-sha256": "UNSIGNED-PAYLOAD"}
-        headers |= request.headers or {}
-        names, scope = ";".join(sorted(headers)), f"{now[:8]}/us-east-1/s3/aws4_request"
-        lines = "".join(f"{name}:{value}\n" for name, value in sorted(headers.items()))
-        canonical = f"{request.method}\n{request.path}\n{query}\n{lines}\n{names}\nUNSIGNED-PAYLOAD"
-        digest = hashlib.sha256(canonical.encode()).hexdigest()
-        signature = f"AWS4{secret_key}".encode()
-        for part in [*scope.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{digest}"]:
-            signature = hmac.digest(signature, part.encode(), "sha256")
-        fields = f"Credential={access_key}/{scope}, SignedHeaders={names}, Signature={signature.hex()}"
-        return {**headers, "authorization": f"AWS4-HMAC-SHA256 {fields}"}
-
     async def send(self, request: Request) -> Response:
-        query = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted((request.query or {}).items()))
-        headers = {**self.signed_headers(request, query), "content-length": str(len(request.body))}
+        query = canonical_query((request.query or {}).items())
+        headers = {"host": f"127.0.0.1:{self.endpoint.port}"} | (request.headers or {})
+        headers = self.endpoint.credentials.sign(request.method, request.path, headers, UNSIGNED_PAYLOAD, query=query)
+        headers["content-length"] = str(len(request.body))
         lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
         target = f"{request.path}?{query}" if query else request.path
         began = time.monotonic()

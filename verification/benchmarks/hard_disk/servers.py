@@ -6,7 +6,6 @@ import os
 import re
 import shutil
 import signal
-import subprocess
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
@@ -25,6 +24,7 @@ from client import (
 )
 from disk import Disk, evict
 from drive import Usage
+from harness import Credentials, Process, read_variables
 from system import run
 
 # The offsets of a server's other ports from its S3 port.
@@ -35,10 +35,10 @@ PROBE = Request("GET", f"{BUCKET}/probe")
 class Server(ABC):
     def __init__(self, binary: Path, disk: Disk, port: int) -> None:
         self.binary, self.disk = binary, disk
-        self.endpoint = Endpoint(port, "GK" + os.urandom(12).hex(), os.urandom(32).hex())
+        self.endpoint = Endpoint(port, Credentials("GK" + os.urandom(12).hex(), os.urandom(32).hex()))
         self.data, self.log = disk.path / "data", disk.path.with_suffix(".log")
         self.config = disk.path.with_suffix(".toml")
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: Process | None = None
 
     @abstractmethod
     def prepare(self) -> tuple[list[str | Path], Fields]:
@@ -47,9 +47,7 @@ class Server(ABC):
     def start(self) -> None:
         arguments, variables = self.prepare()
         environment = {"PATH": os.environ["PATH"], "NO_COLOR": "1", **variables}
-        with self.log.open("ab") as log:
-            command: list[str | Path] = ["setpriv", "--pdeathsig", "KILL", self.binary, *arguments]
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
+        self.process = Process(["setpriv", "--pdeathsig", "KILL", self.binary, *arguments], self.log, environment)
 
     def stop(self, how: signal.Signals = signal.SIGTERM) -> None:
         if self.process:
@@ -100,8 +98,7 @@ class Trellis(Server):
         text = self.config.read_text().replace(f'data_dir = "node-{number}"', f'data_dir = "{self.data}"')
         port = self.endpoint.port
         self.config.write_text(f'{text}\n[metrics]\nlisten = "127.0.0.1:{port + METRICS_PORT}"\n{settings}\n')
-        keys = dict(re.findall(r"(\w+)=(\S+)", (generated / "credentials.env").read_text()))
-        self.endpoint = Endpoint(port, keys["AWS_ACCESS_KEY_ID"], keys["AWS_SECRET_ACCESS_KEY"])
+        self.endpoint = Endpoint(port, Credentials.from_variables(read_variables(generated / "credentials.env")))
 
     def prepare(self) -> tuple[list[str | Path], Fields]:
         # The network threads of a two-core machine, wherever the benchmark runs.
@@ -138,7 +135,7 @@ class Garage(Server):
             replication_factor = 1
             rpc_bind_addr = "127.0.0.1:{port + PEER_PORT}"
             rpc_public_addr = "127.0.0.1:{port + PEER_PORT}"
-            rpc_secret = "{self.endpoint.secret_key}"
+            rpc_secret = "{self.endpoint.credentials.secret}"
             [s3_api]
             s3_region = "us-east-1"
             api_bind_addr = "127.0.0.1:{port}"
@@ -150,8 +147,8 @@ class Garage(Server):
         garage = (self.binary, "-c", self.config)
         run(*garage, "layout", "assign", "-z", "a", "-c", "60G", run(*garage, "node", "id", "-q")[:16])
         run(*garage, "layout", "apply", "--version", "1")
-        run(*garage, "key", "import", "--yes", self.endpoint.access_key, self.endpoint.secret_key)
-        run(*garage, "key", "allow", "--create-bucket", self.endpoint.access_key)
+        run(*garage, "key", "import", "--yes", self.endpoint.credentials.key, self.endpoint.credentials.secret)
+        run(*garage, "key", "allow", "--create-bucket", self.endpoint.credentials.key)
         await super().create_bucket()
 
 
@@ -159,8 +156,8 @@ class Minio(Server):
     def prepare(self) -> tuple[list[str | Path], Fields]:
         environment = {
             "HOME": str(self.disk.path.parent),
-            "MINIO_ROOT_USER": self.endpoint.access_key,
-            "MINIO_ROOT_PASSWORD": self.endpoint.secret_key,
+            "MINIO_ROOT_USER": self.endpoint.credentials.key,
+            "MINIO_ROOT_PASSWORD": self.endpoint.credentials.secret,
             "MINIO_UPDATE": "off",
             "MINIO_BROWSER": "off",
             "MINIO_CALLHOME_ENABLE": "off",

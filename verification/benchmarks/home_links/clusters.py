@@ -1,10 +1,8 @@
 """Clusters of Trellis or Garage processes at the emulated sites."""
 
 import contextlib
-import math
 import os
 import re
-import subprocess
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
@@ -13,7 +11,8 @@ from typing import Any
 
 import boto3
 from botocore.config import Config
-from common import KIB, MIB, Action, run, seconds_until, succeeds
+from common import KIB, MIB, Action, run, succeeds
+from harness import Process, kill, until
 from network import A, B, C, Network, site_address
 
 BUCKET, REGION = "bench", "us-east-1"
@@ -26,7 +25,7 @@ class Node:
     def __init__(self, cluster: "Cluster", site: int) -> None:
         number = len(cluster.nodes)
         self.cluster, self.site, self.id = cluster, site, ""
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: Process | None = None
         self._s3: Any = None
         self.port = cluster.port + 2 * number
         self.endpoint, self.address = f"http://127.0.0.1:{self.port}", f"{site_address(site)}:{self.port + 1}"
@@ -41,17 +40,12 @@ class Node:
 
     def start(self, *arguments: str | Path) -> None:
         self.enter()
-        with open(self.directory / "log", "ab") as log:
-            self.process = subprocess.Popen([self.cluster.binary, *arguments], stdout=log, stderr=log)
+        self.process = Process([self.cluster.binary, *arguments], self.directory / "log")
 
     def wait_until(self, condition: Action) -> None:
         """Waits for a step of the node's start. Raises RuntimeError if the node exits, or the step takes too long."""
-
-        def has_exited() -> bool:
-            return self.process is None or self.process.poll() is not None
-
-        if seconds_until(lambda: has_exited() or condition(), START_TIMEOUT_S) == math.inf or has_exited():
-            raise RuntimeError("a node did not start: " + (self.directory / "log").read_text()[-2000:])
+        assert self.process
+        until("the node has started", condition, self.process, timeout_s=START_TIMEOUT_S, interval_s=0.25)
 
     def client(self, **settings: object) -> Any:
         """A boto3 client with its default settings, except for the given ones."""
@@ -130,9 +124,7 @@ class Cluster(ABC):
 
     def stop(self) -> None:
         for node in self.nodes:
-            if node.process:
-                node.process.kill()
-                node.process.wait()
+            kill(node.process)
 
 
 class Trellis(Cluster):

@@ -1,13 +1,13 @@
 """A minimal K2V client that can also send malformed requests."""
 
 import datetime
-import hashlib
-import hmac
 import http.client
 import json
 import os
 from dataclasses import dataclass, field
 from urllib.parse import parse_qsl, quote, urlsplit
+
+from harness import Credentials, canonical_query, sha256
 
 TOKEN = "x-garage-causality-token"
 TIMEOUT_S = 30
@@ -79,26 +79,17 @@ class Client:
         headers = {"host": self.host(request), **request.headers}
         if not request.signed:
             return headers
-        date = (datetime.datetime.now(datetime.UTC) - request.age).strftime("%Y%m%dT%H%M%SZ")
-        payload_hash = request.payload_hash or hashlib.sha256(request.body).hexdigest()
-        headers = dict(sorted({**headers, "x-amz-date": date, "x-amz-content-sha256": payload_hash}.items()))
         path, _, query = self.path(request).partition("?")
-        pairs = sorted((quote(k, safe=""), quote(v, safe="")) for k, v in parse_qsl(query, keep_blank_values=True))
-        canonical = [
+        credentials = Credentials(self.key, request.secret or self.secret, request.region or self.region)
+        return credentials.sign(
             request.method,
             request.signed_path or quote(path),
-            "&".join(f"{name}={value}" for name, value in pairs),
-            "".join(f"{name}:{value}\n" for name, value in headers.items()),
-            ";".join(headers),
-            payload_hash,
-        ]
-        scope = f"{date[:8]}/{request.region or self.region}/{request.service}/aws4_request"
-        digest = hashlib.sha256("\n".join(canonical).encode()).hexdigest()
-        signature = f"AWS4{request.secret or self.secret}".encode()
-        for text in [*scope.split("/"), f"AWS4-HMAC-SHA256\n{date}\n{scope}\n{digest}"]:
-            signature = hmac.digest(signature, text.encode(), "sha256")
-        fields = f"Credential={self.key}/{scope}, SignedHeaders={';'.join(headers)}, Signature={signature.hex()}"
-        return {**headers, "authorization": f"AWS4-HMAC-SHA256 {fields}"}
+            headers,
+            request.payload_hash or sha256(request.body),
+            query=canonical_query(parse_qsl(query, keep_blank_values=True)),
+            service=request.service,
+            age_s=request.age.total_seconds(),
+        )
 
 
 def post(target: str, document: object, method: str = "POST") -> Request:

@@ -3,13 +3,13 @@
 import contextlib
 import pathlib
 import secrets
-import socket
 import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
 
 from client import Client
+from harness import Process, reserve_ports
 
 START_TIMEOUT_S = 60
 REGION = "us-east-1"
@@ -28,16 +28,11 @@ api_bind_addr = "127.0.0.1:{k2v}"
 """
 
 
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
-
-
 @contextlib.contextmanager
 def running(program: str, bucket: str) -> Iterator[tuple[Client, Client]]:
     """Yields clients of the owner of a new bucket, and of a key that may only read it."""
     with tempfile.TemporaryDirectory() as home:
-        rpc, s3, k2v = free_ports(3)
+        rpc, s3, k2v = reserve_ports(3)
         config = pathlib.Path(home, "garage.toml")
         values = {"home": home, "rpc": rpc, "s3": s3, "k2v": k2v, "secret": secrets.token_hex(32), "region": REGION}
         config.write_text(CONFIGURATION.format(**values))
@@ -57,11 +52,8 @@ def running(program: str, bucket: str) -> Iterator[tuple[Client, Client]]:
             run("bucket", "allow", *permissions, "--key", key, bucket)
             return Client(f"http://127.0.0.1:{s3}", f"http://127.0.0.1:{k2v}", key, secret, REGION, bucket)
 
-        with subprocess.Popen([*command, "server"], stderr=subprocess.DEVNULL) as server:
-            try:
-                run("layout", "assign", "-z", "zone", "-c", "1G", run("node", "id", "-q").split("@")[0])
-                run("layout", "apply", "--version", "1")
-                run("bucket", "create", bucket)
-                yield create_key("--owner", "--read", "--write"), create_key("--read")
-            finally:
-                server.kill()
+        with Process([*command, "server"], pathlib.Path(home, "log")) as server:
+            run("layout", "assign", "-z", "zone", "-c", "1G", run("node", "id", "-q").split("@")[0])
+            run("layout", "apply", "--version", "1")
+            run("bucket", "create", bucket)
+            yield create_key("--owner", "--read", "--write"), create_key("--read")

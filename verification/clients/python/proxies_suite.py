@@ -9,7 +9,6 @@ import gzip
 import http.client
 import os
 import re
-import socket
 import ssl
 import subprocess
 import time
@@ -22,6 +21,7 @@ from urllib.parse import urlsplit
 import boto3
 from botocore.config import Config
 from botocore.exceptions import ClientError
+from harness import Process, reserve_ports, until
 
 MANUAL = (Path(os.environ["CLIENTS"]).parent.parent / "docs/deploy/reverse-proxy.md").read_text()
 BUCKET = f"proxies-{os.environ['RUN']}"
@@ -110,24 +110,12 @@ def get(port: int, path: str, encoding: str | None = None) -> tuple[int, bytes]:
 @contextlib.contextmanager
 def running(proxy: Proxy, edits: Edits, probe: str = "/health/live") -> Iterator[int]:
     """Starts a proxy, and yields its port."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port = listener.getsockname()[1]
+    (port,) = reserve_ports(1)
     directory = Path(str(port)).resolve()
     directory.mkdir(exist_ok=True)
-    with (directory / "log").open("w") as log:
-        process = subprocess.Popen(proxy(directory, port, edits), stdout=log, stderr=log)
-    try:
-        deadline = time.monotonic() + START_TIMEOUT_S
-        while True:
-            with contextlib.suppress(OSError):
-                if get(port, probe)[0] == 200:
-                    break
-            assert process.poll() is None and time.monotonic() < deadline, (directory / "log").read_text()
-            time.sleep(0.1)
+    with Process(proxy(directory, port, edits), directory / "log") as process:
+        until("it serves", lambda: get(port, probe)[0] == 200, process, timeout_s=START_TIMEOUT_S, ignoring=(OSError,))
         yield port
-    finally:
-        process.kill()
-        process.wait()
 
 
 def client(port: int, path: str = "", **arguments: str) -> Any:
