@@ -23,7 +23,8 @@ fn with_settings() -> Scope {
 }
 
 fn policy(statements: &[Value]) -> String {
-    json!({"Version": "2012-10-17", "Statement": statements}).to_string()
+    // A restore must keep the spacing too.
+    format!("{:#}", json!({"Version": "2012-10-17", "Statement": statements}))
 }
 
 /// Denies `secret/` to all but the key `source`.

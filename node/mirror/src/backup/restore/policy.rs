@@ -21,6 +21,8 @@ pub(super) struct Policy {
     wanted: Option<Value>,
     /// The policy as the source returned it, which can name keys that had already been deleted.
     original: Option<Value>,
+    /// The text of `original`, with its spacing and order.
+    original_text: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,12 +49,16 @@ impl Policy {
         exported: Option<&Option<String>>,
         new_ids: &BTreeMap<String, String>,
     ) -> Option<Policy> {
+        let with_new_ids =
+            |text: &String| (new_ids.iter()).fold(text.clone(), |text, (old_id, new_id)| text.replace(old_id, new_id));
         let parse = |text: &String| {
-            let text = (new_ids.iter()).fold(text.clone(), |text, (old_id, new_id)| text.replace(old_id, new_id));
-            serde_json::from_str::<Value>(&text).ok().filter(Value::is_object)
+            serde_json::from_str::<Value>(&with_new_ids(text))
+                .ok()
+                .filter(Value::is_object)
         };
+        let document = stored.settings.get(POLICY.query);
         let exported = exported.map(|text| text.as_ref().and_then(parse));
-        let original = match stored.settings.get(POLICY.query) {
+        let original = match document {
             Some(document) => Some(parse(&document.body).or_else(|| exported.clone().flatten())?),
             None => None,
         };
@@ -65,7 +71,21 @@ impl Policy {
             }
             (original, _) => original.clone(),
         };
-        Some(Policy { wanted, original })
+        let original_text = document.map(|document| with_new_ids(&document.body));
+        Some(Policy {
+            wanted,
+            original,
+            original_text,
+        })
+    }
+
+    /// The text of a policy. An unchanged one keeps its original form, which programs may compare with their own.
+    fn text_of(&self, policy: &Value) -> String {
+        let is_same = |text: &String| serde_json::from_str::<Value>(text).is_ok_and(|parsed| parsed == *policy);
+        self.original_text
+            .clone()
+            .filter(is_same)
+            .unwrap_or_else(|| policy.to_string())
     }
 
     pub(super) fn has_denials(&self) -> bool {
@@ -130,7 +150,7 @@ impl Policy {
                 break;
             }
             let call = match remaining {
-                Some(policy) => destination.put(POLICY, None, policy.to_string().into_bytes()),
+                Some(policy) => destination.put(POLICY, None, self.text_of(&policy).into_bytes()),
                 None => destination.remove(POLICY),
             };
             match destination.client.send(call).await {
