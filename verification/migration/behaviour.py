@@ -60,6 +60,7 @@ MINIO_DIFFERENCES = {
     r"anonymous \w+: get version .* -> 403": "anonymous requests for versions",
     r"limited private: (put with tags|copy) 200 -> 403": "a Deny of an action on tags",
     r"(reader|home) \w+: read \w+ ACL .*": "GetObjectAcl, PutObjectAcl",
+    r".*: set private ACL 403 -> 501": "GetObjectAcl, PutObjectAcl",
     r"(?!anonymous)\w+: list buckets 403 -> 200": "every key can call ListBuckets",
     r".*: (abort|list parts of) own upload 403 -> 200": "abort its own multipart uploads and list their parts",
     r".*: assume missing role 200 -> 403": "AssumeRole rejects a role that does not exist",

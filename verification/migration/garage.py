@@ -188,7 +188,9 @@ def check_keys(old: Garage, accounts: dict[str, Account], cluster: Cluster) -> N
             status_of(lambda: s3.create_bucket(Bucket="another")),  # noqa: B023
             status_of(lambda: s3.list_objects_v2(Bucket="objects")),  # noqa: B023
         ]
-        assert statuses == [200 if names == "owner" else 403, 403, 403, 403], f"{names}: {statuses}"
+        # As in Garage, a writer's PutObjectAcl is not implemented.
+        acl_status = 501 if names in ("write", "read write") else 403
+        assert statuses == [200 if names == "owner" else 403, acl_status, 403, 403], f"{names}: {statuses}"
 
 
 def move_out(workspace: Workspace, old: Garage, cluster: Cluster) -> None:
