@@ -206,7 +206,9 @@ def cause_is_reported(port: int, operation: str, cause: str) -> None:
     error = error_of(getattr(client(port), operation), Key="page", **arguments)
     assert error["Code"] == "403" if operation == "head_object" else cause in error["Message"], error
     if data := os.environ.get("NODE_DATA"):
-        assert cause in (Path(data).parent / "node.log").read_text(), f"the log does not contain {cause!r}"
+        # A separate thread writes the log, so the line can follow the response.
+        log = Path(data).parent / "node.log"
+        until(f"the log contains {cause!r}", lambda: cause in log.read_text(), timeout_s=START_TIMEOUT_S)
 
 
 def check(setup: str, test: Callable[..., None], *arguments: object) -> None:
