@@ -9,6 +9,7 @@ use tokio::sync::{OnceCell, Semaphore};
 use trellis_locks::Mutex;
 use trellis_s3api::settings::compatibility::Dialect;
 
+use crate::backup::Journal;
 use crate::bucket::{Bucket, VERSIONING, Versioning};
 use crate::error::{Error, Result};
 use crate::ledger::{Ledger, Subject};
@@ -50,6 +51,8 @@ pub(crate) struct Job {
     /// The digests of the [excused](Job::excuse) keys.
     pub(crate) excused_keys: Mutex<BTreeSet<u64>>,
     pub(crate) ledger: Option<Ledger>,
+    /// The journal of a restore.
+    pub(crate) journal: Option<Journal>,
     /// Whether the destination had no versioning before this run.
     pub(crate) has_enabled_versioning: bool,
     /// Whether a client has suspended the destination's versioning after it was copied, so that it must stay suspended.
@@ -90,6 +93,7 @@ impl Job {
             destination_marks: Marks::default(),
             excused_keys: Mutex::default(),
             ledger: None,
+            journal: None,
             has_enabled_versioning: false,
             keeps_suspension: false,
             uploads: Mutex::default(),

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use hyper::Method;
 
-use super::Attributes;
 use super::compare::{Comparison, Update};
+use super::{Attributes, Description};
+use crate::backup::{Journal, Mark};
 use crate::bucket::{Bucket, Reading, Subresource, Version};
 use crate::client::Call;
 use crate::error::{Error, Result};
@@ -57,6 +58,37 @@ impl Bucket {
 }
 
 impl Job {
+    fn annotation_mark<'a>(&'a self, source: Version<'a>, name: &'a str) -> Mark<'a> {
+        Mark::Annotation {
+            bucket: &self.destination.name,
+            key: source.key,
+            version: &source.entry.version,
+            name,
+        }
+    }
+
+    /// Records the annotations that a restore must add to the version that it is about to write. Without that record, a
+    /// rerun could not tell them from annotations that a client has removed.
+    pub(crate) fn record_pending_annotations(&self, source: Version<'_>, original: &Description) {
+        if let Some(journal) = &self.journal {
+            let names = original.annotations.iter().flat_map(Annotations::keys);
+            journal.insert_all(names.map(|name| self.annotation_mark(source, name)));
+        }
+    }
+
+    /// Whether the run may add an annotation that a copy lacks.
+    fn may_add_annotation(&self, source: Version<'_>, name: &str) -> bool {
+        let is_pending = |journal: &Journal| journal.contains(self.annotation_mark(source, name));
+        !self.keeps_existing() || self.journal.as_ref().is_some_and(is_pending)
+    }
+
+    fn settle_annotation(&self, source: Version<'_>, name: &str) {
+        let mark = self.annotation_mark(source, name);
+        if let Some(journal) = self.journal.as_ref().filter(|journal| journal.contains(mark)) {
+            journal.remove(mark);
+        }
+    }
+
     /// Whether no client has written an annotation of an object in a destination without versioning.
     pub(super) async fn may_discard_annotations(&self, existing: Version<'_>, attributes: &Attributes) -> Result<bool> {
         if !attributes.may_have_annotations {
@@ -101,44 +133,15 @@ impl Job {
         let names: Vec<String> = wanted.keys().chain(extra).cloned().collect();
         let (mut update, mut written) = (Update::Unneeded, Vec::new());
         for name in names {
-            let attribute = attribute_name(&name);
-            let subject = self.attribute(comparison.source, &attribute);
-            let call = match wanted.get(&name) {
-                None => self
-                    .destination
-                    .call_annotation("DeleteObjectAnnotation", Method::DELETE, version, &name),
-                Some(etag) if existing.get(&name) == Some(etag) => {
-                    self.record_copy(subject, Some(etag));
-                    continue;
-                }
-                Some(wanted_etag) => {
-                    let text = self.source.annotation(comparison.source, &name).await?;
-                    if let Some(etag) = existing.get(&name) {
-                        // The ETags of encrypted annotations differ even if their texts are equal.
-                        if self.destination.annotation(version, &name).await? == text {
-                            self.record_copy(subject, Some(etag));
-                            continue;
-                        } else if !self.may_replace(subject, Some(etag)) {
-                            update = Update::Conflict;
-                            continue;
-                        }
-                    }
-                    self.record_attempt(subject, Some(wanted_etag));
-                    let call = self
-                        .destination
-                        .call_annotation("PutObjectAnnotation", Method::PUT, version, &name);
-                    call.document(text)
-                }
-            };
-            if !options.dry_run
-                && let Some(error) = self.destination.try_write(call).await?
-            {
-                update = Update::Impossible(format!("{name}: {error}"));
-                continue;
-            } else if update == Update::Unneeded {
-                update = Update::Done;
+            let etags = [wanted, &existing].map(|annotations| annotations.get(&name));
+            let outcome = self.update_annotation(comparison, &name, etags).await?;
+            self.settle_annotation(comparison.source, &name);
+            if outcome == Update::Done {
+                written.push(name);
             }
-            written.push(name);
+            if update == Update::Unneeded || matches!(outcome, Update::Conflict | Update::Impossible(_)) {
+                update = outcome;
+            }
         }
         if !written.is_empty() && self.ledger.is_some() && !options.dry_run {
             let reading = self.destination.read(ANNOTATIONS, Some(version)).await?;
@@ -148,5 +151,52 @@ impl Job {
             }
         }
         Ok(update)
+    }
+
+    /// Gives a copy one annotation of its source, or deletes it if the source has none of that name.
+    async fn update_annotation(
+        &self,
+        comparison: Comparison<'_>,
+        name: &str,
+        [wanted_etag, existing_etag]: [Option<&String>; 2],
+    ) -> Result<Update> {
+        let version = comparison.destination;
+        let attribute = attribute_name(name);
+        let subject = self.attribute(comparison.source, &attribute);
+        let call = match wanted_etag {
+            None => self
+                .destination
+                .call_annotation("DeleteObjectAnnotation", Method::DELETE, version, name),
+            Some(etag) if existing_etag == Some(etag) => {
+                self.record_copy(subject, Some(etag));
+                return Ok(Update::Unneeded);
+            }
+            Some(_) if existing_etag.is_none() && !self.may_add_annotation(comparison.source, name) => {
+                return Ok(Update::Conflict);
+            }
+            Some(wanted_etag) => {
+                let text = self.source.annotation(comparison.source, name).await?;
+                if let Some(etag) = existing_etag {
+                    // The ETags of encrypted annotations differ even if their texts are equal.
+                    if self.destination.annotation(version, name).await? == text {
+                        self.record_copy(subject, Some(etag));
+                        return Ok(Update::Unneeded);
+                    } else if !self.may_replace(subject, Some(etag)) {
+                        return Ok(Update::Conflict);
+                    }
+                }
+                self.record_attempt(subject, Some(wanted_etag));
+                let call = self
+                    .destination
+                    .call_annotation("PutObjectAnnotation", Method::PUT, version, name);
+                call.document(text)
+            }
+        };
+        if !self.options().dry_run
+            && let Some(error) = self.destination.try_write(call).await?
+        {
+            return Ok(Update::Impossible(format!("{name}: {error}")));
+        }
+        Ok(Update::Done)
     }
 }

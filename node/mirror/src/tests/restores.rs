@@ -232,6 +232,7 @@ async fn restore_that_is_interrupted_at_any_write_finishes_and_never_publishes_a
     for key in ["a", "secret/a", "secret/a"] {
         source.put(key, &[("x-amz-acl", "public-read")], key).await;
     }
+    source.send("PUT", "a", &annotation("labels"), &[], "cat").await;
     source.set("", "versioning", &versioning("Suspended")).await;
     let website = "<WebsiteConfiguration><IndexDocument><Suffix>a</Suffix></IndexDocument></WebsiteConfiguration>";
     source.set("", "website", website).await;
@@ -248,6 +249,7 @@ async fn restore_that_is_interrupted_at_any_write_finishes_and_never_publishes_a
         let second = outage.restore(&disk, 1, 1000, Scope::default(), false).await.unwrap();
         assert!(second.complete, "{writes} writes: {second:#?}");
         assert_eq!(target.contents().await, source.contents().await, "{writes} writes");
+        assert_eq!(target.text("a", &annotation("labels")).await, "cat", "{writes} writes");
         for setting in ["versioning", "website", "policy"] {
             let query = [(setting, "")];
             assert_eq!(
@@ -260,6 +262,39 @@ async fn restore_that_is_interrupted_at_any_write_finishes_and_never_publishes_a
             break;
         }
     }
+}
+
+fn annotation(name: &str) -> [(&str, &str); 2] {
+    [("annotation", ""), ("annotationName", name)]
+}
+
+async fn annotation_names(store: &Store) -> Vec<&'static str> {
+    let listing = store.text("00", &[("annotation", "")]).await;
+    let is_listed = |name: &&str| listing.contains(&format!("<AnnotationName>{name}<"));
+    ["first", "second"].into_iter().filter(is_listed).collect()
+}
+
+#[tokio::test]
+async fn rerun_adds_unwritten_annotations_but_not_removed_ones() {
+    let (disk, source) = fill(false, 1).await;
+    for name in ["first", "second"] {
+        source.send("PUT", "00", &annotation(name), &[], name).await;
+    }
+    disk.create(&source, 1).await;
+    let outage = Outage::before(&source).await;
+    let restore = async |writes, overwrite| outage.restore(&disk, 1, writes, Scope::default(), overwrite).await;
+
+    source.send("DELETE", "00", &[], &[], "").await;
+    assert!(restore(2, false).await.is_none());
+    assert_eq!(annotation_names(&source).await, ["first"]);
+    source.send("DELETE", "00", &annotation("first"), &[], "").await;
+    // The first run continues the interrupted one, and the second has a new journal.
+    for _ in 0..2 {
+        assert_eq!(losses(&restore(1000, false).await.unwrap()), ["conflicts"]);
+        assert_eq!(annotation_names(&source).await, ["second"]);
+    }
+    assert!(restore(1000, true).await.unwrap().complete);
+    assert_eq!(annotation_names(&source).await, ["first", "second"]);
 }
 
 #[tokio::test]

@@ -138,6 +138,7 @@ impl Job {
             request.condition = self.condition(replaces);
         }
         self.record_initial_attributes(version, &original, Stage::Attempt);
+        self.record_pending_annotations(version, &original);
         let is_conditional = request.condition.is_some();
         let (mut download, mut mismatches) = (Some(download), 0);
         let written = loop {

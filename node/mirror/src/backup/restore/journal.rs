@@ -19,6 +19,7 @@ use crate::session::Session;
 
 /// A step of a restore. It is recorded before the step is taken.
 #[derive(Clone, Copy)]
+#[non_exhaustive]
 pub enum Mark<'a> {
     /// The keys and buckets of the configuration are being created.
     Configuration,
@@ -30,13 +31,25 @@ pub enum Mark<'a> {
     Finished(&'a str),
     /// The run that finished this bucket reported this kind of loss in it, or a failure if there is none.
     Finding(&'a str, Option<Loss>),
+    /// A version is being written, and still lacks this annotation, which S3 cannot send with the content.
+    Annotation {
+        /// The bucket of the object.
+        bucket: &'a str,
+        /// The key of the object.
+        key: &'a str,
+        /// The ID of the version in the snapshot.
+        version: &'a str,
+        /// The name of the annotation.
+        name: &'a str,
+    },
 }
 
 /// The marks of the restores of one snapshot and scope into one store.
+#[derive(Clone)]
 pub struct Journal {
     session: Arc<Session>,
     directory: Option<PathBuf>,
-    marks: Mutex<BTreeSet<String>>,
+    marks: Arc<Mutex<BTreeSet<String>>>,
 }
 
 fn digest(text: &str) -> String {
@@ -61,7 +74,7 @@ impl Restore {
         Journal {
             session,
             directory,
-            marks: Mutex::new(marks),
+            marks: Arc::new(Mutex::new(marks)),
         }
     }
 }
@@ -78,6 +91,15 @@ impl Journal {
                 let finished = self.name(Mark::Finished(bucket));
                 format!("{finished}-{}", loss.map_or("failure", Loss::name))
             }
+            Mark::Annotation {
+                bucket,
+                key,
+                version,
+                name,
+            } => {
+                let address = format!("{bucket}/{}/{}/{name}", digest(key), digest(version));
+                format!("annotation-{}", digest(&address))
+            }
         }
     }
 
@@ -91,11 +113,17 @@ impl Journal {
             self.remove(Mark::Finished(bucket));
             self.remove(Mark::Suspension(bucket));
         }
-        let name = self.name(mark);
-        if let Some(directory) = self.writable_directory() {
+        self.insert_all([mark]);
+    }
+
+    /// Makes marks durable with one sync.
+    pub(crate) fn insert_all<'a>(&self, marks: impl IntoIterator<Item = Mark<'a>>) {
+        let names: Vec<String> = marks.into_iter().map(|mark| self.name(mark)).collect();
+        if let Some(directory) = self.writable_directory().filter(|_| !names.is_empty()) {
+            let create = |name: &String| fs::File::create(directory.join(name)).map(drop);
             let result = fs::create_dir_all(directory)
-                .and_then(|()| fs::File::create(directory.join(&name)))
-                .and_then(|_| fs::File::open(directory)?.sync_all());
+                .and_then(|()| names.iter().try_for_each(create))
+                .and_then(|()| fs::File::open(directory)?.sync_all());
             if let Err(error) = result {
                 self.session.note(&format!(
                     "Cannot write to {}: {error}. After an interruption, the restore may need --settings and --overwrite. \
@@ -104,7 +132,7 @@ impl Journal {
                 ));
             }
         }
-        self.marks.lock().insert(name);
+        self.marks.lock().extend(names);
     }
 
     pub fn remove(&self, mark: Mark<'_>) {

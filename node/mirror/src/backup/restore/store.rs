@@ -114,6 +114,7 @@ impl Restore {
         }
         let mut job = Job::new(source, destination, store.keeps_times);
         job.reads_copies = !is_created;
+        job.journal = Some(journal.clone());
         job.grantees.new_ids.clone_from(&self.new_ids);
         let policy = Policy::new(stored, self.exported_policies.get(name), &self.new_ids);
         if journal.contains(Mark::Finished(name)) {
