@@ -43,6 +43,12 @@ def check_failures_are_recorded(cluster: Cluster) -> None:
         cluster.workspace.run("chown", "-R", f"{NOBODY}:{NOBODY}", "disk")
     backup(cluster, "create cluster ./disk --record nightly")
     assert {path.stat().st_uid for path in disk.rglob("*")} == {disk.stat().st_uid}
+    unmounted = disk.rename(disk.with_name("unmounted"))
+    cluster.run("backup create cluster ./disk --record nightly --key-file backup.key", 1)
+    assert backup_problems(cluster) == ["the last run of backup nightly failed"]
+    unmounted.rename(disk)
+    backup(cluster, "create cluster ./disk --record nightly")
+    assert backup_problems(cluster) == []
     shutil.rmtree(disk / "packs")
     backup(cluster, "prune ./disk --keep-daily 1", status=1)
     backup(cluster, "check ./disk", status=1)

@@ -46,13 +46,14 @@ pub(crate) struct Create {
 
 impl Create {
     pub(super) fn run(self) -> CliResult {
-        self.record.run(&self.source, || {
+        let result = self.record.run(&self.source, || {
             let mut outcome = block_on(self.create())?;
             print(self.transfer.json, &outcome, || format_outcome(&outcome))?;
             // The record requires that the run has accounted for every bucket.
             outcome.report.buckets.extend_from_slice(&self.exclude);
             require_complete(outcome.report)
-        })
+        });
+        result.inspect_err(|_| self.record.record_failure(&self.source))
     }
 
     async fn create(&self) -> Result<Outcome, Failure> {

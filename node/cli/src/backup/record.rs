@@ -10,7 +10,7 @@ use trellis_mirror::{Location, Profile, Report, send_signed};
 
 use super::configuration;
 use crate::CliResult;
-use crate::mirror::Failure;
+use crate::mirror::{Failure, block_on};
 use crate::terminal::admin::AdminArgs;
 use crate::terminal::output::note;
 
@@ -50,6 +50,15 @@ pub(super) async fn record_maintenance(recording: Recording, task: MaintenanceTa
     arguments.call(&source, &route, Some(body)).await
 }
 
+/// Warns if the recording of a failure has failed too.
+pub(super) fn warn_if_unrecorded(recording: CliResult) {
+    if let Err(error) = recording {
+        note(format!(
+            "warning: `trellis status` will not report this failure: {error}"
+        ));
+    }
+}
+
 impl RecordArgs {
     /// Where the run with this source is recorded, if it is.
     pub(super) fn recording(&self, source: &Profile) -> Option<Recording> {
@@ -86,6 +95,15 @@ impl RecordArgs {
         );
         let _: Record = runtime.block_on(self.call(source, &route, Some(run))).map_err(error)?;
         Ok(())
+    }
+
+    /// Records that `trellis backup create` has failed. The cause can be the loss of the whole repository, which must not
+    /// wait until the last complete run is old.
+    pub(super) fn record_failure(&self, source: &Location) {
+        let Some(name) = &self.record else { return };
+        let route = format!("/v1/backups/{name}/maintenance");
+        let body = json!({ "task": MaintenanceTask::Create, "succeeded": false });
+        warn_if_unrecorded(block_on(self.call(source, &route, Some(body))));
     }
 
     /// Fails if the run missed a bucket that existed at its start, because ListBuckets hides it from the source's key.

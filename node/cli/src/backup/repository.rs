@@ -11,7 +11,7 @@ use trellis_mirror::backup::{
 };
 use trellis_mirror::{Options, Profile};
 
-use super::record::record_maintenance;
+use super::record::{record_maintenance, warn_if_unrecorded};
 use crate::CliResult;
 use crate::mirror::{Failure, block_on};
 use crate::terminal::output::{Exit, bytes, counted, note, print, quoted, table, utc_time};
@@ -59,7 +59,7 @@ impl RepositoryArgs {
                 ..Options::default()
             };
             let destination = Destination::new(&Env::real(), &self.address, self.profile()?.as_ref(), options)?;
-            // The next backup fails too if the repository cannot be opened.
+            // The next backup records a failure if the repository cannot be opened.
             let Ok(repository) = Repository::open(destination, Key::read(&self.key_file)?).await else {
                 return Ok(());
             };
@@ -68,10 +68,8 @@ impl RepositoryArgs {
                 None => Ok(()),
             }
         });
-        if let (Err(error), false) = (result, succeeded) {
-            note(format!(
-                "warning: `trellis status` will not report this failure: {error}"
-            ));
+        if !succeeded {
+            warn_if_unrecorded(result);
         }
     }
 

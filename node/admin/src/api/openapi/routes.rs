@@ -344,7 +344,7 @@ fn cluster() -> Vec<Route> {
         post::<Backup>("/v1/backups/{backup}/complete", "Record a complete run of a backup").body::<CompleteRun>(),
         post::<()>(
             "/v1/backups/{backup}/maintenance",
-            "Record the result of a prune or a check",
+            "Record the result of a command on a repository",
         )
         .body::<MaintenanceResult>(),
         delete::<()>("/v1/backups/{backup}", "Remove the record of a backup"),

@@ -1,8 +1,8 @@
 //! `/v1/backups`: the records of scheduled runs of `trellis mirror`, from which the age of each backup follows.
 //!
-//! The records are stored in the cluster, so every node reports them, wherever the command runs. A prune or a check that
-//! has failed is recorded as a backup named `NAME.prune` or `NAME.check` that has never completed, which the metrics and
-//! nodes of earlier releases then report too.
+//! The records are stored in the cluster, so every node reports them, wherever the command runs. A `trellis backup`
+//! command that has failed is recorded as a backup that has never completed, with a name such as `NAME.prune`, which the
+//! metrics and nodes of earlier releases then report too.
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -52,9 +52,11 @@ pub enum MaintenanceTask {
     Prune,
     /// `trellis backup check`.
     Check,
+    /// `trellis backup create`. A complete run also counts as its success.
+    Create,
 }
 
-/// The result of a prune or a check.
+/// The result of a command that maintains a repository.
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -70,12 +72,13 @@ impl MaintenanceTask {
         match self {
             MaintenanceTask::Prune => format!("{backup}.prune"),
             MaintenanceTask::Check => format!("{backup}.check"),
+            MaintenanceTask::Create => format!("{backup}.create"),
         }
     }
 }
 
 impl Backup {
-    /// The name of the backup and of the command, if this records a failed prune or check.
+    /// The name of the backup and of the command, if this records a failed command.
     pub fn failed_task(&self) -> Option<(&str, &str)> {
         self.name.split_once('.')
     }
@@ -134,7 +137,9 @@ pub(crate) async fn complete(context: &AdminContext, name: &str, run: CompleteRu
             ..previous.ok_or_else(|| not_found_error(name))?
         })
     };
-    update(context, name, record_completion).await
+    let backup = update(context, name, record_completion).await?;
+    remove(context, &MaintenanceTask::Create.record_name(name)).await?;
+    Ok(backup)
 }
 
 pub(crate) async fn maintain(context: &AdminContext, name: &str, result: MaintenanceResult) -> Result<(), AdminError> {
@@ -150,7 +155,7 @@ pub(crate) async fn maintain(context: &AdminContext, name: &str, result: Mainten
 
 pub(crate) async fn forget(context: &AdminContext, name: &str) -> Result<(), AdminError> {
     let mut has_existed = false;
-    for task in [MaintenanceTask::Prune, MaintenanceTask::Check] {
+    for task in [MaintenanceTask::Prune, MaintenanceTask::Check, MaintenanceTask::Create] {
         has_existed |= remove(context, &task.record_name(name)).await?;
     }
     has_existed |= remove(context, name).await?;

@@ -78,9 +78,10 @@ pub(super) fn notes(status: &Status, has_no_backup: bool) -> Vec<String> {
 
 pub(crate) fn backup_problem(backup: &Backup, now_ms: u64) -> Option<Problem> {
     if let Some((name, task)) = backup.failed_task() {
-        let summary = format!("the last {task} of backup {name} failed");
+        let noun = if task == "create" { "run" } else { task };
+        let summary = format!("the last {noun} of backup {name} failed");
         let action = format!(
-            "the output of that `trellis backup {task}` has the cause; this problem ends when a {task} succeeds"
+            "the output of that `trellis backup {task}` has the cause; this problem ends when a {noun} succeeds"
         );
         return Some(Problem::new(ProblemCode::BackupFailing, summary, action).about(&backup.name));
     }

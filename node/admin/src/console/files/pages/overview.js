@@ -70,7 +70,7 @@ function Backups() {
   const backups = useLoad(() => admin("GET", "/v1/backups"), [], BACKUPS_POLL_SECONDS).value;
   if (!backups?.length) return null;
   const age = (/** @type {number} */ ms) => duration(Math.max(0, Math.round((now() - ms) / 1000)));
-  // A name such as `snapshots.prune` stands for a failed prune or check.
+  // A name such as `snapshots.prune` stands for a failed command.
   const outcome = (/** @type {string} */ name) => (name.includes(".") ? "Failed" : "Not completed");
   return html`<h2 class="section">Last backup</h2>
     <div class="cards quarters">
