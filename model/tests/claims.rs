@@ -136,6 +136,7 @@ claim_tests! {
     version_pages,
     lost_values,
     full_items,
+    caches,
     page_settling,
     handover,
     cleanup,

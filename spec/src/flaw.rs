@@ -954,6 +954,14 @@ flaws! {
     OmittedItemTakenForDeleted,
     /// The parts of an upload are collected only with a proof for every row that a completion can write.
     OneProofCoversUpload,
+    /// A response that rests on an expired cache entry is withheld until the entry has been confirmed.
+    RespondsBeforeConfirmation,
+    /// An expired cache entry is confirmed only if none of its rows has changed.
+    ChangedRowsConfirmValue,
+    /// The lifetime of a confirmed cache entry starts with the reads that confirmed it, not with their replies.
+    RenewedFromEndOfReads,
+    /// A request does not rely on a revalidation that started a cache lifetime before it.
+    OldRevalidationJoined,
 }
 
 /// Selects the guards that are removed from the protocols.

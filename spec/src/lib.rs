@@ -80,6 +80,7 @@ extern crate alloc;
 
 pub mod backup;
 pub mod block;
+pub mod cache;
 pub mod causal;
 pub mod compatibility;
 pub mod date;

@@ -218,6 +218,26 @@ pub(super) fn lost_values() -> Claim {
     }
 }
 
+pub(super) fn caches() -> Claim {
+    let mutant = |flaw, script| mutant(flaw, Topic::ReadModes, script);
+    Claim {
+        name: "caches",
+        sentence: "No response rests on a permission that was revoked a cache lifetime before its request started, or that \
+                   the same node had revoked before, even if the request has used an expired entry.",
+        source: "own",
+        sizes: vec![
+            size(Topic::ReadModes, "c:TXRRRV", 12_776),
+            size(Topic::ReadModes, "c:TERRV", 1_485),
+        ],
+        mutants: vec![
+            mutant(Flaw::RespondsBeforeConfirmation, "c:TXRV"),
+            mutant(Flaw::ChangedRowsConfirmValue, "c:TXRV"),
+            mutant(Flaw::RenewedFromEndOfReads, "c:TXRRV"),
+            mutant(Flaw::OldRevalidationJoined, "c:TXRRV"),
+        ],
+    }
+}
+
 pub(super) fn full_items() -> Claim {
     let flaws = [Flaw::PartialPageMergesVector, Flaw::OmittedItemTakenForDeleted];
     Claim {

@@ -117,6 +117,7 @@ pub fn all() -> Vec<Claim> {
         decisions::version_pages(),
         decisions::lost_values(),
         decisions::full_items(),
+        decisions::caches(),
         decisions::page_settling(),
         decisions::handover(),
         decisions::cleanup(),

@@ -274,10 +274,11 @@ pub(super) fn v6() -> Claim {
     Claim {
         name: "V6",
         sentence: "The blocks of a version that is live, or can become live, are never proved dead, even if a restored \
-                   version shares them.",
+                   version shares them, or the attempt was recorded before the blocks were stored.",
         source: "own",
         sizes: vec![
             attempts("W+", 15_617),
+            attempts("E+", 15_623),
             attempts("N+", 1_933),
             attempts("WW", 22_960),
             attempts("LW", 1_817),

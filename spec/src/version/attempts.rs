@@ -10,7 +10,8 @@
 //!
 //! - **Recording.** An attempt is sent only after it is in the log ([`Recording`]). The first attempt of a new object
 //!   creates the log with an unconditional write, and every other attempt is appended by compare-and-swap. Both use
-//!   stamps no later than the deadline.
+//!   stamps no later than the deadline. The first attempt can be recorded while the blocks are being stored, but is
+//!   sent only afterwards.
 //! - **Collection.** The collector runs an inquiry on the row of every attempt, with the attempt's stamp as the
 //!   deadline. If all are dead, it replaces the log with a tombstone, provided that the log has not changed
 //!   ([`AttemptLog::removal`]).

@@ -9,6 +9,7 @@
 
 mod adoptions;
 mod backup;
+mod caches;
 mod completion;
 mod emptiness;
 mod full_items;
@@ -198,6 +199,7 @@ topics! {
     PageSettling: page_settling::Transition = (Tenures, 's'),
     FullItems: full_items::Pair = (LostValues, 'f'),
     Adoptions: adoptions::Pair = (Resumed, 'a'),
+    Caches: caches::Node = (ReadModes, 'c'),
 }
 
 /// A topic, a script, and the guard that is missing, if any.

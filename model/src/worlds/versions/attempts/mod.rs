@@ -10,6 +10,7 @@
 //! | Letter | Meaning |
 //! |---|---|
 //! | `W`, `N` | A writer of a stamped version, or of the null version |
+//! | `E` | In the first position: like `W`, but the writer records its attempt before its blocks are stored |
 //! | `+` | The writer retries under a higher stamp, regardless of what became of its previous attempt |
 //! | `L` | In the first position: the object is from before versioning |
 //!
@@ -47,6 +48,7 @@ const COLLECTIONS: u64 = 2;
 pub struct AttemptWorld {
     lines: Vec<Line>,
     is_legacy: bool,
+    records_early: bool,
     /// The versions that can be deleted.
     ids: Vec<VersionId>,
     missing_guard: Option<Flaw>,
@@ -65,6 +67,8 @@ struct Line {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Progress {
     Recording(Recording),
+    /// The attempt is in the log, but the blocks have no references yet.
+    Storing,
     Sent,
     Abandoned,
 }
@@ -129,14 +133,17 @@ impl AttemptWorld {
         AttemptWorld {
             lines,
             is_legacy,
+            records_early: script.starts_with('E'),
             ids,
             missing_guard,
         }
     }
 
     fn record(&self, state: &mut State, index: usize, excluded: usize) {
-        let Progress::Recording(mut recording) = state.attempts[index] else {
-            return;
+        let mut recording = match state.attempts[index] {
+            Progress::Recording(recording) => recording,
+            Progress::Storing => return state.attempts[index] = Progress::Sent,
+            Progress::Sent | Progress::Abandoned => return,
         };
         let Line { attempt, source, .. } = self.lines[index];
         match (recording.step::<MutantRules>(), source) {
@@ -157,12 +164,17 @@ impl AttemptWorld {
         // Sending changes nothing until a request arrives, so it needs no step of its own.
         state.attempts[index] = match recording.step::<MutantRules>() {
             RecordingStep::Append | RecordingStep::VerifySource => Progress::Recording(recording),
+            RecordingStep::Send if self.records_early && index == 0 => Progress::Storing,
             RecordingStep::Send => Progress::Sent,
             RecordingStep::Reject => Progress::Abandoned,
         };
     }
 
     fn collect_blocks(&self, state: &mut State, excluded: usize) {
+        // The block collector learns of the object through its references, but the log's collector does not.
+        if self.records_early && state.attempts[0] != Progress::Sent {
+            return;
+        }
         let incarnation = Incarnation(60);
         let is_dead = match state.blocks {
             Blocks::Kept if self.is_legacy => {
@@ -234,6 +246,7 @@ impl Model for AttemptWorld {
                 let is_next = !self.lines[index].is_retry || state.attempts[index - 1] == Progress::Sent;
                 match progress {
                     Progress::Recording(_) if is_next => actions.push(Action::Record(index, replica)),
+                    Progress::Storing => actions.push(Action::Record(index, replica)),
                     Progress::Sent => actions.push(Action::Deliver(index, replica)),
                     Progress::Recording(_) | Progress::Abandoned => {}
                 }
@@ -290,6 +303,7 @@ impl Narrated for AttemptWorld {
         let writer = |(index, line): (usize, &Line)| {
             let progress = match state.attempts[index] {
                 Progress::Recording(_) => None,
+                Progress::Storing => Some("awaits its blocks"),
                 Progress::Sent => Some("is sent"),
                 Progress::Abandoned => Some("is abandoned"),
             };
@@ -317,6 +331,9 @@ impl Narrated for AttemptWorld {
         let on_quorum = |text: &str, excluded: usize| format!("{text}, without replica {excluded}");
         let version = |id: VersionId| describe::row(RowId::Version(id));
         vec![match action {
+            Action::Record(index, _) if last.attempts[index] == Progress::Storing => {
+                Party::client(index).sends(BLOCK_COLLECTOR, "store the references")
+            }
             Action::Record(index, excluded) => {
                 let appends = matches!(last.attempts[index], Progress::Recording(recording)
                     if matches!(recording.step::<MutantRules>(), RecordingStep::Append));
