@@ -122,6 +122,8 @@ const SINCE_RELAYED_CONNECTIONS: u16 = 19;
 pub const SINCE_SHARES: u16 = 20;
 /// The first link version in which owners verify their data for a former owner, and fetch lost content from it.
 pub const SINCE_HANDOVER: u16 = 21;
+/// The first link version in which a replica lists its recent rows for a node that is catching up.
+pub const SINCE_RECENT_ROWS: u16 = 21;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]

@@ -45,7 +45,7 @@ use crate::inventory::repair_state::{RepairState, assigned_partitions};
 use crate::inventory::workers::Worker;
 use crate::peers::trust::as_us;
 use crate::replica::rows::local::StartedComparison;
-use crate::transition::migration::{Interrupted, Migrator};
+use crate::transition::migration::{Interrupted, LastComplete, Migrator};
 
 /// The delay before a partition is due again if it was not found to be in sync. After a lasting failure, it is checked
 /// only if the rule for [retries](crate::inventory::retries) allows that too.
@@ -61,6 +61,8 @@ const CONCURRENT_CHECKS: usize = 4;
 pub struct Repairer {
     coordinator: Arc<Coordinator>,
     migrator: Migrator,
+    /// The wall-clock time at which the worker was created, in microseconds.
+    started_us: u64,
 }
 
 /// The result of checking a partition.
@@ -80,6 +82,7 @@ impl Repairer {
     pub fn new(coordinator: Arc<Coordinator>, migrator: &Migrator) -> Self {
         Repairer {
             migrator: migrator.for_worker(Worker::Comparison, coordinator.replica.repairs().repaired.clone()),
+            started_us: coordinator.env.clock.wall_us(),
             coordinator,
         }
     }
@@ -300,7 +303,10 @@ impl Repairer {
             return None;
         }
         let started = self.coordinator.replica.rows().start_comparison(partition).await;
-        let difference = compare(&self.coordinator, &place).await?;
+        let mut difference = compare(&self.coordinator, &place).await?;
+        if self.catch_up(partition, difference.doubtful).await {
+            difference = compare(&self.coordinator, &place).await?;
+        }
         let mut differing_leaves = difference.doubtful;
         // Read before the repair, which can be slow: a disk scan during the repair is not part of this comparison.
         let age = self.repairs().disk_scans.age(partition, now);
@@ -331,6 +337,18 @@ impl Repairer {
 }
 
 impl Repairer {
+    /// Repairs the recent rows of a partition if many of its leaves differ. Returns whether it has repaired any.
+    async fn catch_up(&self, partition: Partition, leaves: LeafSet) -> bool {
+        if leaves.is_empty() {
+            return false;
+        }
+        let copies = &self.repairs().copies;
+        copies.invalidate(&[partition]);
+        let since = copies.last_in_sync_us(partition);
+        let since = since.map_or(LastComplete::BeforeStart(self.started_us), LastComplete::At);
+        self.migrator.catch_up(partition, leaves, since).await
+    }
+
     /// Lets [local reads](trellis_spec::local) rely on a comparison whose differences have been repaired.
     async fn renew_ledger(&self, place: &Place, started: Option<StartedComparison>, difference: &Difference) {
         let Some(started) = started.filter(|_| Ledger::is_renewed_by::<NodeRules>(difference.scope)) else {

@@ -22,6 +22,8 @@ type Table<T> = Mutex<BTreeMap<Partition, T>>;
 pub struct Copies {
     /// The partitions that were in sync at their last check.
     in_sync: Table<SyncCheck>,
+    /// [`SyncCheck::until_us`] of the last check that has been invalidated.
+    last_in_sync_us: Table<u64>,
     /// The partitions that were in sync when a layout assigned them to other nodes. They are no longer compared, but
     /// this node stays their replica until the migration has finished.
     left_in_sync: Mutex<BTreeSet<Partition>>,
@@ -70,10 +72,16 @@ impl Copies {
     /// Records that these partitions may be missing data. The status reports them until a repair has succeeded.
     pub fn invalidate(&self, partitions: &[Partition]) {
         for partition in partitions {
-            self.in_sync().remove(partition);
+            let check = self.in_sync().remove(partition);
+            (self.last_in_sync_us.lock()).extend(check.map(|check| (*partition, check.until_us)));
             self.left_in_sync.lock().remove(partition);
             self.compared.lock().entry(*partition).or_default();
         }
+    }
+
+    /// The time until which an [invalidated](Self::invalidate) partition was last known to be complete.
+    pub(crate) fn last_in_sync_us(&self, partition: Partition) -> Option<u64> {
+        self.last_in_sync_us.lock().get(&partition).copied()
     }
 
     /// Records the leaves of a partition of blocks that have references without data.

@@ -150,14 +150,36 @@ impl Coordinator {
         partition: Partition,
         stored_key: &[u8],
     ) -> Result<Found, ClusterError> {
-        let (place, key) = self.place_stored(partition, stored_key, Spread::AllReplicas);
+        self.read_stored_with(partition, stored_key, Spread::AllReplicas, Fetch::Head)
+            .await
+    }
+
+    /// Like [`Self::read_row`], for a row that this node stores in a partition.
+    pub(crate) async fn read_stored(
+        &self,
+        partition: Partition,
+        stored_key: &[u8],
+        fetch: Fetch,
+    ) -> Result<Found, ClusterError> {
+        self.read_stored_with(partition, stored_key, Spread::Majorities, fetch)
+            .await
+    }
+
+    async fn read_stored_with(
+        &self,
+        partition: Partition,
+        stored_key: &[u8],
+        spread: Spread,
+        fetch: Fetch,
+    ) -> Result<Found, ClusterError> {
+        let (place, key) = self.place_stored(partition, stored_key, spread);
         let gate = gate_of(&key);
         let row = Subject {
             key: &key,
             gate: gate.as_ref(),
             hold: None,
         };
-        self.read_at(place, row, Fetch::Head).await
+        self.read_at(place, row, fetch).await
     }
 
     /// Whether any read may have returned a value of this row with the stamp `from` or a later one.

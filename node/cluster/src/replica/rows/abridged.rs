@@ -33,6 +33,8 @@ pub(crate) enum Abridgement {
     DeadRows,
     /// The [runs](known_runs) that a syncing node has. The body of the reply has the numbers of the omitted ones.
     KnownRuns(Vec<RunDigest>),
+    /// All rows of a pulled page. The body of the reply lists the [recent](super::recent) ones.
+    OlderRows { since_us: u64 },
 }
 
 /// A call for a page, and its abridgement.
@@ -86,6 +88,10 @@ impl RowReplica<'_> {
             (Abridgement::KnownRuns(known), CallReply::Pulled(page)) => {
                 let omitted = known_runs::omit(&mut page.rows, &known);
                 return (reply, encode(&omitted));
+            }
+            (Abridgement::OlderRows { since_us }, CallReply::Pulled(page)) => {
+                let recent = self.recent_rows(context, page, since_us).await;
+                return (reply, encode(&recent));
             }
             (Abridgement::DeadRows, CallReply::Scanned(page)) => page,
             (Abridgement::DeadRows, CallReply::Summaries(page)) => page,

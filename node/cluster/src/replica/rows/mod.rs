@@ -8,6 +8,7 @@ pub mod known_runs;
 pub(crate) mod local;
 pub(crate) mod lost;
 pub(crate) mod pull;
+pub(crate) mod recent;
 pub(crate) mod scan;
 pub(crate) mod search;
 pub mod tombstone_runs;

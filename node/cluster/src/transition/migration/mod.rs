@@ -13,6 +13,7 @@
 //! announcement. The exception is a block partition that [keeps its owners and their data](may_skip_sync).
 
 pub(crate) mod blocks;
+mod catching_up;
 mod copying;
 mod due;
 mod entering;
@@ -50,6 +51,7 @@ use crate::coordinator::routing::place::{Place, Spread};
 use crate::inventory::copy_counter::CopyCounter;
 use crate::inventory::retries::{Cause, RetrySchedule};
 use crate::inventory::workers::{Worker, Workers};
+pub(crate) use catching_up::LastComplete;
 use due::{due, is_due};
 pub(crate) use error::Interrupted;
 use rate_limiter::RateLimiter;

@@ -166,7 +166,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         }
     }
 
-    async fn local_value(&self, key: &RowKey) -> Option<Accepted<Row>> {
+    pub(super) async fn local_value(&self, key: &RowKey) -> Option<Accepted<Row>> {
         let replica = &self.coordinator.replica;
         let epoch = replica.epoch(self.place.partition)?;
         let cell = replica.read(|| replica.cells().load(epoch, key, Fetch::Head)).await;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use trellis_cluster::Limits;
 
 use super::{Cluster, Simulation};
 
@@ -66,4 +67,46 @@ fn node_copies_and_reports_500_objects_per_second_from_one_peer_or_two() {
 fn unchanged_objects_are_not_transferred() {
     let [small, large] = [0, 5 * MISSED].map(|unchanged| catch_up(unchanged, 2).1);
     assert!(large < small + small / 5, "{small} and {large} bytes");
+}
+
+#[test]
+fn recent_rows_are_repaired_without_a_round_trip_for_each_page() {
+    const PAGE_ROWS: usize = 16;
+    const PAGES: u32 = 150;
+    const ROUND_TRIP: Duration = Duration::from_millis(200);
+    for restarts in [true, false] {
+        Simulation::run(2, |simulation| async move {
+            let limits = Limits {
+                scan_max_rows: PAGE_ROWS,
+                ..Limits::default()
+            };
+            let mut cluster = Cluster::start_with_limits(&simulation, 3, 3, limits).await;
+            put_all(&cluster, "earlier", u64::from(PAGES) * PAGE_ROWS as u64).await;
+            simulation.sleep(Duration::from_secs(60)).await;
+            put_all(&cluster, "last", 1).await;
+            simulation.sleep(Duration::from_secs(30)).await;
+            let returning = cluster.peer_id(RETURNING);
+            for peer in (0..RETURNING).map(|node| cluster.peer_id(node)) {
+                cluster.world.network.cut(peer, returning);
+                cluster.world.network.cut(returning, peer);
+                cluster.world.network.set_distance(peer, returning, ROUND_TRIP / 2);
+            }
+            put_all(&cluster, "missed", MISSED).await;
+            simulation.sleep(Duration::from_secs(30)).await;
+            if restarts {
+                cluster.restart(RETURNING, cluster.nodes[RETURNING].durable.rows.clone());
+            }
+            cluster.world.network.heal();
+            // The missed keys sort last, so a sync would reach them only after all pages.
+            let deadline = simulation.now() + ROUND_TRIP * PAGES * 2 / 3;
+            while cluster.replica_report(RETURNING).repaired.rows == 0 {
+                assert!(simulation.now() < deadline, "restarts: {restarts}");
+                simulation.sleep(ROUND_TRIP).await;
+            }
+            simulation.sleep(Duration::from_secs(60)).await;
+            let report = cluster.replica_report(RETURNING);
+            assert_eq!(report.repaired.rows, MISSED, "restarts: {restarts}");
+            assert!(report.doubtful.is_empty(), "{report:?}");
+        });
+    }
 }
