@@ -125,33 +125,6 @@ fn copying_keeps_to_its_share_at_the_source_and_at_the_target_only_while_clients
 }
 
 #[test]
-fn slow_check_for_missing_blocks_rests_across_a_restart_but_notices_an_emptied_disk() {
-    Simulation::run(3, |simulation| async move {
-        let mut cluster = Cluster::with_blocks(&simulation, 3, 3, Limits::default()).await;
-        let (disk, seek_time) = (cluster.nodes[0].durable.blocks.clone(), SECOND * 3 / 10);
-        let pass = seek_time * u32::from(BLOCKS);
-        disk.set_seek_time(seek_time);
-        simulation.sleep(8 * MINUTE).await;
-        let after_first_pass = disk.busy_time();
-        assert!((pass..pass * 3 / 2).contains(&after_first_pass), "{after_first_pass:?}");
-        simulation.sleep(30 * MINUTE).await;
-        assert_eq!(disk.busy_time(), after_first_pass);
-
-        cluster.restart(0, cluster.nodes[0].durable.rows.clone());
-        simulation.sleep(5 * MINUTE).await;
-        let after_restart = disk.busy_time() - after_first_pass;
-        // The results of the smallest partitions have expired, because they suggest a pass of less than a minute.
-        assert!(after_restart < pass / 3, "{after_restart:?}");
-
-        cluster.nodes[0].process.crash();
-        disk.names().into_iter().for_each(|name| assert!(disk.lose(name)));
-        cluster.restart(0, cluster.nodes[0].durable.rows.clone());
-        let is_repaired = || cluster.has_all_blocks(0);
-        cluster.disk_use(&simulation, 0, Clients::Absent, is_repaired).await;
-    });
-}
-
-#[test]
 fn restart_does_not_hide_a_reported_loss_of_blocks() {
     Simulation::run(3, |simulation| async move {
         let mut cluster = Cluster::with_blocks(&simulation, 3, 3, Limits::default()).await;
@@ -167,4 +140,36 @@ fn restart_does_not_hide_a_reported_loss_of_blocks() {
         let is_repaired = || cluster.has_all_blocks(0);
         cluster.disk_use(&simulation, 0, Clients::Absent, is_repaired).await;
     });
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "extended"]
+    fn slow_check_for_missing_blocks_rests_across_a_restart_but_notices_an_emptied_disk() {
+        Simulation::run(3, |simulation| async move {
+            let mut cluster = Cluster::with_blocks(&simulation, 3, 3, Limits::default()).await;
+            let (disk, seek_time) = (cluster.nodes[0].durable.blocks.clone(), SECOND * 3 / 10);
+            let pass = seek_time * u32::from(BLOCKS);
+            disk.set_seek_time(seek_time);
+            simulation.sleep(8 * MINUTE).await;
+            let after_first_pass = disk.busy_time();
+            assert!((pass..pass * 3 / 2).contains(&after_first_pass), "{after_first_pass:?}");
+            simulation.sleep(30 * MINUTE).await;
+            assert_eq!(disk.busy_time(), after_first_pass);
+
+            cluster.restart(0, cluster.nodes[0].durable.rows.clone());
+            simulation.sleep(5 * MINUTE).await;
+            let after_restart = disk.busy_time() - after_first_pass;
+            // The results of the smallest partitions have expired, because they suggest a pass of less than a minute.
+            assert!(after_restart < pass / 3, "{after_restart:?}");
+
+            cluster.nodes[0].process.crash();
+            disk.names().into_iter().for_each(|name| assert!(disk.lose(name)));
+            cluster.restart(0, cluster.nodes[0].durable.rows.clone());
+            let is_repaired = || cluster.has_all_blocks(0);
+            cluster.disk_use(&simulation, 0, Clients::Absent, is_repaired).await;
+        });
+    }
 }

@@ -42,16 +42,6 @@ impl Cluster {
 }
 
 #[test]
-fn idle_node_commits_only_to_record_the_date_twice_a_day() {
-    Simulation::run(1, |simulation| async move {
-        let cluster = Cluster::with_all_workers(&simulation, 1).await;
-        simulation.sleep(2 * HOUR).await;
-        let minutes = cluster.minutes_with_commits(&simulation, 24 * HOUR).await;
-        assert_eq!(minutes.len(), 2, "{minutes:?}");
-    });
-}
-
-#[test]
 fn idle_cluster_stops_committing_even_if_a_node_is_down() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::with_all_workers(&simulation, 3).await;
@@ -60,4 +50,19 @@ fn idle_cluster_stops_committing_even_if_a_node_is_down() {
         let minutes = cluster.minutes_with_commits(&simulation, HOUR + 10 * MINUTE).await;
         assert!(minutes.is_empty(), "{minutes:?}");
     });
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "extended"]
+    fn idle_node_commits_only_to_record_the_date_twice_a_day() {
+        Simulation::run(1, |simulation| async move {
+            let cluster = Cluster::with_all_workers(&simulation, 1).await;
+            simulation.sleep(2 * HOUR).await;
+            let minutes = cluster.minutes_with_commits(&simulation, 24 * HOUR).await;
+            assert_eq!(minutes.len(), 2, "{minutes:?}");
+        });
+    }
 }

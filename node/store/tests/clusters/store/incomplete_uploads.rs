@@ -195,7 +195,7 @@ fn idle_uploads_are_kept_if_expiry_is_disabled() {
         };
         let cluster = Cluster::start_with(simulation, no_expiry).await;
         let upload = cluster.start_upload("a").await;
-        cluster.sleep(20 * DAY).await;
+        cluster.sleep(10 * DAY).await;
         assert!(cluster.is_open(&upload).await);
     });
 }

@@ -137,21 +137,6 @@ fn expirations(stores: &[ClusterStore]) -> u64 {
 }
 
 #[test]
-fn backlog_expires_at_500_objects_a_second_with_one_worker_or_three() {
-    for (workers, versioning) in [(1, Versioning::Unversioned), (3, Versioning::Enabled)] {
-        Simulation::run(3, |simulation| async move {
-            let network = SimulatedNetwork::new(&simulation, Faults::none());
-            let stores = three_nodes_on(&simulation, &network, &Limits::default(), large_disk);
-            let bucket = expiring_bucket(&stores[0], "logs", versioning, &[""]).await;
-            put_keys(&stores[0], &bucket, 0..2000).await;
-            start_workers(&simulation, &network, &stores[..workers], HOUR).await;
-            simulation.sleep(4 * SECOND).await;
-            assert_eq!(expirations(&stores), 2000, "{workers} workers");
-        });
-    }
-}
-
-#[test]
 fn backlogs_yield_to_clients_and_to_other_buckets_and_stop_when_their_rules_are_removed() {
     Simulation::run(4, |simulation| async move {
         let network = SimulatedNetwork::new(&simulation, Faults::none());
@@ -218,4 +203,24 @@ fn removed_rules_expire_nothing() {
         cluster.sleep(2 * HOUR).await;
         assert!(!cluster.has_object("a").await);
     });
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "extended"]
+    fn backlog_expires_at_500_objects_a_second_with_one_worker_or_three() {
+        for (workers, versioning) in [(1, Versioning::Unversioned), (3, Versioning::Enabled)] {
+            Simulation::run(3, |simulation| async move {
+                let network = SimulatedNetwork::new(&simulation, Faults::none());
+                let stores = three_nodes_on(&simulation, &network, &Limits::default(), large_disk);
+                let bucket = expiring_bucket(&stores[0], "logs", versioning, &[""]).await;
+                put_keys(&stores[0], &bucket, 0..2000).await;
+                start_workers(&simulation, &network, &stores[..workers], HOUR).await;
+                simulation.sleep(4 * SECOND).await;
+                assert_eq!(expirations(&stores), 2000, "{workers} workers");
+            });
+        }
+    }
 }

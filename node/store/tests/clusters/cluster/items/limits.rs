@@ -35,26 +35,6 @@ impl Cluster {
 }
 
 #[test]
-fn equal_values_count_once_towards_the_number_of_values() {
-    Simulation::run(1, |simulation| async move {
-        let cluster = Cluster::three_nodes(&simulation).await;
-        cluster.nodes[2].process.crash();
-        let flags = vec![write_of(item_key(INBOX, "k"), None, Some("online")); ITEM_VALUES_MAX];
-        cluster.write_items(0, flags).await.unwrap();
-        let old_token = cluster.read_item(0, "k").await.unwrap().token;
-        cluster.insert(1, "k", "other").await.unwrap();
-        let results = join_all((0..20).map(|number| cluster.insert(number % 2, "k", "online"))).await;
-        assert!(results.iter().all(Result::is_ok), "{results:?}");
-        cluster.write_item(1, "k", Some(&old_token), None).await;
-        let item = cluster.read_item(0, "k").await.unwrap();
-        let mut values = texts(&item);
-        values.sort_unstable();
-        assert_eq!(values, ["-", "online", "other"]);
-        assert!(item.token.len() < 200, "{}", item.token);
-    });
-}
-
-#[test]
 fn equal_values_count_once_towards_the_size_of_an_item() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::start(&simulation, 4, 3).await;
@@ -98,4 +78,29 @@ fn rejected_writes_do_not_enlarge_markers() {
         }
         assert!(cluster.marker_length().await <= before + 3);
     });
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "extended"]
+    fn equal_values_count_once_towards_the_number_of_values() {
+        Simulation::run(1, |simulation| async move {
+            let cluster = Cluster::three_nodes(&simulation).await;
+            cluster.nodes[2].process.crash();
+            let flags = vec![write_of(item_key(INBOX, "k"), None, Some("online")); ITEM_VALUES_MAX];
+            cluster.write_items(0, flags).await.unwrap();
+            let old_token = cluster.read_item(0, "k").await.unwrap().token;
+            cluster.insert(1, "k", "other").await.unwrap();
+            let results = join_all((0..20).map(|number| cluster.insert(number % 2, "k", "online"))).await;
+            assert!(results.iter().all(Result::is_ok), "{results:?}");
+            cluster.write_item(1, "k", Some(&old_token), None).await;
+            let item = cluster.read_item(0, "k").await.unwrap();
+            let mut values = texts(&item);
+            values.sort_unstable();
+            assert_eq!(values, ["-", "online", "other"]);
+            assert!(item.token.len() < 200, "{}", item.token);
+        });
+    }
 }
