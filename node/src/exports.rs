@@ -307,7 +307,12 @@ pub mod store {
 
     #[doc(hidden)]
     pub mod assembly {
-        pub use trellis_store::assembly::{AssembledNode, GcRound, NodeBuilder, NodeParts};
+        pub use trellis_store::assembly::{AssembledNode, GcRound, NodeBuilder, NodeParts, s3_server};
+    }
+
+    #[doc(hidden)]
+    pub mod identity {
+        pub use trellis_store::access::identity::{Attachments, Group};
     }
 }
 

@@ -56,6 +56,7 @@ use crate::http::request_log::{LogEntry, RequestDetails};
 use crate::http::response::{ResponseBody, ResponseContext, S3Response, respond};
 use crate::http::uri::{self, Query, Target};
 use crate::reads::offline::{self, Offline};
+use crate::reads::tentative;
 use crate::routing::minio;
 use crate::s3::caching;
 use crate::s3::changes;
@@ -213,19 +214,31 @@ impl ServerState {
             Box::pin(self.check_bucket_request(parts, bucket, &query)).await?;
         }
         minio::check_event_stream(&target, &query)?;
-        let bucket_names = consistency::offline_bucket(parts, &target, &query);
         let begin_change = |log| changes::PendingChange::begin(log, parts, &target, &query, &raw_body.details);
         let change = self.change_log.get().and_then(begin_change).map(Box::new);
-        let serve = pin!(self.serve(parts, target, query, raw_body));
-        let context = TaskContext {
-            offline: Offline::for_buckets(bucket_names.into_iter().collect()),
-            ..TaskContext::default()
+        let is_read = [Method::GET, Method::HEAD].contains(&parts.method);
+        let context = task_context_for(parts, &target, &query);
+        let result = {
+            let serve = pin!(self.serve(parts, target, query, raw_body));
+            context.scope(tentative::attempt(is_read, serve)).await
         };
-        let result = context.scope(serve).await;
+        let result = match result {
+            Some(result) => result,
+            None => Box::pin(self.serve_again(parts, raw_body)).await,
+        };
         if let Some(mut change) = change {
             change.record_result(&result);
         }
         result
+    }
+
+    /// Repeats a request whose [tentative] attempt has been abandoned.
+    async fn serve_again(self: &Arc<Self>, parts: &mut Parts, raw_body: &RawBody) -> Result<S3Response, S3Error> {
+        raw_body.details.reset();
+        let query = Query::parse(parts.uri.query().unwrap_or_default())?;
+        let target = self.target(parts)?;
+        let context = task_context_for(parts, &target, &query);
+        context.scope(self.serve(parts, target, query, raw_body)).await
     }
 
     /// Authenticates, rate-limits, routes and runs a request, and records its details for the access log and metrics.
@@ -246,6 +259,9 @@ impl ServerState {
             }
         };
         record_caller(&Caller::Anonymous);
+        if let Some(bucket) = target.bucket() {
+            self.store.prefetch_bucket(bucket);
+        }
         let identity = auth::authenticate(
             parts,
             &query,
@@ -273,7 +289,12 @@ impl ServerState {
                 raw_body,
             )
             .await?;
-        let headers = request::with_query_headers(std::mem::take(&mut parts.headers), &query)?;
+        // Only a request that may have to be repeated pays for a copy of its headers.
+        let headers = match tentative::end_if_unused() {
+            true => parts.headers.clone(),
+            false => std::mem::take(&mut parts.headers),
+        };
+        let headers = request::with_query_headers(headers, &query)?;
         let operation = Operation::from_request(&parts.method, &target, &query, &headers)?;
         raw_body.details.record_operation(operation.name);
         raw_body.open_account(parent.as_ref().unwrap_or(&identity.caller), operation.name);
@@ -354,6 +375,14 @@ impl ServerState {
             Some(_) => "",
             None => host(parts),
         }
+    }
+}
+
+fn task_context_for(parts: &Parts, target: &Target, query: &Query) -> TaskContext {
+    let bucket_names = consistency::offline_bucket(parts, target, query);
+    TaskContext {
+        offline: Offline::for_buckets(bucket_names.into_iter().collect()),
+        ..TaskContext::default()
     }
 }
 

@@ -119,21 +119,33 @@ impl<S: ObjectStore> S3Server<S> {
     where
         C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let (stop, stopped) = oneshot::channel();
-        let serving = serve_stream(&self.state, Box::new(connection), stopped);
-        let signal = pin!(async {
-            shutdown.await;
-            drop(stop);
-            pending::<()>().await;
-        });
-        select(signal, serving).await;
+        serve_connection(Arc::new(Arc::clone(&self.state)), Box::new(connection), shutdown).await;
     }
 }
 
+/// Serves one connection until it closes or `shutdown` completes.
+pub(super) async fn serve_connection(
+    handler: Arc<dyn RequestHandler>,
+    stream: Stream,
+    shutdown: impl Future<Output = ()>,
+) {
+    let (stop, stopped) = oneshot::channel();
+    let serving = serve_stream(handler, stream, stopped);
+    let signal = pin!(async {
+        shutdown.await;
+        drop(stop);
+        pending::<()>().await;
+    });
+    select(signal, serving).await;
+}
+
 /// Serves one connection until it closes or the sender of `stopped` is dropped.
-fn serve_stream(state: &Arc<ServerState>, stream: Stream, stopped: oneshot::Receiver<()>) -> BoxFuture<'static, ()> {
-    let activity = new_activity(&state.config);
-    let handler = Arc::new(Arc::clone(state));
+fn serve_stream(
+    handler: Arc<dyn RequestHandler>,
+    stream: Stream,
+    stopped: oneshot::Receiver<()>,
+) -> BoxFuture<'static, ()> {
+    let activity = new_activity(handler.config());
     serve_requests(handler, stream, Peer::default(), activity, Box::pin(stopped.map(drop)))
 }
 

@@ -105,6 +105,11 @@ struct Collected {
 }
 
 impl RequestDetails {
+    /// Discards what an abandoned attempt of the request has recorded.
+    pub(crate) fn reset(&self) {
+        self.update(|collected| *collected = Collected::default());
+    }
+
     /// Records whether the bucket of the request has CORS rules.
     pub(crate) fn record_cors(&self, has_cors: bool) {
         self.update(|collected| collected.has_cors = Some(has_cors));

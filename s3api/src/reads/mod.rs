@@ -4,6 +4,7 @@
 //! A store that has only one kind of read can ignore this module: a linearizable read meets every mode.
 
 pub mod offline;
+pub mod tentative;
 mod token;
 
 use std::time::Duration;

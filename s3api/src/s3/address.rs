@@ -43,6 +43,14 @@ impl<'a> Address<'a> {
         }
     }
 
+    /// Like [`Self::get`], for the source of a CopyObject.
+    pub(crate) async fn get_copy_source(self, store: &AnyStore) -> Result<AnyReader, StoreError> {
+        match self.by_id() {
+            None => store.get_copy_source(self.bucket, self.key).await,
+            Some(object) => store.get_version(self.bucket, object).await,
+        }
+    }
+
     pub(crate) async fn head(self, store: &AnyStore) -> Result<ObjectInfo, StoreError> {
         match self.by_id() {
             None => store.head_object(self.bucket, self.key).await,

@@ -98,6 +98,11 @@ impl Defaults {
         serde_json::to_string(self).unwrap_or_default()
     }
 
+    /// The name of the cluster's key for a write that specifies no encryption.
+    pub fn key_name(&self) -> Option<String> {
+        self.method()?.key_name().map(str::to_owned)
+    }
+
     /// The encryption method for a write that specifies none.
     pub(crate) fn method(&self) -> Option<Method> {
         Some(match self.algorithm.as_deref()? {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::annotations::{self, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
 use super::multipart::{Completion, PartInfo};
-use super::scan::{BucketPage, BucketScan, ObjectPage, Scan, UploadId, UploadPage, UploadScan};
+use super::scan::{BucketPage, BucketScan, ObjectPage, Page, Scan, UploadId, UploadPage, UploadScan};
 use super::search::{self, Search, SearchPage};
 use super::sessions::{SessionError, SessionSigner};
 use super::versions::{self, DeleteObject, Deletion, ObjectVersion, TrackedPage, VersionPage, VersionScan, if_null};
@@ -283,6 +283,16 @@ pub trait ObjectStore: KeyRing + 'static {
         key: &ObjectKey,
     ) -> impl Future<Output = Result<Self::Reader, StoreError>> + Send;
 
+    /// Like [`get_object`](Self::get_object), for the source of a [`copy_object`](Self::copy_object). A store can read
+    /// whatever else the copy needs at the same time.
+    fn get_copy_source(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+    ) -> impl Future<Output = Result<Self::Reader, StoreError>> + Send {
+        self.get_object(bucket, key)
+    }
+
     /// The attributes of an object's current version.
     fn head_object(
         &self,
@@ -461,6 +471,19 @@ pub trait ObjectStore: KeyRing + 'static {
 
     /// Objects in key order.
     fn scan(&self, bucket: &BucketInfo, scan: Scan) -> impl Future<Output = Result<ObjectPage, StoreError>> + Send;
+
+    /// The keys that a [`scan`](Self::scan) would probably return, if the store can tell much faster than it can scan.
+    /// They only select the scans that a listing runs concurrently, so they may be wrong.
+    fn guess_scan(
+        &self,
+        _bucket: &BucketInfo,
+        _scan: Scan,
+    ) -> impl Future<Output = Option<Page<String, String>>> + Send {
+        ready(None)
+    }
+
+    /// Announces a request for this bucket before it is authenticated, so that a store can refresh its caches meanwhile.
+    fn prefetch_bucket(&self, _name: &BucketName) {}
 
     /// Incomplete multipart uploads, ordered by key and upload ID.
     fn scan_uploads(

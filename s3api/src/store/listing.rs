@@ -3,6 +3,8 @@
 //! [`ListingBuilder`] does no I/O: it returns the next scan to run and consumes the resulting page. After a common
 //! prefix, the scan resumes at the prefix's successor, so that listing "directories" does not read their contents.
 
+mod folders;
+
 use std::ops::Bound;
 use std::time::Duration;
 
@@ -101,17 +103,15 @@ pub(crate) async fn list_objects_until<S: ObjectStore>(
     is_late: impl Fn() -> bool,
 ) -> Result<Listing<ListedObject>, StoreError> {
     let mut builder = ListingBuilder::new(query);
-    while let Some((prefix, from, limit)) = builder.next_scan() {
-        let from = match from {
-            UploadBound::Key(bound) => bound,
-            UploadBound::After(key, _) => Bound::Excluded(key),
-        };
-        let page = store.scan(bucket, Scan { prefix, from, limit }).await?;
-        let resume = page.resume.map(|key| UploadBound::Key(Bound::Excluded(key)));
-        builder.add_page(Page {
-            entries: page.entries,
-            resume,
-        });
+    let mut scans_ahead = true;
+    while let Some(scan) = builder.next_key_scan() {
+        if scans_ahead && builder.skips_folder() {
+            // The pages are short, so guesses that have not helped would slow down the rest of the listing.
+            scans_ahead = Box::pin(builder.scan_ahead(store, bucket)).await?;
+        } else {
+            let page = store.scan(bucket, scan).await?;
+            builder.add_key_page(page.entries, page.resume);
+        }
         builder.shorten_if(is_late());
     }
     Ok(builder.finish())
@@ -192,6 +192,22 @@ impl<T: Listed> ListingBuilder<T> {
             }
             (Some(resume), _) => Progress::From(resume),
         };
+    }
+
+    /// Like [`Self::next_scan`], for a listing with one item per key.
+    fn next_key_scan(&self) -> Option<Scan> {
+        let (prefix, from, limit) = self.next_scan()?;
+        let from = match from {
+            UploadBound::Key(bound) => bound,
+            UploadBound::After(key, _) => Bound::Excluded(key),
+        };
+        Some(Scan { prefix, from, limit })
+    }
+
+    /// Like [`Self::add_page`], for a listing with one item per key.
+    fn add_key_page(&mut self, entries: Vec<T>, last_key: Option<String>) {
+        let resume = last_key.map(|key| UploadBound::Key(Bound::Excluded(key)));
+        self.add_page(Page { entries, resume });
     }
 
     /// Adds no further entries, unless the page is empty. One more scan still shows whether it is truncated.

@@ -12,6 +12,7 @@ mod compat;
 mod date;
 pub(crate) mod fetching;
 pub(crate) mod former_owners;
+mod guesses;
 pub mod items;
 pub(crate) mod placing;
 pub(crate) mod quorum;

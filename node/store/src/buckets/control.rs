@@ -14,6 +14,7 @@ use trellis_spec::row::{Address, BucketState, Row};
 
 use super::name_row;
 use super::row::BucketRow;
+use crate::common::sources;
 use crate::read_failed;
 
 /// Reads a control row for the current request.
@@ -47,7 +48,9 @@ pub(crate) async fn read_control(
                 .await
         }
     };
-    found.map_err(read_failed)
+    let found = found.map_err(read_failed)?;
+    sources::record(target.address, &found);
+    Ok(found)
 }
 
 /// Whether an anonymous read in this bucket would get its control rows without a quorum.

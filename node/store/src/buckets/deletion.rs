@@ -15,8 +15,8 @@ use std::task::Poll;
 use futures_util::future::join_all;
 use trellis_cluster::item_keys::ItemRange;
 use trellis_cluster::{ClusterError, ItemClient, Target, recorded};
-use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
+use trellis_env::{Boxed, boxed};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::items::KeyRange;
@@ -30,9 +30,8 @@ use trellis_spec::register::{Content, OpId};
 use trellis_spec::row::{Address, BucketId, BucketState, Guard, RowKey, Swap};
 use trellis_spec::stamp::Stamp;
 
-use super::Buckets;
-use super::row::BucketRow;
 use super::versioning::open_gate;
+use super::{Buckets, replacement};
 use crate::common::ids::bucket_id;
 use crate::common::index::BucketIndex;
 use crate::common::support::{CoordinatorExt, require_reconciled};
@@ -41,6 +40,25 @@ use crate::{read_failed, write_failed};
 /// The maximum number of *unconfirmed* rows, which only a minority of replicas holds, that are settled after they have
 /// made a deletion fail.
 const UNCONFIRMED_MAX: usize = 8;
+
+/// Why a deletion did not change the bucket's row.
+enum NoSwap {
+    /// The deletion no longer holds its claim.
+    Lost,
+    Failed(StoreError),
+}
+
+impl From<StoreError> for NoSwap {
+    fn from(error: StoreError) -> Self {
+        NoSwap::Failed(error)
+    }
+}
+
+impl From<ClusterError> for NoSwap {
+    fn from(error: ClusterError) -> Self {
+        NoSwap::Failed(write_failed(error))
+    }
+}
 
 impl Buckets {
     /// Deletes a bucket if it is empty.
@@ -58,7 +76,9 @@ impl Buckets {
         })
         .await?;
         self.cache.remove(&bucket.name);
-        self.release_name(bucket, id).await;
+        let (buckets, bucket) = (self.clone(), bucket.clone());
+        let release = async move { buckets.release_name(&bucket, id).await };
+        self.coordinator.env.spawner.spawn("release a name", Box::pin(release));
         Ok(())
     }
 
@@ -119,16 +139,21 @@ impl Buckets {
 
     /// Claims the bucket for the deletion `deletion_op`. Also returns what the bucket can contain.
     async fn claim_bucket(&self, id: BucketId, deletion_op: OpId) -> Result<(SwapOutcome, Contents), StoreError> {
-        let mut stored = self.stored_bucket(id).await?.ok_or(StoreError::NoSuchBucket)?;
-        if stored.row.bucket.state == BucketState::Deleted {
-            return Err(StoreError::NoSuchBucket);
-        }
-        stored.row.claim(deletion_op, self.coordinator.now_ms());
-        let contents = Contents {
-            open_gate: open_gate(&stored.row.settings),
-            has_items: stored.row.has_items(),
+        let mut contents = Contents::default();
+        let claim = async {
+            let mut stored = self.stored_bucket(id).await?.ok_or(StoreError::NoSuchBucket)?;
+            if stored.row.bucket.state == BucketState::Deleted {
+                return Err(StoreError::NoSuchBucket.into());
+            }
+            stored.row.claim(deletion_op, self.coordinator.now_ms());
+            contents = Contents {
+                open_gate: open_gate(&stored.row.settings),
+                has_items: stored.row.has_items(),
+            };
+            Ok(replacement(stored.op, stored.row))
         };
-        Ok((self.swap_row(stored.op, deletion_op, stored.row).await?, contents))
+        let outcome = self.swap_when(id, deletion_op, Box::pin(claim)).await?;
+        Ok((outcome, contents))
     }
 
     /// Records the decision in the bucket's row, unless another request has replaced this deletion's claim. `recovery`
@@ -140,28 +165,41 @@ impl Buckets {
         decision: DeletionDecision,
         recovery: Recovery,
     ) -> Result<SwapOutcome, StoreError> {
-        let Some(mut stored) = self.stored_bucket(id).await? else {
-            return Ok(SwapOutcome::Lost);
-        };
-        match stored.row.bucket.state {
-            BucketState::Deleting { by: claimant, .. } if may_decide::<NodeRules>(claimant, deletion_op) => {}
-            BucketState::Active | BucketState::Deleting { .. } | BucketState::Deleted => return Ok(SwapOutcome::Lost),
-        }
-        stored.row.bucket.state = match decision {
-            DeletionDecision::Active => BucketState::Active,
-            // An operator has forced a layout, which may have lost the closed gates or hidden some contents.
-            DeletionDecision::Deleted if !recovery.proves_absence::<NodeRules>(self.coordinator.recovery.now()) => {
-                return Ok(SwapOutcome::Lost);
+        let record = async {
+            let mut stored = self.stored_bucket(id).await?.ok_or(NoSwap::Lost)?;
+            match stored.row.bucket.state {
+                BucketState::Deleting { by: claimant, .. } if may_decide::<NodeRules>(claimant, deletion_op) => {}
+                BucketState::Active | BucketState::Deleting { .. } | BucketState::Deleted => return Err(NoSwap::Lost),
             }
-            DeletionDecision::Deleted => BucketState::Deleted,
+            stored.row.bucket.state = match decision {
+                DeletionDecision::Active => BucketState::Active,
+                // An operator has forced a layout, which may have lost the closed gates or hidden some contents.
+                DeletionDecision::Deleted if !recovery.proves_absence::<NodeRules>(self.coordinator.recovery.now()) => {
+                    return Err(NoSwap::Lost);
+                }
+                DeletionDecision::Deleted => BucketState::Deleted,
+            };
+            // The swap requires the claim that was just read, so it fails if another deletion has taken over.
+            Ok(replacement(stored.op, stored.row))
         };
-        // The compare-and-swap requires the claim that was just read, so it fails if another deletion has taken over.
-        self.swap_row(stored.op, self.coordinator.fresh_op(), stored.row).await
+        self.swap_when(id, self.coordinator.fresh_op(), Box::pin(record)).await
     }
 
-    async fn swap_row(&self, current: OpId, op: OpId, row: BucketRow) -> Result<SwapOutcome, StoreError> {
-        let ballot = self.swap_bucket(current, op, row).await?;
-        Ok(ballot.map_or(SwapOutcome::Lost, SwapOutcome::Under))
+    /// Changes a bucket's row. The promises are collected while `change` reads the row.
+    async fn swap_when(
+        &self,
+        id: BucketId,
+        op: OpId,
+        change: Boxed<'_, Result<Swap, NoSwap>>,
+    ) -> Result<SwapOutcome, StoreError> {
+        let target = Target::of(Address::bucket(id));
+        match self.coordinator.swap_row_when(&target, op, u64::MAX, change).await {
+            Ok(swapped) => Ok(self
+                .ballot_of_swap(swapped)
+                .map_or(SwapOutcome::Lost, SwapOutcome::Under)),
+            Err(NoSwap::Lost) => Ok(SwapOutcome::Lost),
+            Err(NoSwap::Failed(error)) => Err(error),
+        }
     }
 
     async fn write_gates(&self, id: BucketId, contents: Contents, state: GateState) -> Result<GateOutcome, StoreError> {
@@ -246,7 +284,7 @@ impl Buckets {
         }
     }
 
-    /// Releases the name as the last step. If this fails, the next request that creates a bucket with the name takes it
+    /// Releases the name, after the response. Until then, or if this fails, the next request that creates a bucket with the name takes it
     /// over.
     async fn release_name(&self, bucket: &BucketInfo, id: BucketId) {
         let Ok(Some((op, named_bucket))) = self.resolve_name(&bucket.name).await else {

@@ -105,7 +105,7 @@ impl Buckets {
 
     /// Like [`Self::find_bucket`], but also returns the settings.
     async fn find_cached(&self, name: &BucketName) -> Result<CachedBucket, StoreError> {
-        match self.cache.get(name) {
+        match self.cache.get(name).await {
             Lookup::Fresh(cached) => Ok(cached),
             Lookup::NeedsRefresh(cached) => {
                 let (this, name) = (self.clone(), name.clone());
@@ -121,16 +121,20 @@ impl Buckets {
 
     #[boxed]
     async fn look_up_bucket(&self, name: &BucketName) -> Result<CachedBucket, StoreError> {
-        let since = self.cache.now();
-        let current = self.current_bucket(name).await?;
+        let (current, reading) = self.cache.read(self.current_bucket(name)).await?;
         self.offline
             .record(name, current.as_ref().map(|cached| &*cached.settings));
         let Some(cached) = current else {
             self.cache.remove(name);
             return Err(StoreError::NoSuchBucket);
         };
-        self.cache.insert(name.clone(), cached.clone(), since);
+        self.cache.insert(name.clone(), cached.clone(), reading);
         Ok(cached)
+    }
+
+    /// Starts the revalidation of a bucket's cache entry if it has expired, and then returns its last known settings.
+    pub(crate) fn prefetch(&self, name: &BucketName) -> Option<Arc<Settings>> {
+        self.cache.prefetch(name).map(|cached| cached.settings)
     }
 
     /// Keeps the buckets that are in use cached, until the node stops.
@@ -214,7 +218,7 @@ impl Buckets {
             lifecycle_confirmation: stored.row.lifecycle_confirmation(),
             settings: stored.row.settings,
         };
-        self.cache.insert(name.clone(), cached, self.cache.now());
+        self.cache.insert_current(name.clone(), cached);
         Ok(bucket)
     }
 
@@ -250,10 +254,12 @@ impl Buckets {
             shards: BucketIndex::SHARDS,
             state: BucketState::Active,
         };
-        let content = Content::Value(BucketRow::with_settings(bucket, settings).write());
-        let target = Target::of(Address::bucket(id));
-        self.coordinator
-            .write_row(&target, self.coordinator.fresh_op(), content, u64::MAX)
+        let row = BucketRow::with_settings(bucket, settings);
+        let row_op = self.coordinator.fresh_op();
+        let content = Content::Value(row.clone().write());
+        let ballot = self
+            .coordinator
+            .write_row(&Target::of(Address::bucket(id)), row_op, content, u64::MAX)
             .await
             .map_err(write_failed)?;
         const ATTEMPTS: usize = 3;
@@ -270,6 +276,14 @@ impl Buckets {
                 .await
                 .map_err(write_failed)?
             {
+                // The bucket became visible during this request, so no other request has changed it before.
+                Swapped::Written(accepted) if accepted.content.live().and_then(name_row) == Some(id) => {
+                    return Ok(StoredBucket {
+                        row,
+                        op: row_op,
+                        ballot,
+                    });
+                }
                 Swapped::Written(accepted) => return self.created_bucket(&accepted).await,
                 Swapped::Refused(current) => match self.guard_for_name(owner, current).await {
                     Ok(next) => guard = next,
@@ -379,22 +393,27 @@ impl Buckets {
         row: BucketRow,
     ) -> Result<Option<Stamp>, StoreError> {
         let target = Target::of(Address::bucket(row.bucket.id));
-        let swap = Swap {
-            guard: Guard::MadeBy(current),
-            content: Content::Value(row.write()),
-        };
-        match self
+        let swap = self
             .coordinator
-            .swap_row(&target, op, swap, u64::MAX)
-            .await
-            .map_err(write_failed)?
-        {
-            Swapped::Written(accepted) => {
-                accepted.content.live().into_iter().for_each(|row| self.observe(row));
-                Ok(Some(accepted.ballot))
-            }
-            Swapped::Refused(_) => Ok(None),
-        }
+            .swap_row(&target, op, replacement(current, row), u64::MAX);
+        Ok(self.ballot_of_swap(swap.await.map_err(write_failed)?))
+    }
+
+    /// Observes the row that a swap of a bucket has written, and returns its ballot.
+    fn ballot_of_swap(&self, swapped: Swapped) -> Option<Stamp> {
+        let Swapped::Written(accepted) = swapped else {
+            return None;
+        };
+        accepted.content.live().into_iter().for_each(|row| self.observe(row));
+        Some(accepted.ballot)
+    }
+}
+
+/// The swap that stores a bucket's row if `current` is still the operation that last wrote it.
+fn replacement(current: OpId, row: BucketRow) -> Swap {
+    Swap {
+        guard: Guard::MadeBy(current),
+        content: Content::Value(row.write()),
     }
 }
 

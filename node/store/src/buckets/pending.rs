@@ -51,6 +51,11 @@ impl PendingParts {
         count.filter(|count| now < count.expires).map(|count| count.bytes)
     }
 
+    /// The cached sum, even if it has expired.
+    pub(super) fn last_count(&self, bucket: BucketId) -> u64 {
+        self.counts().get(&bucket).map_or(0, |count| count.bytes)
+    }
+
     /// Adds a part that this node is about to store.
     pub(super) fn add(&self, bucket: BucketId, bytes: u64) {
         if let Some(count) = self.counts().get_mut(&bucket) {

@@ -1,7 +1,7 @@
 //! Quotas: rejects writes that would take a bucket over its limits.
 //!
-//! A bucket's usage is queried from its replicas before a large body is received, and again just before the object's
-//! row is written. This node also counts its own admitted, unfinished writes, so that together they cannot exceed the
+//! A bucket's usage is queried from its replicas just before the object's row is written, and also before a large body is
+//! received, unless that body would have fitted at the last query. This node also counts its own admitted, unfinished writes, so that together they cannot exceed the
 //! quota. If the remaining space may be insufficient, writes are serialised. Concurrent writes through other nodes are
 //! not visible, so a quota can be exceeded by their size.
 //!
@@ -29,6 +29,11 @@ use crate::common::ids::bucket_id;
 use crate::common::index::BucketIndex;
 use crate::read_failed;
 
+/// A larger body is always checked before it is received, because the round trip costs little beside its transfer.
+const UNCHECKED_MAX_BYTES: u64 = 16 << 20;
+/// The maximum number of buckets whose last usage is remembered.
+const REMEMBERED_BUCKETS_MAX: usize = 10_000;
+
 /// Checks writes against the quotas of their buckets.
 pub(crate) struct Quotas {
     pub(super) coordinator: Arc<Coordinator>,
@@ -36,6 +41,8 @@ pub(crate) struct Quotas {
     /// The writes in progress on this node, for each bucket with a quota.
     writes: Mutex<BTreeMap<BucketId, Weak<BucketWrites>>>,
     parts: PendingParts,
+    /// The usage of each bucket after the last write that was checked, without parts.
+    last_usage: Mutex<BTreeMap<BucketId, Usage>>,
 }
 
 /// A write that is checked against a quota.
@@ -103,6 +110,7 @@ impl Quotas {
             buckets,
             writes: Mutex::default(),
             parts: PendingParts::default(),
+            last_usage: Mutex::default(),
         }
     }
 
@@ -145,7 +153,7 @@ impl Quotas {
         key: &ObjectKey,
         size: Option<u64>,
     ) -> Result<(), StoreError> {
-        let Some(bytes) = size.filter(|size| self.is_streamed(*size)) else {
+        let Some(bytes) = self.size_to_check(bucket, size).await? else {
             return Ok(());
         };
         let write = Write::Row(Usage { objects: 1, bytes });
@@ -160,12 +168,9 @@ impl Quotas {
         &self,
         bucket: &BucketInfo,
         part: &PartTarget,
-        size: Option<u64>,
+        size: u64,
         replaced_bytes: u64,
     ) -> Result<(), StoreError> {
-        let Some(size) = size.filter(|size| self.is_streamed(*size)) else {
-            return Ok(());
-        };
         let (target, write) = (
             BucketIndex::of(bucket).object(&part.key),
             Write::Part(size.saturating_sub(replaced_bytes)),
@@ -173,9 +178,32 @@ impl Quotas {
         self.admit_write(bucket, &target, write).await.map(drop)
     }
 
-    /// Whether a body is too large to be stored in its row, so that an early check can save its transfer.
-    fn is_streamed(&self, size: u64) -> bool {
-        size > self.coordinator.limits.inline_max_bytes as u64
+    /// The declared size of a body, if a check before it is read is likely to save its transfer.
+    pub(crate) async fn size_to_check(
+        &self,
+        bucket: &BucketInfo,
+        size: Option<u64>,
+    ) -> Result<Option<u64>, StoreError> {
+        let Some(bytes) = size.filter(|size| *size > self.coordinator.limits.inline_max_bytes as u64) else {
+            return Ok(None);
+        };
+        let quota = Quota::from_settings(&*self.buckets.last_known_settings(bucket).await?);
+        let growth = Usage {
+            objects: 1,
+            bytes: bytes.saturating_add(self.parts.last_count(bucket.id)),
+        };
+        let last_usage = self.last_usage.lock().get(&bucket.id).copied();
+        let has_fitted = last_usage.is_some_and(|usage| quota.admits(usage, growth).is_ok());
+        let needs_check = !quota.is_none() && (!has_fitted || bytes > UNCHECKED_MAX_BYTES);
+        Ok(needs_check.then_some(bytes))
+    }
+
+    fn remember_usage(&self, bucket: BucketId, usage: Usage) {
+        let mut last_usage = self.last_usage.lock();
+        if last_usage.len() >= REMEMBERED_BUCKETS_MAX {
+            last_usage.clear();
+        }
+        last_usage.insert(bucket, usage);
     }
 
     /// Reserves space for an object of this size, until its row is written.
@@ -324,6 +352,7 @@ impl Quotas {
                 (Usage { objects, bytes }, true)
             }
         };
+        self.remember_usage(bucket.id, current.plus(growth));
         let uploads = (counts_parts && growth.bytes > 0 && quota.bytes.is_some()).then_some(usage.uploads);
         Ok(Effect {
             current,

@@ -4,21 +4,25 @@
 //! lookups and authentication, but never decides whether a write takes effect: the bucket's [gate](trellis_spec::gate)
 //! on the replicas does that.
 //!
-//! An entry that is used in the second half of its TTL is refreshed in the background. Only the first request therefore
-//! waits for the lookup, which takes one or two possibly long round trips. [`Cache::refresh_active`] extends this to
-//! clients that pause between requests.
+//! An entry that is used in the second half of its TTL is refreshed in the background, and [`Cache::refresh_active`]
+//! extends this to clients that pause between requests. After a longer pause, the entry is
+//! [revalidated](trellis_spec::cache) in one round trip, during which a read continues [tentatively](tentative).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use tokio::sync::Notify;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared, join_all};
+use tokio::sync::{Notify, oneshot};
 use trellis_cluster::Coordinator;
-use trellis_env::Clock;
+use trellis_env::seeded::NodeRules;
 use trellis_locks::Mutex;
-use trellis_s3api::reads::offline;
+use trellis_s3api::reads::{offline, tentative};
+use trellis_spec::cache::{Use, Validity, withholds_response};
+
+use super::sources::Sources;
 
 /// The number of TTLs after its last use for which an entry stays active.
 const ACTIVE_TTLS: u32 = 10;
@@ -29,7 +33,7 @@ const CHECKS_PER_TTL: u32 = 8;
 
 /// A map whose entries expire after a fixed TTL.
 pub struct Cache<K, V> {
-    clock: Arc<dyn Clock>,
+    coordinator: Arc<Coordinator>,
     ttl: Duration,
     entries: Mutex<BTreeMap<K, Entry<V>>>,
     /// The last time at which an entry was removed during its refresh. It is locked only while `entries` is.
@@ -38,11 +42,23 @@ pub struct Cache<K, V> {
     activation: Notify,
 }
 
+/// Whether a revalidation has confirmed its entry.
+type Confirmation = Shared<BoxFuture<'static, bool>>;
+
 struct Entry<V> {
-    read_at: Duration,
+    validity: Validity,
+    sources: Option<Arc<Sources>>,
+    /// The result of the revalidation in progress.
+    confirmation: Option<Confirmation>,
     refresh: Refresh,
     usage: Usage,
     value: V,
+}
+
+/// When and from which rows a value was read.
+pub(crate) struct Reading {
+    started: Duration,
+    sources: Option<Arc<Sources>>,
 }
 
 /// The times of the first and the last of a series of uses, without a pause of [`ACTIVE_TTLS`] between them.
@@ -73,7 +89,7 @@ impl Usage {
 impl<V> Entry<V> {
     /// Returns whether the caller must refresh the entry. A refresh that fails is not retried.
     fn start_refresh(&mut self, now: Duration, ttl: Duration) -> bool {
-        let is_due = (ttl / 2..ttl).contains(&now.saturating_sub(self.read_at));
+        let is_due = (ttl / 2..ttl).contains(&self.validity.age(now));
         is_due && std::mem::replace(&mut self.refresh, Refresh::Started) == Refresh::NotStarted
     }
 }
@@ -90,15 +106,15 @@ pub(crate) enum Lookup<V> {
     Fresh(V),
     /// The value is valid, but the caller must refresh it. Only one caller receives this for each entry.
     NeedsRefresh(V),
-    /// The entry is missing or has expired.
+    /// The entry is missing, or has expired and could not be confirmed.
     Miss,
 }
 
-impl<K: Ord + Clone, V: Clone> Cache<K, V> {
+impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> Cache<K, V> {
     /// A cache whose entries are valid for `limits.control_cache_ms`.
-    pub fn new(coordinator: &Coordinator) -> Self {
+    pub fn new(coordinator: &Arc<Coordinator>) -> Self {
         Cache {
-            clock: coordinator.env.clock.clone(),
+            coordinator: Arc::clone(coordinator),
             ttl: Duration::from_millis(coordinator.limits.control_cache_ms),
             entries: Mutex::new(BTreeMap::new()),
             invalidated_at: Mutex::default(),
@@ -106,10 +122,20 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
         }
     }
 
-    pub(crate) fn get(&self, key: &K) -> Lookup<V> {
+    /// Returns an entry, after revalidating it if it has expired. A tentative attempt does not wait for that.
+    pub(crate) async fn get(self: &Arc<Self>, key: &K) -> Lookup<V> {
+        let (lookup, confirmation) = self.get_unconfirmed(key);
+        let is_confirmed = match confirmation.and_then(defer) {
+            Some(confirmation) => confirmation.await,
+            None => true,
+        };
+        if is_confirmed { lookup } else { Lookup::Miss }
+    }
+
+    fn get_unconfirmed(self: &Arc<Self>, key: &K) -> (Lookup<V>, Option<Confirmation>) {
         let mut entries = self.entries.lock();
         let Some(entry) = entries.get_mut(key) else {
-            return Lookup::Miss;
+            return (Lookup::Miss, None);
         };
         let (now, previous) = (self.now(), entry.usage);
         entry.usage = match previous.is_recent(now, self.ttl) {
@@ -119,13 +145,66 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
         if !previous.is_active(now, self.ttl) && entry.usage.is_active(now, self.ttl) {
             self.activation.notify_one();
         }
-        if now.saturating_sub(entry.read_at) >= self.ttl {
-            Lookup::Miss
+        if entry.validity.age(now) >= self.ttl {
+            match self.revalidate(key, entry, now) {
+                Some(confirmation) => (Lookup::Fresh(entry.value.clone()), Some(confirmation)),
+                None => (Lookup::Miss, None),
+            }
         } else if entry.start_refresh(now, self.ttl) {
-            Lookup::NeedsRefresh(entry.value.clone())
+            (Lookup::NeedsRefresh(entry.value.clone()), None)
         } else {
-            Lookup::Fresh(entry.value.clone())
+            (Lookup::Fresh(entry.value.clone()), None)
         }
+    }
+
+    /// Starts the revalidation of an entry that a request is about to use. Returns its value if it has expired.
+    pub(crate) fn prefetch(self: &Arc<Self>, key: &K) -> Option<V> {
+        let mut entries = self.entries.lock();
+        let entry = entries.get_mut(key)?;
+        // This also keeps an attempt tentative until it uses the entry.
+        defer(self.revalidate(key, entry, self.now())?);
+        Some(entry.value.clone())
+    }
+
+    /// Starts or joins the revalidation of an entry. Returns `None` if the entry is valid, or must be looked up again.
+    fn revalidate(self: &Arc<Self>, key: &K, entry: &mut Entry<V>, now: Duration) -> Option<Confirmation> {
+        let usage = entry.validity.on_use::<NodeRules>(now, self.ttl);
+        if usage != Use::Revalidate {
+            return entry.confirmation.clone().filter(|_| usage == Use::Join);
+        }
+        let sources = entry
+            .sources
+            .clone()
+            .expect("an entry without sources is looked up again");
+        let (sender, receiver) = oneshot::channel();
+        let (cache, key) = (Arc::clone(self), key.clone());
+        // A separate task serves all requests that wait for the entry, even if the first one is cancelled.
+        let revalidation = async move {
+            let coordinator = &cache.coordinator;
+            // A later result could not renew the entry.
+            let result = (coordinator.env).timeout(cache.ttl, sources.are_unchanged(coordinator));
+            let is_unchanged = result.await.unwrap_or(false);
+            let _ = sender.send(cache.finish_revalidation(&key, now, is_unchanged));
+        };
+        (self.coordinator.env.spawner).spawn("cache-revalidation", Box::pin(revalidation));
+        entry.confirmation = Some(receiver.map(|result| result.unwrap_or(false)).boxed().shared());
+        entry.confirmation.clone()
+    }
+
+    /// Returns whether the entry is confirmed. One that was removed meanwhile is not, and stays removed.
+    fn finish_revalidation(&self, key: &K, started: Duration, is_unchanged: bool) -> bool {
+        let mut entries = self.entries.lock();
+        let Some(entry) = entries.get_mut(key) else {
+            return false;
+        };
+        let is_confirmed = (entry.validity).on_revalidated::<NodeRules>(started, self.now(), is_unchanged);
+        if is_confirmed {
+            // A refresh from before the expiry may still be running, and a removal would no longer know of it.
+            self.invalidate_refresh(entry);
+            entry.refresh = Refresh::NotStarted;
+            entry.confirmation = None;
+        }
+        is_confirmed
     }
 
     /// Refreshes the active entries before they expire, until the node stops. `look_up` must insert or remove the
@@ -138,7 +217,7 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
             };
             let lookups: Vec<F> = due.into_iter().map(&look_up).collect();
             join_all(lookups).await;
-            self.clock.sleep(self.ttl / CHECKS_PER_TTL).await;
+            self.coordinator.env.clock.sleep(self.ttl / CHECKS_PER_TTL).await;
         }
     }
 
@@ -168,16 +247,33 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
     pub(crate) fn peek<T>(&self, key: &K, read: impl FnOnce(&V) -> T) -> Option<(T, Duration)> {
         let entries = self.entries.lock();
         let entry = entries.get(key)?;
-        Some((read(&entry.value), self.now().saturating_sub(entry.read_at)))
+        Some((read(&entry.value), entry.validity.age(self.now())))
     }
 
-    /// The current time, to be recorded before a lookup. It includes suspends, during which a key may be revoked.
-    pub fn now(&self) -> Duration {
-        self.clock.monotonic_with_suspend()
+    /// The current time. It includes suspends, during which a key may be revoked.
+    fn now(&self) -> Duration {
+        self.coordinator.env.clock.monotonic_with_suspend()
     }
 
-    /// Caches the result of a lookup that started at `read_at`.
-    pub fn insert(&self, key: K, value: V, read_at: Duration) {
+    /// Runs a lookup, and records the [control rows](crate::buckets::control) that it reads.
+    pub(crate) async fn read<T, E>(&self, lookup: impl Future<Output = Result<T, E>>) -> Result<(T, Reading), E> {
+        let started = self.now();
+        let (result, sources) = Sources::of(&self.coordinator, lookup).await;
+        let sources = Some(Arc::new(sources));
+        Ok((result?, Reading { started, sources }))
+    }
+
+    /// Caches a value that is current, and that is looked up again when it has expired.
+    pub(crate) fn insert_current(&self, key: K, value: V) {
+        let reading = Reading {
+            started: self.now(),
+            sources: None,
+        };
+        self.insert(key, value, reading);
+    }
+
+    /// Caches the result of a lookup.
+    pub(crate) fn insert(&self, key: K, value: V, Reading { started, sources }: Reading) {
         const ENTRIES_MAX: usize = 10_000;
         // During a read without a quorum, the value comes from a single replica. It may be stale, and must not
         // authorise other requests.
@@ -187,16 +283,18 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
         let now = self.now();
         let mut entries = self.entries.lock();
         // A change takes effect at once on the node that made it, so a refresh must not restore the earlier value.
-        if read_at < *self.invalidated_at.lock() {
+        if started < *self.invalidated_at.lock() {
             return;
         }
         if entries.len() >= ENTRIES_MAX {
-            entries.retain(|_, entry| now.saturating_sub(entry.read_at) < self.ttl);
+            entries.retain(|_, entry| entry.validity.age(now) < self.ttl);
         }
         if entries.len() < ENTRIES_MAX {
             let refresh = Refresh::NotStarted;
             let entry = Entry {
-                read_at,
+                validity: Validity::new(started, sources.is_some()),
+                sources,
+                confirmation: None,
                 refresh,
                 usage: entries.get(&key).map_or(Usage::starting_at(now), |entry| entry.usage),
                 value,
@@ -225,4 +323,15 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
             *self.invalidated_at.lock() = self.now();
         }
     }
+}
+
+/// Leaves a confirmation to the request's tentative attempt. Returns it if there is none.
+fn defer(confirmation: Confirmation) -> Option<Confirmation> {
+    if !tentative::is_active() {
+        return Some(confirmation);
+    }
+    if withholds_response::<NodeRules>() {
+        tentative::require(Box::pin(confirmation));
+    }
+    None
 }

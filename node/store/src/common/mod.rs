@@ -6,4 +6,5 @@ pub(crate) mod credentials;
 pub mod ids;
 pub mod index;
 pub(crate) mod session;
+pub(crate) mod sources;
 pub mod support;

@@ -14,6 +14,8 @@ use trellis_env::seeded::NodeRules;
 use trellis_s3api::encryption::{ClusterKey, DEFAULT_KEY, KeyRing, Scheme, Seal, SecretKey, is_encrypted};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{Metadata, hex};
+use trellis_s3api::settings::encryption::Defaults;
+use trellis_s3api::settings::{Setting, Settings};
 use trellis_spec::key_deletion::{Deletion, DeletionStep, KeyState};
 use trellis_spec::register::OpId;
 use trellis_spec::row::Blob;
@@ -124,7 +126,7 @@ impl KeyRing for EncryptionKeys {
         if (name, version) == (DEFAULT_KEY, Some(FIRST_VERSION)) {
             return Ok(Some(to_cluster_key(FIRST_VERSION, &self.wrapping.default_key())));
         }
-        let cached = match self.cache.get(&name.to_owned()) {
+        let cached = match self.cache.get(&name.to_owned()).await {
             Lookup::Fresh(cached) => cached.get(version),
             Lookup::NeedsRefresh(cached) => {
                 let (this, name) = (self.clone(), name.to_owned());
@@ -169,6 +171,14 @@ impl EncryptionKeys {
         }
     }
 
+    /// Starts the revalidation of the default key of a bucket, if it has expired.
+    pub(crate) fn prefetch(&self, settings: &Settings) {
+        let defaults = settings.get(Setting::Encryption).and_then(Defaults::from_stored);
+        // Without a setting, the configuration of the node can still select the default key.
+        let name = defaults.and_then(|defaults| defaults.key_name());
+        self.cache.prefetch(&name.unwrap_or_else(|| DEFAULT_KEY.to_owned()));
+    }
+
     /// The keys that are derived from each generation of the cluster secret.
     pub(crate) fn generations(&self) -> Generations {
         self.wrapping.generations()
@@ -179,7 +189,7 @@ impl EncryptionKeys {
     /// Finding out takes a request to every member until this node stores such an object itself, so the result is
     /// cached.
     async fn newest_scheme(&self) -> Scheme {
-        match self.scheme.get(&()) {
+        match self.scheme.get(&()).await {
             Lookup::Fresh(scheme) => scheme,
             Lookup::NeedsRefresh(scheme) => {
                 let this = self.clone();
@@ -199,7 +209,7 @@ impl EncryptionKeys {
             false => Scheme::Ctr,
         };
         // The entry's age counts from the end of the lookup, which can outlast the TTL if a member does not respond.
-        self.scheme.insert((), scheme, self.scheme.now());
+        self.scheme.insert_current((), scheme);
         scheme
     }
 
@@ -216,9 +226,8 @@ impl EncryptionKeys {
     }
 
     async fn look_up_key(&self, name: &str) -> Result<Option<CachedKey>, StoreError> {
-        let since = self.cache.now();
-        let document = self.read_document(name).await?.map(|(document, _)| document);
-        let document = document.unwrap_or_default();
+        let (document, reading) = self.cache.read(self.read_document(name)).await?;
+        let document = document.map(|(document, _)| document).unwrap_or_default();
         let mut versions = match name {
             DEFAULT_KEY => self.derived_versions(),
             _ => BTreeMap::new(),
@@ -234,7 +243,7 @@ impl EncryptionKeys {
             versions,
             is_being_deleted: document.is_being_deleted,
         });
-        self.cache.insert(name.to_owned(), Arc::clone(&cached), since);
+        self.cache.insert(name.to_owned(), Arc::clone(&cached), reading);
         Ok(Some(cached))
     }
 

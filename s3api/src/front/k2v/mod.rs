@@ -52,6 +52,7 @@ use crate::s3::context::RequestContext;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::cors::CorsRequest;
+use crate::store::ObjectStore;
 use crate::store::erased::DynItemStore;
 use crate::store::items::ItemStore;
 use revocation::Grants;
@@ -244,6 +245,9 @@ impl K2v {
             }
         };
         record_caller(&Caller::Anonymous);
+        if let Some(bucket) = target.bucket() {
+            server.store.prefetch_bucket(bucket);
+        }
         let now = (config.clock)();
         let identity = auth::authenticate(
             &parts,

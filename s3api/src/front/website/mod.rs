@@ -9,6 +9,7 @@
 //! the objects and builds the responses.
 
 mod address;
+mod handler;
 mod page;
 mod route;
 
@@ -22,36 +23,32 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use hyper::body::Incoming;
 use hyper::header::{
-    CONNECTION, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE,
-    IF_UNMODIFIED_SINCE, LOCATION, RANGE, REFERER, USER_AGENT,
+    HeaderMap, HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, LOCATION, RANGE,
+    REFERER, USER_AGENT,
 };
 use hyper::http::request::Parts;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Method, StatusCode};
+use tokio::io::{AsyncRead, AsyncWrite};
 use trellis_locks::Mutex;
 
-use super::serve::{RequestHandler, ResponseFuture, serve};
+use super::serve::{serve, serve_connection};
 use super::{S3Server, cors, host};
 use crate::auth::Payload;
 use crate::auth::source::UnreadBody;
 use crate::bucket::{Access, AccessKey, Action, BucketId, BucketInfo, BucketName, Caller, EVERYONE, Grant};
 use crate::error::StoreError;
-use crate::http::connection::activity::Activity;
-use crate::http::connection::now;
 use crate::http::connection::peer::Peer;
 use crate::http::connection::port::Port;
 use crate::http::error::{Code, S3Error};
-use crate::http::raw_body::{KeepAlive, RawBody};
-use crate::http::request_log::LogEntry;
-use crate::http::response::{ResponseBody, ResponseContext, S3Response, respond};
+use crate::http::raw_body::RawBody;
+use crate::http::response::S3Response;
 use crate::http::uri::{self, Query, Target};
 use crate::object::ObjectKey;
-use crate::reads::{Guarantee, SESSION, offline};
+use crate::reads::{Guarantee, SESSION};
 use crate::routing::headers::LOCK;
 use crate::routing::operation::Operation;
 use crate::s3::caching::Route;
-use crate::s3::config::{RequestMetrics, S3ServerConfig};
 use crate::s3::consistency::{self, ReadWithMode};
 use crate::s3::context::{FORWARDED_SCHEME, RequestContext};
 use crate::s3::ops;
@@ -62,11 +59,9 @@ use crate::settings::website::{Pages, Website};
 use crate::settings::{Setting, Settings};
 use crate::store::ObjectStore;
 use address::{Origin, PageUrl};
-use page::{Failure, without_body};
+use page::Failure;
 use route::{Redirects, Step};
 
-/// The operation name of website requests in [`RequestMetrics`].
-const OPERATION: &str = "Website";
 /// The request headers that are forwarded to the read of the object.
 const FORWARDED_HEADERS: [HeaderName; 6] = [
     IF_MATCH,
@@ -130,6 +125,14 @@ impl<S: ObjectStore> Websites<S> {
     /// Serves the ports until `shutdown` ends, as [`S3Server::serve`] does.
     pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         serve(self.0.clone(), ports, shutdown).await;
+    }
+
+    /// Serves one connection over any byte stream, as [`S3Server::serve_connection`] does.
+    pub async fn serve_connection<C>(&self, connection: C, shutdown: impl Future<Output = ()>)
+    where
+        C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        serve_connection(self.0.clone(), Box::new(connection), shutdown).await;
     }
 }
 
@@ -415,65 +418,6 @@ impl WebsiteServer {
     fn request_id(&self) -> String {
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
         format!("{:016X}", self.seed.wrapping_add(number))
-    }
-}
-
-impl RequestHandler for WebsiteServer {
-    fn config(&self) -> &S3ServerConfig {
-        &self.server.config
-    }
-
-    fn respond_to<'a>(&'a self, request: Request<Incoming>, activity: &'a Activity) -> ResponseFuture<'a> {
-        Box::pin(self.handle(request, activity))
-    }
-}
-
-impl WebsiteServer {
-    async fn handle(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
-        let (parts, incoming) = request.into_parts();
-        let (started, server) = (now(), &self.server);
-        let raw_body = RawBody::new(incoming, &parts, activity);
-        raw_body.details.record_operation(OPERATION);
-        let response_context = ResponseContext {
-            method: parts.method.clone(),
-            resource: parts.uri.path().to_owned(),
-            request_id: self.request_id(),
-            details: raw_body.details.clone(),
-        };
-        let log = server.config.log_request.clone();
-        let now = (server.config.clock)();
-        let path = uri::full_path(parts.uri.path(), host(&parts), self.domain.as_deref());
-        let log_entry = log.map(|log| LogEntry::begin(&parts, &path, now, raw_body.clone(), log));
-        raw_body.open_account(&Caller::Anonymous, "");
-        let mut cors_headers = HeaderMap::new();
-        let names = self.bucket_names(Origin::new(false, host(&parts)).host);
-        let response = match offline::scope(names, self.build_response(&parts, &raw_body, &mut cors_headers)).await {
-            Ok(response) => response,
-            Err(Failure { error, document }) => {
-                let page = page::error_page(&error, document.as_ref(), &response_context.request_id);
-                response_context.report(&Err(error));
-                page
-            }
-        };
-        let response = if parts.method == Method::HEAD {
-            without_body(response)
-        } else {
-            response
-        };
-        let keep_alive = raw_body.discard_remainder(parts.version).await;
-        let mut response = raw_body.charge_response(respond(Ok(response), response_context));
-        response.headers_mut().extend(cors_headers);
-        (self.config().served)(RequestMetrics::new(&raw_body, &response, started));
-        if keep_alive == KeepAlive::Close {
-            activity.mark_body_unread();
-            response
-                .headers_mut()
-                .insert(CONNECTION, HeaderValue::from_static("close"));
-        }
-        match log_entry {
-            Some(log_entry) => log_entry.attach_to(response),
-            None => response,
-        }
     }
 }
 

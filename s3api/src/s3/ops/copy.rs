@@ -179,7 +179,11 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     // Without versioning, the null version is the object itself, and s3:GetObject suffices.
     authorizer.version = version.filter(|version| authorizer.rules().is_versioned || !version.is_null());
     key = compatibility::stored_key(server, request, &authorizer, key).await?;
-    let mut lookup = authorizer.address(&key).get(&server.store).await;
+    let copies_object = request.context.operation.name == "CopyObject";
+    let mut lookup = match copies_object {
+        true => authorizer.address(&key).get_copy_source(&server.store).await,
+        false => authorizer.address(&key).get(&server.store).await,
+    };
     let is_missing = match lookup {
         Err(StoreError::NoSuchKey | StoreError::NoSuchVersion) => true,
         Err(StoreError::DeleteMarker { .. }) => authorizer.version.is_none(),
@@ -195,7 +199,7 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     let mut reader = read.map_err(source_error)?;
     let encryption = encryption::unlock(server, request, "x-amz-copy-source-", &mut reader).await?;
     request.context.set_copy_source(&authorizer.bucket, &bucket, &key);
-    if request.context.operation.name == "CopyObject" {
+    if copies_object {
         let metadata = &reader.info().metadata;
         if tagging::are_copied(&request.headers)? && !Tags::from_metadata(metadata).is_empty() {
             authorizer

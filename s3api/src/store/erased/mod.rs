@@ -18,7 +18,7 @@ pub(crate) use reader::AnyReader;
 
 use super::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
 use super::multipart::{Completion, PartInfo};
-use super::scan::{BucketPage, BucketScan, ObjectPage, Scan, UploadId, UploadPage, UploadScan};
+use super::scan::{BucketPage, BucketScan, ObjectPage, Page, Scan, UploadId, UploadPage, UploadScan};
 use super::search::{Search, SearchPage};
 use super::sessions::{SessionError, SessionSigner};
 use super::versions::{DeleteObject, Deletion, ObjectVersion, TrackedPage, VersionPage, VersionScan};
@@ -80,6 +80,7 @@ macro_rules! erase {
                 &self, origin: &Origin, source: AnyReader, range: Range<u64>, bucket: &BucketInfo, part: &PartTarget,
             ) -> Result<PartInfo, StoreError>;
             fn supports_versioning(&self) -> bool;
+            fn prefetch_bucket(&self, name: &BucketName);
             fn marker_before(&self, version: &VersionId) -> Option<VersionId>;
             async fn cluster_key(&self, name: &str, version: Option<u32>)
                 -> Result<Option<ClusterKey>, StoreError>;
@@ -118,6 +119,10 @@ macro_rules! erase {
 
             fn supports_versioning(&self) -> bool {
                 ObjectStore::supports_versioning(self)
+            }
+
+            fn prefetch_bucket(&self, name: &BucketName) {
+                ObjectStore::prefetch_bucket(self, name);
             }
 
             fn marker_before(&self, version: &VersionId) -> Option<VersionId> {
@@ -172,6 +177,10 @@ macro_rules! erase {
 
             fn supports_versioning(&self) -> bool {
                 self.0.supports_versioning()
+            }
+
+            fn prefetch_bucket(&self, name: &BucketName) {
+                self.0.prefetch_bucket(name);
             }
 
             fn marker_before(&self, version: &VersionId) -> Option<VersionId> {
@@ -283,6 +292,7 @@ erase! {
             origin: &Origin, bucket: &BucketInfo, key: &ObjectKey, version: Option<&VersionId>, change: LockChange
         ) -> Result<ObjectInfo, StoreError>;
         fn search(bucket: &BucketInfo, search: Search) -> Result<SearchPage, StoreError>;
+        fn guess_scan(bucket: &BucketInfo, scan: Scan) -> Option<Page<String, String>>;
         fn scan_tracked_versions(bucket: &BucketInfo, scan: VersionScan) -> Result<TrackedPage, StoreError>;
         fn scan_versions(bucket: &BucketInfo, scan: VersionScan) -> Result<VersionPage, StoreError>;
         fn put_version_annotation(
@@ -319,6 +329,7 @@ erase! {
         ) -> Result<ObjectInfo, StoreError>;
     }
     opening {
+        fn get_copy_source(bucket: &BucketInfo, key: &ObjectKey);
         fn get_annotation(bucket: &BucketInfo, key: &ObjectKey, name: &AnnotationName);
         fn get_object(bucket: &BucketInfo, key: &ObjectKey);
         fn get_version(bucket: &BucketInfo, object: ObjectVersion<'_>);

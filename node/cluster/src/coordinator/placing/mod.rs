@@ -155,6 +155,11 @@ impl Coordinator {
         }
     }
 
+    /// Whether an upload may exceed its window, because a quarter of the memory for blocks would remain for others.
+    pub fn has_spare_block_memory(&self, bytes: usize) -> bool {
+        self.upload_memory.available_permits() >= (self.limits.blocks_in_flight_bytes / 4 + bytes) >> 10
+    }
+
     /// Whether all memory for blocks is in use, or reserved for waiting uploads.
     pub fn is_block_memory_full(&self) -> bool {
         self.upload_memory.available_permits() == 0

@@ -5,6 +5,8 @@
 //!
 //! A *stamp* is a unique version number that is derived from a clock, and also serves as a Paxos ballot.
 
+use std::time::Duration;
+
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::block::{Dead, Finding};
@@ -26,6 +28,10 @@ use crate::replica::versions::convert::version_of;
 const APPEND_TRIES: usize = 5;
 /// The offsets of spare stamps, as multiples of the time that the last append took.
 const SPARE_OFFSETS: [u64; 4] = [2, 4, 8, 32];
+
+/// An attempt that was recorded early waits at most this long for its blocks, because a default retention starts at its
+/// stamp.
+const EARLY_STAMP_MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// How a write relates to the log of an object.
 pub enum LogUse {
@@ -54,6 +60,8 @@ pub struct AttemptLogs {
     is_null: bool,
     /// Recorded stamps that have not been used, in ascending order.
     spare: Vec<Stamp>,
+    /// A stamp that was [recorded early](Self::record_early), and its expiry in monotonic time.
+    early: Option<(Stamp, Duration)>,
     /// How long the last append took, in microseconds.
     append_us: Option<u64>,
     /// Whether the write was abandoned because the version whose body it shares has been deleted.
@@ -91,15 +99,48 @@ impl AttemptLogs {
             until_us,
             is_null: false,
             spare: Vec::new(),
+            early: None,
             append_us: None,
             has_lost_source: false,
         })
+    }
+
+    /// Creates the log of a new object while its blocks are still being stored, with the stamp of its first attempt.
+    ///
+    /// The attempt is sent only after the blocks have been stored. Until then, the writer is like one that has paused
+    /// between recording and sending.
+    #[boxed]
+    pub async fn record_early<'a>(
+        coordinator: &'a Coordinator,
+        target: &'a KeyTarget,
+        object: row::VersionId,
+        until_us: u64,
+    ) -> Result<Self, ClusterError> {
+        let mut logs = AttemptLogs::new(vec![(object, LogUse::New)], until_us).expect("there is a log");
+        coordinator.check_clock().await?;
+        let now = || coordinator.env.clock.monotonic_with_suspend();
+        // A version must not be older than its object by more than the clock skew.
+        let latest_expiry = now() + Duration::from_millis(coordinator.limits.clock_skew_max_ms);
+        let stamp = coordinator.stamp(Stamp::ZERO);
+        logs.record(coordinator, target, &[stamp]).await?;
+        let expiry = latest_expiry.min(now() + EARLY_STAMP_MAX_WAIT);
+        logs.early = Some((stamp, expiry));
+        Ok(logs)
+    }
+
+    /// Moves the deadline of further appends forward to `until_us`, unless it is already earlier.
+    #[must_use]
+    pub fn with_deadline(mut self, until_us: u64) -> Self {
+        self.until_us = self.until_us.min(until_us);
+        self
     }
 
     /// Starts another operation, which writes either the null version or a stamped one.
     pub fn start(&mut self, is_null: bool) {
         self.is_null = is_null;
         self.spare.clear();
+        // The early attempt is that of a stamped version.
+        self.early.take_if(|_| is_null);
     }
 
     /// Returns a stamp above `above` that is in all logs.
@@ -114,6 +155,12 @@ impl AttemptLogs {
         target: &KeyTarget,
         above: Stamp,
     ) -> Result<Stamp, ClusterError> {
+        if let Some((stamp, expiry)) = self.early.take()
+            && stamp > above
+            && coordinator.env.clock.monotonic_with_suspend() < expiry
+        {
+            return Ok(stamp);
+        }
         let fresh = coordinator.stamp(above);
         self.spare.retain(|spare| *spare > fresh);
         if self.spare.is_empty() {

@@ -61,7 +61,7 @@ pub(crate) struct Resolver {
     /// The policies that are in use, by their documents, so that a refresh does not parse them again.
     parsed: Mutex<BTreeMap<String, Weak<IdentityPolicy>>>,
     /// The policies of the groups that sessions were mapped to.
-    groups: Cache<String, Arc<[Attached]>>,
+    groups: Arc<Cache<String, Arc<[Attached]>>>,
     /// Whether the cluster is known to have entered the data format of roles and sessions.
     pub(super) has_format: AtomicBool,
 }
@@ -69,7 +69,7 @@ pub(crate) struct Resolver {
 impl Resolver {
     pub(crate) fn new(coordinator: Arc<Coordinator>) -> Self {
         Resolver {
-            groups: Cache::new(&coordinator),
+            groups: Arc::new(Cache::new(&coordinator)),
             parsed: Mutex::default(),
             has_format: AtomicBool::new(false),
             coordinator,
@@ -147,7 +147,10 @@ impl Resolver {
     ) -> Result<Vec<Attached>, StoreError> {
         let (mut policies, mut lookups) = (Vec::new(), Vec::new());
         for name in groups {
-            match self.groups.get(name) {
+            self.groups.prefetch(name);
+        }
+        for name in groups {
+            match self.groups.get(name).await {
                 Lookup::Fresh(cached) => policies.extend_from_slice(&cached),
                 Lookup::NeedsRefresh(cached) => {
                     policies.extend_from_slice(&cached);
@@ -174,9 +177,13 @@ impl Resolver {
 
     #[boxed]
     async fn look_up_group(&self, name: &str) -> Result<Arc<[Attached]>, StoreError> {
-        let (since, groups) = (self.groups.now(), [name.to_owned()]);
-        let policies: Arc<[Attached]> = self.read_policies(BTreeSet::new(), &groups, None).await?.into();
-        self.groups.insert(name.to_owned(), Arc::clone(&policies), since);
+        let groups = [name.to_owned()];
+        let (policies, reading) = self
+            .groups
+            .read(self.read_policies(BTreeSet::new(), &groups, None))
+            .await?;
+        let policies: Arc<[Attached]> = policies.into();
+        self.groups.insert(name.to_owned(), Arc::clone(&policies), reading);
         Ok(policies)
     }
 

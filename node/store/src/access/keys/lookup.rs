@@ -47,7 +47,7 @@ impl AccessKeys {
     }
 
     pub(crate) async fn cached_key(&self, key: &AccessKey) -> Result<Option<CachedKey>, StoreError> {
-        match self.credentials.get(key) {
+        match self.credentials.get(key).await {
             Lookup::Fresh(cached) => Ok(Some(cached)),
             Lookup::NeedsRefresh(cached) => {
                 let (this, key) = (self.clone(), key.clone());
@@ -60,9 +60,17 @@ impl AccessKeys {
     }
 
     pub(crate) async fn look_up_key(&self, key: &AccessKey) -> Result<Option<CachedKey>, StoreError> {
-        let since = self.credentials.now();
+        let (found, reading) = self.credentials.read(self.read_key(key)).await?;
+        match &found {
+            Some(cached) => self.credentials.insert(key.clone(), cached.clone(), reading),
+            None => self.credentials.remove(key),
+        }
+        Ok(found)
+    }
+
+    #[boxed]
+    async fn read_key(&self, key: &AccessKey) -> Result<Option<CachedKey>, StoreError> {
         let Some((effective, ancestors)) = self.key_with_ancestors(key.as_str()).await? else {
-            self.credentials.remove(key);
             return Ok(None);
         };
         let has_policies = !effective.attachments.is_empty() || ancestors.iter().any(|row| !row.attachments.is_empty());
@@ -95,7 +103,6 @@ impl AccessKeys {
             identity,
             has_policies,
         };
-        self.credentials.insert(key.clone(), cached.clone(), since);
         Ok(Some(cached))
     }
 }

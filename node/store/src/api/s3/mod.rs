@@ -16,7 +16,7 @@ use trellis_s3api::reads::{Guarantee, Observed};
 use trellis_s3api::settings::{Settings, SettingsChange, consistency::ContentAddressing};
 use trellis_s3api::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
 use trellis_s3api::store::multipart::{Completion, PartInfo};
-use trellis_s3api::store::scan::{BucketPage, BucketScan, ObjectPage, Scan, UploadId, UploadPage, UploadScan};
+use trellis_s3api::store::scan::{BucketPage, BucketScan, ObjectPage, Page, Scan, UploadId, UploadPage, UploadScan};
 use trellis_s3api::store::search::{Search, SearchPage};
 use trellis_s3api::store::versions::{DeleteObject, Deletion, ObjectVersion, TrackedPage, VersionPage, VersionScan};
 use trellis_s3api::store::{
@@ -105,6 +105,12 @@ impl ObjectStore for ClusterStore {
 
     async fn bucket(&self, name: &BucketName) -> Result<BucketInfo, StoreError> {
         self.buckets.find_bucket(name).await
+    }
+
+    fn prefetch_bucket(&self, name: &BucketName) {
+        if let Some(settings) = self.buckets.prefetch(name) {
+            self.encryption_keys.prefetch(&settings);
+        }
     }
 
     async fn is_operator(&self, key: &AccessKey) -> Result<bool, StoreError> {
@@ -214,6 +220,10 @@ impl ObjectStore for ClusterStore {
 
     async fn get_object(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<OpenObject, StoreError> {
         self.objects.open(ObjectRef::current(bucket, key)).await
+    }
+
+    async fn get_copy_source(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<OpenObject, StoreError> {
+        self.objects.open_source(ObjectRef::current(bucket, key)).await
     }
 
     async fn head_object(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<ObjectInfo, StoreError> {
@@ -526,6 +536,10 @@ impl ObjectStore for ClusterStore {
 
     async fn scan(&self, bucket: &BucketInfo, scan: Scan) -> Result<ObjectPage, StoreError> {
         self.objects.scan_objects(bucket, &scan).await
+    }
+
+    async fn guess_scan(&self, bucket: &BucketInfo, scan: Scan) -> Option<Page<String, String>> {
+        self.objects.guess_scan(bucket, &scan).await
     }
 
     async fn search(&self, bucket: &BucketInfo, search: Search) -> Result<SearchPage, StoreError> {

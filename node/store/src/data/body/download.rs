@@ -24,6 +24,7 @@ use trellis_spec::row::{Address, Block, BlockName, Body, Inline, Manifest, PageR
 use trellis_storage::CachedBlock;
 
 use super::ingest::block_failed;
+use super::window::Window;
 use crate::read_failed;
 
 /// Where the manifest pages and the part rows of a large object are read from. These rows are immutable.
@@ -139,27 +140,9 @@ fn read_segments(
     length: u64,
     key: Option<BodyKey>,
 ) -> ByteStream {
-    let limits = &coordinator.limits;
-    let (range_bytes, window) = match reads {
-        // Each range would fetch the whole block.
-        PageReads::Verified => (limits.block_bytes, limits.download_window_blocks),
-        PageReads::Quorum | PageReads::Nearest
-            if length > limits.small_block_bytes() as u64 && coordinator.prefers_whole_blocks() =>
-        {
-            (limits.block_bytes, limits.download_window_blocks.div_ceil(2))
-        }
-        PageReads::Quorum | PageReads::Nearest => (limits.small_block_bytes(), limits.download_window_blocks),
-    };
-    let range_count = usize::try_from(length.div_ceil(range_bytes as u64)).unwrap_or(usize::MAX);
-    let window = window.min(range_count).max(1);
-    let kib = u32::try_from(window * (range_bytes >> 10)).unwrap_or(u32::MAX);
-    // The permit covers the prefetched blocks for the entire download. A window of one range needs none.
-    let permit = match window {
-        1 => None,
-        _ => coordinator.download_memory.clone().try_acquire_many_owned(kib).ok(),
-    };
-    let permit = permit.and_then(|permit| Some((permit, budget::try_reserve_buffer(window * range_bytes)?)));
-    let concurrency = if permit.is_some() { window } else { 1 };
+    let window = Window::reserve(&coordinator, reads, length);
+    let (range_bytes, is_reserved, concurrency) = (window.range_bytes, window.is_reserved(), window.concurrency);
+    let range_count = length.div_ceil(range_bytes as u64);
     let (segments, chunk_bytes) = match range_count {
         0 | 1 => (segments, CHUNK_BYTES),
         _ => (
@@ -167,22 +150,25 @@ fn read_segments(
             LARGE_BODY_CHUNK_BYTES,
         ),
     };
-    let has_permit = permit.is_some();
     let fetches = segments
-        .map_ok(move |segment| stream::iter(segment.split(range_bytes, has_permit).map(Ok::<_, StoreError>)))
+        .map_ok(move |segment| stream::iter(segment.split(range_bytes, is_reserved).map(Ok::<_, StoreError>)))
         .try_flatten()
         .map({
             let (coordinator, download, mut position) = (coordinator.clone(), Download::default(), 0);
-            move |segment| {
+            // The stream owns the window's memory until it is dropped.
+            move |segment: Result<Segment, StoreError>| {
                 position += 1;
-                fetch(coordinator.clone(), reads, segment, (download.clone(), position))
+                let space = window.space_for(segment.as_ref().map_or(0, |segment| segment.data.length()));
+                let (coordinator, order) = (coordinator.clone(), (download.clone(), position));
+                async move {
+                    let space = space.await;
+                    Ok::<_, StoreError>((fetch(coordinator, reads, segment, order).await?, space))
+                }
             }
         })
         .buffered(concurrency);
     let mut emitted_bytes = 0;
-    let chunks = fetches.map_ok(move |fetched| {
-        // The stream owns the permit until it is dropped.
-        let _ = &permit;
+    let chunks = fetches.map_ok(move |(fetched, _space): (FetchedSegment, _)| {
         let yields = should_yield(&mut emitted_bytes, fetched.source.len(), chunk_bytes);
         emit_chunks(coordinator.clone(), fetched, key.clone(), chunk_bytes, yields)
     });
@@ -358,7 +344,7 @@ pub(super) fn stored_segments(
     body: Body,
     range: Range<u64>,
 ) -> BoxStream<'static, Result<SegmentData, StoreError>> {
-    Box::pin(segments(coordinator, PageReads::Quorum, body, range).map_ok(|segment| segment.data))
+    Box::pin(segments(coordinator, PageReads::Nearest, body, range).map_ok(|segment| segment.data))
 }
 
 /// The segments of `body` in `range`, in order.

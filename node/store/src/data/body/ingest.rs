@@ -39,6 +39,9 @@ const BLOCKS_IN_PAGE: usize = 1000;
 /// The number of blocks that are hashed in parallel. An upload that may have fewer blocks in flight could never fill a
 /// batch, so it must not wait for one.
 const HASH_BATCH_BLOCKS: usize = 4;
+/// While memory is spare, an upload in large blocks has this multiple of its window. On a hard disk, the blocks in flight
+/// share their flushes.
+const SPARE_WINDOW_FACTOR: usize = 3;
 /// The longest time for which a slow link pauses the reading of a body. Clients time out if they cannot send for a
 /// minute, and their socket accepts more data only after several blocks have been read.
 const READ_PAUSE_MAX: Duration = Duration::from_secs(15);
@@ -73,12 +76,13 @@ pub(crate) struct StoredBody {
     pub(crate) digests: Digests,
 }
 
-/// Stores a body for a row that is yet to be written.
+/// Stores a body for a row that is yet to be written. `arrival_signal` is dropped once the last byte has arrived.
 #[boxed]
 pub(crate) async fn ingest(
     coordinator: &Arc<Coordinator>,
     owner: &BlockOwner,
     mut incoming: Incoming,
+    arrival_signal: Option<oneshot::Sender<()>>,
 ) -> Result<StoredBody, StoreError> {
     let limits = &coordinator.limits;
     let large_blocks = reserve_large_blocks(coordinator, &incoming);
@@ -108,6 +112,12 @@ pub(crate) async fn ingest(
     };
     let mut upload = BlockUpload::new(coordinator.clone(), owner.clone(), route, window);
     while !block.is_empty() {
+        let is_widened = large_blocks.is_some() && coordinator.has_spare_block_memory(block.len());
+        upload.window = if is_widened {
+            window * SPARE_WINDOW_FACTOR
+        } else {
+            window
+        };
         let is_batched = window >= HASH_BATCH_BLOCKS && !coordinator.uplink.is_slow();
         let urgency = if incoming.is_exhausted() || !is_batched {
             Urgency::Now
@@ -117,7 +127,7 @@ pub(crate) async fn ingest(
         upload.push(block, urgency).await?;
         block = incoming.block(block_bytes).await?;
     }
-    drop(large_blocks);
+    drop((large_blocks, arrival_signal));
     // The digests of the body are computed concurrently.
     let blocks = upload.finish().await?;
     let digests = incoming.end().await?;

@@ -2,5 +2,7 @@
 
 pub mod download;
 pub(crate) mod ingest;
+pub(crate) mod overlap;
 pub mod parts;
 pub(crate) mod share;
+mod window;

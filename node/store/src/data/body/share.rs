@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures_util::future::try_join;
 use futures_util::stream::{StreamExt, TryStreamExt};
+use tokio::sync::oneshot;
 use trellis_cluster::{BlockError, Coordinator};
 use trellis_env::boxed;
 use trellis_s3api::body::Body as Incoming;
@@ -27,13 +28,14 @@ pub(crate) struct StoredRange {
 }
 
 /// Stores a body. If `source` is given, it must hold exactly the bytes that `incoming` yields. Its blocks are then
-/// shared, and `incoming` is read only for its digests.
+/// shared, and `incoming` is read only for its digests. [`ingest`] describes `arrival_signal`.
 #[boxed]
 pub(crate) async fn ingest_or_share<'a>(
     coordinator: &'a Arc<Coordinator>,
     owner: &'a BlockOwner,
     incoming: Incoming,
     source: Option<StoredRange>,
+    arrival_signal: Option<oneshot::Sender<()>>,
 ) -> Result<StoredBody, StoreError> {
     coordinator.check_space_for(&owner.row).await.map_err(write_failed)?;
     let limits = &coordinator.limits;
@@ -44,7 +46,7 @@ pub(crate) async fn ingest_or_share<'a>(
             let (body, digests) = Box::pin(try_join(share(coordinator, owner, source), digests)).await?;
             Ok(StoredBody { body, digests })
         }
-        None => ingest(coordinator, owner, incoming).await,
+        None => ingest(coordinator, owner, incoming, arrival_signal).await,
     }
 }
 

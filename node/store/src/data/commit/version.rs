@@ -34,6 +34,8 @@ pub(crate) struct VersionMode {
     pub condition: Option<ObjectChange>,
     /// The attempt logs that keep the object's blocks and annotations from being collected.
     pub logs: Vec<(row::VersionId, LogUse)>,
+    /// The same logs, if they already have the first attempt.
+    pub early_logs: Option<Box<AttemptLogs>>,
     /// The deadline for the commit. After it, blocks that refer to those logs may be collected.
     pub until_us: u64,
     /// The stamp that the version must have, because the client has already received its ID.
@@ -46,6 +48,7 @@ impl VersionMode {
         VersionMode {
             condition,
             logs: Vec::new(),
+            early_logs: None,
             until_us: u64::MAX,
             reserved_stamp: None,
         }
@@ -95,7 +98,10 @@ impl Committer {
         if permit.has_intent() && mode.logs.iter().all(|(object, _)| *object != id) {
             mode.logs.push((id, LogUse::New));
         }
-        let mut logs = AttemptLogs::new(mode.logs, permit.until_us);
+        let mut logs = match mode.early_logs {
+            Some(logs) => Some(logs.with_deadline(permit.until_us)),
+            None => AttemptLogs::new(mode.logs, permit.until_us),
+        };
         let body = match content {
             Content::Value(Row::Object(object)) => Body::Object(object),
             Content::Value(_) | Content::Tombstone => Body::DeleteMarker,

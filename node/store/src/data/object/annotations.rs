@@ -134,7 +134,7 @@ impl Objects {
         let envelope_params = text
             .set_stream(&stream)
             .and_then(|key| EnvelopeParams::new(key, stream));
-        let StoredBody { body, digests } = ingest(&self.coordinator, &owner, text).await?;
+        let StoredBody { body, digests } = ingest(&self.coordinator, &owner, text, None).await?;
         let text = self
             .new_object(
                 &owner.row.key,

@@ -5,20 +5,24 @@
 
 use std::ops::Range;
 
+use futures_util::future::join;
+use trellis_cluster::version_of;
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::encryption::is_encrypted;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectInfo, ObjectKey};
-use trellis_s3api::store::annotations::AnnotationDirective;
+use trellis_s3api::store::annotations::{AnnotationDirective, AnnotationScan};
 use trellis_s3api::store::{CopyObject, Origin, PutObject, read_as_body};
-use trellis_spec::row::{Body, Object};
+use trellis_spec::row::{Body, Object, VersionId};
+use trellis_spec::version::RowId;
 
 use super::annotations::CopiedAnnotations;
 use super::envelope::EnvelopeParams;
 use super::locate::ObjectRef;
 use super::{Destination, Objects, OpenObject, Writer, attributes};
 use crate::common::cause::ChangeCause;
+use crate::common::index::BucketIndex;
 use crate::common::support::deadline_for;
 use crate::data::body::share::{StoredRange, share};
 use crate::write_failed;
@@ -34,6 +38,30 @@ impl OpenObject {
 }
 
 impl Objects {
+    /// Opens the source of a copy, and meanwhile lists the annotations of the version that is probably current.
+    #[boxed]
+    pub(crate) async fn open_source<'a>(&'a self, current: ObjectRef<'a>) -> Result<OpenObject, StoreError> {
+        let (source, unannotated) = join(self.open(current), self.guess_unannotated(current)).await;
+        let mut source = source?;
+        source.may_have_annotations = unannotated != Some(source.row.version);
+        Ok(source)
+    }
+
+    /// The version that a nearby replica has, if a quorum lists no annotations for it. The annotations that a version
+    /// starts with are stored before any replica has its row, so the listing cannot be too early for them.
+    async fn guess_unannotated(&self, current: ObjectRef<'_>) -> Option<VersionId> {
+        let index = BucketIndex::of(current.bucket);
+        let address = match self.buckets.versioning(current.bucket).await.ok()? {
+            Some(_) => index.versioned(current.key).row(RowId::Current),
+            None => index.object(current.key).address,
+        };
+        let guess = self.coordinator.guess_row(&address).await?;
+        let version = version_of(guess.content.live()?.clone())?.body.object()?.version;
+        let prefix = index.annotations(current.key, version);
+        let (rows, _) = self.annotation_rows(&prefix, &AnnotationScan::first(1)).await.ok()?;
+        rows.is_empty().then_some(version)
+    }
+
     /// Writes an object with the bytes of `source`.
     #[boxed]
     pub async fn copy(
@@ -58,6 +86,7 @@ impl Objects {
             other_bytes: source.row.size,
         };
         let has_annotations = copy.annotations == AnnotationDirective::Copy
+            && source.may_have_annotations
             && self.copy_annotations(&annotations, bucket, key, &mut owner).await?;
         let is_verified = source.envelope.is_none() || source.stream.is_some();
         // The copy of a multipart object has no parts, and therefore another ETag.
@@ -88,7 +117,7 @@ impl Objects {
                     .finish_object(&row, &mut object, source_checksum, &[], envelope_params);
                 let destination = Destination::new(owner, has_annotations);
                 let mut info = self
-                    .write_object(writer, bucket, key, object, &copy.condition, &destination)
+                    .write_object(writer, bucket, key, object, &copy.condition, (&destination, None))
                     .await?;
                 // The row may hold the checksum only in encrypted form.
                 info.checksum = info.checksum.or(source_checksum);

@@ -24,7 +24,6 @@ use super::locate::{FoundVersion, ObjectRef};
 use super::{Objects, OpenObject, live_object};
 use crate::common::index::BucketIndex;
 use crate::common::session::{client_token, row_token};
-use crate::data::body::download::PageReads;
 
 /// One read, and the settings that apply to it.
 #[derive(Clone, Copy)]
@@ -111,10 +110,7 @@ impl Objects {
         self.coordinator.record_client_operation();
         let object_ref = ObjectRef::current(bucket, key);
         let observed = self.observe(object_ref, Fetch::Full, guarantee).await;
-        let open = async {
-            self.open_located(object_ref, observed.result?, PageReads::Nearest)
-                .await
-        };
+        let open = async { self.open_located(object_ref, observed.result?).await };
         Observed {
             result: open.await,
             token: observed.token,
@@ -131,10 +127,7 @@ impl Objects {
         guarantee: Guarantee,
     ) -> Observed<ObjectInfo> {
         let observed = self.observe(object_ref, Fetch::Head, guarantee).await;
-        let info = async {
-            self.describe_with_key(object_ref, observed.result?, customer, PageReads::Nearest)
-                .await
-        };
+        let info = async { self.describe_with_key(object_ref, observed.result?, customer).await };
         Observed {
             result: info.await,
             token: observed.token,

@@ -77,7 +77,14 @@ impl Objects {
             has_annotations,
             shares_body_of,
         };
-        let write = self.write_object(Writer { origin, cause }, bucket, key, object, condition, &destination);
+        let write = self.write_object(
+            Writer { origin, cause },
+            bucket,
+            key,
+            object,
+            condition,
+            (&destination, None),
+        );
         let parts = description.parts;
         Ok(ObjectInfo { parts, ..write.await? })
     }

@@ -6,44 +6,40 @@
 pub mod assembly;
 pub(crate) mod complete;
 pub mod idle;
+mod part;
 mod versioned;
 
-use std::ops::Range;
 use std::sync::Arc;
 
-use futures_util::future::try_join;
 use trellis_cluster::{ClusterError, Coordinator, Swapped, Target, extended_row};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::access::owner_of;
-use trellis_s3api::body::Body as Incoming;
 use trellis_s3api::bucket::{AccessKey, BucketInfo};
 use trellis_s3api::encryption::{AttributeKey, BodyKey, CustomerKey, is_authenticated, is_encrypted};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{Metadata, ObjectKey, Timestamp};
-use trellis_s3api::store::multipart::{PartInfo, encrypt_part, prepare_part};
+use trellis_s3api::store::multipart::PartInfo;
 use trellis_s3api::store::scan::{UploadId, UploadInfo};
-use trellis_s3api::store::{NewUpload, Origin, PartPage, PartTarget, Rest};
+use trellis_s3api::store::{NewUpload, Origin, PartPage, Rest};
 use trellis_spec::block::Finding;
-use trellis_spec::register::{Content, Fetch, OpId};
+use trellis_spec::register::{Accepted, Content, Fetch, OpId};
 use trellis_spec::row::{
-    Address, Base, Guard, Part, Row, Swap, Upload, UploadId as RowUploadId, UploadState, VersionId, VersionedKey,
+    Base, Guard, Row, Swap, Upload, UploadId as RowUploadId, UploadState, VersionId, VersionedKey,
 };
 use trellis_spec::stamp::Stamp;
-use trellis_spec::upload::{AbortStep, FenceOutcome, next_sequence, state_after_fence};
+use trellis_spec::upload::{AbortStep, FenceOutcome, state_after_fence};
 
 use crate::buckets::Buckets;
 use crate::buckets::gate::BucketStatus;
 use crate::buckets::quota::Quotas;
 use crate::common::ids::{format_upload_id, parse_upload_id};
 use crate::common::index::BucketIndex;
-use crate::common::support::{CoordinatorExt, deadline_for};
-use crate::data::body::ingest::{BlockOwner, StoredBody};
-use crate::data::body::parts::{StoredPart, newest_part, parts_between, stored_parts};
-use crate::data::body::share::{StoredRange, ingest_or_share};
+use crate::common::support::CoordinatorExt;
+use crate::data::body::parts::{StoredPart, newest_part, stored_parts};
 use crate::data::commit::Committer;
-use crate::data::object::envelope::{EnvelopeParams, Envelopes, open_checksums, part_stream};
-use crate::data::object::{OpenObject, attributes};
+use crate::data::object::attributes;
+use crate::data::object::envelope::{Envelopes, open_checksums, part_stream};
 use crate::encryption::keyring::EncryptionKeys;
 use crate::{read_failed, write_failed};
 
@@ -58,6 +54,16 @@ pub struct StoredUpload {
 }
 
 impl StoredUpload {
+    fn of(id: RowUploadId, target: Target, accepted: &Accepted<Row>) -> Option<Self> {
+        Some(StoredUpload {
+            id,
+            target,
+            row: accepted.content.live()?.upload()?.clone(),
+            op: accepted.op,
+            written_us: accepted.ballot.time,
+        })
+    }
+
     /// The swap that changes the upload's state, if its row has not changed since it was read.
     pub(crate) fn swap_to_state(&self, state: UploadState) -> Swap {
         let row = Upload {
@@ -134,16 +140,10 @@ impl Uploads {
             Err(error) => return Err(read_failed(error)),
         };
         self.buckets.check_gate(bucket, found.gate).await?;
-        let accepted = found.accepted.ok_or(StoreError::NoSuchUpload)?;
-        let (op, written_us) = (accepted.op, accepted.ballot.time);
-        let row = accepted.content.live().and_then(Row::upload);
-        Ok(StoredUpload {
-            id,
-            target,
-            row: row.cloned().ok_or(StoreError::NoSuchUpload)?,
-            op,
-            written_us,
-        })
+        let upload = found
+            .accepted
+            .and_then(|accepted| StoredUpload::of(id, target, &accepted));
+        upload.ok_or(StoreError::NoSuchUpload)
     }
 
     /// The metadata with which an upload was created, whatever its state.
@@ -157,92 +157,6 @@ impl Uploads {
         let id = parse_upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
         let stored = self.stored_upload(bucket, key, id).await?;
         Ok(attributes::to_metadata(&stored.row.headers))
-    }
-
-    /// Stores a part as a new immutable row. The newest row with a given part number takes precedence. `source` is
-    /// the origin of a copied part.
-    #[boxed]
-    pub(crate) async fn store_part(
-        &self,
-        bucket: &BucketInfo,
-        part: &PartTarget,
-        mut body: Incoming,
-        source: Option<StoredRange>,
-    ) -> Result<PartInfo, StoreError> {
-        let id = parse_upload_id(&part.upload).ok_or(StoreError::NoSuchUpload)?;
-        let (from, to) = (
-            Address::parts_from(id, part.number),
-            Address::parts_from(id, part.number + 1),
-        );
-        let earlier_parts = parts_between(&self.coordinator, id, from, to, usize::MAX);
-        let (upload, (earlier_parts, _)) = try_join(self.stored_upload(bucket, &part.key, id), earlier_parts).await?;
-        if !upload.row.accepts_parts() {
-            return Err(StoreError::NoSuchUpload);
-        }
-        let replaced_part = earlier_parts.get(&part.number).and_then(|writes| newest_part(writes));
-        let replaced_bytes = replaced_part.map_or(0, |part| part.info.size);
-        self.quotas
-            .reject_part_over_quota(bucket, part, body.declared_size(), replaced_bytes)
-            .await?;
-        prepare_part(&upload_info(&part.key, &upload), &mut body)?;
-        let (op, version) = (self.coordinator.fresh_op(), self.coordinator.fresh_version());
-        let metadata = attributes::to_metadata(&upload.row.headers);
-        encrypt_part(&*self.encryption_keys, &metadata, version.0, &mut body).await?;
-        let stream = part_stream(op, part.number);
-        let envelope_params = body
-            .set_stream(&stream)
-            .and_then(|key| EnvelopeParams::new(key, stream));
-        let row = Address::part(upload.id, part.number, op);
-        let until_us = deadline_for(&self.coordinator, &row, body.declared_size()).await?;
-        self.coordinator
-            .record_bucket_of_part(&row, BucketIndex::of(bucket).id());
-        let owner = BlockOwner { row, version, until_us };
-        let source = source.filter(|_| !is_encrypted(&upload.row.headers));
-        let store_body = ingest_or_share(&self.coordinator, &owner, body, source);
-        let (StoredBody { body, digests }, ()) = try_join(store_body, self.renew(&upload)).await?;
-        let info = PartInfo::new(
-            part.number,
-            Timestamp::from_ms(self.coordinator.creation_ms().await.map_err(write_failed)?),
-            &digests,
-        );
-        let mut row = Part {
-            upload: upload.target.address.clone(),
-            number: part.number,
-            version: owner.version,
-            turn: next_sequence(earlier_parts.values().flatten().map(|part| part.sequence)),
-            modified_ms: info.modified.ms(),
-            size: digests.size,
-            etag: info.etag.as_str().to_owned(),
-            checksums: attributes::from_checksums(&info.checksums),
-            body,
-        };
-        if let Some(envelope_params) = &envelope_params {
-            self.envelopes.seal_part(upload.id, &mut row, envelope_params);
-        }
-        let content = Content::Value(Row::Part(row));
-        let target = Target::of(owner.row);
-        let _quota_permit = self
-            .quotas
-            .reserve_part(bucket, part, info.size, replaced_bytes)
-            .await?;
-        self.coordinator
-            .write_row(&target, op, content, owner.until_us)
-            .await
-            .map_err(write_failed)?;
-        Ok(info)
-    }
-
-    /// Stores a part with a range of another object.
-    pub(crate) async fn copy_part(
-        &self,
-        source: OpenObject,
-        range: Range<u64>,
-        bucket: &BucketInfo,
-        part: &PartTarget,
-    ) -> Result<PartInfo, StoreError> {
-        let (shared_range, size) = (source.plaintext_range(range.clone()), range.end - range.start);
-        let body = Incoming::from_stream(source.bytes(range), size);
-        self.store_part(bucket, part, body, shared_range).await
     }
 
     /// At most `limit` parts with numbers above `after`.

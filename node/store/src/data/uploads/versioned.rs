@@ -66,6 +66,7 @@ impl Uploads {
             mode: CommitMode::Version(VersionMode {
                 condition: self.committer.version_condition(condition),
                 logs: vec![(object, LogUse::Exclusive(log))],
+                early_logs: None,
                 until_us: completion.until,
                 reserved_stamp,
             }),

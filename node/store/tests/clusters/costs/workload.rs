@@ -30,8 +30,9 @@ const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 /// One node more than there are replicas, so that some coordinators have no replica.
 const NODES: u8 = 4;
-/// The interval of the workers that normally run every hour.
-const ROUND_S: u64 = 900;
+/// The interval of the workers that normally run every hour. It is no multiple of a minute, because the comparisons that
+/// run every minute would take their writes for differences.
+const ROUND_S: u64 = 905;
 /// The initial tombstones are purged after all other measurements.
 const TOMBSTONE_AGE_S: u64 = 54 * 60;
 const PAGE: usize = 10;
@@ -198,7 +199,9 @@ impl Cluster {
     /// Measures 20 minutes in which objects are written, deleted and expired, after every worker has processed the
     /// initial data.
     async fn measure_workers(&mut self, Buckets { plain, versioned, .. }: &Buckets) {
-        self.simulation.sleep(27 * MINUTE - self.simulation.now()).await;
+        self.simulation
+            .sleep(27 * MINUTE + 20 * SECOND - self.simulation.now())
+            .await;
         self.meter.take();
         let store = &self.stores[0];
         for (bucket, name) in [(plain, "new"), (plain, "tmp/due"), (versioned, "tmp/due")] {

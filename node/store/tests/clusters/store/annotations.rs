@@ -13,7 +13,7 @@ use super::collection::{COLLECTION_TIME, Cluster, block_hashes, bytes};
 use crate::fixtures::key;
 
 impl Cluster {
-    async fn annotate(&self, object_name: &str, name: &str, text: &[u8]) -> Result<(), StoreError> {
+    pub(super) async fn annotate(&self, object_name: &str, name: &str, text: &[u8]) -> Result<(), StoreError> {
         let put = PutAnnotation {
             name: AnnotationName::parse(name).unwrap(),
             object: WriteCondition::none(),
@@ -23,8 +23,8 @@ impl Cluster {
         put.await.map(drop)
     }
 
-    async fn copy_to(&self, from: &str, to: &str) -> Result<(), StoreError> {
-        let source = self.stores[1].get_object(&self.bucket, &key(from)).await?;
+    pub(super) async fn copy_to(&self, from: &str, to: &str) -> Result<(), StoreError> {
+        let source = self.stores[1].get_copy_source(&self.bucket, &key(from)).await?;
         let copy = CopyObject {
             metadata: Metadata::default(),
             condition: WriteCondition::none(),

@@ -15,6 +15,7 @@ mod entries;
 mod events;
 mod full_disk;
 mod garbage_queue;
+mod guesses;
 mod incomplete_uploads;
 mod key_deletion;
 mod keys;

@@ -387,7 +387,7 @@ fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
         assert_eq!(client.put("a", 10, WriteCondition::none()).await, 1);
         assert_eq!(client.put("a", 11, WriteCondition::none()).await, 1);
         assert_eq!([client.get("a").await, client.get("legacy").await], [(1, 11), (1, 10)]);
-        assert_eq!(client.put("large", 1 << 20, WriteCondition::none()).await, 3);
+        assert_eq!(client.put("large", 100_000, WriteCondition::none()).await, 2);
         assert_eq!(client.put("new", 10, WriteCondition::create()).await, 3);
         let (key, marker) = (key("a"), DeleteObject::default());
         let (cost, marker) = client

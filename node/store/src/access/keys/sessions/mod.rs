@@ -57,14 +57,14 @@ pub enum IssueError {
 pub(crate) struct SessionCaches {
     tokens: TokenCache,
     /// The identity providers, by name.
-    providers: Cache<String, Arc<verify::ProviderEntry>>,
+    providers: Arc<Cache<String, Arc<verify::ProviderEntry>>>,
 }
 
 impl SessionCaches {
-    pub(crate) fn new(coordinator: &Coordinator) -> Self {
+    pub(crate) fn new(coordinator: &Arc<Coordinator>) -> Self {
         SessionCaches {
             tokens: TokenCache::default(),
-            providers: Cache::new(coordinator),
+            providers: Arc::new(Cache::new(coordinator)),
         }
     }
 }

@@ -155,7 +155,7 @@ impl ClusterStore {
                         .resolve(&token.session)
                         .ok_or(Rejection::MappingRemoved)
                 };
-                match groups(self.cached_provider(name)) {
+                match groups(self.cached_provider(name).await) {
                     Ok(groups) => Ok(groups),
                     // The session may have been issued just after the provider was changed through another node.
                     Err(_) => Ok(groups(self.look_up_provider(name).await?)?),
@@ -164,8 +164,8 @@ impl ClusterStore {
         }
     }
 
-    fn cached_provider(&self, name: &String) -> Option<Arc<ProviderEntry>> {
-        match self.sessions.providers.get(name) {
+    async fn cached_provider(&self, name: &String) -> Option<Arc<ProviderEntry>> {
+        match self.sessions.providers.get(name).await {
             Lookup::Fresh(provider) => Some(provider),
             Lookup::NeedsRefresh(provider) => {
                 let (this, name) = (self.clone(), name.clone());
@@ -180,13 +180,14 @@ impl ClusterStore {
     #[boxed]
     async fn look_up_provider<'a>(&'a self, name: &'a str) -> Result<Option<Arc<ProviderEntry>>, StoreError> {
         let (providers, name) = (&self.sessions.providers, name.to_owned());
-        let since = providers.now();
-        let entry = entries::get(&self.coordinator, PROVIDERS, &name).await?;
+        let (entry, reading) = providers
+            .read(entries::get(&self.coordinator, PROVIDERS, &name))
+            .await?;
         let provider = entry
             .and_then(|entry| serde_json::from_slice::<ProviderEntry>(&entry.text).ok())
             .map(Arc::new);
         match &provider {
-            Some(provider) => providers.insert(name, Arc::clone(provider), since),
+            Some(provider) => providers.insert(name, Arc::clone(provider), reading),
             None => providers.remove(&name),
         }
         Ok(provider)

@@ -6,6 +6,8 @@ mod paused_disk;
 mod retries;
 mod witness;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use trellis_cluster::{ConversionReport, ElectionResult, Limits};
@@ -186,4 +188,24 @@ impl Cluster {
             }
         }
     }
+}
+
+#[test]
+fn download_fetches_the_small_blocks_of_a_slow_link_concurrently() {
+    const GATEWAY: usize = 3;
+    const ROUND_TRIP: Duration = Duration::from_millis(100);
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::with_code(&simulation, Code::ALL[0], 1, Limits::default()).await;
+        for node in 0..GATEWAY {
+            (cluster.world.network).set_distance(cluster.peer_id(node), cluster.peer_id(GATEWAY), ROUND_TRIP / 2);
+        }
+        let body = Bytes::from_iter((0..4_u8).flat_map(|block| vec![block; 1 << 20]));
+        cluster.put(GATEWAY, "small", &Bytes::new()).await.unwrap();
+        cluster.put(GATEWAY, "object", &body).await.unwrap();
+        simulation.sleep(Duration::from_secs(1)).await;
+        let started = simulation.now();
+        assert!(cluster.get(GATEWAY, "object").await.unwrap() == body);
+        let round_trips = (simulation.now() - started).div_duration_f32(ROUND_TRIP);
+        assert!(round_trips < 4.0, "{round_trips} round trips");
+    });
 }

@@ -13,6 +13,8 @@ use super::{Cluster, KeyRange, SECOND, Simulation};
 const ROUND_TRIP: Duration = Duration::from_millis(100);
 /// The access key, the bucket's name, the bucket, and the operation itself.
 const UNCACHED: u128 = 4;
+/// The revalidations of the key and of the bucket, which this client does not overlap, and the operation.
+const EXPIRED: u128 = 3;
 
 /// A client of the first of three distant nodes, whose caches have expired.
 struct Client {
@@ -58,7 +60,7 @@ impl Client {
         assert_eq!(self.read_after(Duration::ZERO).await, UNCACHED);
         assert_eq!(
             self.read_after(5 * SECOND).await,
-            UNCACHED,
+            EXPIRED,
             "one request starts no refreshes"
         );
     }
@@ -78,7 +80,7 @@ fn requests_take_one_round_trip_after_short_pauses() {
         }
         assert_eq!(
             client.read_after(25 * SECOND).await,
-            UNCACHED,
+            EXPIRED,
             "the refreshes have ended"
         );
     });

@@ -34,7 +34,7 @@ pub(super) fn settings(versioning: Versioning, lock: Option<ObjectLock>) -> Sett
 
 impl Cluster {
     /// Sets the bucket's versioning state and, optionally, Object Lock.
-    pub(super) async fn configure(&self, versioning: Versioning, lock: Option<ObjectLock>) {
+    pub(in crate::store) async fn configure(&self, versioning: Versioning, lock: Option<ObjectLock>) {
         let request = self.stores[0].change_settings(&self.origin, &self.bucket, settings(versioning, lock));
         request.await.unwrap();
     }

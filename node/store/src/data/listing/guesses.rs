@@ -1,0 +1,40 @@
+//! Guesses the keys of a scan, so that a listing of folders can start its further scans at once.
+
+use std::ops::Bound;
+
+use trellis_env::boxed;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::store::scan::{Page, Scan};
+use trellis_spec::row::{Row, RowKey, Summary};
+
+use super::scan::just_after;
+use crate::common::index::BucketIndex;
+use crate::data::object::Objects;
+
+impl Objects {
+    /// The keys that a scan would return, according to a replica in this node's zone.
+    #[boxed]
+    pub(crate) async fn guess_scan(&self, bucket: &BucketInfo, scan: &Scan) -> Option<Page<String, String>> {
+        let index = BucketIndex::of(bucket);
+        let is_versioned = self.buckets.versioning(bucket).await.ok()?.is_some();
+        let row_key = |key: &str| match is_versioned {
+            true => index.id().currents_from(key.as_bytes()),
+            false => index.objects_from(key.as_bytes()),
+        };
+        let mut span = index.span(row_key(&scan.prefix), scan.limit);
+        span.from = match &scan.from {
+            Bound::Unbounded => span.from,
+            Bound::Included(from) => row_key(from).max(span.from),
+            Bound::Excluded(from) => just_after(row_key(from)).max(span.from),
+        };
+        let (rows, has_more) = match is_versioned {
+            true => self.coordinator.guess_keys::<Row>(span).await?,
+            false => self.coordinator.guess_keys::<Summary>(span).await?,
+        };
+        let table = row_key("");
+        let object_key = |row: &RowKey| String::from_utf8(row.strip_prefix(&table[..])?.to_vec()).ok();
+        let entries: Vec<String> = rows.iter().filter_map(object_key).collect();
+        let resume = entries.last().filter(|_| has_more).cloned();
+        Some(Page { entries, resume })
+    }
+}
