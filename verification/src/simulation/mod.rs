@@ -31,6 +31,8 @@ mod dates;
 mod disasters;
 mod faults;
 mod healing;
+pub mod http;
+mod idle;
 mod inspection;
 mod interceptor;
 mod items;
@@ -190,6 +192,10 @@ async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run
     let workloads = Box::pin(Workloads::create(&world, &simulation)).await;
     if setup.profile == FaultProfile::Busy {
         Box::pin(busy::run_workload(&world, setup.seed)).await;
+        return conclude(setup, &simulation, &world, &workloads);
+    }
+    if setup.profile == FaultProfile::Idle {
+        Box::pin(idle::run_workload(&world)).await;
         return conclude(setup, &simulation, &world, &workloads);
     }
     if setup.profile == FaultProfile::HealingGuards {

@@ -187,7 +187,7 @@ impl Params {
         if setup.profile == FaultProfile::Relays {
             relays::adjust(sim, &mut params);
         }
-        if setup.profile == FaultProfile::Busy {
+        if matches!(setup.profile, FaultProfile::Busy | FaultProfile::Idle) {
             busy::adjust(&mut params);
         }
         if setup.profile == FaultProfile::Healing {

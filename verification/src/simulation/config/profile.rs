@@ -66,6 +66,8 @@ pub enum FaultProfile {
     /// Faults beyond the tolerance: nodes die and return, and data is destroyed on several nodes. An operator replaces,
     /// forces and adopts. Uses three to seven nodes, and two spare ones.
     Disasters,
+    /// No faults, but distant sites, and permissions that are revoked while caches expire.
+    Idle,
 }
 
 /// The sizes and timings of a run. Each is described at the [`FaultProfile`] of the same name.
@@ -160,7 +162,7 @@ impl FaultProfile {
                 bounds: (4, 3, 30),
                 ..ORDINARY
             },
-            FaultProfile::Busy | FaultProfile::HealingGuards => Filter {
+            FaultProfile::Busy | FaultProfile::Idle | FaultProfile::HealingGuards => Filter {
                 required: &[],
                 nodes: FEATURE.nodes,
                 ..ORDINARY
