@@ -69,9 +69,10 @@ pub(super) async fn run_workload(world: &World) {
     }
     for (number, revocation) in REVOCATIONS.into_iter().enumerate() {
         let owner = create_key(world, format!("owner-{number}"), true).await;
-        let user = match revocation {
-            Revocation::RecreateBucket => owner.clone(),
-            _ => create_key(world, format!("user-{number}"), false).await,
+        let user = if revocation == Revocation::RecreateBucket {
+            owner.clone()
+        } else {
+            create_key(world, format!("user-{number}"), false).await
         };
         let round = Round {
             world,
@@ -176,14 +177,19 @@ impl Round<'_> {
     async fn grant(&self) {
         let node = any_node(self.world);
         self.create_bucket(node, &self.owner).await;
-        let (name, user) = (self.name.clone(), self.user.access_key_id.clone());
+        let name = self.name.clone();
+        let user = self.user.access_key_id.clone();
         match self.revocation {
             Revocation::RecreateBucket => {}
             Revocation::RemoveWebsite => {
                 let request = self.request(Method::PUT, "").with_query("website", "");
                 self.require(node, request.with_body(WEBSITE.into()), &self.owner).await;
             }
-            _ => {
+            Revocation::DeleteKey
+            | Revocation::RotateKey
+            | Revocation::ChangePolicy
+            | Revocation::EmptyGroup
+            | Revocation::DenyInBucketPolicy => {
                 let join_group = async move |store: ClusterStore| {
                     store.put_policy(&name, &policy("Allow", &name, None)).await?;
                     let policies = [name.clone()].into();
@@ -199,10 +205,11 @@ impl Round<'_> {
     }
 
     async fn revoke(&self) {
-        let (node, revocation) = (any_node(self.world), self.revocation);
-        let (name, user) = (self.name.clone(), self.user.access_key_id.clone());
+        let node = any_node(self.world);
+        let name = self.name.clone();
+        let user = self.user.access_key_id.clone();
         self.has_started_revoking.set(true);
-        match revocation {
+        match self.revocation {
             Revocation::DenyInBucketPolicy => {
                 let request = self.request(Method::PUT, "").with_query("policy", "");
                 let request = request.with_body(policy("Deny", &name, Some(&user)).into());
@@ -219,17 +226,32 @@ impl Round<'_> {
                 let successor = create_key(self.world, "successor".to_owned(), true).await;
                 self.create_bucket(node, &successor).await;
             }
-            _ => {
-                let change = async move |store: ClusterStore| match revocation {
-                    Revocation::DeleteKey => store.delete_key(&user).await.is_ok(),
-                    Revocation::RotateKey => store.rotate_key(&user).await.is_ok(),
-                    Revocation::EmptyGroup => store.put_group(&name, &Group::default()).await.is_ok(),
-                    _ => store.put_policy(&name, &policy("Deny", &name, None)).await.is_ok(),
-                };
-                assert!(on_node(self.world, node, change).await, "the cluster is healthy");
+            Revocation::DeleteKey => {
+                let change = async move |store: ClusterStore| store.delete_key(&user).await.is_ok();
+                self.require_change(node, change).await;
+            }
+            Revocation::RotateKey => {
+                let change = async move |store: ClusterStore| store.rotate_key(&user).await.is_ok();
+                self.require_change(node, change).await;
+            }
+            Revocation::EmptyGroup => {
+                let change = async move |store: ClusterStore| store.put_group(&name, &Group::default()).await.is_ok();
+                self.require_change(node, change).await;
+            }
+            Revocation::ChangePolicy => {
+                let denial = policy("Deny", &name, None);
+                let change = async move |store: ClusterStore| store.put_policy(&name, &denial).await.is_ok();
+                self.require_change(node, change).await;
             }
         }
         self.revoked_at.set(Some(self.world.sim.now()));
+    }
+
+    async fn require_change<F>(&self, node: usize, change: impl FnOnce(ClusterStore) -> F)
+    where
+        F: Future<Output = bool> + Send + 'static,
+    {
+        assert!(on_node(self.world, node, change).await, "the cluster is healthy");
     }
 
     /// Sends overlapping requests at random times within two lifetimes.
@@ -268,9 +290,10 @@ impl Round<'_> {
             world.journal.fail(format!("{description} before the revocation"));
         } else if is_revoked {
             world.counters.count("a request followed a revocation");
-            let denial = match self.revocation {
-                Revocation::RemoveWebsite => StatusCode::NOT_FOUND,
-                _ => StatusCode::FORBIDDEN,
+            let denial = if self.revocation == Revocation::RemoveWebsite {
+                StatusCode::NOT_FOUND
+            } else {
+                StatusCode::FORBIDDEN
             };
             if status != denial {
                 world
