@@ -34,7 +34,7 @@ const SMALL: usize = 1000;
 /// would advance, so the nodes have a lower limit for inline bodies.
 const PHOTO: usize = 20_000;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Operation {
     Put(usize),
     ConditionalPut,
@@ -267,7 +267,8 @@ impl Client {
             HeadMultipart | GetMultipart | CopyMultipart => Some(self.send(self.upload(bucket, key).await.1).await),
             Visit => Some(self.send(put(bucket, "index", SMALL)).await),
             DeleteBucket => Some(self.send(Request::new(Method::PUT, key, "")).await),
-            _ => None,
+            Put(_) | ConditionalPut | HeadMissing | DeleteObjects(_) | List | ListFolders(..) | CreateUpload
+            | UploadPart | Complete | ListBuckets | CreateBucket => None,
         };
         match operation {
             Put(bytes) => put(bucket, key, bytes),
@@ -305,15 +306,18 @@ impl Client {
     async fn round_trips(&self, bucket: &str, key: &str, operation: Operation, pause: Duration) -> u128 {
         let request = self.prepare(bucket, key, operation).await;
         self.simulation.sleep(pause).await;
-        let credentials = match operation {
-            GetAsGroupMember => &self.member,
-            GetWithSession => &self.session.0,
-            _ => &self.owner,
+        let credentials = if operation == GetAsGroupMember {
+            &self.member
+        } else if operation == GetWithSession {
+            &self.session.0
+        } else {
+            &self.owner
         };
         let started = self.simulation.now();
-        let reply = match operation {
-            Visit => http::visit(self.store.clone(), bucket.to_owned()).await,
-            _ => http::send(self.store.clone(), request, credentials.clone()).await,
+        let reply = if operation == Visit {
+            http::visit(self.store.clone(), bucket.to_owned()).await
+        } else {
+            http::send(self.store.clone(), request, credentials.clone()).await
         };
         let elapsed = self.simulation.now() - started;
         assert_eq!(
