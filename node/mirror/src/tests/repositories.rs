@@ -1,5 +1,6 @@
 //! The space that a repository uses, and the faults of its destination.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use hyper::Method;
@@ -60,6 +61,40 @@ mod extended {
     async fn year_of_backups_stores_little_more_than_the_data_and_its_changes() {
         Box::pin(super::check_growth(365, super::Retention { daily: 30, monthly: 12 })).await;
     }
+}
+
+#[tokio::test]
+async fn prune_stops_the_compaction_that_does_not_fit() {
+    let (_, source) = fill(false, 0).await;
+    let provider = Store::with_bucket("provider", false).await;
+    let is_full = Arc::new(AtomicBool::new(false));
+    let rejects_packs = Arc::clone(&is_full);
+    let proxy = provider.behind_proxy(move |method, uri| {
+        let is_pack = method == Method::PUT && uri.contains("/packs/");
+        Fault::Reject(507).only_if(is_pack && rejects_packs.load(Ordering::Relaxed))
+    });
+    let disk = Disk::at(Some(proxy.await)).await;
+    let repository = disk.repository().await;
+    source.put("deleted", &[], &"d".repeat(MIB)).await;
+    source.put("kept", &[], &"k".repeat(MIB / 10)).await;
+    disk.create(&source, 1).await;
+    source.send("DELETE", "deleted", &[], &[], "").await;
+    disk.create(&source, 2).await;
+    repository.prune(NEWEST, false).await.unwrap();
+
+    is_full.store(true, Ordering::Relaxed);
+    assert!(disk.try_create(&source.profile, 3).await.0.is_none());
+    for day in 4..=34 {
+        let report = repository.prune(NEWEST, false).await.unwrap();
+        assert!(report.notes[0].contains("recently full"), "day {day}: {report:#?}");
+        disk.create(&source, day).await;
+    }
+
+    is_full.store(false, Ordering::Relaxed);
+    repository.prune(NEWEST, false).await.unwrap();
+    disk.create(&source, 35).await;
+    assert!(repository.prune(NEWEST, false).await.unwrap().bytes > MIB as u64);
+    assert_eq!(disk.restore_all(35).await.0.contents().await, source.contents().await);
 }
 
 #[tokio::test]

@@ -108,8 +108,7 @@ impl Directory {
     }
 
     fn error(&self, action: &str, name: &str, cause: &io::Error) -> Error {
-        const FULL: &str =
-            "earlier snapshots are unaffected; free space with `trellis backup prune`, or use a larger disk";
+        const FULL: &str = "earlier snapshots are unaffected; free space with `trellis backup prune --keep-daily N`, or use a larger disk";
         let known = [
             (ErrorKind::StorageFull, FULL),
             (ErrorKind::QuotaExceeded, FULL),

@@ -13,6 +13,7 @@
 
 mod body;
 mod check;
+mod compaction;
 mod destination;
 mod directory;
 mod endings;

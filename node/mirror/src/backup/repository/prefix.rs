@@ -68,8 +68,7 @@ impl Prefix {
         let is_full =
             error.has_status(&[507]) || text.is_some_and(|text| text.contains("quota") || text.contains("storage cap"));
         let advice = if is_full {
-            let advice =
-                "; earlier snapshots are unaffected; free space with `trellis backup prune`, or raise the quota";
+            let advice = "; earlier snapshots are unaffected; free space with `trellis backup prune --keep-daily N`, or raise the quota";
             match self.is_versioned.load(Ordering::Relaxed) {
                 true => format!("{advice}; {VERSIONING_NOTE}"),
                 false => advice.to_owned(),

@@ -22,8 +22,6 @@ const DELETIONS_MAX: usize = 8;
 const OUTAGES_MAX: usize = 16;
 /// The number of damaged or undeletable files that a report names.
 const PROBLEMS_MAX: usize = 100;
-/// A smaller pack is not worth copying again.
-const SPARSE_MIN_BYTES: u64 = 1 << 20;
 
 /// The number of days and of months, in UTC, whose last snapshots are kept. Periods without a snapshot do not count.
 #[derive(Debug, Clone, Copy)]
@@ -156,10 +154,11 @@ impl Repository {
             if let Err(error) = self.retire_damaged(damaged, &inventory).await {
                 report.add_problem(format!("the damaged files could not be marked: {error}"));
             }
-            if let Err(error) = self.retire(sparse(&current, &inventory), &inventory).await {
-                report.notes.push(format!(
-                    "mostly unused packs could not be marked for replacement: {error}"
-                ));
+            match self.plan_compaction(newest, &current, &inventory, &endings).await {
+                Ok(note) => report.notes.extend(note),
+                Err(error) => report.notes.push(format!(
+                    "the marks of mostly unused packs could not be updated: {error}"
+                )),
             }
         }
         report.notes.extend(self.destination.versioning_note().await);
@@ -288,9 +287,9 @@ impl Repository {
         Ok(())
     }
 
-    /// Deletes the endings that a later snapshot has made irrelevant. One that stays has no effect.
+    /// Deletes the endings that a later snapshot has made irrelevant. One that stays does no harm.
     async fn delete_endings(&self, endings: &Endings, newest: Option<RunId>) {
-        for (&run, &ending) in endings.0.iter().filter(|(run, _)| Some(**run) < newest) {
+        for (run, ending) in endings.obsolete(newest) {
             let _ = self.destination.delete(&ending_name(run, ending)).await;
         }
     }
@@ -358,15 +357,4 @@ fn garbage(
         }
     }
     garbage
-}
-
-/// The packs of which the newest snapshot uses less than half. Waiting until older snapshots no longer use the rest would make
-/// every snapshot in between keep the entire pack too.
-fn sparse(current: &Usages, inventory: &Inventory) -> Vec<FileId> {
-    let is_sparse = |file: &FileId| {
-        let usage = current[file];
-        let is_mostly_unused = |size| size >= SPARSE_MIN_BYTES && u64::from(usage.bytes) < size / 2;
-        inventory.defect(*file, usage).is_none() && inventory.size(PACKS, *file).is_some_and(is_mostly_unused)
-    };
-    current.keys().copied().filter(is_sparse).collect()
 }
