@@ -163,6 +163,24 @@ def assert_restores(source: Cluster, snapshot_id: str, expected: State) -> None:
     target.destroy()
 
 
+def assert_deleted_keys_cost_only_their_grants(cluster: Cluster) -> None:
+    cluster.run("key create reader")
+    cluster.run("key create former-owner")
+    cluster.run("bucket allow objects --key reader --read")
+    cluster.run("bucket create inherited --owner former-owner")
+    trust = {"Statement": {"Effect": "Allow", "Principal": {"AWS": "reader"}, "Action": "sts:AssumeRole"}}
+    (cluster.workspace.path / "trust.json").write_text(json.dumps(trust))
+    cluster.run("role create visitor --trust-policy trust.json")
+    cluster.run(CREATE)
+    restore = f"backup restore {REPOSITORY} source --settings --overwrite --sse-c-key-file customer.key"
+    for command in ["bucket delete inherited", "role delete visitor", "key delete former-owner", "key delete reader"]:
+        cluster.run(command)
+    notes = " ".join(cluster.json(restore)["notes"])
+    assert '"reader" and its grants are not restored' in notes, notes
+    configuration = cluster.run("export")
+    assert "inherited" in configuration and "visitor" in configuration and "reader" not in configuration, configuration
+
+
 def run(workspace: Workspace, seed: int = 1) -> None:
     source, generator = Cluster(workspace, "source"), random.Random(seed)
     source.account.add_profile(workspace, "source")
@@ -200,3 +218,4 @@ def run(workspace: Workspace, seed: int = 1) -> None:
     source.run(f"backup restore {REPOSITORY} source --settings", status=1)
     assert source.run("export") == configuration
     source.run(f"backup check {REPOSITORY} --read-data 100")
+    assert_deleted_keys_cost_only_their_grants(source)

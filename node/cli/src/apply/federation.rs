@@ -20,6 +20,7 @@ use super::plan::{CurrentState, PlanError, check_unique, rejected};
 use super::policies::{check_groups, is_same_json};
 use crate::credentials::provider::{self, Overlay, print_warnings, read_secret, read_text};
 use crate::credentials::role;
+use crate::transfer::identity::without_principals;
 
 /// An OpenID Connect provider. An empty string or list removes a setting.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -103,6 +104,13 @@ impl DeclaredRole {
             rate: self.rate,
             disabled: self.disabled,
             ..DeclaredKey::default()
+        }
+    }
+
+    /// Removes keys from a trust policy that is given as text, as in an export.
+    pub(super) fn remove_principals(&mut self, names: &BTreeSet<String>) {
+        if let DocumentSource::Text(text) = &mut self.trust_policy {
+            *text = without_principals(text, names);
         }
     }
 

@@ -9,10 +9,10 @@ use trellis_s3api::settings::exposure::PublicThrough;
 use trellis_s3api::settings::quota::Quota;
 use trellis_store::RightChange;
 
-use super::file::DeclaredState;
+use super::file::{DeclaredKey, DeclaredState};
 use super::inputs::Inputs;
 use super::plan::{CurrentState, Edit, PlanError, plan};
-use super::{Executor, read_current_state, read_file};
+use super::{Executor, deleted_keys, read_current_state, read_file};
 use crate::mirror::Failure;
 use crate::terminal::output::note;
 
@@ -36,11 +36,20 @@ pub(crate) struct Declaration {
     /// The part that applies at this stage.
     declared: DeclaredState,
     inputs: Inputs,
+    /// The keys that cannot be restored, because they or their parents were deleted.
+    omitted_keys: Vec<DeclaredKey>,
 }
 
 impl Declaration {
-    pub(crate) fn read(file: &Path, restore: &Restore, stage: Stage) -> Result<Declaration, String> {
-        let complete = read_file(file)?;
+    pub(crate) async fn read(
+        file: &Path,
+        restore: &Restore,
+        stage: Stage,
+        node: &mut Client,
+        restoring_key: &str,
+    ) -> Result<Declaration, Failure> {
+        let mut complete = read_file(file)?;
+        let omitted_keys = deleted_keys::omit(&mut complete, node, restoring_key).await?;
         let mut declared = complete.clone();
         if stage == Stage::BeforeObjects {
             declared.postpone_rules();
@@ -72,6 +81,18 @@ impl Declaration {
             complete,
             declared,
             inputs,
+            omitted_keys,
+        })
+    }
+
+    /// A note for each key that is not restored.
+    pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
+        self.omitted_keys.iter().map(|key| {
+            format!(
+                "The key {:?} and its grants are not restored, because it or its parent was deleted, which is permanent. \
+                 Create a new key if you need one.",
+                key.name_in_cluster()
+            )
         })
     }
 
@@ -81,7 +102,11 @@ impl Declaration {
         if current.layout.coding.erasure_code.is_none() {
             declared.bucket.iter_mut().for_each(|bucket| bucket.redundancy = None);
         }
-        plan(&declared, &self.inputs, current)
+        let mut steps = plan(&declared, &self.inputs, current)?;
+        // A bucket can still list the permission of an omitted key. It has no effect, so it is not a difference.
+        let is_omitted = |id: &String| self.omitted_keys.iter().any(|key| key.id.as_ref() == Some(id));
+        steps.retain(|step| !matches!(step, Edit::ChangePermission(_, permission) if is_omitted(&permission.key)));
+        Ok(steps)
     }
 
     /// Whether the cluster already has some of the keys or buckets.

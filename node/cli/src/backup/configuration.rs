@@ -107,8 +107,10 @@ impl Target<'_> {
             }
             let directory = tempfile::tempdir()?;
             write(&files, directory.path())?;
-            let declaration = Declaration::read(&directory.path().join(EXPORT_FILE), restore, stage)?;
+            let file = directory.path().join(EXPORT_FILE);
+            let declaration = Declaration::read(&file, restore, stage, &mut node, &self.profile.access_key).await?;
             directory.close()?;
+            declaration.notes().for_each(|note| self.backup.note(&note));
             for (bucket, step) in declaration.apply(&mut node, self.journal, self.overwrites).await? {
                 self.backup.conflict(&bucket, format!("not applied: {step}"));
             }

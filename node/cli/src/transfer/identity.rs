@@ -122,8 +122,17 @@ fn trust_policy(role: &Role, keys: &[KeyReport], description: &mut Description) 
             role.name
         ));
     }
-    let policy = serde_json::from_str(&role.trust_policy).ok();
-    let policy = policy.and_then(|policy| trellis_mirror::principals::remove(policy, &names));
+    without_principals(&role.trust_policy, &names)
+}
+
+/// A trust policy that no longer names these keys. Its text is unchanged if it names none of them.
+pub(crate) fn without_principals(trust_policy: &str, names: &BTreeSet<String>) -> String {
+    let original: Option<Value> = serde_json::from_str(trust_policy).ok();
+    let remove = |names: &BTreeSet<String>| trellis_mirror::principals::remove(original.clone()?, names);
+    let policy = remove(names);
+    if policy.is_some() && policy == remove(&BTreeSet::new()) {
+        return trust_policy.to_owned();
+    }
     policy.map_or_else(|| TRUST_NOBODY.to_owned(), |policy| policy.to_string())
 }
 

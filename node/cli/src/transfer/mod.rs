@@ -5,7 +5,7 @@ mod bucket;
 mod cluster;
 mod description;
 mod garage;
-mod identity;
+pub(crate) mod identity;
 mod minio;
 mod minio_policy;
 mod principals;
