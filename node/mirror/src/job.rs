@@ -67,6 +67,8 @@ pub(crate) struct Job {
     pub(crate) grantees: Grantees,
     /// Whether the content of existing copies is read, to find those that the destination has lost.
     pub(crate) reads_copies: bool,
+    /// Whether the destination of a restore lacks settings that limited the ACLs of the snapshot's objects.
+    pub(crate) lacks_restrictions: bool,
     pub(crate) permission_check: OnceCell<()>,
     /// Set once the suspended versioning of the destination has been enabled.
     pub(crate) resumption: OnceCell<()>,
@@ -101,6 +103,7 @@ impl Job {
             confirmed_shapes: Mutex::default(),
             grantees: Grantees::default(),
             reads_copies: false,
+            lacks_restrictions: false,
             permission_check: OnceCell::new(),
             resumption: OnceCell::new(),
             gaps: AtomicU64::new(0),

@@ -36,7 +36,12 @@ impl KeyJob<'_> {
                 return Ok(false);
             }
             if !source[from].is_marker() && !self.job.is_quick() {
-                match self.compare(&source[from], &destination[copy], is_current).await? {
+                // Later versions may be about to be written above this copy.
+                let is_interim = !is_last && copy + 1 == destination.len();
+                match self
+                    .compare(&source[from], &destination[copy], is_current, is_interim)
+                    .await?
+                {
                     Verdict::Copy => {}
                     Verdict::Rewrite => return Ok(true),
                     Verdict::Finished => {
@@ -64,8 +69,9 @@ impl KeyJob<'_> {
             .await
     }
 
-    /// Compares the attributes of a version with those of its copy.
-    async fn compare(&self, original: &Entry, copy: &Entry, is_current: bool) -> Result<Verdict> {
+    /// Compares the attributes of a version with those of its copy. `is_current` means that both are current, and
+    /// `is_interim` that only the copy is.
+    async fn compare(&self, original: &Entry, copy: &Entry, is_current: bool, is_interim: bool) -> Result<Verdict> {
         let (job, options) = (self.job, self.job.options());
         let (source, destination) = (self.version(original), self.version(copy));
         let heads = try_join(job.source.head(source), job.destination.head(destination)).await?;
@@ -76,9 +82,14 @@ impl KeyJob<'_> {
         if job.reads_copies && !job.destination.is_readable(destination).await? {
             return Box::pin(self.replace_lost([source, destination], [attributes, copy_attributes], is_current)).await;
         }
+        let mut description = job.describe(source, attributes).await?;
+        let may_write_acl = job.has_pending_acl(source) || (job.is_restore() && options.overwrite);
+        if let Some(grants) = (description.acl).take_if(|grants| is_interim && may_write_acl && !grants.is_empty()) {
+            self.delay_grants(original, copy, grants);
+        }
         let comparison = Comparison {
             source,
-            original: &job.describe(source, attributes).await?,
+            original: &description,
             destination,
             copy: &copy_attributes,
             is_new: false,

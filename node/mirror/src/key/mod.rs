@@ -2,10 +2,11 @@
 
 mod compare;
 mod delete;
+mod grants;
 mod restore;
 mod visible;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 
@@ -19,6 +20,7 @@ use crate::listing::{Entry, KeyVersions, NULL_VERSION};
 use crate::loss::Loss;
 use crate::plan::{Plan, Policy, plan};
 use crate::transfer::Outcome;
+use grants::DelayedGrants;
 
 /// The number of times that a key may change during its mirror without any progress in between.
 const CHANGES_MAX: u32 = 4;
@@ -33,6 +35,8 @@ struct KeyJob<'a> {
     listed: usize,
     /// What a lookup could not find in the source.
     unlisted: OnceLock<&'static str>,
+    /// The grants that a restore writes last, by the ID of the source version.
+    delayed: Mutex<BTreeMap<Box<str>, DelayedGrants>>,
 }
 
 /// The versions of a key, oldest first.
@@ -57,6 +61,7 @@ impl Job {
             finished: Mutex::default(),
             listed: source.len(),
             unlisted: OnceLock::new(),
+            delayed: Mutex::default(),
         };
         let may_be_hidden =
             (is_nested && (source.is_empty() || destination.is_empty())) || source.len() + destination.len() == 0;
@@ -196,7 +201,9 @@ impl KeyJob<'_> {
         }
 
         let needs_rewrite = self.compare_pairs(&plan, source, destination).await?;
-        let is_complete = self.copy_versions(&plan, needs_rewrite, source, destination).await?;
+        let mut newest = destination.last().cloned();
+        let is_complete = self.copy_versions(&plan, needs_rewrite, source, &mut newest).await?;
+        Box::pin(self.write_delayed_grants(newest.as_ref())).await?;
         if !is_complete || plan.has_conflict {
             job.excuse(self.key);
         }
@@ -215,6 +222,9 @@ impl KeyJob<'_> {
             self.lose(Loss::Conflicts, detail.to_owned());
         } else if plan.has_conflict && !job.destination.is_versioned() {
             job.conflict(Some(self.key), "object");
+        } else if plan.has_conflict && job.is_restore() {
+            let detail = "not restored: the key has changed since the snapshot";
+            self.lose(Loss::Conflicts, detail.to_owned());
         } else if plan.has_conflict {
             let detail =
                 "not copied: the key was written in the destination, or its newest version was deleted in the source";
@@ -233,13 +243,13 @@ impl KeyJob<'_> {
         Ok(())
     }
 
-    /// Appends the planned versions, and returns whether all were copied.
+    /// Appends the planned versions, and returns whether all were copied. `newest` follows the destination's newest version.
     async fn copy_versions(
         &self,
         plan: &Plan,
         needs_rewrite: bool,
         source: &[Entry],
-        destination: &[Entry],
+        newest: &mut Option<Entry>,
     ) -> Result<bool> {
         let (job, options) = (self.job, self.job.options());
         let entries = &source[if needs_rewrite {
@@ -247,7 +257,7 @@ impl KeyJob<'_> {
         } else {
             plan.first_copy
         }..];
-        let (mut newest, mut is_complete) = (destination.last().cloned(), true);
+        let mut is_complete = true;
         if job.keeps_suspension && !entries.is_empty() {
             self.lose(
                 Loss::Conflicts,
@@ -265,13 +275,16 @@ impl KeyJob<'_> {
                 .fetch_add(u64::from(!options.accepts(Loss::Keys)), Ordering::Relaxed);
             return Ok(false);
         }
-        for entry in entries {
+        for (index, entry) in entries.iter().enumerate() {
             job.resume_versioning().await?;
+            let is_last = index + 1 == entries.len();
+            let (description, grants) = Box::pin(self.separate_grants(entry, is_last)).await?.unzip();
             let outcome = match entry.is_marker() {
                 true => self.add_marker().await?,
                 false => {
                     let modified_ms = (!plan.is_restoration).then_some(entry.modified_ms);
-                    job.copy(self.version(entry), modified_ms, newest.as_ref()).await?
+                    job.copy(self.version(entry), description, modified_ms, newest.as_ref())
+                        .await?
                 }
             };
             let copy = match outcome {
@@ -286,6 +299,7 @@ impl KeyJob<'_> {
                     return Ok(false);
                 }
             };
+            self.delay_grants(entry, &copy, grants.unwrap_or_default());
             job.session.count(|counts| {
                 *(if entry.is_marker() {
                     &mut counts.delete_markers
@@ -309,7 +323,7 @@ impl KeyJob<'_> {
                     self.verify(entry, &copy).await?;
                 }
             }
-            newest = Some(copy);
+            *newest = Some(copy);
             self.finish(entry);
         }
         Ok(is_complete)

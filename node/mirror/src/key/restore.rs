@@ -55,10 +55,7 @@ impl KeyJob<'_> {
         };
         job.resume_versioning().await?;
         let time_ms = Some(lost.entry.modified_ms);
-        if let Outcome::Copied(_) = job
-            .copy_as(source, Some(description), time_ms, Some(lost.entry))
-            .await?
-        {
+        if let Outcome::Copied(_) = job.copy(source, Some(description), time_ms, Some(lost.entry)).await? {
             job.session.count(|counts| {
                 counts.versions += 1;
                 counts.bytes += source.entry.size;

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::Attributes;
 use super::compare::{Comparison, Update};
+use crate::backup::Mark;
 use crate::bucket::{BUCKET_ACL, Reading, Subresource, Version};
 use crate::error::Result;
 use crate::job::{Job, PROBE_KEY};
@@ -22,6 +23,8 @@ pub(crate) const OBJECT_ACL: Subresource = Subresource {
 const ALL_USERS: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 /// Marks a public `READ` grant that comes from the permissions of a Trellis bucket and not from the object's ACL.
 const IMPLIED_PUBLIC_READ: &str = "x-trellis-implied-public-read";
+const LACKS_RESTRICTIONS: &str = "the grants are omitted, because the bucket lacks a Deny statement or the public access \
+    block that restricted them; restore those with --settings --overwrite, or pass --overwrite --accept-loss bucket-settings";
 /// The elements that identify a grantee, each with the grantee's type.
 const GRANTEE_KINDS: [(&str, &str); 3] = [
     ("URI", "Group"),
@@ -183,8 +186,65 @@ impl Job {
                 self.record_absence(self.attribute(comparison.source, OBJECT_ACL.query));
                 Ok(Update::Unneeded)
             }
-            Some(grants) => self.write_grants(OBJECT_ACL, Some(comparison), grants).await,
+            Some(grants) => {
+                let versions = [comparison.source, comparison.destination];
+                let update = self.write_grants(Some(versions), comparison.is_new, grants).await?;
+                if !grants.is_empty() && matches!(update, Update::Unneeded | Update::Done) {
+                    self.settle_acl(comparison.source);
+                }
+                Ok(update)
+            }
             None => Ok(Update::Unneeded),
+        }
+    }
+
+    fn acl_mark<'a>(&'a self, source: Version<'a>) -> Mark<'a> {
+        Mark::Acl {
+            bucket: &self.destination.name,
+            key: source.key,
+            version: &source.entry.version,
+        }
+    }
+
+    /// Records that a restore is about to write a version without its grants. Without that record, a rerun could not tell
+    /// them from grants that a client has removed.
+    pub(crate) fn record_pending_acl(&self, source: Version<'_>) {
+        if let Some(journal) = &self.journal {
+            journal.insert(self.acl_mark(source));
+        }
+    }
+
+    pub(crate) fn has_pending_acl(&self, source: Version<'_>) -> bool {
+        (self.journal.as_ref()).is_some_and(|journal| journal.contains(self.acl_mark(source)))
+    }
+
+    /// Gives the copy of a version the grants that a restore has delayed, unless that copy is current.
+    pub(crate) async fn write_delayed_acl(
+        &self,
+        versions @ [source, _]: [Version<'_>; 2],
+        grants: &Grants,
+        is_current: bool,
+    ) -> Result<()> {
+        let update = if self.lacks_restrictions {
+            Update::Impossible(LACKS_RESTRICTIONS.to_owned())
+        } else if self.options().dry_run {
+            Update::Done
+        } else if is_current {
+            Update::Impossible("an old version gets its ACL only after the later versions are restored".to_owned())
+        } else {
+            self.write_grants(Some(versions), false, grants).await?
+        };
+        match update {
+            Update::Unneeded | Update::Done => self.settle_acl(source),
+            Update::Conflict => self.conflict(Some(source.key), Loss::Acls.name()),
+            Update::Impossible(detail) => self.lose(Loss::Acls, Some(source.key), detail),
+        }
+        Ok(())
+    }
+
+    fn settle_acl(&self, source: Version<'_>) {
+        if let Some(journal) = self.journal.as_ref().filter(|_| self.has_pending_acl(source)) {
+            journal.remove(self.acl_mark(source));
         }
     }
 
@@ -194,7 +254,7 @@ impl Job {
             Reading::Denied(error) => Update::Impossible(error),
             reading @ Reading::Present(..) => {
                 let grants = self.restorable_grants(parse(&reading), PROBE_KEY).await?;
-                self.write_grants(BUCKET_ACL, None, &grants).await?
+                self.write_grants(None, false, &grants).await?
             }
             Reading::Absent | Reading::Unsupported => Update::Unneeded,
         };
@@ -207,22 +267,17 @@ impl Job {
         Ok(())
     }
 
-    async fn write_grants(
-        &self,
-        subresource: Subresource,
-        comparison: Option<Comparison<'_>>,
-        grants: &Grants,
-    ) -> Result<Update> {
-        let version = comparison.map(|comparison| comparison.destination);
-        let subject = comparison.map_or(Subject::Setting(subresource.query), |comparison| {
-            self.attribute(comparison.source, subresource.query)
-        });
+    /// Writes the ACL of the copy in a pair of versions, or else that of the bucket. `is_new` is as in [`Comparison`].
+    async fn write_grants(&self, versions: Option<[Version<'_>; 2]>, is_new: bool, grants: &Grants) -> Result<Update> {
+        let (subresource, subject, version) = match versions {
+            Some([source, copy]) => (OBJECT_ACL, self.attribute(source, OBJECT_ACL.query), Some(copy)),
+            None => (BUCKET_ACL, Subject::Setting(BUCKET_ACL.query), None),
+        };
         let reading = self.destination.read(subresource, version).await?;
         // A grantee that owns the copy needs no grant.
         let mut grants = grants.clone();
         grants.retain(|grant| Some(grant.grantee.as_str()) != owner(&reading));
         let existing = parse(&reading);
-        let is_new = comparison.is_some_and(|comparison| comparison.is_new);
         if existing == grants || is_new {
             self.record_copy(subject, present(&existing));
         }
@@ -232,8 +287,12 @@ impl Job {
         if let Some(obstacle) = reading.obstacle() {
             return Ok(Update::Impossible(obstacle));
         }
-        if !is_new && !self.may_replace(subject, present(&existing)) {
+        let is_pending = existing.is_empty() && versions.is_some_and(|[source, _]| self.has_pending_acl(source));
+        if !is_new && !is_pending && !self.may_replace(subject, present(&existing)) {
             return Ok(Update::Conflict);
+        }
+        if self.lacks_restrictions && !grants.is_subset(&existing) {
+            return Ok(Update::Impossible(LACKS_RESTRICTIONS.to_owned()));
         }
         if self.options().dry_run {
             return Ok(Update::Done);

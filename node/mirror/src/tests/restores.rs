@@ -89,12 +89,11 @@ async fn live_objects(store: &Store) -> BTreeMap<String, String> {
     store.objects().await.into_iter().map(describe).collect()
 }
 
-async fn change_access(store: &Store, random: &mut fastrand::Rng, is_versioned: bool) {
+async fn change_access(store: &Store, random: &mut fastrand::Rng) {
     let key = random.choice(KEYS).unwrap();
     let exists = store.objects().await.iter().any(|(found, _)| found == key);
     let acls = ["private", "public-read", "authenticated-read"].map(|name| ("x-amz-acl", name));
-    // An older version keeps its ACL, which the readers of current objects do not show.
-    let acl = acls[random.usize(..if is_versioned { 1 } else { acls.len() })];
+    let acl = acls[random.usize(..acls.len())];
     match random.u8(..9) {
         0 | 1 => drop(store.send("DELETE", key, &[], &[], "").await),
         2 if exists => drop(store.send("PUT", key, &[("acl", "")], &[acls[0]], "").await),
@@ -112,6 +111,10 @@ async fn change_access(store: &Store, random: &mut fastrand::Rng, is_versioned: 
 async fn check_recovery(seed: u64) {
     let mut random = fastrand::Rng::with_seed(seed);
     let is_versioned = seed.is_multiple_of(3);
+    let scope = Scope {
+        with_settings: seed % 4 != 3,
+        ..Scope::default()
+    };
     let source = Store::with_bucket("source", is_versioned).await;
     let provider = Store::with_bucket("provider", false).await;
     let free_files = Arc::new(AtomicI32::new(i32::MAX));
@@ -131,7 +134,7 @@ async fn check_recovery(seed: u64) {
     let outage = Outage::before(&source).await;
     for day in 1..5 {
         for _ in 0..10 {
-            Box::pin(change_access(&source, &mut random, is_versioned)).await;
+            Box::pin(change_access(&source, &mut random)).await;
         }
         source.put("daily", &[], &day.to_string()).await;
         if random.bool() {
@@ -178,12 +181,12 @@ async fn check_recovery(seed: u64) {
 
         let (saved_objects, mut allowed) = (live_objects(&source).await, exposure(&source).await);
         for _ in 0..6 {
-            Box::pin(change_access(&source, &mut random, is_versioned)).await;
+            Box::pin(change_access(&source, &mut random)).await;
         }
         let (live, overwrite) = (live_objects(&source).await, random.bool());
         allowed.extend(exposure(&source).await);
         for writes in 1.. {
-            let report = outage.restore(&disk, day, writes, with_settings(), overwrite).await;
+            let report = outage.restore(&disk, day, writes, scope.clone(), overwrite).await;
             let current = live_objects(&source).await;
             let mut exposed = exposure(&source).await;
             // The snapshot does not deny a later object, which an overwritten policy no longer protects.
@@ -194,10 +197,8 @@ async fn check_recovery(seed: u64) {
             }
             let Some(report) = report else { continue };
             let losses = losses(&report);
-            assert!(
-                losses.iter().all(|loss| *loss == "conflicts" && !overwrite),
-                "seed {seed}: {report:#?}"
-            );
+            let is_expected = |loss| (loss == "conflicts" && !overwrite) || (loss == "acls" && !scope.with_settings);
+            assert!(losses.iter().copied().all(is_expected), "seed {seed}: {report:#?}");
             for (key, object) in saved_objects.iter().filter(|_| losses.is_empty()) {
                 assert_eq!(current.get(key), Some(object), "seed {seed}, day {day}");
             }
@@ -232,6 +233,12 @@ async fn restore_that_is_interrupted_at_any_write_finishes_and_never_publishes_a
     for key in ["a", "secret/a", "secret/a"] {
         source.put(key, &[("x-amz-acl", "public-read")], key).await;
     }
+    // Only noncurrent versions of these keys are public.
+    for key in ["b", "c"] {
+        source.put(key, &[("x-amz-acl", "public-read")], key).await;
+    }
+    source.put("b", &[], "private").await;
+    source.send("DELETE", "c", &[], &[], "").await;
     source.send("PUT", "a", &annotation("labels"), &[], "cat").await;
     source.set("", "versioning", &versioning("Suspended")).await;
     let website = "<WebsiteConfiguration><IndexDocument><Suffix>a</Suffix></IndexDocument></WebsiteConfiguration>";
@@ -262,6 +269,50 @@ async fn restore_that_is_interrupted_at_any_write_finishes_and_never_publishes_a
             break;
         }
     }
+}
+
+#[tokio::test]
+async fn grants_are_restored_only_with_the_settings_that_restricted_them() {
+    let block =
+        "<PublicAccessBlockConfiguration><IgnorePublicAcls>true</IgnorePublicAcls></PublicAccessBlockConfiguration>";
+    for (setting, document) in [("policy", &*policy(&[secrecy()])), ("publicAccessBlock", block)] {
+        let (disk, source) = fill(false, 0).await;
+        source.put("secret/a", &[("x-amz-acl", "public-read")], "secret").await;
+        source.set("", setting, document).await;
+        disk.create(&source, 1).await;
+        let saved = source.contents().await;
+        source.send("DELETE", "secret/a", &[], &[], "").await;
+        source.send("DELETE", "", &[(setting, "")], &[], "").await;
+        let overwriting = || with(|options| options.overwrite = true);
+        for options in [options(), overwriting()] {
+            let report = disk.restore(1, Scope::default(), &source, options).await;
+            assert_eq!(losses(&report), ["acls"], "{setting}");
+            assert_eq!(source.text("secret/a", &[]).await, "secret");
+            assert_eq!(exposure(&source).await, BTreeSet::new(), "{setting}");
+        }
+        assert!(disk.restore(1, with_settings(), &source, overwriting()).await.complete);
+        assert_eq!(source.contents().await, saved, "{setting}");
+        assert_eq!(exposure(&source).await, BTreeSet::new(), "{setting}");
+    }
+}
+
+#[tokio::test]
+async fn rerun_without_a_journal_passes_the_policy_that_denies_its_key() {
+    let (disk, source) = fill(false, 0).await;
+    source.put("secret/a", &[], "secret").await;
+    let others = json!({"StringNotEquals": {"aws:username": "source"}});
+    let resource = "arn:aws:s3:::photos/secret/*";
+    let denial = json!({"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": resource, "Condition": others});
+    let document = policy(&[denial]);
+    source.set("", "policy", &document).await;
+    disk.create(&source, 1).await;
+    let (target, _) = disk.restore_all(1).await;
+    let report = disk.restore(1, with_settings(), &target, options()).await;
+    assert!(has_note(&report, "With --settings --overwrite"), "{report:#?}");
+    let overwriting = with(|options| options.overwrite = true);
+    let report = disk.restore(1, with_settings(), &target, overwriting).await;
+    assert!(report.complete, "{report:#?}");
+    assert_eq!(target.text("", &[("policy", "")]).await, document);
 }
 
 fn annotation(name: &str) -> [(&str, &str); 2] {

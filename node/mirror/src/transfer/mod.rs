@@ -71,18 +71,9 @@ struct Transfer<'a> {
 
 impl Job {
     /// Copies a version that is not a delete marker. `modified_ms` is the time that the copy should have, and `replaces`
-    /// the key's newest version in the destination.
+    /// the key's newest version in the destination. The copy gets the attributes in `description`, if there is one,
+    /// instead of the source's.
     pub(crate) async fn copy(
-        &self,
-        version: Version<'_>,
-        modified_ms: Option<u64>,
-        replaces: Option<&Entry>,
-    ) -> Result<Outcome> {
-        self.copy_as(version, None, modified_ms, replaces).await
-    }
-
-    /// Like [`Job::copy`], but the copy gets the attributes in `description`, if there is one, instead of the source's.
-    pub(crate) async fn copy_as(
         &self,
         version: Version<'_>,
         description: Option<Description>,

@@ -42,6 +42,15 @@ pub enum Mark<'a> {
         /// The name of the annotation.
         name: &'a str,
     },
+    /// A version is being written without its grants, which follow once it is no longer current.
+    Acl {
+        /// The bucket of the object.
+        bucket: &'a str,
+        /// The key of the object.
+        key: &'a str,
+        /// The ID of the version in the snapshot.
+        version: &'a str,
+    },
 }
 
 /// The marks of the restores of one snapshot and scope into one store.
@@ -99,6 +108,10 @@ impl Journal {
             } => {
                 let address = format!("{bucket}/{}/{}/{name}", digest(key), digest(version));
                 format!("annotation-{}", digest(&address))
+            }
+            Mark::Acl { bucket, key, version } => {
+                let address = format!("{bucket}/{}/{version}", digest(key));
+                format!("acl-{}", digest(&address))
             }
         }
     }

@@ -101,29 +101,56 @@ impl Policy {
         self.wanted.iter().flat_map(statements).any(is_public)
     }
 
-    /// Gives the destination the policy of this stage. An interim policy never replaces the final one.
+    /// Whether a bucket's policy is this one, apart from keys that do not exist.
+    fn is_final(&self, existing: Option<&Value>) -> bool {
+        is_form_of(self.wanted.as_ref(), existing) || is_form_of(self.original.as_ref(), existing)
+    }
+
+    /// Whether the destination has this policy without an exemption for the restoring key.
+    pub(super) async fn is_in_place(&self, job: &Job) -> Result<bool> {
+        let existing = parse_reading(&job.destination.read(POLICY, None).await?);
+        Ok(self.is_final(existing.as_ref()))
+    }
+
+    /// Whether the destination is known to have all `Deny` statements of this policy, even with the exemption.
+    pub(super) async fn has_denials_in_place(&self, job: &Job) -> Result<bool> {
+        let existing = parse_reading(&job.destination.read(POLICY, None).await?);
+        let present = denials(existing.as_ref());
+        let is_present = |policy: &Option<Value>| {
+            let absent = policy.as_ref().map(|policy| absent_names(policy, existing.as_ref()));
+            let forms = [policy.clone(), without(policy.clone(), &absent.unwrap_or_default())];
+            (forms.iter()).any(|form| denials(form.as_ref()).iter().all(|denial| present.contains(denial)))
+        };
+        let exempting = interim(self.wanted.as_ref(), None, &job.destination.client.profile.access_key);
+        Ok([&self.wanted, &self.original, &exempting].into_iter().any(is_present))
+    }
+
+    /// Gives the destination the policy of this stage. An interim policy replaces the final one only if the run overwrites.
     pub(super) async fn apply(&self, job: &Job, stage: Stage) -> Result<Option<Obstacle>> {
         let reading = job.destination.read(POLICY, None).await?;
         let existing: Option<Value> = match &reading {
-            Reading::Present(reply, _) => serde_json::from_slice(&reply.body).ok(),
-            Reading::Absent => None,
+            Reading::Present(..) | Reading::Absent => parse_reading(&reading),
             Reading::Unsupported | Reading::Denied(_) => {
                 return Ok(self.wanted.as_ref().and(reading.obstacle()).map(Obstacle::Rejection));
             }
         };
         let overwrites = job.options().overwrite;
-        let is_form_of = |policy: &Option<Value>| {
-            let absent = policy.as_ref().map(|policy| absent_names(policy, existing.as_ref()));
-            existing.is_some() && without(policy.clone(), &absent.unwrap_or_default()) == existing
-        };
-        let is_final = is_form_of(&self.wanted) || is_form_of(&self.original);
-        if existing == self.wanted || existing == self.original || (is_final && !overwrites) {
+        let key = &job.destination.client.profile.access_key;
+        let is_equal = existing == self.wanted || existing == self.original;
+        if is_equal && overwrites && stage == Stage::Restrictions && self.has_denials() && !job.options().dry_run {
+            // A rerun without its journal must read the objects again. If the policy also denies its own replacement, it
+            // stays, and the restore proceeds as far as it allows.
+            let exempting = interim(self.wanted.as_ref(), None, key);
+            return self.write(job, exempting, existing).await.map(|_| None);
+        }
+        if is_equal || (self.is_final(existing.as_ref()) && !overwrites) {
             return Ok(None);
         }
-        let key = &job.destination.client.profile.access_key;
         let complete = interim(self.wanted.as_ref(), None, key);
         let restrictions = complete.clone().and_then(only_denials);
-        let is_own = existing.is_none() || is_form_of(&complete) || is_form_of(&restrictions);
+        let is_own = existing.is_none()
+            || is_form_of(complete.as_ref(), existing.as_ref())
+            || is_form_of(restrictions.as_ref(), existing.as_ref());
         if !is_own && !overwrites {
             return Ok(Some(Obstacle::Conflict));
         }
@@ -175,6 +202,25 @@ impl Policy {
         }
         Ok(None)
     }
+}
+
+fn parse_reading(reading: &Reading) -> Option<Value> {
+    let Reading::Present(reply, _) = reading else {
+        return None;
+    };
+    serde_json::from_slice(&reply.body).ok()
+}
+
+/// Whether a bucket's policy is this one without some of its principals.
+fn is_form_of(policy: Option<&Value>, existing: Option<&Value>) -> bool {
+    let absent = policy.map(|policy| absent_names(policy, existing));
+    existing.is_some() && without(policy.cloned(), &absent.unwrap_or_default()).as_ref() == existing
+}
+
+/// The `Deny` statements of a policy, without their IDs.
+fn denials(policy: Option<&Value>) -> Vec<Value> {
+    let all = policy.into_iter().flat_map(statements);
+    all.filter(is_denial).map(unnamed).collect()
 }
 
 fn statements(policy: &Value) -> Vec<Value> {

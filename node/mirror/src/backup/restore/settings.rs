@@ -22,12 +22,12 @@ pub(super) struct Pending {
     pub(super) block: Option<String>,
 }
 
-/// Creates the bucket if necessary, and applies the settings that restrict access. Returns the policy if it is in place.
-pub(super) async fn restrict(job: &mut Job, stored: &StoredBucket, policy: Option<Policy>) -> Result<Option<Policy>> {
+/// Creates the bucket if necessary, and applies the settings that restrict access. Returns whether the policy is in place.
+pub(super) async fn restrict(job: &mut Job, stored: &StoredBucket, policy: Option<&Policy>) -> Result<bool> {
     // A later policy can deny the other requests, and a later website must not outlast it.
     if job.destination.exists && job.options().overwrite {
         let is_private = stored.settings.contains_key(WEBSITE.query) || remove(job, WEBSITE).await?.is_none();
-        if let Some(policy) = policy.as_ref().filter(|_| is_private) {
+        if let Some(policy) = policy.filter(|_| is_private) {
             policy.apply(job, Stage::Restrictions).await?;
         }
     }
@@ -44,9 +44,9 @@ pub(super) async fn restrict(job: &mut Job, stored: &StoredBucket, policy: Optio
         }
     }
     job.prepare_destination().await?;
-    let Some(policy) = policy else { return Ok(None) };
+    let Some(policy) = policy else { return Ok(false) };
     match policy.apply(job, Stage::Restrictions).await? {
-        None => return Ok(Some(policy)),
+        None => return Ok(true),
         Some(Obstacle::Conflict) => job.conflict(None, POLICY.query),
         Some(Obstacle::Rejection(cause)) if policy.has_denials() && !job.options().accepts(Loss::BucketSettings) => {
             return Err(Error::Other(format!(
@@ -57,7 +57,25 @@ pub(super) async fn restrict(job: &mut Job, stored: &StoredBucket, policy: Optio
         }
         Some(Obstacle::Rejection(cause)) => job.lose_setting(POLICY, &cause),
     }
-    Ok(None)
+    Ok(false)
+}
+
+/// Whether the bucket lacks a setting that kept the ACLs of the snapshot's objects from giving access.
+pub(super) async fn lacks_restrictions(job: &Job, policy: Option<&Policy>) -> Result<bool> {
+    if job.options().accepts(Loss::BucketSettings) {
+        return Ok(false);
+    }
+    if let Some(policy) = policy.filter(|policy| policy.has_denials())
+        && !policy.has_denials_in_place(job).await?
+    {
+        return Ok(true);
+    }
+    Ok(ignores_public_acls(&job.source).await? && !ignores_public_acls(&job.destination).await?)
+}
+
+async fn ignores_public_acls(bucket: &Bucket) -> Result<bool> {
+    let reading = bucket.read(PUBLIC_ACCESS_BLOCK, None).await?;
+    Ok(reading.document().and_then(|block| block.get("IgnorePublicAcls")) == Some("true"))
 }
 
 /// Removes a setting that the snapshot does not have. Returns the error if the store rejects that.
@@ -228,8 +246,14 @@ impl Restore {
 pub(super) async fn finish(job: &Job, policy: Option<&Policy>, block: Option<&str>, journal: &Journal) -> Result<()> {
     let name = &job.destination.name;
     let has_denials = policy.is_some_and(Policy::has_denials);
-    if has_denials && job.gaps.load(Ordering::Relaxed) > 0 {
-        let note = format!("The policy of {name} exempts the restoring key until all objects are restored.");
+    if let Some(policy) = policy.filter(|_| has_denials && job.gaps.load(Ordering::Relaxed) > 0) {
+        let note = match policy.is_in_place(job).await? {
+            true => format!(
+                "The policy of {name} may deny the restoring key. With --settings --overwrite, the restore exempts that key \
+                 while it runs."
+            ),
+            false => format!("The policy of {name} exempts the restoring key until all objects are restored."),
+        };
         job.session.note(&note);
         return Ok(());
     }

@@ -126,14 +126,22 @@ impl Restore {
         }
         let was_empty = !job.destination.exists || has_no_versions(&job.destination, &self.scope.prefix).await?;
         settings::plan_versioning(&job, gets_settings, journal);
-        let mut pending = None;
+        let mut has_policy = false;
         if gets_settings {
-            let policy = Box::pin(settings::restrict(&mut job, stored, policy)).await?;
-            pending = Some(Pending { policy, block });
+            has_policy = Box::pin(settings::restrict(&mut job, stored, policy.as_ref())).await?;
         } else if self.scope.prefix.is_empty() {
             job.session
                 .note("Buckets that already existed keep their settings. --settings restores those of the snapshot.");
         }
+        // A dry run has not written the settings.
+        if !(gets_settings && job.options().dry_run) {
+            let unapplied = policy.as_ref().filter(|_| !has_policy);
+            job.lacks_restrictions = Box::pin(settings::lacks_restrictions(&job, unapplied)).await?;
+        }
+        let pending = gets_settings.then(|| Pending {
+            policy: policy.filter(|_| has_policy),
+            block,
+        });
         // The mirror would report the objects of other owners as a loss, even those that still have their owner.
         let owner = job.source.owner.take();
         let target = Target {
