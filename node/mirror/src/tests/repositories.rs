@@ -84,17 +84,20 @@ async fn prune_stops_the_compaction_that_does_not_fit() {
 
     is_full.store(true, Ordering::Relaxed);
     assert!(disk.try_create(&source.profile, 3).await.0.is_none());
-    for day in 4..=34 {
+    for day in 4..7 {
         let report = repository.prune(NEWEST, false).await.unwrap();
-        assert!(report.notes[0].contains("recently full"), "day {day}: {report:#?}");
+        assert!(report.notes[0].contains("has been full"), "day {day}: {report:#?}");
         disk.create(&source, day).await;
     }
 
+    // Growth shows that the destination has been enlarged.
     is_full.store(false, Ordering::Relaxed);
+    source.put("later", &[], &"l".repeat(MIB / 2)).await;
+    disk.create(&source, 7).await;
     repository.prune(NEWEST, false).await.unwrap();
-    disk.create(&source, 35).await;
+    disk.create(&source, 8).await;
     assert!(repository.prune(NEWEST, false).await.unwrap().bytes > MIB as u64);
-    assert_eq!(disk.restore_all(35).await.0.contents().await, source.contents().await);
+    assert_eq!(disk.restore_all(8).await.0.contents().await, source.contents().await);
 }
 
 #[tokio::test]

@@ -34,6 +34,11 @@ impl Inventory {
         self.areas.get(area)?.get(&file).copied()
     }
 
+    pub(super) fn total_bytes(&self) -> u64 {
+        let files = self.areas.values().flat_map(BTreeMap::values);
+        files.chain(self.temporary.iter().map(|(_, _, size)| size)).sum()
+    }
+
     /// The runs that have written segments.
     pub(super) fn runs(&self) -> BTreeSet<RunId> {
         let files = self.areas.get(CATALOGUE).into_iter().flat_map(BTreeMap::keys);
@@ -89,9 +94,9 @@ impl Repository {
         Ok(inventory.lost_runs(&records, &self.endings().await?))
     }
 
-    /// Makes the next backup store the contents of these mostly unused files again.
-    pub(super) async fn retire(&self, files: Vec<FileId>, inventory: &Inventory) -> Result<()> {
-        for file in files.into_iter().filter(|file| !inventory.is_retired(*file)) {
+    /// Makes the next backup store the contents of a mostly unused file again.
+    pub(super) async fn retire(&self, file: FileId, inventory: &Inventory) -> Result<()> {
+        if !inventory.is_retired(file) {
             self.destination.put(&file.name(RETIRED), Bytes::new()).await?;
         }
         Ok(())

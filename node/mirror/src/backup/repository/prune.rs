@@ -154,7 +154,7 @@ impl Repository {
             if let Err(error) = self.retire_damaged(damaged, &inventory).await {
                 report.add_problem(format!("the damaged files could not be marked: {error}"));
             }
-            match self.plan_compaction(newest, &current, &inventory, &endings).await {
+            match self.plan_compaction(&current, &inventory, &endings, report.bytes).await {
                 Ok(note) => report.notes.extend(note),
                 Err(error) => report.notes.push(format!(
                     "the marks of mostly unused packs could not be updated: {error}"
@@ -287,9 +287,11 @@ impl Repository {
         Ok(())
     }
 
-    /// Deletes the endings that a later snapshot has made irrelevant. One that stays does no harm.
+    /// Deletes the endings that a later snapshot has made irrelevant, except the one that limits
+    /// [compaction](super::compaction). One that stays does no harm.
     async fn delete_endings(&self, endings: &Endings, newest: Option<RunId>) {
-        for (run, ending) in endings.obsolete(newest) {
+        let is_obsolete = |run: RunId| Some(run) < newest && Some(run) != endings.last_full();
+        for (&run, &ending) in endings.0.iter().filter(|(run, _)| is_obsolete(**run)) {
             let _ = self.destination.delete(&ending_name(run, ending)).await;
         }
     }
