@@ -171,14 +171,22 @@ def assert_deleted_keys_cost_only_their_grants(cluster: Cluster) -> None:
     trust = {"Statement": {"Effect": "Allow", "Principal": {"AWS": "reader"}, "Action": "sts:AssumeRole"}}
     (cluster.workspace.path / "trust.json").write_text(json.dumps(trust))
     cluster.run("role create visitor --trust-policy trust.json")
+    grant = {"Effect": "Allow", "Principal": {"AWS": "reader"}, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::objects/*"}
+    own_grant = {**grant, "Principal": {"AWS": "source"}}
+    cluster.account.s3.put_bucket_policy(Bucket="objects", Policy=json.dumps({"Statement": [grant, own_grant]}))
     cluster.run(CREATE)
+    cluster.account.s3.delete_bucket_policy(Bucket="objects")
     restore = f"backup restore {REPOSITORY} source --settings --overwrite --sse-c-key-file customer.key"
     for command in ["bucket delete inherited", "role delete visitor", "key delete former-owner", "key delete reader"]:
         cluster.run(command)
+    cluster.run("key create reader")
     notes = " ".join(cluster.json(restore)["notes"])
     assert '"reader" and its grants are not restored' in notes, notes
     configuration = cluster.run("export")
-    assert "inherited" in configuration and "visitor" in configuration and "reader" not in configuration, configuration
+    assert "inherited" in configuration and "visitor" in configuration, configuration
+    # Only the declaration of the new key has the name.
+    assert configuration.count("reader") == 1, configuration
+    assert json.loads(cluster.account.s3.get_bucket_policy(Bucket="objects")["Policy"])["Statement"] == [own_grant]
 
 
 def run(workspace: Workspace, seed: int = 1) -> None:

@@ -89,8 +89,7 @@ impl Declaration {
     pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
         self.omitted_keys.iter().map(|key| {
             format!(
-                "The key {:?} and its grants are not restored, because it or its parent was deleted, which is permanent. \
-                 Create a new key if you need one.",
+                "The key {:?} and its grants are not restored, because it or the key that it depended on was deleted.",
                 key.name_in_cluster()
             )
         })

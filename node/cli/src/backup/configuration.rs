@@ -9,7 +9,7 @@ use trellis_admin::{BucketDocuments, BucketSummary, Client};
 use trellis_env::secret_file;
 use trellis_identity::Role;
 use trellis_mirror::Profile;
-use trellis_mirror::backup::{Backup, Configuration, Journal, Restore, Source};
+use trellis_mirror::backup::{Backup, Configuration, ExportedKey, Journal, Restore, Source};
 use trellis_store::KeySummary;
 
 use crate::CliResult;
@@ -71,15 +71,26 @@ pub(super) async fn export(backup: &Backup, source: &mut Source) -> CliResult {
     Ok(())
 }
 
+/// The tables of one kind in the configuration.
+fn tables(files: &Configuration, kind: &str) -> Vec<toml::Value> {
+    let export = files.get(EXPORT_FILE).and_then(|text| text.parse::<toml::Table>().ok());
+    let tables = export.as_ref().and_then(|export| export.get(kind)?.as_array());
+    tables.cloned().unwrap_or_default()
+}
+
+/// The access keys in the configuration.
+pub(super) fn keys(files: &Configuration) -> Vec<ExportedKey> {
+    let keys = tables(files, "key").into_iter();
+    keys.filter_map(|key| key.try_into().ok()).collect()
+}
+
 /// The policy of each bucket in the configuration.
 pub(super) fn bucket_policies(files: &Configuration) -> BTreeMap<String, Option<String>> {
-    let export = files.get(EXPORT_FILE).and_then(|text| text.parse::<toml::Table>().ok());
-    let buckets = export.as_ref().and_then(|export| export.get("bucket")?.as_array());
     let policy = |bucket: &toml::Value| {
         let text = |name: &str| bucket.get(name)?.as_str().map(str::to_owned);
         Some((text("name")?, text("policy")))
     };
-    buckets.into_iter().flatten().filter_map(policy).collect()
+    tables(files, "bucket").iter().filter_map(policy).collect()
 }
 
 /// The cluster that receives a configuration.

@@ -143,6 +143,7 @@ impl Restore {
         let profile = Profile::load(name)?;
         let journal = restore.journal(&profile);
         restore.exported_policies = configuration::bucket_policies(restore.configuration());
+        restore.exported_keys = configuration::keys(restore.configuration());
         let target = configuration::Target {
             backup,
             profile: &profile,

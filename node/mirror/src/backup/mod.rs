@@ -30,7 +30,7 @@ pub use repository::{
     Address, CheckReport, Destination, InitReport, Key, Problem, PruneReport, Repository, Retention, RunId,
     SnapshotList, Summary, fuzz,
 };
-pub use restore::{Journal, Mark, Restore, Scope, Selector};
+pub use restore::{ExportedKey, Journal, Mark, Restore, Scope, Selector};
 pub(crate) use restore::{StoredBody, View};
 
 /// A run of `trellis backup create` or `trellis backup restore`.

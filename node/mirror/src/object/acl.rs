@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
+use std::sync::atomic::Ordering;
 
 use quick_xml::escape::escape;
 use serde::Serialize;
@@ -23,8 +24,6 @@ pub(crate) const OBJECT_ACL: Subresource = Subresource {
 const ALL_USERS: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 /// Marks a public `READ` grant that comes from the permissions of a Trellis bucket and not from the object's ACL.
 const IMPLIED_PUBLIC_READ: &str = "x-trellis-implied-public-read";
-const LACKS_RESTRICTIONS: &str = "the grants are omitted, because the bucket lacks a Deny statement or the public access \
-    block that restricted them; restore those with --settings --overwrite, or pass --overwrite --accept-loss bucket-settings";
 /// The elements that identify a grantee, each with the grantee's type.
 const GRANTEE_KINDS: [(&str, &str); 3] = [
     ("URI", "Group"),
@@ -226,7 +225,7 @@ impl Job {
         is_current: bool,
     ) -> Result<()> {
         let update = if self.lacks_restrictions {
-            Update::Impossible(LACKS_RESTRICTIONS.to_owned())
+            self.omit_grants()
         } else if self.options().dry_run {
             Update::Done
         } else if is_current {
@@ -240,6 +239,15 @@ impl Job {
             Update::Impossible(detail) => self.lose(Loss::Acls, Some(source.key), detail),
         }
         Ok(())
+    }
+
+    /// Leaves the restore unfinished, so that its journal lets a rerun add the grants without overwriting anything.
+    fn omit_grants(&self) -> Update {
+        let is_gap = !self.options().accepts(Loss::Acls);
+        self.gaps.fetch_add(u64::from(is_gap), Ordering::Relaxed);
+        let detail = "the grants are omitted, because the bucket lacks the settings that restricted them; run the restore \
+                      again with --settings, or with --accept-loss bucket-settings to grant the access anyway";
+        Update::Impossible(detail.to_owned())
     }
 
     fn settle_acl(&self, source: Version<'_>) {
@@ -292,7 +300,7 @@ impl Job {
             return Ok(Update::Conflict);
         }
         if self.lacks_restrictions && !grants.is_subset(&existing) {
-            return Ok(Update::Impossible(LACKS_RESTRICTIONS.to_owned()));
+            return Ok(self.omit_grants());
         }
         if self.options().dry_run {
             return Ok(Update::Done);

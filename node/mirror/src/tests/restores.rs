@@ -283,14 +283,15 @@ async fn grants_are_restored_only_with_the_settings_that_restricted_them() {
         let saved = source.contents().await;
         source.send("DELETE", "secret/a", &[], &[], "").await;
         source.send("DELETE", "", &[(setting, "")], &[], "").await;
-        let overwriting = || with(|options| options.overwrite = true);
-        for options in [options(), overwriting()] {
+        for options in [options(), options(), with(|options| options.overwrite = true)] {
             let report = disk.restore(1, Scope::default(), &source, options).await;
             assert_eq!(losses(&report), ["acls"], "{setting}");
+            assert!(has_note(&report, "lacks a Deny statement"), "{report:#?}");
             assert_eq!(source.text("secret/a", &[]).await, "secret");
             assert_eq!(exposure(&source).await, BTreeSet::new(), "{setting}");
         }
-        assert!(disk.restore(1, with_settings(), &source, overwriting()).await.complete);
+        let report = disk.restore(1, with_settings(), &source, options()).await;
+        assert!(report.complete, "{report:#?}");
         assert_eq!(source.contents().await, saved, "{setting}");
         assert_eq!(exposure(&source).await, BTreeSet::new(), "{setting}");
     }

@@ -4,6 +4,7 @@ mod directory;
 mod expiry;
 mod items;
 mod journal;
+mod key_names;
 mod policy;
 mod selection;
 mod settings;
@@ -26,6 +27,7 @@ use crate::report::{Finding, Phase};
 use crate::session::Session;
 use crate::xml::format_time;
 pub use journal::{Journal, Mark};
+pub use key_names::ExportedKey;
 pub use selection::Selector;
 pub(crate) use view::{StoredBody, View};
 
@@ -47,6 +49,8 @@ pub struct Restore {
     pub new_ids: BTreeMap<String, String>,
     /// The policy that the configuration has for each of its buckets.
     pub exported_policies: BTreeMap<String, Option<String>>,
+    /// The access keys in the configuration.
+    pub exported_keys: Vec<ExportedKey>,
     context: Context,
     scope: Scope,
     details: Details,
@@ -102,6 +106,7 @@ impl Backup {
             summary: snapshot.summary,
             new_ids: BTreeMap::new(),
             exported_policies: BTreeMap::new(),
+            exported_keys: Vec::new(),
             context,
             scope,
             details,

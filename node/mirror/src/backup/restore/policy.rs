@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
+use super::key_names::{KeyNames, unknown_principal};
 use crate::backup::entry::StoredBucket;
 use crate::bucket::Reading;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::job::Job;
 use crate::principals::{self, elements};
 use crate::settings::{POLICY, WEBSITE};
@@ -23,6 +24,7 @@ pub(super) struct Policy {
     original: Option<Value>,
     /// The text of `original`, with its spacing and order.
     original_text: Option<String>,
+    key_names: KeyNames,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,6 +50,7 @@ impl Policy {
         stored: &StoredBucket,
         exported: Option<&Option<String>>,
         new_ids: &BTreeMap<String, String>,
+        key_names: KeyNames,
     ) -> Option<Policy> {
         let with_new_ids =
             |text: &String| (new_ids.iter()).fold(text.clone(), |text, (old_id, new_id)| text.replace(old_id, new_id));
@@ -76,6 +79,7 @@ impl Policy {
             wanted,
             original,
             original_text,
+            key_names,
         })
     }
 
@@ -170,7 +174,7 @@ impl Policy {
     async fn write(&self, job: &Job, policy: Option<Value>, existing: Option<Value>) -> Result<Option<Obstacle>> {
         let destination = &job.destination;
         let names = policy.as_ref().map(principals::names).unwrap_or_default();
-        let mut unknown = BTreeSet::new();
+        let mut unknown = self.key_names.stale(job, &names).await?;
         loop {
             let remaining = without(policy.clone(), &unknown);
             if remaining == existing || job.options().dry_run {
@@ -191,7 +195,9 @@ impl Policy {
         }
         let bucket = &destination.name;
         for name in unknown {
-            let note = format!("The key or role {name:?} does not exist, so the policy of {bucket} grants it nothing.");
+            let note = format!(
+                "The snapshot's key or role {name:?} does not exist, so the policy of {bucket} grants it nothing."
+            );
             job.session.note(&note);
         }
         if policy == self.wanted && policy.is_some() {
@@ -243,15 +249,6 @@ fn only_denials(mut policy: Value) -> Option<Value> {
 /// The principals of a policy that another one does not have.
 fn absent_names(policy: &Value, other: Option<&Value>) -> BTreeSet<String> {
     &principals::names(policy) - &other.map(principals::names).unwrap_or_default()
-}
-
-/// The principal for which Trellis has rejected a policy.
-fn unknown_principal(error: &Error) -> Option<String> {
-    let (_, quoted) = error
-        .rejection()?
-        .message
-        .split_once("no access key has the id or name \"")?;
-    Some(quoted.rsplit_once('"')?.0.to_owned())
 }
 
 /// The values of a condition key under an operator. Both names are added if they are missing.

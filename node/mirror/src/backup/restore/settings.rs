@@ -1,5 +1,6 @@
 //! The order in which a bucket gets its settings: restrictions before the objects, and rules that act on them afterwards.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use super::expiry::{self, Calendar};
@@ -13,6 +14,9 @@ use crate::job::Job;
 use crate::loss::Loss;
 use crate::settings::{COPIED, CORS, LIFECYCLE, POLICY, PUBLIC_ACCESS_BLOCK, WEBSITE};
 use crate::xml::Element;
+
+/// The settings of a public access block that deny public access. The others only reject changes.
+const DENYING_BLOCK_SETTINGS: [&str; 2] = ["IgnorePublicAcls", "RestrictPublicBuckets"];
 
 /// The settings that are applied after the objects.
 pub(super) struct Pending {
@@ -60,7 +64,7 @@ pub(super) async fn restrict(job: &mut Job, stored: &StoredBucket, policy: Optio
     Ok(false)
 }
 
-/// Whether the bucket lacks a setting that kept the ACLs of the snapshot's objects from giving access.
+/// Whether the bucket lacks a setting that restricted access to the snapshot's objects.
 pub(super) async fn lacks_restrictions(job: &Job, policy: Option<&Policy>) -> Result<bool> {
     if job.options().accepts(Loss::BucketSettings) {
         return Ok(false);
@@ -70,12 +74,16 @@ pub(super) async fn lacks_restrictions(job: &Job, policy: Option<&Policy>) -> Re
     {
         return Ok(true);
     }
-    Ok(ignores_public_acls(&job.source).await? && !ignores_public_acls(&job.destination).await?)
+    Ok(!blocked_access(&job.source)
+        .await?
+        .is_subset(&blocked_access(&job.destination).await?))
 }
 
-async fn ignores_public_acls(bucket: &Bucket) -> Result<bool> {
+/// The settings of a bucket's public access block that deny public access.
+async fn blocked_access(bucket: &Bucket) -> Result<BTreeSet<&'static str>> {
     let reading = bucket.read(PUBLIC_ACCESS_BLOCK, None).await?;
-    Ok(reading.document().and_then(|block| block.get("IgnorePublicAcls")) == Some("true"))
+    let is_set = |name: &&str| reading.document().and_then(|block| block.get(name)) == Some("true");
+    Ok(DENYING_BLOCK_SETTINGS.into_iter().filter(is_set).collect())
 }
 
 /// Removes a setting that the snapshot does not have. Returns the error if the store rejects that.
@@ -111,7 +119,7 @@ pub(super) async fn relax_block(document: &mut String, destination: &Bucket) -> 
     let overwrites = destination.client.session.options.overwrite && existing != Some(&original);
     let is_applicable = reading.obstacle().is_none() && (overwrites || existing.is_none_or(|found| *found == relaxed));
     // Objects keep their later ACLs until they are overwritten.
-    for name in ["IgnorePublicAcls", "RestrictPublicBuckets"] {
+    for name in DENYING_BLOCK_SETTINGS {
         if existing.is_some_and(|existing| existing.get(name) == Some("true")) {
             relaxed.set(name, "true");
         }
@@ -249,8 +257,8 @@ pub(super) async fn finish(job: &Job, policy: Option<&Policy>, block: Option<&st
     if let Some(policy) = policy.filter(|_| has_denials && job.gaps.load(Ordering::Relaxed) > 0) {
         let note = match policy.is_in_place(job).await? {
             true => format!(
-                "The policy of {name} may deny the restoring key. With --settings --overwrite, the restore exempts that key \
-                 while it runs."
+                "The policy of {name} may deny the restoring key. With --settings --overwrite, and without --dry-run, the \
+                 restore exempts that key while it runs."
             ),
             false => format!("The policy of {name} exempts the restoring key until all objects are restored."),
         };

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use hyper::Method;
 use trellis_locks::Mutex;
 
+use super::key_names::KeyNames;
 use super::policy::Policy;
 use super::settings::{self, Pending};
 use super::view::{Content, History, View};
@@ -15,7 +16,7 @@ use crate::backup::entry::{StoredBucket, StoredVersion};
 use crate::backup::unless_stopped;
 use crate::bucket::{Bucket, Versioning};
 use crate::client::Client;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::listing::{KeyVersions, VERSION_ROOTS};
 use crate::profile::Profile;
@@ -85,6 +86,11 @@ impl Restore {
                 journal.repeat_findings(name);
                 return Ok(None);
             }
+            Err(error) if error.has_code(&["AccessDenied"]) => {
+                return Err(Error::Other(format!(
+                    "{error}; if the bucket's policy denies this key, restore the bucket with --only and its owner's profile"
+                )));
+            }
             destination => destination?,
         };
         if !destination.exists {
@@ -116,7 +122,8 @@ impl Restore {
         job.reads_copies = !is_created;
         job.journal = Some(journal.clone());
         job.grantees.new_ids.clone_from(&self.new_ids);
-        let policy = Policy::new(stored, self.exported_policies.get(name), &self.new_ids);
+        let key_names = KeyNames::new(&self.exported_keys, name);
+        let policy = Policy::new(stored, self.exported_policies.get(name), &self.new_ids, key_names);
         if journal.contains(Mark::Finished(name)) {
             journal.repeat_findings(name);
             if job.destination.read(POLICY, None).await?.obstacle().is_none() {
@@ -137,6 +144,12 @@ impl Restore {
         if !(gets_settings && job.options().dry_run) {
             let unapplied = policy.as_ref().filter(|_| !has_policy);
             job.lacks_restrictions = Box::pin(settings::lacks_restrictions(&job, unapplied)).await?;
+        }
+        if job.lacks_restrictions {
+            job.session.note(&format!(
+                "The bucket {name} lacks a Deny statement or the public access block of the snapshot. Its current policy and \
+                 permissions also apply to the restored objects, so review them."
+            ));
         }
         let pending = gets_settings.then(|| Pending {
             policy: policy.filter(|_| has_policy),
