@@ -1,4 +1,8 @@
-//! The headers with which `trellis mirror` copies objects between stores.
+//! The headers and documents with which `trellis mirror` copies objects between stores.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 /// The modification time that a new object should have, in milliseconds since the Unix epoch.
 ///
@@ -28,3 +32,30 @@ pub const HAS_ANNOTATIONS: &str = "annotations";
 pub const HAS_ITEMS: &str = "items";
 /// In a response to ListBuckets: the caller may send [`LAST_MODIFIED`].
 pub const KEEPS_TIMES: &str = "keeps-times";
+
+/// A bucket policy with the IDs that its principals resolve to. It is the body of GetBucketPolicy and PutBucketPolicy if the
+/// request has [`INSPECT`].
+///
+/// PutBucketPolicy fails unless each listed principal resolves to its ID. The IDs are in the body so that a release that
+/// cannot check them rejects the request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ResolvedPolicy {
+    /// The text of the policy.
+    pub policy: String,
+    /// The IDs of the access keys and roles, by their names or IDs in the policy.
+    pub key_ids: BTreeMap<String, String>,
+}
+
+impl ResolvedPolicy {
+    /// Combines a policy with the IDs of its principals.
+    pub fn new(policy: String, key_ids: BTreeMap<String, String>) -> ResolvedPolicy {
+        ResolvedPolicy { policy, key_ids }
+    }
+
+    /// The JSON document.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("strings can be serialised")
+    }
+}

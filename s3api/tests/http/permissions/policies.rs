@@ -124,6 +124,29 @@ async fn policy_can_refer_to_an_access_key_by_name() {
 }
 
 #[tokio::test]
+async fn policy_with_key_ids_is_set_only_if_its_names_have_them() {
+    let server = Server::start().await;
+    server.api.store().name_key(GUEST, "anna");
+    let text = policy("Allow", "\"s3:GetObject\"", "").replace("\"*\"", "{\"AWS\": \"anna\"}");
+    let document = |id: &str| serde_json::json!({"policy": text, "key_ids": {"anna": id}});
+    let inspecting = |method| Request::new(method, "/bucket?policy").header("x-trellis-inspect", "true");
+    for rejected in [document(KEY).to_string(), text.clone()] {
+        let response = inspecting("PUT").body(rejected).send(&server).await;
+        response.expect(400, "MalformedPolicy");
+    }
+    server.get("/bucket?policy").await.expect(404, "NoSuchBucketPolicy");
+    let response = inspecting("PUT").body(document(GUEST).to_string()).send(&server).await;
+    response.expect(204, "");
+    assert_eq!(server.get("/bucket?policy").await.text(), text);
+    let reported = inspecting("GET").send(&server).await.text();
+    assert_eq!(reported.parse::<serde_json::Value>().unwrap(), document(GUEST));
+    by_guest(inspecting("GET"))
+        .send(&server)
+        .await
+        .expect(403, "AccessDenied");
+}
+
+#[tokio::test]
 async fn conditions_are_evaluated_on_the_received_request() {
     let server = Server::start().await;
     server.put("/bucket/public/a", "hello").await.expect(200, "");

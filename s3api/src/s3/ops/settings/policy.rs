@@ -1,6 +1,6 @@
 //! GetBucketPolicy, GetBucketPolicyStatus, PutBucketPolicy and DeleteBucketPolicy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderName};
@@ -13,7 +13,9 @@ use crate::error::StoreError;
 use crate::http::error::{Code, S3Error};
 use crate::http::response::{Content, S3Response};
 use crate::http::xml::document;
+use crate::object::import::{INSPECT, ResolvedPolicy};
 use crate::routing::operation::Operation;
+use crate::s3::ops::import::is_inspecting;
 use crate::s3::ops::required_grant;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
@@ -26,6 +28,8 @@ const WARNING: HeaderName = HeaderName::from_static("x-trellis-warning");
 /// The value of the warning header. It is fixed, because the details can exceed the header limit of a proxy.
 const WARNING_TEXT: &str = "The bucket policy protects less than it appears to. With versioning, a Deny must also list version \
     actions such as s3:DeleteObjectVersion. For details, see the console or run `trellis bucket show`.";
+/// The maximum size of a [`ResolvedPolicy`]. A short name can have an ID of 128 bytes.
+const RESOLVED_MAX_BYTES: usize = 32 * POLICY_MAX_BYTES;
 
 pub(crate) async fn handle(
     server: &ServerState,
@@ -34,11 +38,16 @@ pub(crate) async fn handle(
 ) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, required_grant(operation)).await?;
     let settings = server.store.settings(&bucket).await?;
+    let has_key_ids = is_inspecting(&request);
     if operation.method == "GET" {
         let text = settings.get(Setting::Policy).ok_or(Code::NoSuchBucketPolicy)?;
         if operation.name == "GetBucketPolicy" {
             let mut response = S3Response::empty(StatusCode::OK).header(CONTENT_TYPE, "application/json");
-            response.content = Content::Short(text.to_owned().into());
+            let body = match has_key_ids {
+                true => resolved(text, &bucket, &settings).to_bytes(),
+                false => text.into(),
+            };
+            response.content = Content::Short(body.into());
             return Ok(response);
         }
         let is_public = matches!(
@@ -49,22 +58,13 @@ pub(crate) async fn handle(
         return Ok(S3Response::xml(document("PolicyStatus", &status)));
     }
     let origin = request.origin()?;
-    let text = match operation.method {
+    let change = match operation.method {
         "PUT" => {
-            let document = request.body.document(&request.headers, POLICY_MAX_BYTES as u64).await;
-            let document = document.map_err(|error| match error.code == Code::MaxMessageLengthExceeded {
-                true => S3Error::with(
-                    Code::MalformedPolicy,
-                    format!("The policy is larger than {POLICY_MAX_BYTES} bytes"),
-                ),
-                false => error,
-            })?;
-            let text = String::from_utf8(document.into());
-            Some(text.map_err(|_| S3Error::with(Code::MalformedPolicy, "The policy is not valid UTF-8"))?)
+            let ResolvedPolicy { policy, key_ids } = receive(request, has_key_ids).await?;
+            change_with_ids(&server.store, &bucket, &settings, Some(policy), &key_ids).await?
         }
-        _ => None,
+        _ => change(&server.store, &bucket, &settings, None).await?,
     };
-    let change = change(&server.store, &bucket, &settings, text).await?;
     if change
         .iter()
         .any(|(setting, text)| text.as_deref() != settings.get(*setting))
@@ -77,6 +77,43 @@ pub(crate) async fn handle(
         &settings,
         &change,
     ))
+}
+
+/// A stored policy with the IDs that its principals were resolved to when it was set.
+fn resolved(text: &str, bucket: &BucketInfo, settings: &Settings) -> ResolvedPolicy {
+    let names = settings
+        .get(Setting::PolicyKeys)
+        .and_then(Tags::decode)
+        .unwrap_or_default();
+    let policy = Policy::parse(text, &bucket.name);
+    let principals = policy.iter().flat_map(Policy::keys);
+    let key_ids = principals.map(|key| (key.to_owned(), names.get(key).unwrap_or(key).to_owned()));
+    ResolvedPolicy::new(text.to_owned(), key_ids.collect())
+}
+
+/// Reads the body of PutBucketPolicy.
+async fn receive(request: S3Request, has_key_ids: bool) -> Result<ResolvedPolicy, S3Error> {
+    let malformed = |reason: String| S3Error::with(Code::MalformedPolicy, reason);
+    let max_bytes = if has_key_ids {
+        RESOLVED_MAX_BYTES
+    } else {
+        POLICY_MAX_BYTES
+    };
+    let document = match request.body.document(&request.headers, max_bytes as u64).await {
+        Err(error) if error.code == Code::MaxMessageLengthExceeded => {
+            return Err(malformed(format!("The policy is larger than {POLICY_MAX_BYTES} bytes")));
+        }
+        document => document?,
+    };
+    let text = String::from_utf8(document.into()).map_err(|_| malformed("The policy is not valid UTF-8".to_owned()))?;
+    match has_key_ids {
+        true => serde_json::from_str(&text).map_err(|error| {
+            malformed(format!(
+                "With {INSPECT}, the body must have policy and key_ids: {error}"
+            ))
+        }),
+        false => Ok(ResolvedPolicy::new(text, BTreeMap::new())),
+    }
 }
 
 /// Adds a header to the response, and logs the details, if the policy has [warnings](policy_warnings) after a change.
@@ -110,11 +147,22 @@ pub(crate) async fn change(
     settings: &Settings,
     text: Option<String>,
 ) -> Result<SettingsChange, S3Error> {
+    change_with_ids(store, bucket, settings, text, &BTreeMap::new()).await
+}
+
+/// Like [`change`], but the principals in `expected_ids` must resolve to those IDs.
+async fn change_with_ids(
+    store: &impl ObjectStore,
+    bucket: &BucketInfo,
+    settings: &Settings,
+    text: Option<String>,
+    expected_ids: &BTreeMap<String, String>,
+) -> Result<SettingsChange, S3Error> {
     let mut names = Tags::default();
     if let Some(text) = &text {
         let policy = parse(text, &bucket.name)?;
         check_source_buckets(store, &policy).await?;
-        names = resolve_key_names(store, bucket, &policy).await?;
+        names = resolve_key_names(store, bucket, &policy, expected_ids).await?;
         if settings.rules(bucket).block.block_policy && policy.is_public() {
             let message = "Public policies are blocked by the BlockPublicPolicy setting of the bucket.";
             return Err(S3Error::with(Code::AccessDenied, message));
@@ -148,20 +196,33 @@ async fn check_source_buckets(store: &impl ObjectStore, policy: &Policy) -> Resu
 
 /// Resolves the key names in a policy to their current IDs, so that a key that gets such a name later gains no
 /// permissions.
-async fn resolve_key_names(store: &impl ObjectStore, bucket: &BucketInfo, policy: &Policy) -> Result<Tags, S3Error> {
+async fn resolve_key_names(
+    store: &impl ObjectStore,
+    bucket: &BucketInfo,
+    policy: &Policy,
+    expected_ids: &BTreeMap<String, String>,
+) -> Result<Tags, S3Error> {
     let mut names = Vec::new();
     for key in policy.keys().collect::<BTreeSet<_>>() {
-        if store.has_key(&AccessKey(key.to_owned())).await? {
-            continue;
-        }
+        let as_id = AccessKey(key.to_owned());
+        let ids = match store.has_key(&as_id).await? {
+            true => vec![as_id],
+            false => store.keys_named_in(bucket, key).await?,
+        };
         let invalid = |reason: &str| S3Error::with(Code::MalformedPolicy, format!("Principal: {reason} \"{key}\""));
-        match store.keys_named_in(bucket, key).await?.as_slice() {
-            [id] => names.push(Tag {
-                key: key.to_owned(),
-                value: id.0.clone(),
-            }),
+        let id = match ids.as_slice() {
+            [id] => id.as_str(),
             [] => return Err(invalid("no access key has the id or name")),
             [_, ..] => return Err(invalid("use an access key id, because several keys have the name")),
+        };
+        if expected_ids.get(key).is_some_and(|expected| expected != id) {
+            return Err(invalid("another access key has the name"));
+        }
+        if id != key {
+            names.push(Tag {
+                key: key.to_owned(),
+                value: id.to_owned(),
+            });
         }
     }
     Ok(names.into_iter().collect())
