@@ -1,16 +1,18 @@
 //! One bucket of one store: its features, and how its resources are addressed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use hyper::Method;
 use trellis_locks::Mutex;
-use trellis_s3api::object::import::{HAS_ITEMS, INSPECT, LIFECYCLE_DAY_MS};
+use trellis_s3api::object::import::{HAS_ITEMS, INSPECT, LIFECYCLE_DAY_MS, ResolvedPolicy};
 use trellis_s3api::settings::compatibility::{Dialect, TAG};
 use trellis_s3api::settings::lifecycle::DAY_MS;
 
 use crate::client::{Call, Client, Reply, header};
 use crate::error::{Error, Result};
 use crate::listing::{CURRENT_VERSION, Entry, NULL_VERSION};
+use crate::settings::POLICY;
 use crate::xml::Element;
 
 pub(crate) const CONTENT_ADDRESSED: &str = "x-trellis-content-addressed";
@@ -289,23 +291,44 @@ impl Bucket {
 
     /// Reads a subresource of a version, or else of the bucket.
     pub(crate) async fn read(&self, subresource: Subresource, version: Option<Version<'_>>) -> Result<Reading> {
+        self.read_with(self.get(subresource, version), subresource, version)
+            .await
+    }
+
+    /// Reads the policy, and the IDs of its principals if the store reports them.
+    pub(crate) async fn read_policy(&self) -> Result<(Reading, BTreeMap<String, String>)> {
+        let call = self.get(POLICY, None).header(INSPECT, "true");
+        let mut reading = self.read_with(call, POLICY, None).await?;
+        if let Reading::Present(reply, _) = &mut reading
+            && let Ok(resolved) = serde_json::from_slice::<ResolvedPolicy>(&reply.body)
+        {
+            reply.body = resolved.policy.into();
+            remove_byte_order_mark(&mut reply.body);
+            return Ok((reading, resolved.key_ids));
+        }
+        Ok((reading, BTreeMap::new()))
+    }
+
+    async fn read_with(&self, call: Call, subresource: Subresource, version: Option<Version<'_>>) -> Result<Reading> {
         if !self.exists {
             return Ok(Reading::Absent);
         }
         if version.is_some() && self.unsupported.lock().contains(subresource.query) {
             return Ok(Reading::Unsupported);
         }
-        let call = self.get(subresource, version);
         let result = match self.client.open(&call).await {
             // The store has ignored the parameter, and returns the object.
             Ok(response) if version.is_some() && header(&response.headers, "etag").is_some() => None,
             Ok(response) => Some(self.client.read(&call, response).await),
             Err(error) => Some(Err(error)),
         };
-        let result = match result {
+        let mut result = match result {
             Some(Err(error)) if error.is_temporary() => Some(self.client.send(call).await),
             result => result,
         };
+        if let Some(Ok(reply)) = &mut result {
+            remove_byte_order_mark(&mut reply.body);
+        }
         match result {
             Some(Ok(reply)) if reply.body.trim_ascii().is_empty() => return Ok(Reading::Absent),
             Some(Ok(reply)) if subresource.roots.is_empty() && reply.body.trim_ascii().starts_with(b"{") => {
@@ -347,5 +370,12 @@ impl Bucket {
     pub(crate) fn put_versioning(&self, status: &str) -> Call {
         let document = Element::group("VersioningConfiguration", vec![Element::value("Status", status)]);
         self.put(VERSIONING, None, document.to_document().into_bytes())
+    }
+}
+
+/// A store returns a policy as it was saved, and JSON parsers reject the mark.
+fn remove_byte_order_mark(body: &mut Bytes) {
+    if let Some(rest) = body.strip_prefix("\u{feff}".as_bytes()) {
+        *body = body.slice_ref(rest);
     }
 }

@@ -1,6 +1,6 @@
-//! Finds and removes the access keys and roles that a bucket policy or a trust policy names.
+//! Finds, replaces and removes the access keys and roles that a bucket policy or a trust policy names.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -24,7 +24,7 @@ fn key_in_arn(arn: &str) -> Option<&str> {
 }
 
 /// The names and IDs of the keys and roles in a policy.
-pub(crate) fn names(policy: &Value) -> BTreeSet<String> {
+pub fn names(policy: &Value) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for statement in elements(&policy["Statement"]) {
         for principals in [&statement["Principal"], &statement["NotPrincipal"]] {
@@ -36,6 +36,47 @@ pub(crate) fn names(policy: &Value) -> BTreeSet<String> {
         }
     }
     names
+}
+
+/// Whether a policy can name a key by this ID. An imported ID can have other characters.
+pub fn is_valid(id: &str) -> bool {
+    !id.contains(['*', '?', ':', '/', '$'])
+}
+
+/// Replaces the names or IDs of principals, and keeps the structure of the policy.
+pub fn replace(mut policy: Value, replacements: &BTreeMap<String, String>) -> Value {
+    fn elements_mut(value: Option<&mut Value>) -> &mut [Value] {
+        match value {
+            Some(Value::Array(items)) => items,
+            Some(value) => std::slice::from_mut(value),
+            None => &mut [],
+        }
+    }
+    for statement in elements_mut(policy.get_mut("Statement")) {
+        for field in ["Principal", "NotPrincipal"] {
+            for kind in ["AWS", "CanonicalUser"] {
+                let listed = statement.get_mut(field).and_then(|principals| principals.get_mut(kind));
+                for principal in elements_mut(listed) {
+                    if let Some(replaced) = principal.as_str().and_then(|text| replace_key(text, replacements)) {
+                        *principal = replaced.into();
+                    }
+                }
+            }
+        }
+    }
+    policy
+}
+
+fn replace_key(principal: &str, replacements: &BTreeMap<String, String>) -> Option<String> {
+    let key = key_in_arn(principal).unwrap_or(principal);
+    let replacement = replacements.get(key)?;
+    if !is_valid(replacement) {
+        // Such an ID could not be found in an ARN again.
+        return Some(replacement.clone());
+    }
+    // The key is a slice of the principal, whose other parts can have the same text.
+    let start = key.as_ptr().addr() - principal.as_ptr().addr();
+    Some([&principal[..start], replacement, &principal[start + key.len()..]].concat())
 }
 
 /// The policy without these principals, or `None` if no statement remains.
@@ -76,6 +117,24 @@ pub fn remove(mut policy: Value, names: &BTreeSet<String>) -> Option<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn replacement_changes_only_the_key_in_a_principal() {
+        let policy = |key: &str| {
+            let arns = [
+                format!("arn:aws:iam::{key}:root"),
+                format!("arn:aws:iam::user:user/{key}"),
+                format!("arn:aws:sts:::assumed-role/{key}/user"),
+            ];
+            json!({ "Statement": [
+                { "Sid": "user", "Principal": "*" },
+                { "Principal": { "AWS": arns, "CanonicalUser": "users" } },
+                { "NotPrincipal": { "CanonicalUser": key } },
+            ] })
+        };
+        let replacements = BTreeMap::from([("user".to_owned(), "GK1".to_owned())]);
+        assert_eq!(replace(policy("user"), &replacements), policy("GK1"));
+    }
 
     #[test]
     fn statements_keep_their_meaning_without_a_deleted_key() {

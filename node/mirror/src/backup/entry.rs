@@ -65,6 +65,9 @@ pub(super) struct StoredBucket {
     pub(super) content_addressing: Option<String>,
     /// The configured settings, by their query parameters. The document is empty if the key may not read it.
     pub(super) settings: BTreeMap<String, Document>,
+    /// The IDs of the policy's principals, by their names or IDs in the policy. Empty if the source does not report them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) key_ids: BTreeMap<String, String>,
     /// The losses of the run that were not accepted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) omissions: Vec<String>,

@@ -5,6 +5,7 @@ mod conflicts;
 mod disk;
 mod faults;
 mod implicit;
+mod principals;
 mod providers;
 mod repositories;
 mod restores;

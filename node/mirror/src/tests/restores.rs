@@ -15,14 +15,14 @@ use crate::{Profile, Report};
 
 const KEYS: [&str; 6] = ["a", "b", "c", "secret/a", "secret/b", "secret/c"];
 
-fn with_settings() -> Scope {
+pub(super) fn with_settings() -> Scope {
     Scope {
         with_settings: true,
         ..Scope::default()
     }
 }
 
-fn policy(statements: &[Value]) -> String {
+pub(super) fn policy(statements: &[Value]) -> String {
     // A restore must keep the spacing too.
     format!("{:#}", json!({"Version": "2012-10-17", "Statement": statements}))
 }
@@ -32,7 +32,7 @@ fn secrecy() -> Value {
     json!({"Effect": "Deny", "NotPrincipal": {"AWS": "source"}, "Action": "s3:*", "Resource": "arn:aws:s3:::photos/secret/*"})
 }
 
-fn has_note(report: &Report, text: &str) -> bool {
+pub(super) fn has_note(report: &Report, text: &str) -> bool {
     report.notes.iter().any(|note| note.contains(text))
 }
 

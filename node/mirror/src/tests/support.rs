@@ -17,6 +17,7 @@ use trellis_env::Env;
 use trellis_env::http::{Authorities, HttpClient};
 use trellis_s3api::checksum::{Algorithm, Checksum};
 use trellis_s3api::front::{S3Server, S3ServerConfig};
+use trellis_s3api::object::import::ResolvedPolicy;
 use trellis_s3api::port::Port;
 use trellis_s3api::store::memory::MemoryStore;
 
@@ -350,6 +351,8 @@ pub(super) enum Fault {
     BadRequest(&'static str, &'static str),
     /// Omits checksums, the number of tags and the headers of Trellis from the response.
     Foreign,
+    /// Returns a policy without the IDs of its principals.
+    NoKeyIds,
     /// Identifies the store as MinIO, which allows this origin.
     Minio(&'static str),
     /// Rejects a checksum in a trailer without naming it.
@@ -407,6 +410,12 @@ impl Proxy {
         let mut body = body.collect().await.unwrap().to_bytes().to_vec();
         if fault == Fault::Corrupt {
             body[0] ^= 1;
+        }
+        if fault == Fault::NoKeyIds
+            && let Ok(resolved) = serde_json::from_slice::<ResolvedPolicy>(&body)
+        {
+            body = resolved.policy.into_bytes();
+            head.headers.insert("content-length", body.len().into());
         }
         if let Fault::Minio(origin) = fault {
             head.headers.insert("server", "MinIO".parse().unwrap());

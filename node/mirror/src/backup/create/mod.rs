@@ -19,7 +19,7 @@ use crate::loss::Loss;
 use crate::profile::Profile;
 use crate::report::Phase;
 use crate::run::list_buckets;
-use crate::settings::{COPIED, PUBLIC_ACCESS_BLOCK};
+use crate::settings::{COPIED, POLICY, PUBLIC_ACCESS_BLOCK};
 use catalogue::Catalogue;
 use items::Items;
 use objects::Objects;
@@ -237,7 +237,14 @@ impl Backup {
             ..StoredBucket::default()
         };
         for setting in COPIED.into_iter().chain([VERSIONING, PUBLIC_ACCESS_BLOCK, BUCKET_ACL]) {
-            match bucket.read(setting, None).await? {
+            let reading = if setting.query == POLICY.query {
+                let (reading, key_ids) = bucket.read_policy().await?;
+                stored.key_ids = key_ids;
+                reading
+            } else {
+                bucket.read(setting, None).await?
+            };
+            match reading {
                 Reading::Present(reply, _) => {
                     drop(stored.settings.insert(setting.query.to_owned(), Document::of(&reply)))
                 }

@@ -1,15 +1,15 @@
-//! Finds the names in a bucket policy that no longer refer to the keys of the snapshot.
+//! The access keys that the names in a bucket policy refer to.
 //!
-//! A store resolves the names when the policy is set, so a later key with such a name would gain the old key's permissions.
+//! A store resolves the names when the policy is set, so a later key with such a name would gain the old key's permissions. A
+//! restore therefore compares policies by IDs, and writes a name only if the store confirms that it has the same ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::Value;
 
-use crate::error::{Error, Result};
-use crate::job::Job;
-use crate::settings::POLICY;
+use crate::error::Error;
+use crate::principals;
 
 /// An access key as the configuration in a snapshot declares it.
 #[derive(Debug, Deserialize)]
@@ -20,63 +20,71 @@ pub struct ExportedKey {
     bucket: Option<String>,
 }
 
-/// The IDs of the snapshot's keys, by their names in the policy of one bucket.
-pub(super) struct KeyNames(BTreeMap<String, Vec<String>>);
+/// The IDs of a policy's principals, by their names or IDs in the policy. A principal is absent if its ID is unknown.
+#[derive(Default)]
+pub(super) struct KeyNames(pub(super) BTreeMap<String, String>);
 
 impl KeyNames {
-    pub(super) fn new(keys: &[ExportedKey], bucket: &str) -> KeyNames {
-        let mut ids = BTreeMap::<String, Vec<String>>::new();
-        for key in keys
-            .iter()
-            .filter(|key| key.bucket.as_ref().is_none_or(|home| home == bucket))
-        {
-            ids.entry(key.name.clone()).or_default().push(key.id.clone());
-        }
-        KeyNames(ids)
-    }
-
-    /// Those of these names whose keys the destination does not have.
-    pub(super) async fn stale(&self, job: &Job, names: &BTreeSet<String>) -> Result<BTreeSet<String>> {
-        let mut stale = BTreeSet::new();
-        if !job.destination.is_trellis() || job.options().dry_run {
-            return Ok(stale);
-        }
-        for (name, ids) in names.iter().filter_map(|name| self.0.get_key_value(name)) {
-            let mut is_stale = true;
-            for id in ids {
-                is_stale &= is_unknown(job, id).await?;
+    /// Resolves the principals of an exported policy as a store does. `roles` has the names of the roles by their IDs.
+    pub(super) fn exported(
+        policy: &Value,
+        bucket: &str,
+        keys: &[ExportedKey],
+        roles: &BTreeMap<String, String>,
+    ) -> KeyNames {
+        let resolve = |principal: &String| {
+            let named_in = |namespace: Option<&str>| {
+                let is_match = |key: &&ExportedKey| key.name == *principal && key.bucket.as_deref() == namespace;
+                keys.iter().filter(is_match).map(|key| &key.id).collect::<Vec<_>>()
+            };
+            let all_ids = keys.iter().map(|key| &key.id).chain(roles.keys());
+            let by_id = all_ids.filter(|id| *id == principal).collect();
+            let named_roles = roles.iter().filter(|(_, name)| *name == principal).map(|(id, _)| id);
+            let global = named_in(None).into_iter().chain(named_roles).collect();
+            let mut candidates = [by_id, named_in(Some(bucket)), global].into_iter();
+            match candidates.find(|ids| !ids.is_empty())?.as_slice() {
+                [id] => Some((principal.clone(), (*id).clone())),
+                _ => None,
             }
-            stale.extend(is_stale.then(|| name.clone()));
-        }
-        Ok(stale)
+        };
+        KeyNames(principals::names(policy).iter().filter_map(resolve).collect())
     }
-}
 
-/// S3 cannot look up an ID, but Trellis rejects a policy for the first unknown principal in sorted order. The probe also names
-/// a random one that sorts after the ID, so it is never stored.
-async fn is_unknown(job: &Job, id: &str) -> Result<bool> {
-    let destination = &job.destination;
-    let absent = format!("{id}-{:016x}", job.session.env.random_u64());
-    let resource = format!("arn:aws:s3:::{}/*", destination.name);
-    let statement =
-        json!({"Effect": "Deny", "Principal": {"AWS": [id, absent]}, "Action": "s3:GetObject", "Resource": resource});
-    let probe = json!({"Version": "2012-10-17", "Statement": [statement]}).to_string();
-    match destination
-        .client
-        .send(destination.put(POLICY, None, probe.into_bytes()))
-        .await
-    {
-        Err(error) if !error.is_final_rejection() => Err(error),
-        // The write of the real policy reports any other obstacle.
-        result => Ok(result.err().as_ref().and_then(unknown_principal).as_deref() == Some(id)),
+    /// Adds the principals whose IDs are still unknown.
+    pub(super) fn or(self, mut other: KeyNames) -> KeyNames {
+        other.0.extend(self.0);
+        other
+    }
+
+    /// The policy with IDs instead of names.
+    pub(super) fn resolve(&self, policy: Value) -> Value {
+        principals::replace(policy, &self.0)
+    }
+
+    /// The principals of a resolved policy that may still be names.
+    pub(super) fn unresolved(&self, policy: &Value) -> BTreeSet<String> {
+        let mut principals = principals::names(policy);
+        for id in self.0.values() {
+            principals.remove(id);
+        }
+        principals
+    }
+
+    /// The names by their IDs, for the keys that the policy refers to by name.
+    pub(super) fn by_id(&self) -> BTreeMap<String, String> {
+        let named = self.0.iter().filter(|(principal, id)| principal != id);
+        named.map(|(name, id)| (id.clone(), name.clone())).collect()
+    }
+
+    /// The IDs that the principals of a policy must resolve to, whether it has their names or their IDs.
+    pub(super) fn expected_ids(&self) -> BTreeMap<String, String> {
+        let ids = self.0.values().map(|id| (id.clone(), id.clone()));
+        ids.chain(self.0.clone()).collect()
     }
 }
 
 /// The principal for which Trellis has rejected a policy.
-pub(super) fn unknown_principal(error: &Error) -> Option<String> {
-    let (_, quoted) = error
-        .rejection()?
-        .message
-        .split_once("no access key has the id or name \"")?;
-    Some(quoted.rsplit_once('"')?.0.to_owned())
+pub(super) fn rejected_principal(error: &Error) -> Option<&str> {
+    let reason = error.rejection()?.message.strip_prefix("Principal: ")?;
+    reason.split_once(" name \"")?.1.strip_suffix('"')
 }

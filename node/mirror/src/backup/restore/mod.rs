@@ -8,6 +8,7 @@ mod key_names;
 mod policy;
 mod selection;
 mod settings;
+mod statements;
 mod store;
 mod view;
 

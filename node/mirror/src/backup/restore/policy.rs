@@ -6,17 +6,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::Value;
+use trellis_s3api::object::import::{INSPECT, ResolvedPolicy};
 
-use super::key_names::{KeyNames, unknown_principal};
+use super::Restore;
+use super::key_names::{KeyNames, rejected_principal};
+use super::statements::{absent_names, denials, interim, is_denial, only_denials, statements, without};
 use crate::backup::entry::StoredBucket;
-use crate::bucket::Reading;
+use crate::bucket::{Bucket, Reading};
+use crate::client::Call;
 use crate::error::Result;
 use crate::job::Job;
-use crate::principals::{self, elements};
+use crate::principals;
 use crate::settings::{POLICY, WEBSITE};
 
-/// The policy of a bucket in a snapshot.
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// The policy of a bucket in a snapshot. Its principals are [IDs](KeyNames), as far as those are known.
 pub(super) struct Policy {
     /// The policy to restore; `None` if the bucket had none.
     wanted: Option<Value>,
@@ -44,52 +50,102 @@ pub(super) enum Obstacle {
 }
 
 impl Policy {
-    /// Returns `None` if the backup could not read the policy. `exported` is the bucket's entry in the configuration, whose
-    /// policy omits deleted keys. A later key with the name of such a key must not get its permissions.
-    pub(super) fn new(
-        stored: &StoredBucket,
-        exported: Option<&Option<String>>,
-        new_ids: &BTreeMap<String, String>,
-        key_names: KeyNames,
-    ) -> Option<Policy> {
-        let with_new_ids =
-            |text: &String| (new_ids.iter()).fold(text.clone(), |text, (old_id, new_id)| text.replace(old_id, new_id));
-        let parse = |text: &String| {
-            serde_json::from_str::<Value>(&with_new_ids(text))
+    /// Returns `None` if the backup could not read the policy.
+    pub(super) async fn new(restore: &Restore, stored: &StoredBucket, destination: &Bucket) -> Result<Option<Policy>> {
+        let with_new_ids = |text: &str| {
+            let replace = |text: String, (old_id, new_id): (&String, &String)| text.replace(old_id, new_id);
+            restore.new_ids.iter().fold(text.to_owned(), replace)
+        };
+        let parse = |text: &str| {
+            serde_json::from_str::<Value>(text.trim_start_matches(BYTE_ORDER_MARK))
                 .ok()
                 .filter(Value::is_object)
         };
+        let entry = restore.exported_policies.get(&destination.name);
+        let exported_text = entry.and_then(Option::as_deref);
+        let exported = exported_text.and_then(parse);
         let document = stored.settings.get(POLICY.query);
-        let exported = exported.map(|text| text.as_ref().and_then(parse));
         let original = match document {
-            Some(document) => Some(parse(&document.body).or_else(|| exported.clone().flatten())?),
-            None => None,
+            Some(document) => match parse(&document.body).or_else(|| exported.clone()) {
+                None => return Ok(None),
+                original => original,
+            },
+            // Backups of 0.3.0 and earlier overlooked a policy that begins with the mark.
+            None => exported_text
+                .filter(|text| text.starts_with(BYTE_ORDER_MARK))
+                .and_then(parse),
         };
-        // The export precedes the snapshot, so the policy can also have changed in between.
-        let wanted = match (&original, exported) {
-            (Some(original), Some(exported)) => {
-                let deleted = absent_names(original, exported.as_ref());
-                let is_same = !deleted.is_empty() && principals::remove(original.clone(), &deleted) == exported;
-                if is_same { exported } else { Some(original.clone()) }
+
+        let mut wanted = original.clone();
+        let mut key_names = KeyNames(stored.key_ids.clone());
+        if let Some(original) = original
+            .as_ref()
+            .filter(|_| stored.key_ids.is_empty() && entry.is_some())
+        {
+            // The export omits deleted keys. It precedes the snapshot, so the policy can also have changed in between.
+            let deleted = absent_names(original, exported.as_ref());
+            if !deleted.is_empty() && principals::remove(original.clone(), &deleted) == exported {
+                wanted.clone_from(&exported);
             }
-            (original, _) => original.clone(),
-        };
-        let original_text = document.map(|document| with_new_ids(&document.body));
-        Some(Policy {
-            wanted,
-            original,
-            original_text,
+            if let Some(exported) = &exported {
+                key_names = KeyNames::exported(exported, &destination.name, &restore.exported_keys, restore.roles());
+            }
+        }
+        // If the snapshot has no ID for a name, the name at least keeps the meaning that it has in the bucket's current policy.
+        let (_, mut current_ids) = destination.read_policy().await?;
+        let names = original.as_ref().map(principals::names).unwrap_or_default();
+        current_ids.retain(|name, _| names.contains(name));
+        let ids = key_names.or(KeyNames(current_ids)).0.into_iter();
+        let key_names = KeyNames(ids.map(|(name, id)| (with_new_ids(&name), with_new_ids(&id))).collect());
+        let resolve = |policy: Value| Some(key_names.resolve(parse(&with_new_ids(&policy.to_string()))?));
+        Ok(Some(Policy {
+            wanted: wanted.and_then(resolve),
+            original: original.and_then(resolve),
+            original_text: document.map(|document| with_new_ids(&document.body)),
             key_names,
-        })
+        }))
     }
 
-    /// The text of a policy. An unchanged one keeps its original form, which programs may compare with their own.
-    fn text_of(&self, policy: &Value) -> String {
-        let is_same = |text: &String| serde_json::from_str::<Value>(text).is_ok_and(|parsed| parsed == *policy);
-        self.original_text
-            .clone()
-            .filter(is_same)
-            .unwrap_or_else(|| policy.to_string())
+    /// Reads the destination's policy. If the store does not report its IDs, they are assumed to be those of the snapshot.
+    async fn read_existing(&self, job: &Job) -> Result<(Reading, Option<Value>)> {
+        let (reading, key_ids) = job.destination.read_policy().await?;
+        let existing = match &reading {
+            Reading::Present(reply, _) => serde_json::from_slice(&reply.body).ok(),
+            Reading::Absent | Reading::Unsupported | Reading::Denied(_) => None,
+        };
+        let mut key_names = KeyNames(key_ids);
+        // The wanted policy has these principals as names, so the existing one must have them too, to be comparable.
+        let unresolved = self.unresolved_names();
+        key_names.0.retain(|name, _| !unresolved.contains(name));
+        let key_names = key_names.or(KeyNames(self.key_names.0.clone()));
+        Ok((reading, existing.map(|policy| key_names.resolve(policy))))
+    }
+
+    /// The principals for which neither the snapshot nor the bucket has an ID.
+    fn unresolved_names(&self) -> BTreeSet<String> {
+        let wanted = self.wanted.as_ref();
+        wanted
+            .map(|policy| self.key_names.unresolved(policy))
+            .unwrap_or_default()
+    }
+
+    /// The request that sets a policy. With `names`, it has those instead of their IDs, and the store must confirm all IDs.
+    fn put(&self, destination: &Bucket, policy: Value, names: Option<&BTreeMap<String, String>>) -> Call {
+        let all_names = self.key_names.by_id();
+        let has_all_names = names.map_or(all_names.is_empty(), |names| *names == all_names);
+        let is_same =
+            |text: &String| serde_json::from_str(text).is_ok_and(|parsed| self.key_names.resolve(parsed) == policy);
+        // An unchanged policy keeps its original form, which programs may compare with their own.
+        let original_text = self.original_text.clone().filter(|text| has_all_names && is_same(text));
+        let Some(names) = names else {
+            let text = original_text.unwrap_or_else(|| policy.to_string());
+            return destination.put(POLICY, None, text.into_bytes());
+        };
+        let text = original_text.unwrap_or_else(|| principals::replace(policy, names).to_string());
+        let document = ResolvedPolicy::new(text, self.key_names.expected_ids());
+        destination
+            .put(POLICY, None, document.to_bytes())
+            .header(INSPECT, "true")
     }
 
     pub(super) fn has_denials(&self) -> bool {
@@ -107,22 +163,32 @@ impl Policy {
 
     /// Whether a bucket's policy is this one, apart from keys that do not exist.
     fn is_final(&self, existing: Option<&Value>) -> bool {
-        is_form_of(self.wanted.as_ref(), existing) || is_form_of(self.original.as_ref(), existing)
+        self.is_form_of(self.wanted.as_ref(), existing) || self.is_form_of(self.original.as_ref(), existing)
+    }
+
+    /// Whether a bucket's policy is another one without some of its principals.
+    fn is_form_of(&self, policy: Option<&Value>, existing: Option<&Value>) -> bool {
+        let absent = policy.map(|policy| absent_names(policy, existing));
+        existing.is_some()
+            && without(policy.cloned(), &absent.unwrap_or_default(), &self.key_names).as_ref() == existing
     }
 
     /// Whether the destination has this policy without an exemption for the restoring key.
     pub(super) async fn is_in_place(&self, job: &Job) -> Result<bool> {
-        let existing = parse_reading(&job.destination.read(POLICY, None).await?);
+        let (_, existing) = self.read_existing(job).await?;
         Ok(self.is_final(existing.as_ref()))
     }
 
     /// Whether the destination is known to have all `Deny` statements of this policy, even with the exemption.
     pub(super) async fn has_denials_in_place(&self, job: &Job) -> Result<bool> {
-        let existing = parse_reading(&job.destination.read(POLICY, None).await?);
+        let (_, existing) = self.read_existing(job).await?;
         let present = denials(existing.as_ref());
         let is_present = |policy: &Option<Value>| {
             let absent = policy.as_ref().map(|policy| absent_names(policy, existing.as_ref()));
-            let forms = [policy.clone(), without(policy.clone(), &absent.unwrap_or_default())];
+            let forms = [
+                policy.clone(),
+                without(policy.clone(), &absent.unwrap_or_default(), &self.key_names),
+            ];
             (forms.iter()).any(|form| denials(form.as_ref()).iter().all(|denial| present.contains(denial)))
         };
         let exempting = interim(self.wanted.as_ref(), None, &job.destination.client.profile.access_key);
@@ -131,17 +197,16 @@ impl Policy {
 
     /// Gives the destination the policy of this stage. An interim policy replaces the final one only if the run overwrites.
     pub(super) async fn apply(&self, job: &Job, stage: Stage) -> Result<Option<Obstacle>> {
-        let reading = job.destination.read(POLICY, None).await?;
-        let existing: Option<Value> = match &reading {
-            Reading::Present(..) | Reading::Absent => parse_reading(&reading),
-            Reading::Unsupported | Reading::Denied(_) => {
-                return Ok(self.wanted.as_ref().and(reading.obstacle()).map(Obstacle::Rejection));
-            }
-        };
+        let (reading, existing) = self.read_existing(job).await?;
+        if let Some(obstacle) = reading.obstacle() {
+            return Ok(self.wanted.as_ref().map(|_| Obstacle::Rejection(obstacle)));
+        }
         let overwrites = job.options().overwrite;
         let key = &job.destination.client.profile.access_key;
         let is_equal = existing == self.wanted || existing == self.original;
-        if is_equal && overwrites && stage == Stage::Restrictions && self.has_denials() && !job.options().dry_run {
+        // Writing an unresolved name again could give its permissions to another key.
+        let may_rewrite = overwrites && !job.options().dry_run && self.unresolved_names().is_empty();
+        if is_equal && may_rewrite && stage == Stage::Restrictions && self.has_denials() {
             // A rerun without its journal must read the objects again. If the policy also denies its own replacement, it
             // stays, and the restore proceeds as far as it allows.
             let exempting = interim(self.wanted.as_ref(), None, key);
@@ -153,8 +218,8 @@ impl Policy {
         let complete = interim(self.wanted.as_ref(), None, key);
         let restrictions = complete.clone().and_then(only_denials);
         let is_own = existing.is_none()
-            || is_form_of(complete.as_ref(), existing.as_ref())
-            || is_form_of(restrictions.as_ref(), existing.as_ref());
+            || self.is_form_of(complete.as_ref(), existing.as_ref())
+            || self.is_form_of(restrictions.as_ref(), existing.as_ref());
         if !is_own && !overwrites {
             return Ok(Some(Obstacle::Conflict));
         }
@@ -170,33 +235,57 @@ impl Policy {
         self.write(job, policy, existing).await
     }
 
-    /// Writes a policy without the principals that the destination reports as unknown.
+    /// Writes a policy. A key whose name the destination rejects is named by its ID, and one whose ID it rejects is omitted.
     async fn write(&self, job: &Job, policy: Option<Value>, existing: Option<Value>) -> Result<Option<Obstacle>> {
         let destination = &job.destination;
-        let names = policy.as_ref().map(principals::names).unwrap_or_default();
-        let mut unknown = self.key_names.stale(job, &names).await?;
+        let ids = policy.as_ref().map(principals::names).unwrap_or_default();
+        let all_names = self.key_names.by_id();
+        // Only Trellis can confirm a name.
+        let mut names = (destination.is_trellis() && !self.key_names.0.is_empty()).then(|| all_names.clone());
+        let mut unknown = BTreeSet::new();
         loop {
-            let remaining = without(policy.clone(), &unknown);
+            let has_name = |id: &String| names.as_ref().is_some_and(|names| names.contains_key(id));
+            let invalid_ids = all_names
+                .keys()
+                .filter(|id| ids.contains(*id) && !principals::is_valid(id));
+            unknown.extend(invalid_ids.filter(|id| !has_name(id)).cloned());
+            let remaining = without(policy.clone(), &unknown, &self.key_names);
             if remaining == existing || job.options().dry_run {
                 break;
             }
             let call = match remaining {
-                Some(policy) => destination.put(POLICY, None, self.text_of(&policy).into_bytes()),
+                Some(policy) => self.put(destination, policy, names.as_ref()),
                 None => destination.remove(POLICY),
             };
-            match destination.client.send(call).await {
-                Ok(_) => break,
+            let error = match destination.client.send(call).await {
+                Ok(_) => {
+                    self.note_names(job, &(&ids - &unknown), names.as_ref());
+                    break;
+                }
                 Err(error) if !error.is_final_rejection() => return Err(error),
-                Err(error) => match unknown_principal(&error).filter(|name| names.contains(name)) {
-                    Some(name) if unknown.insert(name.clone()) => {}
-                    Some(_) | None => return Ok(Some(Obstacle::Rejection(error.to_string()))),
-                },
+                Err(error) => error,
+            };
+            // Each retry has fewer names or fewer principals, so the loop ends.
+            let may_retry = match rejected_principal(&error) {
+                Some(principal) => {
+                    let id = self.key_names.0.get(principal).filter(|id| *id != principal);
+                    id.and_then(|id| names.as_mut()?.remove(id)).is_some()
+                        || (ids.contains(principal) && unknown.insert(principal.to_owned()))
+                }
+                // A release that cannot confirm names rejects the whole document.
+                None => error.has_code(&["MalformedPolicy"]) && names.take().is_some(),
+            };
+            if !may_retry {
+                return Ok(Some(Obstacle::Rejection(error.to_string())));
             }
         }
         let bucket = &destination.name;
-        for name in unknown {
+        for id in unknown {
+            let key = all_names
+                .get(&id)
+                .map_or(format!("{id:?}"), |name| format!("{name:?} with the ID {id}"));
             let note = format!(
-                "The snapshot's key or role {name:?} does not exist, so the policy of {bucket} grants it nothing."
+                "The snapshot's key or role {key} does not exist, so the policy of {bucket} grants it nothing."
             );
             job.session.note(&note);
         }
@@ -208,149 +297,23 @@ impl Policy {
         }
         Ok(None)
     }
-}
 
-fn parse_reading(reading: &Reading) -> Option<Value> {
-    let Reading::Present(reply, _) = reading else {
-        return None;
-    };
-    serde_json::from_slice(&reply.body).ok()
-}
-
-/// Whether a bucket's policy is this one without some of its principals.
-fn is_form_of(policy: Option<&Value>, existing: Option<&Value>) -> bool {
-    let absent = policy.map(|policy| absent_names(policy, existing));
-    existing.is_some() && without(policy.cloned(), &absent.unwrap_or_default()).as_ref() == existing
-}
-
-/// The `Deny` statements of a policy, without their IDs.
-fn denials(policy: Option<&Value>) -> Vec<Value> {
-    let all = policy.into_iter().flat_map(statements);
-    all.filter(is_denial).map(unnamed).collect()
-}
-
-fn statements(policy: &Value) -> Vec<Value> {
-    let mut statements = elements(&policy["Statement"]);
-    statements.retain(Value::is_object);
-    statements
-}
-
-fn is_denial(statement: &Value) -> bool {
-    statement["Effect"] == "Deny"
-}
-
-fn only_denials(mut policy: Value) -> Option<Value> {
-    let denials: Vec<Value> = statements(&policy).into_iter().filter(is_denial).collect();
-    let has_denials = !denials.is_empty();
-    policy["Statement"] = denials.into();
-    has_denials.then_some(policy)
-}
-
-/// The principals of a policy that another one does not have.
-fn absent_names(policy: &Value, other: Option<&Value>) -> BTreeSet<String> {
-    &principals::names(policy) - &other.map(principals::names).unwrap_or_default()
-}
-
-/// The values of a condition key under an operator. Both names are added if they are missing.
-fn condition<'a>(statement: &'a mut Value, operator: &str, key: &str) -> &'a mut Value {
-    let values = &mut statement["Condition"][operator];
-    // The names of keys are not case-sensitive.
-    let mut names = values.as_object().into_iter().flat_map(|fields| fields.keys());
-    let name = names.find(|name| name.eq_ignore_ascii_case(key)).cloned();
-    &mut values[name.as_deref().unwrap_or(key)]
-}
-
-/// A copy of a statement without its ID, which must be unique.
-fn unnamed(mut statement: Value) -> Value {
-    statement.as_object_mut().map(|fields| fields.remove("Sid"));
-    statement
-}
-
-/// The wanted statements and the denials of a later policy, none of which denies this key.
-fn interim(wanted: Option<&Value>, later: Option<&Value>, key: &str) -> Option<Value> {
-    let exempt = |mut statement: Value| {
-        if is_denial(&statement) {
-            let ids = condition(&mut statement, "StringNotEquals", "aws:userid");
-            let others = elements(ids).into_iter().filter(|id| id != key);
-            *ids = others.chain([key.into()]).collect();
-        }
-        statement
-    };
-    let mut all: Vec<Value> = wanted.into_iter().flat_map(statements).map(exempt).collect();
-    for denial in later.into_iter().flat_map(statements).filter(is_denial) {
-        let denial = unnamed(exempt(denial));
-        if !all.iter().cloned().map(unnamed).any(|statement| statement == denial) {
-            all.push(denial);
-        }
-    }
-    let mut policy = wanted.or(later.filter(|_| !all.is_empty()))?.clone();
-    if all.iter().any(is_denial) {
-        policy["Statement"] = all.into();
-    }
-    Some(policy)
-}
-
-/// A policy that does not have these keys as principals; `None` if no statement remains. A `Deny` names them in a condition
-/// instead, so that it still applies if they are imported later.
-fn without(policy: Option<Value>, names: &BTreeSet<String>) -> Option<Value> {
-    let mut policy = policy?;
-    if names.is_empty() {
-        return Some(policy);
-    }
-    let mut all = statements(&policy);
-    for statement in statements(&policy) {
-        let denied = &principals::names(&json!({ "Statement": statement })) & names;
-        if !is_denial(&statement) || statement["Principal"].is_null() || denied.is_empty() {
-            continue;
-        }
-        let mut denial = unnamed(statement);
-        denial["Principal"] = "*".into();
-        // An operator can have each key only once.
-        for operator in ["StringEquals", "StringLike", "StringEqualsIgnoreCase"] {
-            let values = condition(&mut denial, operator, "aws:username");
-            if values.is_null() {
-                *values = json!(denied);
-                all.push(denial);
-                break;
+    /// Reports the principals of a written policy whose names the destination has not confirmed.
+    fn note_names(&self, job: &Job, written: &BTreeSet<String>, confirmed: Option<&BTreeMap<String, String>>) {
+        let bucket = &job.destination.name;
+        for (id, name) in self.key_names.by_id() {
+            if written.contains(&id) && confirmed.is_none_or(|names| !names.contains_key(&id)) {
+                job.session.note(&format!(
+                    "The policy of {bucket} has the ID {id} instead of the name {name:?}, which may refer to another key."
+                ));
             }
         }
-    }
-    policy["Statement"] = all.into();
-    principals::remove(policy, names)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn statement(effect: &str, key: &str) -> Value {
-        json!({"Effect": effect, "Principal": {"AWS": key}})
-    }
-
-    #[test]
-    fn interim_policy_keeps_all_denials_and_is_stable() {
-        let wanted = json!({"Statement": [statement("Allow", "anna"), statement("Deny", "ben")]});
-        let later = json!({"Statement": [statement("Allow", "eve"), statement("Deny", "anna")]});
-        let first = interim(Some(&wanted), Some(&later), "restore").unwrap();
-        let exemption = json!({"StringNotEquals": {"aws:userid": ["restore"]}});
-        let conditions: Vec<Value> = statements(&first)
-            .iter()
-            .map(|found| found["Condition"].clone())
-            .collect();
-        assert_eq!(conditions, [Value::Null, exemption.clone(), exemption]);
-        assert_eq!(interim(Some(&wanted), Some(&first), "restore"), Some(first));
-        assert_eq!(
-            interim(None, Some(&json!({"Statement": statement("Allow", "eve")})), "restore"),
-            None
-        );
-    }
-
-    #[test]
-    fn unknown_key_loses_its_grant_and_keeps_its_denial() {
-        let policy = json!({"Statement": [statement("Allow", "old"), statement("Deny", "old")]});
-        let expected = json!({"Statement": [
-            {"Effect": "Deny", "Principal": "*", "Condition": {"StringEquals": {"aws:username": ["old"]}}},
-        ]});
-        assert_eq!(without(Some(policy), &["old".to_owned()].into()), Some(expected));
+        let unresolved = written & &self.unresolved_names();
+        if job.destination.is_trellis() && !unresolved.is_empty() {
+            job.session.note(&format!(
+                "The snapshot has no IDs for the principals {unresolved:?} in the policy of {bucket}. Check that no later key \
+                 has taken one of these names, because it would get their permissions."
+            ));
+        }
     }
 }

@@ -7,7 +7,6 @@ use futures_util::future::join_all;
 use hyper::Method;
 use trellis_locks::Mutex;
 
-use super::key_names::KeyNames;
 use super::policy::Policy;
 use super::settings::{self, Pending};
 use super::view::{Content, History, View};
@@ -122,8 +121,7 @@ impl Restore {
         job.reads_copies = !is_created;
         job.journal = Some(journal.clone());
         job.grantees.new_ids.clone_from(&self.new_ids);
-        let key_names = KeyNames::new(&self.exported_keys, name);
-        let policy = Policy::new(stored, self.exported_policies.get(name), &self.new_ids, key_names);
+        let policy = Box::pin(Policy::new(self, stored, &job.destination)).await?;
         if journal.contains(Mark::Finished(name)) {
             journal.repeat_findings(name);
             if job.destination.read(POLICY, None).await?.obstacle().is_none() {
