@@ -174,19 +174,41 @@ def assert_deleted_keys_cost_only_their_grants(cluster: Cluster) -> None:
     grant = {"Effect": "Allow", "Principal": {"AWS": "reader"}, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::objects/*"}
     own_grant = {**grant, "Principal": {"AWS": "source"}}
     cluster.account.s3.put_bucket_policy(Bucket="objects", Policy=json.dumps({"Statement": [grant, own_grant]}))
-    cluster.run(CREATE)
+    # The policy of an excluded bucket is only in the configuration. This one was saved with a byte order mark.
+    cluster.run("bucket create excluded --owner source")
+    excluded_policy = json.dumps({"Statement": [grant, own_grant]}).replace("objects", "excluded")
+    cluster.account.s3.put_bucket_policy(Bucket="excluded", Policy="\ufeff" + excluded_policy)
+    cluster.run(f"{CREATE} --exclude excluded")
+    # A snapshot of one bucket has no access keys.
+    single = "./single --key-file backup.key"
+    cluster.run(f"backup init {single}")
+    cluster.run(f"backup create source/objects {single} --sse-c-key-file customer.key")
     cluster.account.s3.delete_bucket_policy(Bucket="objects")
     restore = f"backup restore {REPOSITORY} source --settings --overwrite --sse-c-key-file customer.key"
-    for command in ["bucket delete inherited", "role delete visitor", "key delete former-owner", "key delete reader"]:
-        cluster.run(command)
+    cluster.run("key delete reader")
     cluster.run("key create reader")
+    # The policies that still name the deleted key are not conflicts.
+    assert cluster.json(restore.replace(" --overwrite", ""))["complete"]
+    for bucket in ["objects", "excluded"]:
+        cluster.account.s3.delete_bucket_policy(Bucket=bucket)
+    for command in ["bucket delete inherited", "role delete visitor", "key delete former-owner"]:
+        cluster.run(command)
     notes = " ".join(cluster.json(restore)["notes"])
     assert '"reader" and its grants are not restored' in notes, notes
     configuration = cluster.run("export")
     assert "inherited" in configuration and "visitor" in configuration, configuration
     # Only the declaration of the new key has the name.
     assert configuration.count("reader") == 1, configuration
-    assert json.loads(cluster.account.s3.get_bucket_policy(Bucket="objects")["Policy"])["Statement"] == [own_grant]
+
+    def statements(bucket: str) -> object:
+        return json.loads(cluster.account.s3.get_bucket_policy(Bucket=bucket)["Policy"])["Statement"]
+
+    assert statements("objects") == [own_grant]
+    assert statements("excluded") == [{**own_grant, "Resource": "arn:aws:s3:::excluded/*"}]
+    cluster.account.s3.delete_bucket_policy(Bucket="objects")
+    notes = " ".join(cluster.json(restore.replace(REPOSITORY, single))["notes"])
+    assert '"reader" with the ID' in notes, notes
+    assert statements("objects") == [own_grant]
 
 
 def run(workspace: Workspace, seed: int = 1) -> None:

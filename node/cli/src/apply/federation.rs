@@ -78,7 +78,7 @@ pub(super) struct CurrentFederation {
     providers: Vec<ProviderReport>,
     /// The names of the providers whose secrets differ from the declared ones.
     other_secrets: BTreeSet<String>,
-    roles: Vec<Role>,
+    pub(super) roles: Vec<Role>,
 }
 
 /// One step of a plan. A change lists the properties that differ.

@@ -9,7 +9,8 @@ use trellis_s3api::settings::exposure::PublicThrough;
 use trellis_s3api::settings::quota::Quota;
 use trellis_store::RightChange;
 
-use super::file::{DeclaredKey, DeclaredState};
+use super::deleted_keys::Omission;
+use super::file::DeclaredState;
 use super::inputs::Inputs;
 use super::plan::{CurrentState, Edit, PlanError, plan};
 use super::{Executor, deleted_keys, read_current_state, read_file};
@@ -36,8 +37,7 @@ pub(crate) struct Declaration {
     /// The part that applies at this stage.
     declared: DeclaredState,
     inputs: Inputs,
-    /// The keys that cannot be restored, because they or their parents were deleted.
-    omitted_keys: Vec<DeclaredKey>,
+    omission: Omission,
 }
 
 impl Declaration {
@@ -49,7 +49,7 @@ impl Declaration {
         restoring_key: &str,
     ) -> Result<Declaration, Failure> {
         let mut complete = read_file(file)?;
-        let omitted_keys = deleted_keys::omit(&mut complete, node, restoring_key).await?;
+        let omission = deleted_keys::omit(&mut complete, node, restoring_key).await?;
         let mut declared = complete.clone();
         if stage == Stage::BeforeObjects {
             declared.postpone_rules();
@@ -81,13 +81,13 @@ impl Declaration {
             complete,
             declared,
             inputs,
-            omitted_keys,
+            omission,
         })
     }
 
     /// A note for each key that is not restored.
     pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
-        self.omitted_keys.iter().map(|key| {
+        self.omission.keys.iter().map(|key| {
             format!(
                 "The key {:?} and its grants are not restored, because it or the key that it depended on was deleted.",
                 key.name_in_cluster()
@@ -103,7 +103,7 @@ impl Declaration {
         }
         let mut steps = plan(&declared, &self.inputs, current)?;
         // A bucket can still list the permission of an omitted key. It has no effect, so it is not a difference.
-        let is_omitted = |id: &String| self.omitted_keys.iter().any(|key| key.id.as_ref() == Some(id));
+        let is_omitted = |id: &String| self.omission.ids.contains(id);
         steps.retain(|step| !matches!(step, Edit::ChangePermission(_, permission) if is_omitted(&permission.key)));
         Ok(steps)
     }
@@ -148,7 +148,8 @@ impl Declaration {
         journal: &Journal,
         overwrites: bool,
     ) -> Result<Vec<(String, String)>, Failure> {
-        let current = read_current_state(node, &self.declared, &self.inputs).await?;
+        let mut current = read_current_state(node, &self.declared, &self.inputs).await?;
+        self.omission.adapt_current(&mut current);
         let mut steps = self.plan(&current)?;
         let mut conflicts = Vec::new();
         match self.stage {

@@ -18,6 +18,8 @@ pub(super) fn without_stale(
     policy_keys: &[String],
     keys: &[KeyReport],
 ) -> (Option<String>, BTreeSet<String>) {
+    // PutBucketPolicy keeps a byte order mark, with which `trellis apply` would take the text for a file name.
+    let policy = policy.trim_start_matches('\u{feff}');
     let parsed = bucket_name(&bucket.name)
         .ok()
         .and_then(|name| Kind::Policy.parse(&name, policy).ok());
