@@ -1,9 +1,11 @@
 //! The space that a repository uses, and the faults of its destination.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use hyper::Method;
+use trellis_locks::Mutex;
 
 use super::MIB;
 use super::disk::{Disk, all_buckets, files};
@@ -98,6 +100,92 @@ async fn prune_stops_the_compaction_that_does_not_fit() {
     disk.create(&source, 8).await;
     assert!(repository.prune(NEWEST, false).await.unwrap().bytes > MIB as u64);
     assert_eq!(disk.restore_all(8).await.0.contents().await, source.contents().await);
+}
+
+/// A repository with three mostly unused packs, whose destination has room for four packs. The next backup needs two more.
+async fn nearly_full_repository() -> (Disk, Store, Store) {
+    let (_, source) = fill(false, 0).await;
+    let provider = Store::with_bucket("provider", false).await;
+    let packs = Mutex::new(BTreeSet::new());
+    let proxy = provider.behind_proxy(move |method, uri| {
+        let mut packs = packs.lock();
+        if method == Method::DELETE {
+            packs.remove(uri);
+        }
+        let is_new_pack = method == Method::PUT && uri.contains("/packs/");
+        let is_full = is_new_pack && packs.len() >= 4;
+        packs.extend((is_new_pack && !is_full).then(|| uri.to_owned()));
+        Fault::Reject(507).only_if(is_full)
+    });
+    let disk = Disk::at(Some(proxy.await)).await;
+    for day in 1..4 {
+        source.put(&format!("deleted-{day}"), &[], &"d".repeat(MIB)).await;
+        source
+            .put(&format!("kept-{day}"), &[], &day.to_string().repeat(1000))
+            .await;
+        let annotation = [("annotation", ""), ("annotationName", "label")];
+        source
+            .send("PUT", &format!("kept-{day}"), &annotation, &[], "cat")
+            .await;
+        disk.create(&source, day).await;
+    }
+    for day in 1..4 {
+        source.send("DELETE", &format!("deleted-{day}"), &[], &[], "").await;
+    }
+    disk.create(&source, 4).await;
+    (disk, source, provider)
+}
+
+async fn add_two_packs(source: &Store) {
+    for key in ["x", "y"] {
+        source.put(key, &[], &key.repeat(4 * MIB)).await;
+    }
+}
+
+#[tokio::test]
+async fn prune_frees_mostly_unused_packs_of_a_full_destination() {
+    let (disk, source, _provider) = nearly_full_repository().await;
+    let repository = disk.repository().await;
+    let saved = source.contents().await;
+    add_two_packs(&source).await;
+    assert!(disk.try_create(&source.profile, 5).await.0.is_none());
+    // An older snapshot still uses the packs, so copies would only take more space.
+    let report = repository
+        .prune(Retention { daily: 2, monthly: 0 }, false)
+        .await
+        .unwrap();
+    assert!(report.notes.concat().contains("keep fewer snapshots"), "{report:#?}");
+    let original = report.kept[1].clone();
+
+    let report = repository.prune(NEWEST, false).await.unwrap();
+    assert!(
+        report.problems.is_empty() && report.bytes > 3 * MIB as u64,
+        "{report:#?}"
+    );
+    let [copy] = report.kept.as_slice() else {
+        panic!("{report:#?}")
+    };
+    assert_eq!((copy.time_ms, copy.objects), (original.time_ms, original.objects));
+    assert!(report.notes.concat().contains(&copy.id.to_string()), "{report:#?}");
+    let (restored, _) = disk.restore_all(4).await;
+    assert_eq!(restored.contents().await, saved);
+    let annotation = [("annotation", ""), ("annotationName", "label")];
+    assert_eq!(restored.text("kept-2", &annotation).await, "cat");
+
+    let (summary, _) = disk.create(&source, 5).await;
+    assert!(summary.added_bytes < 8 * MIB as u64 + 100_000, "{summary:?}");
+    assert_eq!(disk.restore_all(5).await.0.contents().await, source.contents().await);
+}
+
+#[tokio::test]
+async fn prune_does_not_rewrite_a_snapshot_while_a_backup_may_be_running() {
+    let (disk, source, _provider) = nearly_full_repository().await;
+    let repository = disk.repository().await;
+    add_two_packs(&source).await;
+    assert!(disk.abandon(&source, 5, 0, true).await.is_none());
+    assert!(disk.try_create(&source.profile, 5).await.0.is_none());
+    let newest = repository.snapshots().await.unwrap().snapshots.pop().unwrap();
+    assert_eq!(repository.prune(NEWEST, false).await.unwrap().kept, [newest]);
 }
 
 #[tokio::test]

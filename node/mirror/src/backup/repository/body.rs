@@ -65,15 +65,20 @@ impl Run {
     /// Moves the parts of a body that are in retired packs to new ones, and updates its extents. Fails if they are damaged.
     pub(crate) async fn relocate(&self, extents: &mut [Extent]) -> Result<()> {
         for extent in extents.iter_mut().filter(|extent| !self.can_reuse_body(&[**extent])) {
-            let _memory = self.body(extent.length()).await;
-            let mut reader = self.repository().body(&[*extent], 0..extent.length());
-            let mut data = Vec::with_capacity(stored_bytes(extent.length() as usize));
-            while let Some(chunk) = reader.chunk().await? {
-                data.extend_from_slice(&chunk);
-            }
-            self.wait_for_capacity().await?;
-            *extent = self.append(data, Age::Old);
+            *extent = self.copy_extent(*extent).await?;
         }
         Ok(())
+    }
+
+    /// Stores the data of an extent again, in a pack for old data.
+    pub(super) async fn copy_extent(&self, extent: Extent) -> Result<Extent> {
+        let _memory = self.body(extent.length()).await;
+        let mut reader = self.repository().body(&[extent], 0..extent.length());
+        let mut data = Vec::with_capacity(stored_bytes(extent.length() as usize));
+        while let Some(chunk) = reader.chunk().await? {
+            data.extend_from_slice(&chunk);
+        }
+        self.wait_for_capacity().await?;
+        Ok(self.append(data, Age::Old))
     }
 }

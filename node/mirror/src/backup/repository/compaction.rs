@@ -15,17 +15,19 @@ const SPARSE_MIN_BYTES: u64 = 1 << 20;
 
 impl Repository {
     /// Retires the sparse packs whose copies fit, and returns a note if others remain. `freed_bytes` of the inventory have
-    /// been deleted.
+    /// been deleted. If the newest run has failed because the destination `is_full`, the next one needs all of that space.
     pub(super) async fn plan_compaction(
         &self,
         current: &Usages,
         inventory: &Inventory,
         endings: &Endings,
         freed_bytes: u64,
+        is_full: bool,
     ) -> Result<Option<String>> {
         let size = inventory.total_bytes();
         // The other half of the free space is left for new data.
         let mut budget = match self.capacity(endings, size).await? {
+            Some(_) if is_full => 0,
             Some(capacity) => capacity.saturating_add(freed_bytes).saturating_sub(size) / 2,
             None => u64::MAX,
         };
@@ -44,7 +46,7 @@ impl Repository {
         Ok((postponed > 0).then(|| {
             format!(
                 "mostly unused packs stay, because the destination has been full, and may lack the space to replace them \
-                 (packs: {postponed})"
+                 (packs: {postponed}); if backups still fail, keep fewer snapshots, or enlarge the destination"
             )
         }))
     }
@@ -81,7 +83,7 @@ impl Repository {
 
 /// The packs of which the newest snapshot uses less than half. Waiting until older snapshots no longer use the rest would make
 /// every snapshot in between keep the entire pack too.
-fn sparse(current: &Usages, inventory: &Inventory) -> Vec<FileId> {
+pub(super) fn sparse(current: &Usages, inventory: &Inventory) -> Vec<FileId> {
     let is_sparse = |file: &FileId| {
         let usage = current[file];
         let is_mostly_unused = |size| size >= SPARSE_MIN_BYTES && u64::from(usage.bytes) < size / 2;

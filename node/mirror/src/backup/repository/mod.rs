@@ -26,6 +26,7 @@ mod open;
 mod prefix;
 mod prune;
 mod reader;
+mod repack;
 #[cfg(test)]
 mod tests;
 mod writer;

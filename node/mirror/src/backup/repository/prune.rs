@@ -80,6 +80,20 @@ fn unreadable(detail: &str) -> Error {
 impl Repository {
     /// Deletes the snapshots that the retention does not keep, and the files that no snapshot or running backup uses.
     pub async fn prune(&self, retention: Retention, dry_run: bool) -> Result<PruneReport> {
+        let (mut report, was_full) = Box::pin(self.prune_once(retention, dry_run)).await?;
+        if was_full
+            && !dry_run
+            && let Err(error) = Box::pin(self.repack(retention, &mut report)).await
+        {
+            report
+                .notes
+                .push(format!("mostly unused packs could not be freed: {error}"));
+        }
+        Ok(report)
+    }
+
+    /// Also returns whether the newest run has found the destination full.
+    pub(super) async fn prune_once(&self, retention: Retention, dry_run: bool) -> Result<(PruneReport, bool)> {
         self.require_header()?;
         let records = self.records().await?;
         let list = self.summaries(&records).await?;
@@ -154,7 +168,10 @@ impl Repository {
             if let Err(error) = self.retire_damaged(damaged, &inventory).await {
                 report.add_problem(format!("the damaged files could not be marked: {error}"));
             }
-            match self.plan_compaction(&current, &inventory, &endings, report.bytes).await {
+            match self
+                .plan_compaction(&current, &inventory, &endings, report.bytes, is_full)
+                .await
+            {
                 Ok(note) => report.notes.extend(note),
                 Err(error) => report.notes.push(format!(
                     "the marks of mostly unused packs could not be updated: {error}"
@@ -162,7 +179,7 @@ impl Repository {
             }
         }
         report.notes.extend(self.destination.versioning_note().await);
-        Ok(report)
+        Ok((report, is_full))
     }
 
     /// Whether the listing or an earlier check shows that one of these files is damaged.

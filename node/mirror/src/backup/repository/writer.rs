@@ -175,6 +175,15 @@ impl Run {
         file.run == self.0.id || self.0.reserved.get(&file) == Some(&true)
     }
 
+    pub(super) fn id(&self) -> RunId {
+        self.0.id
+    }
+
+    /// Whether a write has failed for lack of space.
+    pub(super) fn is_full(&self) -> bool {
+        self.0.uploads.borrow().is_full
+    }
+
     /// The error of an upload, after which the run cannot finish.
     pub(crate) fn failure(&self) -> Option<Error> {
         self.0.uploads.borrow().failure.clone().map(Error::Other)
@@ -233,7 +242,7 @@ impl Run {
         let state = &*self.0;
         let destination = &state.repository.destination;
         let _ = self.wait_until(|uploads| uploads.in_flight.is_empty()).await;
-        let is_full = state.uploads.borrow().is_full;
+        let is_full = self.is_full();
         // After any other failure of an upload, a further write would only delay the error.
         if state.may_have_snapshot.load(Ordering::Relaxed) || (self.failure().is_some() && !is_full) {
             return;
