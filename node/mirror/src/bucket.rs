@@ -121,9 +121,9 @@ pub(crate) struct Version<'a> {
 }
 
 impl Bucket {
-    /// Reads the state of a bucket, which need not exist.
-    pub(crate) async fn open(client: &Client, name: &str) -> Result<Bucket> {
-        let mut bucket = Bucket {
+    /// A bucket whose state has not been read.
+    pub(crate) fn new(client: &Client, name: &str) -> Bucket {
+        Bucket {
             client: client.clone(),
             name: name.to_owned(),
             exists: false,
@@ -139,7 +139,12 @@ impl Bucket {
             dialect: None,
             server: String::new(),
             unsupported: Mutex::default(),
-        };
+        }
+    }
+
+    /// Reads the state of a bucket, which need not exist.
+    pub(crate) async fn open(client: &Client, name: &str) -> Result<Bucket> {
+        let mut bucket = Bucket::new(client, name);
         let head = bucket.call("HeadBucket", Method::HEAD).header(INSPECT, "true");
         let mut result = client.send(head.clone()).await;
         let rejection = result.as_ref().err().and_then(Error::rejection);

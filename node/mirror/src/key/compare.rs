@@ -83,7 +83,7 @@ impl KeyJob<'_> {
             return Box::pin(self.replace_lost([source, destination], [attributes, copy_attributes], is_current)).await;
         }
         let mut description = job.describe(source, attributes).await?;
-        let may_write_acl = job.has_pending_acl(source) || (job.is_restore() && options.overwrite);
+        let may_write_acl = job.has_pending_acl([source, destination]) || (job.is_restore() && options.overwrite);
         if let Some(grants) = (description.acl).take_if(|grants| is_interim && may_write_acl && !grants.is_empty()) {
             self.delay_grants(original, copy, grants);
         }

@@ -189,7 +189,7 @@ impl Job {
                 let versions = [comparison.source, comparison.destination];
                 let update = self.write_grants(Some(versions), comparison.is_new, grants).await?;
                 if !grants.is_empty() && matches!(update, Update::Unneeded | Update::Done) {
-                    self.settle_acl(comparison.source);
+                    self.settle_acl(versions);
                 }
                 Ok(update)
             }
@@ -213,8 +213,19 @@ impl Job {
         }
     }
 
-    pub(crate) fn has_pending_acl(&self, source: Version<'_>) -> bool {
-        (self.journal.as_ref()).is_some_and(|journal| journal.contains(self.acl_mark(source)))
+    fn withheld_acl_mark<'a>(&'a self, copy: Version<'a>) -> Mark<'a> {
+        Mark::WithheldAcl {
+            bucket: &self.destination.name,
+            key: copy.key,
+            version: &copy.entry.version,
+            modified_ms: copy.entry.modified_ms,
+        }
+    }
+
+    /// Whether a restore has written this copy without its grants.
+    pub(crate) fn has_pending_acl(&self, [source, copy]: [Version<'_>; 2]) -> bool {
+        let marks = [self.acl_mark(source), self.withheld_acl_mark(copy)];
+        (self.journal.iter()).any(|journal| marks.iter().any(|mark| journal.contains(*mark)))
     }
 
     /// Gives the copy of a version the grants that a restore has delayed, unless that copy is current.
@@ -225,7 +236,7 @@ impl Job {
         is_current: bool,
     ) -> Result<()> {
         let update = if self.lacks_restrictions {
-            self.omit_grants()
+            self.omit_grants(Some(versions)).await?
         } else if self.options().dry_run {
             Update::Done
         } else if is_current {
@@ -234,7 +245,7 @@ impl Job {
             self.write_grants(Some(versions), false, grants).await?
         };
         match update {
-            Update::Unneeded | Update::Done => self.settle_acl(source),
+            Update::Unneeded | Update::Done => self.settle_acl(versions),
             Update::Conflict => self.conflict(Some(source.key), Loss::Acls.name()),
             Update::Impossible(detail) => self.lose(Loss::Acls, Some(source.key), detail),
         }
@@ -242,17 +253,35 @@ impl Job {
     }
 
     /// Leaves the restore unfinished, so that its journal lets a rerun add the grants without overwriting anything.
-    fn omit_grants(&self) -> Update {
+    async fn omit_grants(&self, versions: Option<[Version<'_>; 2]>) -> Result<Update> {
+        if let Some((journal, [source, copy])) = self.journal.as_ref().zip(versions)
+            && journal.contains(self.acl_mark(source))
+        {
+            // The rerun can be days later, and must then change only this copy. Only a listing has its exact time.
+            let (listed, _) = Box::pin(self.destination.look_up(copy.key)).await?;
+            if let Some(entry) = listed.iter().find(|entry| entry.version == copy.entry.version) {
+                journal.insert(self.withheld_acl_mark(Version { key: copy.key, entry }));
+            }
+            journal.remove(self.acl_mark(source));
+        }
         let is_gap = !self.options().accepts(Loss::Acls);
         self.gaps.fetch_add(u64::from(is_gap), Ordering::Relaxed);
-        let detail = "the grants are omitted, because the bucket lacks the settings that restricted them; run the restore \
-                      again with --settings, or with --accept-loss bucket-settings to grant the access anyway";
-        Update::Impossible(detail.to_owned())
+        let advice = match is_gap {
+            true => {
+                "run the restore again with --settings, and --overwrite if it has other ones, or with --accept-loss \
+                 bucket-settings to grant the access anyway"
+            }
+            false => "to add them later, run the restore with --settings --overwrite",
+        };
+        Ok(Update::Impossible(format!(
+            "the grants are omitted, because the bucket lacks the settings that restricted them; {advice}"
+        )))
     }
 
-    fn settle_acl(&self, source: Version<'_>) {
-        if let Some(journal) = self.journal.as_ref().filter(|_| self.has_pending_acl(source)) {
+    fn settle_acl(&self, versions @ [source, copy]: [Version<'_>; 2]) {
+        if let Some(journal) = self.journal.as_ref().filter(|_| self.has_pending_acl(versions)) {
             journal.remove(self.acl_mark(source));
+            journal.remove(self.withheld_acl_mark(copy));
         }
     }
 
@@ -289,18 +318,19 @@ impl Job {
         if existing == grants || is_new {
             self.record_copy(subject, present(&existing));
         }
-        if existing == grants {
+        let probe_key = version.map_or(PROBE_KEY, |version| version.key);
+        if existing == grants || Box::pin(self.differs_by_deleted_keys(&existing, &grants, probe_key)).await? {
             return Ok(Update::Unneeded);
         }
         if let Some(obstacle) = reading.obstacle() {
             return Ok(Update::Impossible(obstacle));
         }
-        let is_pending = existing.is_empty() && versions.is_some_and(|[source, _]| self.has_pending_acl(source));
+        let is_pending = existing.is_empty() && versions.is_some_and(|versions| self.has_pending_acl(versions));
         if !is_new && !is_pending && !self.may_replace(subject, present(&existing)) {
             return Ok(Update::Conflict);
         }
         if self.lacks_restrictions && !grants.is_subset(&existing) {
-            return Ok(self.omit_grants());
+            return self.omit_grants(versions).await;
         }
         if self.options().dry_run {
             return Ok(Update::Done);

@@ -39,6 +39,19 @@ impl Job {
         Ok(restorable)
     }
 
+    /// In a restore, whether an ACL has the wanted grants, and otherwise only those of deleted keys, which have no effect.
+    pub(super) async fn differs_by_deleted_keys(&self, existing: &Grants, wanted: &Grants, key: &str) -> Result<bool> {
+        if !self.is_restore() || !wanted.is_subset(existing) {
+            return Ok(false);
+        }
+        for grant in existing.difference(wanted) {
+            if !grant.is_key() || self.has_grantee(&grant.grantee, key).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// S3 cannot look up an ID, but rejects an upload whose ACL names an unknown one.
     async fn has_grantee(&self, id: &str, key: &str) -> Result<bool> {
         let known = self.grantees.tested.lock().get(id).copied();

@@ -133,11 +133,34 @@ async fn snapshot_without_ids_does_not_change_what_a_current_name_refers_to() {
         add_key(&target, "guest", "anna");
         let report = disk.restore(1, Scope::default(), &target, options()).await;
         assert!(
-            has_note(&report, r#"no IDs for the principals {"anna"}"#),
+            has_note(&report, r#"which keys the principals {"anna"}"#),
             "{report:#?}"
         );
         assert_eq!(guest_statuses(&target).await, [200, 403]);
     }
+}
+
+#[tokio::test]
+async fn owner_restores_again_after_importing_the_only_key_that_the_policy_admits() {
+    let (disk, source) = fill(false, 1).await;
+    add_key(&source, "old", "anna");
+    let resources = ["arn:aws:s3:::photos", "arn:aws:s3:::photos/*"];
+    let denial =
+        json!({"Effect": "Deny", "NotPrincipal": {"AWS": ["anna", "source"]}, "Action": "s3:*", "Resource": resources});
+    let text = policy(&[denial]);
+    source.set("", "policy", &text).await;
+    disk.create(&source, 1).await;
+    let (target, report) = disk.restore_all(1).await;
+    assert!(has_note(&report, "has no grant or exemption for it"), "{report:#?}");
+    let report = disk.restore(1, with_settings(), &target, options()).await;
+    assert!(report.failures[0].detail.contains("--overwrite"), "{report:#?}");
+
+    add_key(&target, "old", "anna");
+    add_key(&target, "source", "backup");
+    let overwriting = with(|options| options.overwrite = true);
+    let report = disk.restore(1, with_settings(), &target, overwriting).await;
+    assert!(report.complete, "{report:#?}");
+    assert_eq!(target.text("", &[("policy", "")]).await, text);
 }
 
 #[tokio::test]

@@ -298,6 +298,24 @@ async fn grants_are_restored_only_with_the_settings_that_restricted_them() {
 }
 
 #[tokio::test]
+async fn withheld_grants_are_not_given_to_a_later_upload() {
+    let (disk, source) = fill(true, 0).await;
+    source.put("a", &[("x-amz-acl", "public-read")], "same").await;
+    source.set("", "policy", &policy(&[secrecy()])).await;
+    disk.create(&source, 1).await;
+    let target = Store::with_bucket("source", true).await;
+    let report = disk.restore(1, Scope::default(), &target, options()).await;
+    assert_eq!(losses(&report), ["acls"]);
+    let copy = target.send("HEAD", "a", &[], &[], "").await;
+    let version = [("versionId", copy.header("x-amz-version-id").unwrap())];
+    target.send("DELETE", "a", &version, &[], "").await;
+    target.put("a", &[], "same").await;
+    let report = disk.restore(1, with_settings(), &target, options()).await;
+    assert_eq!(losses(&report), ["conflicts"]);
+    assert_eq!(exposure(&target).await, BTreeSet::new());
+}
+
+#[tokio::test]
 async fn rerun_without_a_journal_passes_the_policy_that_denies_its_key() {
     let (disk, source) = fill(false, 0).await;
     source.put("secret/a", &[], "secret").await;

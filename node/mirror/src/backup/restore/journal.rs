@@ -51,6 +51,17 @@ pub enum Mark<'a> {
         /// The ID of the version in the snapshot.
         version: &'a str,
     },
+    /// A version has been written without its grants, which wait for the bucket's restrictions.
+    WithheldAcl {
+        /// The bucket of the object.
+        bucket: &'a str,
+        /// The key of the object.
+        key: &'a str,
+        /// The ID of the copy.
+        version: &'a str,
+        /// The time of the copy, which distinguishes it from a client's later upload of the same content.
+        modified_ms: u64,
+    },
 }
 
 /// The marks of the restores of one snapshot and scope into one store.
@@ -112,6 +123,15 @@ impl Journal {
             Mark::Acl { bucket, key, version } => {
                 let address = format!("{bucket}/{}/{version}", digest(key));
                 format!("acl-{}", digest(&address))
+            }
+            Mark::WithheldAcl {
+                bucket,
+                key,
+                version,
+                modified_ms,
+            } => {
+                let address = format!("{bucket}/{}/{modified_ms}/{version}", digest(key));
+                format!("withheld-acl-{}", digest(&address))
             }
         }
     }

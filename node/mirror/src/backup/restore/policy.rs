@@ -14,7 +14,7 @@ use super::key_names::{KeyNames, rejected_principal};
 use super::statements::{absent_names, denials, interim, is_denial, only_denials, statements, without};
 use crate::backup::entry::StoredBucket;
 use crate::bucket::{Bucket, Reading};
-use crate::client::Call;
+use crate::client::{Call, Client};
 use crate::error::Result;
 use crate::job::Job;
 use crate::principals;
@@ -31,6 +31,8 @@ pub(super) struct Policy {
     /// The text of `original`, with its spacing and order.
     original_text: Option<String>,
     key_names: KeyNames,
+    /// Whether the destination has reported the IDs of its policy, and so can also confirm those of a new one.
+    has_current_ids: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -93,6 +95,7 @@ impl Policy {
         }
         // If the snapshot has no ID for a name, the name at least keeps the meaning that it has in the bucket's current policy.
         let (_, mut current_ids) = destination.read_policy().await?;
+        let has_current_ids = !current_ids.is_empty();
         let names = original.as_ref().map(principals::names).unwrap_or_default();
         current_ids.retain(|name, _| names.contains(name));
         let ids = key_names.or(KeyNames(current_ids)).0.into_iter();
@@ -103,7 +106,35 @@ impl Policy {
             original: original.and_then(resolve),
             original_text: document.map(|document| with_new_ids(&document.body)),
             key_names,
+            has_current_ids,
         }))
+    }
+
+    /// Exempts the restoring key from a current policy that denies it the whole bucket. A bucket's owner can always do so.
+    /// Returns whether the policy has the exemption now.
+    pub(super) async fn exempt(client: &Client, name: &str) -> Result<bool> {
+        let mut bucket = Bucket::new(client, name);
+        bucket.exists = true;
+        let (Reading::Present(reply, _), key_ids) = bucket.read_policy().await? else {
+            return Ok(false);
+        };
+        let has_current_ids = !key_ids.is_empty();
+        let key_names = KeyNames(key_ids);
+        let existing = serde_json::from_slice(&reply.body)
+            .ok()
+            .map(|policy| key_names.resolve(policy));
+        let current = Policy {
+            wanted: existing.clone(),
+            original: None,
+            original_text: None,
+            key_names,
+            has_current_ids,
+        };
+        if !current.has_denials() || !current.unresolved_names().is_empty() {
+            return Ok(false);
+        }
+        let exempting = interim(existing.as_ref(), None, &client.profile.access_key);
+        Ok(exempting != existing && current.write(&bucket, exempting, existing).await?.is_none())
     }
 
     /// Reads the destination's policy. If the store does not report its IDs, they are assumed to be those of the snapshot.
@@ -210,7 +241,7 @@ impl Policy {
             // A rerun without its journal must read the objects again. If the policy also denies its own replacement, it
             // stays, and the restore proceeds as far as it allows.
             let exempting = interim(self.wanted.as_ref(), None, key);
-            return self.write(job, exempting, existing).await.map(|_| None);
+            return self.write(&job.destination, exempting, existing).await.map(|_| None);
         }
         if is_equal || (self.is_final(existing.as_ref()) && !overwrites) {
             return Ok(None);
@@ -232,16 +263,22 @@ impl Policy {
         if job.options().dry_run && stage != Stage::Final {
             return Ok(None);
         }
-        self.write(job, policy, existing).await
+        self.write(&job.destination, policy, existing).await
     }
 
     /// Writes a policy. A key whose name the destination rejects is named by its ID, and one whose ID it rejects is omitted.
-    async fn write(&self, job: &Job, policy: Option<Value>, existing: Option<Value>) -> Result<Option<Obstacle>> {
-        let destination = &job.destination;
+    async fn write(
+        &self,
+        destination: &Bucket,
+        policy: Option<Value>,
+        existing: Option<Value>,
+    ) -> Result<Option<Obstacle>> {
+        let session = &destination.client.session;
         let ids = policy.as_ref().map(principals::names).unwrap_or_default();
         let all_names = self.key_names.by_id();
         // Only Trellis can confirm a name.
-        let mut names = (destination.is_trellis() && !self.key_names.0.is_empty()).then(|| all_names.clone());
+        let can_confirm = destination.is_trellis() || self.has_current_ids;
+        let mut names = (can_confirm && !self.key_names.0.is_empty()).then(|| all_names.clone());
         let mut unknown = BTreeSet::new();
         loop {
             let has_name = |id: &String| names.as_ref().is_some_and(|names| names.contains_key(id));
@@ -250,7 +287,7 @@ impl Policy {
                 .filter(|id| ids.contains(*id) && !principals::is_valid(id));
             unknown.extend(invalid_ids.filter(|id| !has_name(id)).cloned());
             let remaining = without(policy.clone(), &unknown, &self.key_names);
-            if remaining == existing || job.options().dry_run {
+            if remaining == existing || session.options.dry_run {
                 break;
             }
             let call = match remaining {
@@ -259,7 +296,7 @@ impl Policy {
             };
             let error = match destination.client.send(call).await {
                 Ok(_) => {
-                    self.note_names(job, &(&ids - &unknown), names.as_ref());
+                    self.note_names(destination, &(&ids - &unknown), names.as_ref());
                     break;
                 }
                 Err(error) if !error.is_final_rejection() => return Err(error),
@@ -285,34 +322,40 @@ impl Policy {
                 .get(&id)
                 .map_or(format!("{id:?}"), |name| format!("{name:?} with the ID {id}"));
             let note = format!(
-                "The snapshot's key or role {key} does not exist, so the policy of {bucket} grants it nothing."
+                "The snapshot's key or role {key} does not exist, so the policy of {bucket} has no grant or exemption for it. \
+                 A Deny applies to any key with that name or ID."
             );
-            job.session.note(&note);
+            session.note(&note);
         }
         if policy == self.wanted && policy.is_some() {
-            job.session.count(|counts| counts.settings += 1);
+            session.count(|counts| counts.settings += 1);
         } else if self.wanted.is_none() && policy.is_none() {
             let note = format!("The policy setting of {bucket} is removed, because the snapshot has none.");
-            job.session.note(&note);
+            session.note(&note);
         }
         Ok(None)
     }
 
     /// Reports the principals of a written policy whose names the destination has not confirmed.
-    fn note_names(&self, job: &Job, written: &BTreeSet<String>, confirmed: Option<&BTreeMap<String, String>>) {
-        let bucket = &job.destination.name;
+    fn note_names(
+        &self,
+        destination: &Bucket,
+        written: &BTreeSet<String>,
+        confirmed: Option<&BTreeMap<String, String>>,
+    ) {
+        let (bucket, session) = (&destination.name, &destination.client.session);
         for (id, name) in self.key_names.by_id() {
             if written.contains(&id) && confirmed.is_none_or(|names| !names.contains_key(&id)) {
-                job.session.note(&format!(
+                session.note(&format!(
                     "The policy of {bucket} has the ID {id} instead of the name {name:?}, which may refer to another key."
                 ));
             }
         }
-        let unresolved = written & &self.unresolved_names();
-        if job.destination.is_trellis() && !unresolved.is_empty() {
-            job.session.note(&format!(
-                "The snapshot has no IDs for the principals {unresolved:?} in the policy of {bucket}. Check that no later key \
-                 has taken one of these names, because it would get their permissions."
+        let unresolved = self.unresolved_names();
+        if destination.is_trellis() && !unresolved.is_disjoint(written) {
+            session.note(&format!(
+                "The snapshot does not record which keys the principals {unresolved:?} in the policy of {bucket} referred to. \
+                 Check that no later key has one of them as its name, because it would get those permissions."
             ));
         }
     }

@@ -79,7 +79,18 @@ impl Restore {
     /// Makes a bucket ready for its objects. Returns `None` if an interrupted run has already written them.
     async fn prepare(&self, store: &Store<'_>, name: &str, stored: &StoredBucket) -> Result<Option<Target>> {
         let journal = store.journal;
-        let mut destination = match Bucket::open(&store.s3, name).await {
+        let options = &self.context.session.options;
+        let replaces_policy = self.scope.with_settings && options.overwrite && self.covers_setting(name, POLICY.query);
+        let mut opened = Bucket::open(&store.s3, name).await;
+        if opened.as_ref().is_err_and(|error| error.has_code(&["AccessDenied"]))
+            && replaces_policy
+            && !options.dry_run
+            && !journal.contains(Mark::Finished(name))
+            && Box::pin(Policy::exempt(&store.s3, name)).await?
+        {
+            opened = Bucket::open(&store.s3, name).await;
+        }
+        let mut destination = match opened {
             // Only the final policy denies the restoring key.
             Err(error) if error.has_code(&["AccessDenied"]) && journal.contains(Mark::Finished(name)) => {
                 journal.repeat_findings(name);
@@ -87,7 +98,8 @@ impl Restore {
             }
             Err(error) if error.has_code(&["AccessDenied"]) => {
                 return Err(Error::Other(format!(
-                    "{error}; if the bucket's policy denies this key, restore the bucket with --only and its owner's profile"
+                    "{error}; if the bucket's policy denies this key, restore the bucket with its owner's profile, and with \
+                     --only, --settings and --overwrite"
                 )));
             }
             destination => destination?,
