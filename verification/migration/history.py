@@ -1,6 +1,7 @@
 """Changes a cluster at random between backups, kills and prunes, and compares each snapshot with the state of its time."""
 
 import datetime
+import functools
 import hashlib
 import json
 import random
@@ -8,9 +9,10 @@ import signal
 from collections.abc import Callable
 from typing import Any
 
+import boto3
 import contents
 import snapshot
-from clients import Account, status_of
+from clients import CONFIG, Account, status_of
 from processes import TIMEOUT_S, Workspace, until
 from trellis import Cluster
 
@@ -164,7 +166,7 @@ def assert_restores(source: Cluster, snapshot_id: str, expected: State) -> None:
 
 
 def assert_deleted_keys_cost_only_their_grants(cluster: Cluster) -> None:
-    cluster.run("key create reader")
+    reader = cluster.json("key create reader")
     cluster.run("key create former-owner")
     cluster.run("bucket allow objects --key reader --read")
     cluster.run("bucket create inherited --owner former-owner")
@@ -178,6 +180,8 @@ def assert_deleted_keys_cost_only_their_grants(cluster: Cluster) -> None:
     cluster.run("bucket create excluded --owner source")
     excluded_policy = json.dumps({"Statement": [grant, own_grant]}).replace("objects", "excluded")
     cluster.account.s3.put_bucket_policy(Bucket="excluded", Policy="\ufeff" + excluded_policy)
+    grantees = f'id="{reader["id"]}", uri="http://acs.amazonaws.com/groups/global/AllUsers"'
+    cluster.account.s3.put_object(Bucket="objects", Key="shared", GrantRead=grantees)
     cluster.run(f"{CREATE} --exclude excluded")
     # A snapshot of one bucket has no access keys.
     single = "./single --key-file backup.key"
@@ -187,7 +191,7 @@ def assert_deleted_keys_cost_only_their_grants(cluster: Cluster) -> None:
     restore = f"backup restore {REPOSITORY} source --settings --overwrite --sse-c-key-file customer.key"
     cluster.run("key delete reader")
     cluster.run("key create reader")
-    # The policies that still name the deleted key are not conflicts.
+    # The policies and ACLs that still name the deleted key are not conflicts.
     assert cluster.json(restore.replace(" --overwrite", ""))["complete"]
     for bucket in ["objects", "excluded"]:
         cluster.account.s3.delete_bucket_policy(Bucket=bucket)
@@ -209,6 +213,66 @@ def assert_deleted_keys_cost_only_their_grants(cluster: Cluster) -> None:
     notes = " ".join(cluster.json(restore.replace(REPOSITORY, single))["notes"])
     assert '"reader" with the ID' in notes, notes
     assert statements("objects") == [own_grant]
+
+
+def assume_role(account: Account, role: str) -> Any:
+    """An S3 client with a new session of a role."""
+    settings = {"endpoint_url": account.url, "region_name": account.region, "config": CONFIG}
+    sts = boto3.client("sts", aws_access_key_id=account.key, aws_secret_access_key=account.secret, **settings)
+    session = sts.assume_role(RoleArn=f"arn:aws:iam::000000000000:role/{role}", RoleSessionName="test")["Credentials"]
+    credentials = {"aws_access_key_id": session["AccessKeyId"], "aws_secret_access_key": session["SecretAccessKey"]}
+    return boto3.client("s3", aws_session_token=session["SessionToken"], **credentials, **settings)
+
+
+def assert_roles_keep_their_access(workspace: Workspace) -> None:
+    """A role keeps its grants and its denials, which name it by ID, in a new cluster and after its deletion."""
+    old, new = Cluster(workspace, "old"), Cluster(workspace, "new")
+    for cluster in [old, new]:
+        cluster.account.add_profile(workspace, cluster.name)
+    role_id = old.json("role create editor --trust-key old")["id"]
+    old.account.s3.create_bucket(Bucket="drafts")
+    old.account.s3.put_object(Bucket="drafts", Key="by-acl", GrantRead=f'id="{role_id}"')
+    for key in ["by-policy/open", "by-policy/secret"]:
+        old.account.s3.put_object(Bucket="drafts", Key=key)
+    grant = {"Effect": "Allow", "Principal": {"AWS": role_id}, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::drafts/by-policy/*"}
+    condition = {"StringLike": {"aws:userid": [role_id, f"{role_id}:*"]}}
+    denial = grant | {"Effect": "Deny", "Principal": "*", "Resource": "arn:aws:s3:::drafts/*secret", "Condition": condition}
+    old.account.s3.put_bucket_policy(Bucket="drafts", Policy=json.dumps({"Statement": [grant, denial]}))
+
+    def statuses(s3: Any) -> list[int]:
+        keys = ["by-acl", "by-policy/open", "by-policy/secret"]
+        return [status_of(functools.partial(s3.get_object, Bucket="drafts", Key=key)) for key in keys]
+
+    full, single = (f"./roles-{name} --key-file backup.key" for name in ["full", "single"])
+    for source, repository in [("old", full), ("old/drafts", single)]:
+        old.run(f"backup init {repository}")
+        old.run(f"backup create {source} {repository}")
+    old.run("export roles.toml --secrets")
+    owner = new.account.with_key(old.account.key, old.account.secret)
+    owner.add_profile(workspace, "owner")
+    new.run("apply roles.toml --for-restore")
+    new.run(f"backup restore {single} owner --settings")
+    new.run("apply roles.toml")
+    assert statuses(assume_role(owner, "editor")) == [200, 200, 403]
+    new.destroy()
+
+    # A missing bucket is only an addition.
+    for key in ["by-acl", "by-policy/open", "by-policy/secret"]:
+        old.account.s3.delete_object(Bucket="drafts", Key=key)
+    old.run("bucket delete drafts")
+    old.run(f"backup restore {full} old --settings")
+    old.run("role delete editor")
+    old.run(f"backup restore {full} old --settings --overwrite")
+    assert statuses(assume_role(old.account, "editor")) == [200, 200, 403]
+
+    old.run("role delete editor")
+    key = old.json("key create stranger")
+    old.run("role create editor --trust-key stranger")
+    session = assume_role(old.account.with_key(key["id"], key["secret"]), "editor")
+    old.run(f"backup restore {full} old --settings --overwrite")
+    assert 200 not in statuses(session)
+    assert statuses(assume_role(old.account, "editor")) == [200, 200, 403]
+    old.destroy()
 
 
 def run(workspace: Workspace, seed: int = 1) -> None:
@@ -249,3 +313,5 @@ def run(workspace: Workspace, seed: int = 1) -> None:
     assert source.run("export") == configuration
     source.run(f"backup check {REPOSITORY} --read-data 100")
     assert_deleted_keys_cost_only_their_grants(source)
+    source.destroy()
+    assert_roles_keep_their_access(workspace)

@@ -37,7 +37,7 @@ pub use providers::transport::{Connector, Fetched, Transport};
 pub use providers::{
     Endpoints, NewProvider, Provider, ProviderChange, ProviderReport, ProviderSecret, ProviderSettings, parse_key_set,
 };
-pub use roles::{NewRole, Role, RoleChange, check_role_name};
+pub use roles::{ImportedRole, NewRole, Role, RoleChange, check_role_name};
 pub use sign_in::{SignInChoice, SignInParameters, SignInRequest, SignInSession};
 use snapshot::Snapshot;
 pub use trust::trusted_keys;

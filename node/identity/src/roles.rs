@@ -21,6 +21,7 @@ use crate::{Identity, IdentityError, Provider, arn};
 
 /// As on AWS.
 const NAME_MAX_BYTES: usize = 64;
+const ID_DIGITS: usize = 18;
 
 /// A role: an access key that is used only through temporary credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,6 +78,31 @@ pub struct NewRole {
     /// The groups to join.
     #[serde(default)]
     pub groups: BTreeSet<String>,
+}
+
+/// A request to create a role with the ID that it had in another cluster, so that policies and ACLs with that ID keep their effect.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ImportedRole {
+    /// The ID of the role: `TR` and 18 upper-case hexadecimal digits. It must never have been used in this cluster.
+    pub id: String,
+    /// The other properties of the role.
+    pub role: NewRole,
+}
+
+impl ImportedRole {
+    /// Validates the form of the ID.
+    pub fn new(id: String, role: NewRole) -> Result<ImportedRole, String> {
+        let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'A'..=b'F');
+        match id.strip_prefix("TR") {
+            Some(digits) if digits.len() == ID_DIGITS && digits.bytes().all(is_digit) => Ok(ImportedRole { id, role }),
+            Some(_) | None => Err(format!(
+                "the ID of a role must be TR and {ID_DIGITS} upper-case hexadecimal digits"
+            )),
+        }
+    }
 }
 
 /// A request to change a role. An absent field stays unchanged.
@@ -221,6 +247,16 @@ impl Identity {
 
     /// Creates a role.
     pub async fn create_role(&self, request: NewRole) -> Result<Role, IdentityError> {
+        self.create_role_with_id(None, request).await
+    }
+
+    /// Creates a role with a given ID.
+    pub async fn import_role(&self, request: ImportedRole) -> Result<Role, IdentityError> {
+        let ImportedRole { id, role } = ImportedRole::new(request.id, request.role).map_err(IdentityError::Invalid)?;
+        self.create_role_with_id(Some(AccessKey(id)), role).await
+    }
+
+    async fn create_role_with_id(&self, id: Option<AccessKey>, request: NewRole) -> Result<Role, IdentityError> {
         check_role_name(&request.name).map_err(IdentityError::Invalid)?;
         let max_duration_s = request.max_duration_s.unwrap_or(DURATION_DEFAULT_S);
         check_max_duration(max_duration_s).map_err(IdentityError::Invalid)?;
@@ -250,7 +286,7 @@ impl Identity {
         };
         let result = self
             .store()
-            .create_role_with(&request.name, rights, attachments, data.to_json())
+            .create_role_with_id(id, &request.name, rights, attachments, data.to_json())
             .await;
         self.0.roles.invalidate();
         Ok(Role::changed(result?))

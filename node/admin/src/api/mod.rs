@@ -157,6 +157,7 @@ pub(crate) async fn route(
         (Method::POST, ["v1", "keys", "import"]) => import(context, parse_body(body)?).await,
         (Method::POST, ["v1", "keys", "import", "check"]) => check_import(context, parse_body(body)?).await,
         (Method::POST, ["v1", "keys", "import", "bucket"]) => import_for_bucket(context, parse_body(body)?).await,
+        (Method::POST, ["v1", "keys", "import", "role"]) => reply(identity.import_role(parse_body(body)?).await),
         (Method::POST, ["v1", "keys", id, "expiry"]) => {
             let KeyExpiry { expires_ms } = parse_body(body)?;
             let id = resolve_key_id(context, id).await?;

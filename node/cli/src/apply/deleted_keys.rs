@@ -150,16 +150,22 @@ async fn find_deleted(
     }
     let mut deleted = BTreeSet::new();
     for id in absent {
-        let check = ImportCheck {
-            id: id.clone(),
-            secret: PROBE_SECRET.to_owned(),
-        };
-        let result: Result<ImportState, ClientError> = node.post("/v1/keys/import/check", &check).await;
-        if matches!(&result, Err(ClientError::Refused(error)) if error.status == StatusCode::CONFLICT) {
-            deleted.insert(check.id);
-        } else {
-            result?;
+        if is_deleted(id, node).await? {
+            deleted.insert(id.clone());
         }
     }
     Ok(deleted)
+}
+
+/// Whether an ID that no existing key or role has belongs to a deleted one.
+pub(crate) async fn is_deleted(id: &str, node: &mut Client) -> Result<bool, ClientError> {
+    let check = ImportCheck {
+        id: id.to_owned(),
+        secret: PROBE_SECRET.to_owned(),
+    };
+    let result: Result<ImportState, ClientError> = node.post("/v1/keys/import/check", &check).await;
+    match result {
+        Err(ClientError::Refused(error)) if error.status == StatusCode::CONFLICT => Ok(true),
+        result => result.map(|_| false),
+    }
 }

@@ -80,7 +80,7 @@ pub(super) fn plan(
 /// Whether the stored policy matches the declared one. A policy's key names are resolved to key IDs when it is set, so
 /// the policy also differs if a name now refers to another key.
 fn is_same_policy(policy: &Document, keys: &BTreeSet<String>, stored_documents: &BucketDocuments) -> bool {
-    let json = |text: &str| serde_json::from_str::<Value>(text).ok();
+    let json = |text: &str| serde_json::from_str::<Value>(text.trim_start_matches('\u{feff}')).ok();
     stored_documents.documents.policy.as_deref().and_then(json) == json(&policy.text)
         && stored_documents.policy_keys.iter().eq(keys)
 }

@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use hyper::StatusCode;
 use serde::Deserialize;
 use trellis_admin::{Client, ClientError};
 use trellis_identity::{
-    NewProvider, NewRole, ProviderChange, ProviderReport, ProviderSecret, Role, RoleChange, arn, trusted_keys,
+    ImportedRole, NewProvider, NewRole, ProviderChange, ProviderReport, ProviderSecret, Role, RoleChange, arn,
+    trusted_keys,
 };
 use trellis_store::KeySummary;
 
@@ -20,6 +22,7 @@ use super::plan::{CurrentState, PlanError, check_unique, rejected};
 use super::policies::{check_groups, is_same_json};
 use crate::credentials::provider::{self, Overlay, print_warnings, read_secret, read_text};
 use crate::credentials::role;
+use crate::terminal::output::note;
 use crate::transfer::identity::without_principals;
 
 /// An OpenID Connect provider. An empty string or list removes a setting.
@@ -50,7 +53,9 @@ pub(super) struct DeclaredProvider {
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct DeclaredRole {
-    name: String,
+    pub(super) name: String,
+    /// The ID that the role gets if it is created.
+    pub(super) id: Option<String>,
     trust_policy: DocumentSource,
     max_duration_s: Option<u64>,
     #[serde(alias = "creates_buckets")]
@@ -87,6 +92,7 @@ pub(super) enum FederationEdit {
     AddProvider(NewProvider),
     ChangeProvider(String, ProviderChange, Vec<&'static str>),
     CreateRole(NewRole),
+    ImportRole(ImportedRole),
     ChangeRole(String, RoleChange, Vec<&'static str>),
 }
 
@@ -96,6 +102,7 @@ impl DeclaredRole {
         DeclaredKey {
             name: self.name.clone(),
             is_role: true,
+            role_id: self.id.clone(),
             policies: self.policies.clone(),
             groups: self.groups.clone(),
             inline: self.inline.clone(),
@@ -287,6 +294,11 @@ fn plan_role(
     };
     let request = role::new_role(role.name.clone(), change.clone());
     request.validate()?;
+    let imported = role
+        .id
+        .clone()
+        .map(|id| ImportedRole::new(id, request.clone()))
+        .transpose()?;
     let keys = resolve_keys(&trust_policy, declared, &current.keys)?;
     let Some(existing) = current.federation.roles.iter().find(|other| other.name == role.name) else {
         return match current
@@ -295,7 +307,9 @@ fn plan_role(
             .any(|key| key.id == role.name || key.has_global_name(&role.name))
         {
             true => Err("an access key has that name; choose another name".to_owned()),
-            false => Ok(Some(FederationEdit::CreateRole(request))),
+            false => Ok(Some(
+                imported.map_or(FederationEdit::CreateRole(request), FederationEdit::ImportRole),
+            )),
         };
     };
     // The same text must be set again if a name in it now refers to another key.
@@ -355,9 +369,27 @@ impl FederationEdit {
                 print_warnings(node, &changed).await;
             }
             FederationEdit::CreateRole(request) => role::warn(&node.post("/v1/roles", request).await?),
+            FederationEdit::ImportRole(request) => role::warn(&import_role(node, request).await?),
             FederationEdit::ChangeRole(name, change, _) => role::warn(&node.post(&role::path(name), change).await?),
         }
         Ok(())
+    }
+}
+
+/// Creates a role, with a new ID if the declared one was deleted, or if the node is too old to accept it.
+async fn import_role(node: &mut Client, request: &ImportedRole) -> Result<Role, ClientError> {
+    match node.post("/v1/keys/import/role", request).await {
+        Err(ClientError::Refused(error))
+            if error.status == StatusCode::CONFLICT || error.status == StatusCode::NOT_FOUND =>
+        {
+            let role: Role = node.post("/v1/roles", &request.role).await?;
+            note(format!(
+                "warning: the role {} has the ID {} instead of {}; change that ID in the file and in any policy",
+                role.name, role.id, request.id
+            ));
+            Ok(role)
+        }
+        result => result,
     }
 }
 
@@ -368,7 +400,7 @@ impl fmt::Display for FederationEdit {
             FederationEdit::ChangeProvider(name, _, differences) => {
                 write!(f, "~ provider {name}: {}", differences.join(", "))
             }
-            FederationEdit::CreateRole(new) => {
+            FederationEdit::CreateRole(new) | FederationEdit::ImportRole(ImportedRole { role: new, .. }) => {
                 write!(f, "+ role {}{}", new.name, if new.operator { ", operator" } else { "" })
             }
             FederationEdit::ChangeRole(name, _, differences) => write!(f, "~ role {name}: {}", differences.join(", ")),

@@ -70,7 +70,8 @@ impl DeclaredState {
 
     /// The declared key with this ID or, failing that, the only one with this global name.
     pub(super) fn find_key(&self, id_or_name: &str) -> Option<&DeclaredKey> {
-        let by_id = self.key.iter().find(|key| key.id.as_deref() == Some(id_or_name));
+        let has_id = |key: &&DeclaredKey| key.id.as_deref().or(key.role_id.as_deref()) == Some(id_or_name);
+        let by_id = self.key.iter().find(has_id);
         let has_name = |key: &&DeclaredKey| key.bucket.is_none() && key.name_in_cluster() == id_or_name;
         let mut by_name = self.key.iter().filter(has_name);
         by_id.or_else(|| by_name.next().filter(|_| by_name.next().is_none()))
@@ -80,6 +81,16 @@ impl DeclaredState {
     pub(super) fn has_bucket_key(&self, bucket: &str, name: &str) -> bool {
         let is_match = |key: &DeclaredKey| key.bucket.as_deref() == Some(bucket) && key.name_in_cluster() == name;
         self.key.iter().any(is_match)
+    }
+
+    /// Declares the ID of the role with this name.
+    pub(super) fn set_role_id(&mut self, name: &str, id: &str) {
+        for role in self.role.iter_mut().filter(|role| role.name == name) {
+            role.id = Some(id.to_owned());
+        }
+        for key in self.key.iter_mut().filter(|key| key.is_role && key.name == name) {
+            key.role_id = Some(id.to_owned());
+        }
     }
 
     /// Leaves out the settings that would expire, lock or reject objects while they are restored.
@@ -101,6 +112,9 @@ impl DeclaredState {
 pub(super) struct DeclaredKey {
     #[serde(skip)]
     pub(super) is_role: bool,
+    /// The declared ID of a role, which is nevertheless identified by its name.
+    #[serde(skip)]
+    pub(super) role_id: Option<String>,
     /// Unique within the file. For a key that is identified by its ID, this is the ID.
     pub(super) name: String,
     /// The declared name of a key that is identified by its ID.

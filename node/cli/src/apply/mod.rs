@@ -3,7 +3,7 @@
 //! The command reads the current state, plans and validates all edits, and only then executes them.
 
 mod consistency;
-mod deleted_keys;
+pub(crate) mod deleted_keys;
 mod diff;
 mod documents;
 mod federation;

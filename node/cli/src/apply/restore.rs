@@ -1,8 +1,10 @@
 //! Applies the configuration in a snapshot, for `trellis backup restore --settings`.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use trellis_admin::{Client, NewRight};
+use trellis_identity::{Role, RoleChange};
 use trellis_mirror::backup::{Journal, Mark, Restore};
 use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::exposure::PublicThrough;
@@ -10,10 +12,12 @@ use trellis_s3api::settings::quota::Quota;
 use trellis_store::RightChange;
 
 use super::deleted_keys::Omission;
+use super::federation::FederationEdit;
 use super::file::DeclaredState;
 use super::inputs::Inputs;
 use super::plan::{CurrentState, Edit, PlanError, plan};
 use super::{Executor, deleted_keys, read_current_state, read_file};
+use crate::credentials::role;
 use crate::mirror::Failure;
 use crate::terminal::output::note;
 
@@ -41,14 +45,19 @@ pub(crate) struct Declaration {
 }
 
 impl Declaration {
+    /// `role_ids` has the IDs for the roles that are created, by their names.
     pub(crate) async fn read(
         file: &Path,
         restore: &Restore,
+        role_ids: &BTreeMap<String, String>,
         stage: Stage,
         node: &mut Client,
         restoring_key: &str,
     ) -> Result<Declaration, Failure> {
         let mut complete = read_file(file)?;
+        for (name, id) in role_ids {
+            complete.set_role_id(name, id);
+        }
         let omission = deleted_keys::omit(&mut complete, node, restoring_key).await?;
         let mut declared = complete.clone();
         if stage == Stage::BeforeObjects {
@@ -108,11 +117,16 @@ impl Declaration {
         Ok(steps)
     }
 
-    /// Whether the cluster already has some of the keys or buckets.
-    fn overlaps(&self, current: &CurrentState) -> bool {
-        let is_declared = |name: &str| self.declared.bucket.iter().any(|bucket| bucket.name == name);
-        current.keys.iter().any(|key| self.declared.find_key(&key.id).is_some())
-            || current.buckets.iter().any(|bucket| is_declared(&bucket.name))
+    /// Whether the steps could undo later changes, because the cluster already has some of the keys or buckets.
+    fn needs_overwrite(&self, steps: &[Edit], current: &CurrentState, journal: &Journal) -> bool {
+        let exists = |name: &String| current.buckets.iter().any(|bucket| bucket.name == *name);
+        let overlaps = current.keys.iter().any(|key| self.declared.find_key(&key.id).is_some())
+            || self.declared.bucket.iter().any(|bucket| exists(&bucket.name));
+        // The grants of a bucket that an interrupted run has created are only postponed.
+        let is_postponed = |step, name| journal.contains(Mark::Created(name)) && self.is_premature(step, current);
+        let is_addition =
+            |step| Edit::bucket(step).is_some_and(|name| !exists(name) || is_postponed(step, name.as_str()));
+        overlaps && !journal.contains(Mark::Configuration) && !steps.iter().all(is_addition)
     }
 
     /// Whether a step gives access to existing objects, which a policy that is not in place yet may restrict.
@@ -154,11 +168,7 @@ impl Declaration {
         let mut conflicts = Vec::new();
         match self.stage {
             Stage::BeforeObjects => {
-                let is_resumed = journal.contains(Mark::Configuration);
-                // The grants of a bucket that an interrupted run has created are only postponed.
-                let is_created = |step: &Edit| step.bucket().is_some_and(|name| journal.contains(Mark::Created(name)));
-                let is_postponed = |step: &Edit| is_created(step) && self.is_premature(step, &current);
-                if !overwrites && !is_resumed && self.overlaps(&current) && !steps.iter().all(is_postponed) {
+                if !overwrites && self.needs_overwrite(&steps, &current, journal) {
                     let advice = "review the changes with --dry-run, and add --overwrite";
                     return Err(format!("the cluster has some of them in another state; {advice}").into());
                 }
@@ -168,6 +178,9 @@ impl Declaration {
             Stage::AfterObjects if !overwrites => {
                 let changes = steps.extract_if(.., |step| !only_adds(step, &current, journal));
                 conflicts.extend(changes.map(|step| (step.bucket().cloned().unwrap_or_default(), step.to_string())));
+            }
+            Stage::DryRun if !overwrites && self.needs_overwrite(&steps, &current, journal) => {
+                note("note: some of these changes may undo later ones, and are made only with --overwrite");
             }
             Stage::AfterObjects | Stage::DryRun => {}
         }
@@ -188,10 +201,13 @@ impl Declaration {
                 if let Edit::CreateBucket(bucket) = &step {
                     journal.insert(Mark::Created(&bucket.name));
                 }
+                // The first call covers an interruption, and the second a session that has started in between.
+                end_sessions(&step, executor.node).await?;
                 executor
                     .execute(&step)
                     .await
                     .map_err(|error| format!("{step}: {error}"))?;
+                end_sessions(&step, executor.node).await?;
             }
             note(step);
         }
@@ -204,6 +220,22 @@ impl Declaration {
         }
         Ok(conflicts)
     }
+}
+
+/// Ends the sessions of a role whose trust policy the step replaces, because they must not get the restored permissions.
+async fn end_sessions(step: &Edit, node: &mut Client) -> Result<(), Failure> {
+    if let Edit::Federation(edit) = step
+        && let FederationEdit::ChangeRole(
+            name,
+            RoleChange {
+                trust_policy: Some(_), ..
+            },
+            _,
+        ) = &**edit
+    {
+        let _: Role = node.post(&format!("{}/revoke", role::path(name)), &()).await?;
+    }
+    Ok(())
 }
 
 /// Whether a step completes a bucket that the restore has created, or adds a missing setting to another one.

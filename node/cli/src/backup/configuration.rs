@@ -6,13 +6,15 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Component, Path};
 
 use trellis_admin::{BucketDocuments, BucketSummary, Client};
-use trellis_env::secret_file;
+use trellis_env::{Env, secret_file};
 use trellis_identity::Role;
 use trellis_mirror::Profile;
 use trellis_mirror::backup::{Backup, Configuration, ExportedKey, Journal, Restore, Source};
+use trellis_s3api::object::hex;
 use trellis_store::KeySummary;
 
 use crate::CliResult;
+use crate::apply::deleted_keys::is_deleted;
 use crate::apply::restore::{Declaration, Stage};
 use crate::mirror::Failure;
 use crate::terminal::admin::AdminArgs;
@@ -106,36 +108,59 @@ impl Target<'_> {
     pub(super) async fn apply(&self, restore: &Restore, stage: Stage) -> Result<BTreeMap<String, String>, String> {
         let steps = async {
             let mut node = connect(&self.profile.access_key).await??;
-            let mut replaced_roles = restore.roles().clone();
-            let current_roles = roles(&mut node).await?;
-            replaced_roles.retain(|id, _| !current_roles.contains_key(id));
-            // A policy can name a role that does not exist yet only by its name.
+            if restore.roles().is_empty() && !tables(restore.configuration(), "role").is_empty() {
+                self.backup.note(
+                    "The snapshot does not record the IDs of its roles, so a role that is created again gets a new one. Correct \
+                     any policy or ACL that has an old ID; `trellis bucket show` lists each Deny that can no longer match.",
+                );
+            }
+            let role_ids = plan_role_ids(restore, &mut node).await?;
             let mut files = restore.configuration().clone();
             if let Some(export) = files.get_mut(EXPORT_FILE) {
-                for (id, name) in &replaced_roles {
-                    *export = export.replace(id, name);
+                for (old_id, name) in restore.roles() {
+                    *export = export.replace(old_id, &role_ids[name]);
                 }
             }
             let directory = tempfile::tempdir()?;
             write(&files, directory.path())?;
             let file = directory.path().join(EXPORT_FILE);
-            let declaration = Declaration::read(&file, restore, stage, &mut node, &self.profile.access_key).await?;
+            let key = &self.profile.access_key;
+            let declaration = Declaration::read(&file, restore, &role_ids, stage, &mut node, key).await?;
             directory.close()?;
             declaration.notes().for_each(|note| self.backup.note(&note));
             for (bucket, step) in declaration.apply(&mut node, self.journal, self.overwrites).await? {
                 self.backup.conflict(&bucket, format!("not applied: {step}"));
             }
             let current_roles = roles(&mut node).await?;
-            let new_id = |(old_id, name): (String, String)| {
-                let (id, _) = current_roles.iter().find(|(_, current)| **current == name)?;
-                Some((old_id, id.clone()))
+            let new_id = |(old_id, name): (&String, &String)| {
+                let (id, _) = current_roles.iter().find(|(_, current)| *current == name)?;
+                (id != old_id).then(|| (old_id.clone(), id.clone()))
             };
-            Ok::<_, Failure>(replaced_roles.into_iter().filter_map(new_id).collect())
+            Ok::<_, Failure>(restore.roles().iter().filter_map(new_id).collect())
         };
         steps
             .await
             .map_err(|error| format!("cannot restore the access keys, policies and permissions: {error}"))
     }
+}
+
+/// The IDs that the snapshot's roles have or will have, by their names. A role keeps its ID, unless this cluster has deleted it.
+async fn plan_role_ids(restore: &Restore, node: &mut Client) -> Result<BTreeMap<String, String>, Failure> {
+    let current_roles = roles(node).await?;
+    let mut ids = BTreeMap::new();
+    for (old_id, name) in restore.roles() {
+        let id = match current_roles.iter().find(|(_, current)| *current == name) {
+            Some((id, _)) => id.clone(),
+            None if is_deleted(old_id, node).await? => {
+                let mut random = [0; 9];
+                Env::real().random.fill(&mut random);
+                format!("TR{}", hex(&random).to_uppercase())
+            }
+            None => old_id.clone(),
+        };
+        ids.insert(name.clone(), id);
+    }
+    Ok(ids)
 }
 
 /// Writes the files so that only their owner can read them.

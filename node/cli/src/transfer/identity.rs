@@ -92,6 +92,7 @@ pub(super) async fn add_roles(
         };
         let mut table = Table::new("[[role]]");
         table.set("name", report.key.name.as_str());
+        table.set("id", role.id.as_str());
         table.set("trust_policy", trust_policy(role, keys, description));
         table.set("max_duration_s", role.max_duration_s);
         table

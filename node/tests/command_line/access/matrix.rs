@@ -175,6 +175,7 @@ pub(super) const ADMIN_ROUTES: &[Rule] = &[
         "POST /v1/keys/import",
         "POST /v1/keys/import/check",
         "POST /v1/keys/import/bucket",
+        "POST /v1/keys/import/role",
         "POST /v1/keys/{key}/expiry",
         "POST /v1/keys/{key}/import-secret",
         "DELETE /v1/keys/{key}",

@@ -6,8 +6,8 @@ use trellis_cluster::bandwidth::limit::BandwidthLimits;
 use trellis_cluster::events::{DroppedEvents, QueuedEvent, WebhookQueue};
 use trellis_cluster::{LossReport, WorkerReport};
 use trellis_identity::{
-    NewProvider, NewRole, ProviderChange, ProviderReport, Role, RoleChange, SignInChoice, SignInParameters,
-    SignInRequest, SignInSession, TokenTest, TokenTestReport,
+    ImportedRole, NewProvider, NewRole, ProviderChange, ProviderReport, Role, RoleChange, SignInChoice,
+    SignInParameters, SignInRequest, SignInSession, TokenTest, TokenTestReport,
 };
 use trellis_store::access::identity::Attachments;
 use trellis_store::{KeyReport, KeySummary, RestorePage, RestoreRequest, SecretSummary, ShardReport};
@@ -82,6 +82,7 @@ fn access() -> Vec<Route> {
         post::<KeySecret>("/v1/keys", "Create an access key").body::<NewKeyName>(),
         post::<String>("/v1/keys/import", "Import an access key and return its ID").body::<NewImportedKey>(),
         post::<String>("/v1/keys/import/bucket", "Import an access key for one bucket").body::<ImportedBucketKey>(),
+        post::<Role>("/v1/keys/import/role", "Create a role with a given ID").body::<ImportedRole>(),
         post::<KeySummary>("/v1/keys/{key}/expiry", "Set the expiry of an access key to a time").body::<KeyExpiry>(),
         get::<Vec<KeyReport>>(
             "/v1/export/keys",

@@ -4,6 +4,7 @@
 use serde_json::Value;
 use trellis_cluster::SINCE_IDENTITY;
 use trellis_env::boxed;
+use trellis_s3api::bucket::AccessKey;
 use trellis_s3api::error::StoreError;
 use trellis_spec::row::Blob;
 
@@ -11,7 +12,7 @@ use super::{Attachments, IdentityError, check_name, concurrent_change};
 use crate::access::keys::row::{DESCRIPTION, KeyRow};
 use crate::access::keys::{stored_rights, summary};
 use crate::common::support::require_format;
-use crate::{ClusterStore, KeyError, KeyRights, KeySummary, Provenance};
+use crate::{ClusterStore, ImportOutcome, KeyError, KeyRights, KeySummary, Provenance};
 
 /// A role, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,7 +46,6 @@ impl ClusterStore {
     }
 
     /// Creates a role with its policies, in one write. No other role may have its name.
-    #[boxed]
     pub async fn create_role_with(
         &self,
         name: &str,
@@ -53,18 +53,41 @@ impl ClusterStore {
         attachments: Attachments,
         data: Value,
     ) -> Result<Role, IdentityError> {
+        self.create_role_with_id(None, name, rights, attachments, data).await
+    }
+
+    /// Like [`Self::create_role_with`]. The role gets `id` if that is given, which must never have been used.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn create_role_with_id(
+        &self,
+        id: Option<AccessKey>,
+        name: &str,
+        rights: KeyRights,
+        attachments: Attachments,
+        data: Value,
+    ) -> Result<Role, IdentityError> {
         check_name("role", name)?;
         self.check_attachments(&Attachments::default(), &attachments).await?;
-        let conflict = |problem| IdentityError::Conflict(format!("a role named {name} {problem}"));
+        let conflict = |problem: &str| IdentityError::Conflict(format!("a role named {name} {problem}"));
         if self.role_named(name).await?.is_some() {
             return Err(conflict("already exists; choose another name"));
         }
         require_format(&self.coordinator, SINCE_IDENTITY).await?;
         let keys = &self.access_keys;
-        let id = keys
-            .create_row(name, rights, Provenance::default(), Some((data, attachments)))
-            .await?
-            .id;
+        let role = (data, attachments);
+        let id = match id {
+            None => {
+                keys.create_row(name, rights, Provenance::default(), Some(role))
+                    .await?
+                    .id
+            }
+            Some(id) if keys.import_role_row(&id, name, rights, role).await? == ImportOutcome::Created => id,
+            Some(id) => {
+                let problem = format!("cannot have the ID {}, which has been used before", id.as_str());
+                return Err(conflict(&problem));
+            }
+        };
         // Of two concurrent creations, at least one finds the other here, and undoes its own.
         let mut namesakes = self.roles().await?;
         namesakes.retain(|role| role.key.name == name);

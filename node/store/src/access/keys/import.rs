@@ -9,6 +9,7 @@ use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Address, Guard, Swap};
 
 use super::{AccessKeys, ImportOutcome, KeyError, KeyRights, KeyRow, KeySummary, NewKey, Provenance};
+use crate::access::identity::Attachments;
 use crate::common::support::{CoordinatorExt, require_format};
 use crate::{ClusterStore, read_failed, write_failed};
 
@@ -34,25 +35,54 @@ impl AccessKeys {
             return Ok(ImportOutcome::Known);
         }
         let generation = self.import_generation(new_key.id.as_str(), &new_key.secret).await?;
-        let target = Target::of(Address::access_key(new_key.id.as_str()));
         let parent = provenance.parent.clone();
+        let row = self.new_row(name, (new_key, generation), rights, provenance);
+        let outcome = self.write_if_absent(&new_key.id, row).await?;
+        if let Some(parent) = parent.filter(|_| outcome == ImportOutcome::Created) {
+            self.hide_children(&parent).await?;
+        }
+        Ok(outcome)
+    }
+
+    /// Writes the row of a role with this ID, unless the ID was ever used.
+    pub(crate) async fn import_role_row(
+        &self,
+        id: &AccessKey,
+        name: &str,
+        rights: KeyRights,
+        (data, attachments): (serde_json::Value, Attachments),
+    ) -> Result<ImportOutcome, KeyError> {
+        if self.is_key_id_used(id).await? {
+            return Ok(ImportOutcome::Known);
+        }
+        // With a new secret, no session of the original role is valid.
+        let new_key = NewKey {
+            id: id.clone(),
+            secret: self.fresh_secret(),
+        };
+        let generation = self.wrapping.keychain().generation();
+        let row = KeyRow {
+            role: Some(data),
+            attachments,
+            ..self.new_row(name, (&new_key, generation), rights, Provenance::default())
+        };
+        self.write_if_absent(id, row).await
+    }
+
+    async fn write_if_absent(&self, id: &AccessKey, row: KeyRow) -> Result<ImportOutcome, KeyError> {
+        let target = Target::of(Address::access_key(id.as_str()));
         let swap = Swap {
             guard: Guard::Absent,
-            content: Content::Value(self.new_row(name, (new_key, generation), rights, provenance).write()),
+            content: Content::Value(row.write()),
         };
         let swap_result = self
             .coordinator
             .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
             .await;
-        match swap_result.map_err(write_failed)? {
-            Swapped::Written(_) => {
-                if let Some(parent) = parent {
-                    self.hide_children(&parent).await?;
-                }
-                Ok(ImportOutcome::Created)
-            }
-            Swapped::Refused(_) => Ok(ImportOutcome::Known),
-        }
+        Ok(match swap_result.map_err(write_failed)? {
+            Swapped::Written(_) => ImportOutcome::Created,
+            Swapped::Refused(_) => ImportOutcome::Known,
+        })
     }
 
     /// Whether an access key with this ID exists or was deleted.
