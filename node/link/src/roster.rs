@@ -365,12 +365,15 @@ impl Peer {
         *self.conflict.lock() = None;
     }
 
-    /// Closes the connection of a lane if it has received nothing for this long.
-    pub(crate) fn close_if_silent(&self, lane: Lane, limit: Duration) {
+    /// Closes the connection of a lane if it has received nothing for this long, and returns whether it did.
+    pub(crate) fn close_if_silent(&self, lane: Lane, limit: Duration) -> bool {
         let slot = self.slot(lane);
-        if matches!(&slot.state, SlotState::Connected(calling, _) if calling.connection.silence() >= limit) {
+        let is_silent =
+            matches!(&slot.state, SlotState::Connected(calling, _) if calling.connection.silence() >= limit);
+        if is_silent {
             slot.stop.cancel();
         }
+        is_silent
     }
 
     pub(crate) fn set_lost(&self, lane: Lane) {

@@ -63,8 +63,7 @@ impl Connection {
         loop {
             let last_received_us = self.last_received_us.load(Ordering::Relaxed);
             let peer_bytes = self.remote.meters.received.total_bytes();
-            let number = self.now_us();
-            self.queue.push(|waiting| waiting.ping = Some(number));
+            self.ping();
             self.env.clock.sleep(self.beat()).await;
             if self.last_received_us.load(Ordering::Relaxed) == last_received_us {
                 silent_beats += 1;
@@ -82,6 +81,12 @@ impl Connection {
                 return CloseReason::Silent(self.silence());
             }
         }
+    }
+
+    /// Queues a ping, to which the peer always replies.
+    pub(crate) fn ping(&self) {
+        let number = self.now_us();
+        self.queue.push(|waiting| waiting.ping = Some(number));
     }
 
     /// Signals that a request is being sent or received. Does nothing unless `side` is this end of the connection.

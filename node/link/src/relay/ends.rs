@@ -88,7 +88,31 @@ pub(super) async fn dial_back(shared: Arc<Shared>, relay: PeerId, circuit: u64) 
     };
     let serving = listening::serve(Arc::clone(&shared), peer, lane, Origin::Relayed, session);
     shared.env.spawner.spawn("answer", Box::pin(serving));
+    let probing = probe_other_relay(Arc::clone(&shared), peer, relay);
+    shared.env.spawner.spawn("relay probe", Box::pin(probing));
     Ok(())
+}
+
+/// Checks the control connection to a peer that has just connected through another relay, probably because the old one failed.
+///
+/// The heartbeat would be too late. It allows a long silence while the peer is sending on another connection, but the peer's
+/// requests are served only after a greeting on this one.
+async fn probe_other_relay(shared: Arc<Shared>, peer: PeerId, relay: PeerId) {
+    let uses_other_relay = |peer: &Arc<Peer>| peer.relay(Lane::Control).is_some_and(|own| own != relay);
+    let Some(peer) = shared.roster.get(peer).filter(uses_other_relay) else {
+        return;
+    };
+    if let Some(calling) = peer.calling(Lane::Control) {
+        calling.connection.ping();
+    }
+    let limit = Duration::from_millis(shared.timing.peer_silence_ms / 2);
+    shared.env.clock.sleep(limit).await;
+    for lane in [Lane::Control, Lane::Bulk] {
+        // An idle bulk connection is always silent, so it is closed only with the control connection.
+        if !peer.close_if_silent(lane, limit) {
+            return;
+        }
+    }
 }
 
 async fn open_leg(shared: &Shared, relay: PeerId, leg: &Leg) -> Result<Session, HandshakeError> {
