@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use hyper::Method;
+use tokio::sync::Notify;
 use trellis_locks::Mutex;
 
 use super::MIB;
@@ -103,7 +104,8 @@ async fn prune_stops_the_compaction_that_does_not_fit() {
 }
 
 /// A repository with three mostly unused packs, whose destination has room for four packs. The next backup needs two more.
-async fn nearly_full_repository() -> (Disk, Store, Store) {
+/// Each upload of a pack notifies `uploads`.
+async fn nearly_full_repository(uploads: Arc<Notify>) -> (Disk, Store, Store) {
     let (_, source) = fill(false, 0).await;
     let provider = Store::with_bucket("provider", false).await;
     let packs = Mutex::new(BTreeSet::new());
@@ -115,6 +117,9 @@ async fn nearly_full_repository() -> (Disk, Store, Store) {
         let is_new_pack = method == Method::PUT && uri.contains("/packs/");
         let is_full = is_new_pack && packs.len() >= 4;
         packs.extend((is_new_pack && !is_full).then(|| uri.to_owned()));
+        if is_new_pack {
+            uploads.notify_waiters();
+        }
         Fault::Reject(507).only_if(is_full)
     });
     let disk = Disk::at(Some(proxy.await)).await;
@@ -144,7 +149,7 @@ async fn add_two_packs(source: &Store) {
 
 #[tokio::test]
 async fn prune_frees_mostly_unused_packs_of_a_full_destination() {
-    let (disk, source, _provider) = nearly_full_repository().await;
+    let (disk, source, _provider) = nearly_full_repository(Arc::default()).await;
     let repository = disk.repository().await;
     let saved = source.contents().await;
     add_two_packs(&source).await;
@@ -157,6 +162,8 @@ async fn prune_frees_mostly_unused_packs_of_a_full_destination() {
     assert!(report.notes.concat().contains("keep fewer snapshots"), "{report:#?}");
     let original = report.kept[1].clone();
 
+    let preview = repository.prune(NEWEST, true).await.unwrap();
+    assert!(preview.notes.concat().contains("(packs: 3)"), "{preview:#?}");
     let report = repository.prune(NEWEST, false).await.unwrap();
     assert!(
         report.problems.is_empty() && report.bytes > 3 * MIB as u64,
@@ -178,8 +185,42 @@ async fn prune_frees_mostly_unused_packs_of_a_full_destination() {
 }
 
 #[tokio::test]
+async fn prune_continues_after_an_interrupted_repack() {
+    let uploads = Arc::new(Notify::new());
+    let (disk, source, provider) = nearly_full_repository(Arc::clone(&uploads)).await;
+    let repository = disk.repository().await;
+    add_two_packs(&source).await;
+    assert!(disk.try_create(&source.profile, 5).await.0.is_none());
+    tokio::select! {
+        biased;
+        () = uploads.notified() => {}
+        report = repository.prune(NEWEST, false) => panic!("{report:#?}"),
+    }
+    // The upload continues in its own task.
+    let pack_count = async || {
+        provider
+            .objects()
+            .await
+            .iter()
+            .filter(|(key, _)| key.contains("/packs/"))
+            .count()
+    };
+    while pack_count().await < 4 {}
+    // The interrupted run's pack takes the last space, so the first rerun can only explain how to free that.
+    let notes = repository.prune(NEWEST, false).await.unwrap().notes.concat();
+    let (path, _) = notes.split_once(".cancelled").unwrap();
+    let (_, name) = path.rsplit_once("snapshots/").unwrap();
+    provider
+        .put(&format!("backup/snapshots/{name}.cancelled"), &[], "")
+        .await;
+    let report = repository.prune(NEWEST, false).await.unwrap();
+    assert!(report.bytes > 3 * MIB as u64, "{report:#?}");
+    disk.create(&source, 5).await;
+}
+
+#[tokio::test]
 async fn prune_does_not_rewrite_a_snapshot_while_a_backup_may_be_running() {
-    let (disk, source, _provider) = nearly_full_repository().await;
+    let (disk, source, _provider) = nearly_full_repository(Arc::default()).await;
     let repository = disk.repository().await;
     add_two_packs(&source).await;
     assert!(disk.abandon(&source, 5, 0, true).await.is_none());

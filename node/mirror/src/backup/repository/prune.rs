@@ -81,13 +81,12 @@ impl Repository {
     /// Deletes the snapshots that the retention does not keep, and the files that no snapshot or running backup uses.
     pub async fn prune(&self, retention: Retention, dry_run: bool) -> Result<PruneReport> {
         let (mut report, was_full) = Box::pin(self.prune_once(retention, dry_run)).await?;
-        if was_full
-            && !dry_run
-            && let Err(error) = Box::pin(self.repack(retention, &mut report)).await
-        {
-            report
-                .notes
-                .push(format!("mostly unused packs could not be freed: {error}"));
+        if let Err(error) = Box::pin(self.repack(retention, was_full, dry_run, &mut report)).await {
+            let message = format!("mostly unused packs could not be freed: {error}");
+            match matches!(error, Error::Corrupt(_)) {
+                true => report.add_problem(format!("{message}; run `trellis backup check --read-data 100`")),
+                false => report.notes.push(message),
+            }
         }
         Ok(report)
     }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::json;
 use trellis_spec::backup::Kind;
 
 use super::compaction::sparse;
@@ -13,34 +14,63 @@ use super::{Extent, PruneReport, Repository, Retention, Run, RunId, Snapshot, Su
 use crate::backup::entry::{Record, StoredVersion};
 use crate::error::{Error, Result};
 
+/// The field in the details of a start record that distinguishes such a run from a backup.
+const MARKER: &str = "is_repack";
+
 impl Repository {
-    /// Continues a prune that has found the destination full, and adds the results to its report.
-    pub(super) async fn repack(&self, retention: Retention, report: &mut PruneReport) -> Result<()> {
+    /// Continues a prune if the destination `was_full`, or if an earlier repack was interrupted. Adds the results to the report.
+    pub(super) async fn repack(
+        &self,
+        retention: Retention,
+        was_full: bool,
+        dry_run: bool,
+        report: &mut PruneReport,
+    ) -> Result<()> {
+        let Some(original) = report.kept.last().map(|newest| newest.id) else {
+            return Ok(());
+        };
+        if !was_full && !self.later_runs(original).await?.values().any(|is_repack| *is_repack) {
+            return Ok(());
+        }
+        if dry_run {
+            let count = self.select_packs(&report.kept, u64::MAX).await?.len();
+            let note =
+                format!("a prune would also rewrite the newest snapshot, to free mostly unused packs (packs: {count})");
+            report.notes.extend((count > 0).then_some(note));
+            return Ok(());
+        }
+        let mut copy = None;
+        let result = self.run_rounds(retention, report, &mut copy).await;
+        let describe =
+            |id| format!("to free mostly unused packs, the snapshot {original} was rewritten; its ID is now {id}");
+        report.notes.extend(copy.map(describe));
+        result
+    }
+
+    /// Each round can move more data, into the space that the previous ones have freed. Sets `copy` to the last new snapshot.
+    async fn run_rounds(&self, retention: Retention, report: &mut PruneReport, copy: &mut Option<RunId>) -> Result<()> {
         let mut free_bytes = report.bytes;
-        let mut notes = Vec::new();
         while report.problems.is_empty() {
             // The rest of the space is left for the segments and the snapshot.
             let packs = self.select_packs(&report.kept, free_bytes - free_bytes / 4).await?;
-            let Some(base) = report.kept.last().filter(|_| !packs.is_empty()) else {
+            let Some(base) = report.kept.last().filter(|_| !packs.is_empty()).map(|newest| newest.id) else {
                 break;
             };
-            let (base, result) = (base.id, Box::pin(self.replace_packs(base.id, &packs)).await);
+            let result = Box::pin(self.replace_packs(base, &packs)).await;
+            if let Ok(Some(summary)) = &result {
+                *copy = Some(summary.id);
+            }
             // This also deletes the files of a run that has not fitted.
             let (pruned, _) = self.prune_once(retention, false).await?;
             report.files += pruned.files;
             report.bytes += pruned.bytes;
             (report.kept, report.notes, report.problems) = (pruned.kept, pruned.notes, pruned.problems);
             let Some(summary) = result? else { break };
-            notes = vec![format!(
-                "to free mostly unused packs, the newest snapshot was rewritten; its ID is now {}",
-                summary.id
-            )];
             if report.kept.iter().any(|kept| kept.id == base) || pruned.bytes <= summary.added_bytes {
                 break;
             }
             free_bytes += pruned.bytes - summary.added_bytes;
         }
-        report.notes.extend(notes);
         Ok(())
     }
 
@@ -72,10 +102,10 @@ impl Repository {
     /// Writes a copy of the snapshot `base` that does not use these packs. Returns `None` if it does not fit, or if a backup
     /// may be running.
     async fn replace_packs(&self, base: RunId, packs: &BTreeSet<FileId>) -> Result<Option<Summary>> {
-        if !self.is_last_run(base, None).await? {
+        if !self.is_last_backup(base).await? {
             return Ok(None);
         }
-        let (run, bases) = match self.start().await {
+        let (run, bases) = match self.start_with(&json!({ MARKER: true })).await {
             Err(Error::Full(_)) => return Ok(None),
             started => started?,
         };
@@ -118,18 +148,30 @@ impl Repository {
         }
         // The copy has old contents, so it must not take the place of a backup that has started meanwhile. One that starts
         // after this check follows it in the order of runs.
-        if !self.is_last_run(snapshot.summary.id, Some(run.id())).await? {
+        if !self.is_last_backup(snapshot.summary.id).await? {
             return Ok(None);
         }
         run.finish(snapshot).await.map(Some)
     }
 
-    /// Whether no run other than `own` has written, or may still write, a snapshot after that of `base`.
-    async fn is_last_run(&self, base: RunId, own: Option<RunId>) -> Result<bool> {
+    /// Whether `base` is the newest snapshot, and no later backup may be running. Another repack has nothing new, so it does not
+    /// matter which of the two supersedes the other.
+    async fn is_last_backup(&self, base: RunId) -> Result<bool> {
+        // A backup that finishes in between shows in the second listing.
+        let has_only_repacks = self.later_runs(base).await?.values().all(|is_repack| *is_repack);
+        Ok(has_only_repacks && self.records().await?.snapshots().last() == Some(&base))
+    }
+
+    /// The runs after `base` that may still be active, and whether each is known to be a repack.
+    async fn later_runs(&self, base: RunId) -> Result<BTreeMap<RunId, bool>> {
         let endings = self.endings().await?;
         let records = self.records().await?;
-        let may_be_running = |run| Some(run) != own && records.is_unfinished(run) && !endings.contains(run);
-        let others = records.select(|run, kind| run > base && kind == Kind::Start && may_be_running(run));
-        Ok(others.is_empty() && records.snapshots().last() == Some(&base))
+        let may_be_running = |run| records.is_unfinished(run) && !endings.contains(run);
+        let mut runs = BTreeMap::new();
+        for record @ (run, _) in records.select(|run, kind| run > base && kind == Kind::Start && may_be_running(run)) {
+            let start = self.listed_record(record).await?.and_then(|content| content.ok());
+            runs.insert(run, start.is_some_and(|start| start.details[MARKER] == true));
+        }
+        Ok(runs)
     }
 }
