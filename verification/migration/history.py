@@ -262,7 +262,11 @@ def assert_roles_keep_their_access(workspace: Workspace) -> None:
     old.run("bucket delete drafts")
     old.run(f"backup restore {full} old --settings")
     old.run("role delete editor")
+    # The export's policy has the deleted ID, so a role with another one would escape its Deny.
+    old.run("apply roles.toml", status=1)
+    assert old.json("role list") == []
     old.run(f"backup restore {full} old --settings --overwrite")
+    old.run("apply roles.toml", status=1)
     assert statuses(assume_role(old.account, "editor")) == [200, 200, 403]
 
     old.run("role delete editor")

@@ -16,6 +16,7 @@ use trellis_identity::{
 use trellis_store::KeySummary;
 
 use super::file::{DeclaredKey, DeclaredState, DocumentSource};
+use super::inputs::Inputs;
 use super::inputs::json_object;
 use super::key_state::{DeclaredExpiry, DeclaredRate};
 use super::plan::{CurrentState, PlanError, check_unique, rejected};
@@ -74,7 +75,7 @@ pub(super) struct DeclaredRole {
 #[derive(Debug, Default)]
 pub(super) struct FederationInputs {
     providers: BTreeMap<String, Overlay>,
-    trust_policies: BTreeMap<String, String>,
+    pub(super) trust_policies: BTreeMap<String, String>,
 }
 
 /// The providers and roles of a cluster.
@@ -92,7 +93,7 @@ pub(super) enum FederationEdit {
     AddProvider(NewProvider),
     ChangeProvider(String, ProviderChange, Vec<&'static str>),
     CreateRole(NewRole),
-    ImportRole(ImportedRole),
+    ImportRole { request: ImportedRole, requires_id: bool },
     ChangeRole(String, RoleChange, Vec<&'static str>),
 }
 
@@ -211,7 +212,7 @@ impl CurrentFederation {
 /// The edits of providers and roles. They follow those of groups and keys, which they can refer to.
 pub(super) fn plan(
     declared: &DeclaredState,
-    inputs: &FederationInputs,
+    inputs: &Inputs,
     current: &CurrentState,
 ) -> Result<Vec<FederationEdit>, PlanError> {
     check_unique("provider", declared.provider.iter().map(|provider| &provider.name))?;
@@ -232,13 +233,17 @@ pub(super) fn plan(
                 &current.policies,
             )?;
         }
-        let overlay = inputs.providers.get(&provider.name).cloned().unwrap_or_default();
+        let overlay = inputs
+            .federation
+            .providers
+            .get(&provider.name)
+            .cloned()
+            .unwrap_or_default();
         let edit = plan_provider(provider, overlay, &current.federation);
         edits.extend(edit.map_err(|problem| rejected(format!("{user}: {problem}")))?);
     }
     for role in &declared.role {
-        let trust_policy = inputs.trust_policies.get(&role.name).cloned().unwrap_or_default();
-        let edit = plan_role(role, trust_policy, declared, current);
+        let edit = plan_role(role, inputs, declared, current);
         edits.extend(edit.map_err(|problem| rejected(format!("role {}: {problem}", role.name)))?);
     }
     Ok(edits)
@@ -281,10 +286,18 @@ fn plan_provider(
 
 fn plan_role(
     role: &DeclaredRole,
-    trust_policy: String,
+    inputs: &Inputs,
     declared: &DeclaredState,
     current: &CurrentState,
 ) -> Result<Option<FederationEdit>, String> {
+    let trust_policy = inputs
+        .federation
+        .trust_policies
+        .get(&role.name)
+        .cloned()
+        .unwrap_or_default();
+    // With another ID, the role would escape a `Deny` that has this one.
+    let required_id = role.id.as_ref().filter(|id| inputs.has_id_in_policy(id));
     let mut change = RoleChange {
         trust_policy: Some(trust_policy.clone()),
         max_duration_s: role.max_duration_s,
@@ -307,11 +320,21 @@ fn plan_role(
             .any(|key| key.id == role.name || key.has_global_name(&role.name))
         {
             true => Err("an access key has that name; choose another name".to_owned()),
-            false => Ok(Some(
-                imported.map_or(FederationEdit::CreateRole(request), FederationEdit::ImportRole),
-            )),
+            false => Ok(Some(match imported {
+                Some(request) => FederationEdit::ImportRole {
+                    request,
+                    requires_id: required_id.is_some(),
+                },
+                None => FederationEdit::CreateRole(request),
+            })),
         };
     };
+    if let Some(id) = required_id.filter(|id| **id != existing.id) {
+        return Err(format!(
+            "its ID is {}, but a policy has the declared one; replace {id} everywhere",
+            existing.id
+        ));
+    }
     // The same text must be set again if a name in it now refers to another key.
     (change.trust_policy).take_if(|text| is_same_json(text, &existing.trust_policy) && keys == existing.trusted_keys);
     change
@@ -369,22 +392,32 @@ impl FederationEdit {
                 print_warnings(node, &changed).await;
             }
             FederationEdit::CreateRole(request) => role::warn(&node.post("/v1/roles", request).await?),
-            FederationEdit::ImportRole(request) => role::warn(&import_role(node, request).await?),
+            FederationEdit::ImportRole { request, requires_id } => {
+                role::warn(&import_role(node, request, *requires_id).await?)
+            }
             FederationEdit::ChangeRole(name, change, _) => role::warn(&node.post(&role::path(name), change).await?),
         }
         Ok(())
     }
 }
 
-/// Creates a role, with a new ID if the declared one was deleted, or if the node is too old to accept it.
-async fn import_role(node: &mut Client, request: &ImportedRole) -> Result<Role, ClientError> {
+/// Creates a role. Unless it `requires_id`, it gets a new ID if the declared one was deleted, or if the node is too old for it.
+async fn import_role(node: &mut Client, request: &ImportedRole, requires_id: bool) -> Result<Role, ClientError> {
     match node.post("/v1/keys/import/role", request).await {
-        Err(ClientError::Refused(error))
+        Err(ClientError::Refused(mut error))
             if error.status == StatusCode::CONFLICT || error.status == StatusCode::NOT_FOUND =>
         {
+            if requires_id {
+                let remedy = match error.status == StatusCode::CONFLICT {
+                    true => "which cannot be reused; replace it everywhere with one that differs in a digit",
+                    false => "which this node cannot assign; upgrade the node",
+                };
+                error.message = format!("a policy has the role's ID {}, {remedy}", request.id);
+                return Err(ClientError::Refused(error));
+            }
             let role: Role = node.post("/v1/roles", &request.role).await?;
             note(format!(
-                "warning: the role {} has the ID {} instead of {}; change that ID in the file and in any policy",
+                "warning: the role {} has the ID {} instead of {}",
                 role.name, role.id, request.id
             ));
             Ok(role)
@@ -400,7 +433,11 @@ impl fmt::Display for FederationEdit {
             FederationEdit::ChangeProvider(name, _, differences) => {
                 write!(f, "~ provider {name}: {}", differences.join(", "))
             }
-            FederationEdit::CreateRole(new) | FederationEdit::ImportRole(ImportedRole { role: new, .. }) => {
+            FederationEdit::CreateRole(new)
+            | FederationEdit::ImportRole {
+                request: ImportedRole { role: new, .. },
+                ..
+            } => {
                 write!(f, "+ role {}{}", new.name, if new.operator { ", operator" } else { "" })
             }
             FederationEdit::ChangeRole(name, _, differences) => write!(f, "~ role {name}: {}", differences.join(", ")),

@@ -54,6 +54,18 @@ impl Inputs {
         }
         Ok(inputs)
     }
+
+    /// Whether a policy of any kind contains this ID, in any case.
+    pub(super) fn has_id_in_policy(&self, id: &str) -> bool {
+        let of_buckets = self
+            .documents
+            .values()
+            .filter_map(|documents| documents.get(&Kind::Policy)?.as_ref());
+        let mut texts = (of_buckets.map(|policy| policy.text.clone()))
+            .chain(self.policies.texts())
+            .chain(self.federation.trust_policies.values().cloned());
+        texts.any(|text| text.to_uppercase().contains(id))
+    }
 }
 
 fn credentials(key: &DeclaredKey, directory: &Path) -> Result<Option<NewKey>, String> {

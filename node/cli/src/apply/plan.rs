@@ -124,7 +124,7 @@ pub(super) fn plan(declared: &DeclaredState, inputs: &Inputs, current: &CurrentS
         steps.extend(keys::plan(key, inputs.credentials.get(&key.name), current)?);
         steps.extend(key_state::plan(key, current)?.into_iter().map(Edit::Key));
     }
-    let roles = federation::plan(declared, &inputs.federation, current)?;
+    let roles = federation::plan(declared, inputs, current)?;
     steps.extend(roles.into_iter().map(Box::new).map(Edit::Federation));
     for role in declared_roles {
         steps.extend(key_state::plan(role, current)?.into_iter().map(Edit::Key));

@@ -78,6 +78,12 @@ pub(super) enum PolicyEdit {
 }
 
 impl PolicyInputs {
+    /// The named policies, and the attachments of each key, with its inline policies and its limit, as JSON.
+    pub(super) fn texts(&self) -> impl Iterator<Item = String> {
+        let attachments = self.attachments.values().flat_map(serde_json::to_string);
+        self.documents.values().cloned().chain(attachments)
+    }
+
     /// Reads all documents. Relative paths are resolved against `directory`.
     pub(super) fn read(declared: &DeclaredState, directory: &Path) -> Result<PolicyInputs, String> {
         let mut inputs = PolicyInputs::default();

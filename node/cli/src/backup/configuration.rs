@@ -118,7 +118,9 @@ impl Target<'_> {
             let mut files = restore.configuration().clone();
             if let Some(export) = files.get_mut(EXPORT_FILE) {
                 for (old_id, name) in restore.roles() {
-                    *export = export.replace(old_id, &role_ids[name]);
+                    for (old_id, new_id) in spellings(old_id, &role_ids[name]) {
+                        *export = export.replace(&old_id, &new_id);
+                    }
                 }
             }
             let directory = tempfile::tempdir()?;
@@ -134,14 +136,19 @@ impl Target<'_> {
             let current_roles = roles(&mut node).await?;
             let new_id = |(old_id, name): (&String, &String)| {
                 let (id, _) = current_roles.iter().find(|(_, current)| *current == name)?;
-                (id != old_id).then(|| (old_id.clone(), id.clone()))
+                (id != old_id).then(|| spellings(old_id, id))
             };
-            Ok::<_, Failure>(restore.roles().iter().filter_map(new_id).collect())
+            Ok::<_, Failure>(restore.roles().iter().filter_map(new_id).flatten().collect())
         };
         steps
             .await
             .map_err(|error| format!("cannot restore the access keys, policies and permissions: {error}"))
     }
+}
+
+/// The old and the new ID of a role, also as a condition that ignores case can have them.
+fn spellings(old_id: &str, new_id: &str) -> [(String, String); 2] {
+    [str::to_owned, str::to_lowercase].map(|spell| (spell(old_id), spell(new_id)))
 }
 
 /// The IDs that the snapshot's roles have or will have, by their names. A role keeps its ID, unless this cluster has deleted it.

@@ -61,8 +61,8 @@ pub(crate) struct Restore {
     overwrite: bool,
     /// Also restore the settings of existing buckets and, without --only, the access keys, policies and permissions.
     ///
-    /// Restoring keys requires a node of the target on this machine. With --overwrite, it undoes later changes to those keys.
-    /// Deleted keys stay deleted, deleted roles are created again, and newer keys stay.
+    /// Restoring keys requires a node of the target on this machine. With --overwrite, it undoes later changes to those keys,
+    /// and creates deleted roles again. Deleted keys stay deleted, and newer keys stay.
     #[arg(long)]
     settings: bool,
     /// Report what would be restored, and change nothing.

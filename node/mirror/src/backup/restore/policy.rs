@@ -210,6 +210,13 @@ impl Policy {
         Ok(self.is_final(existing.as_ref()))
     }
 
+    /// Whether the destination has an interim policy, which an unfinished restore has left.
+    pub(super) async fn has_exemption_in_place(&self, job: &Job) -> Result<bool> {
+        let (_, existing) = self.read_existing(job).await?;
+        let exempting = interim(existing.as_ref(), None, &job.destination.client.profile.access_key);
+        Ok(!denials(existing.as_ref()).is_empty() && exempting == existing && !self.is_final(existing.as_ref()))
+    }
+
     /// Whether the destination is known to have all `Deny` statements of this policy, even with the exemption.
     pub(super) async fn has_denials_in_place(&self, job: &Job) -> Result<bool> {
         let (_, existing) = self.read_existing(job).await?;
@@ -317,7 +324,9 @@ impl Policy {
             }
         }
         let bucket = &destination.name;
-        for id in unknown {
+        // The other ones are in the denials of a later policy, which the final one does not have.
+        let wanted_ids = self.wanted.as_ref().map(principals::names).unwrap_or_default();
+        for id in &unknown & &wanted_ids {
             let key = all_names
                 .get(&id)
                 .map_or(format!("{id:?}"), |name| format!("{name:?} with the ID {id}"));

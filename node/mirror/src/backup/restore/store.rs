@@ -99,7 +99,7 @@ impl Restore {
             Err(error) if error.has_code(&["AccessDenied"]) => {
                 return Err(Error::Other(format!(
                     "{error}; if the bucket's policy denies this key, restore the bucket with its owner's profile, and with \
-                     --only, --settings and --overwrite"
+                     --only, --settings and --overwrite, but without --dry-run"
                 )));
             }
             destination => destination?,
@@ -149,6 +149,14 @@ impl Restore {
         } else if self.scope.prefix.is_empty() {
             job.session
                 .note("Buckets that already existed keep their settings. --settings restores those of the snapshot.");
+        }
+        if let Some(policy) = policy.as_ref().filter(|_| !has_policy)
+            && Box::pin(policy.has_exemption_in_place(&job)).await?
+        {
+            job.session.note(&format!(
+                "Each Deny in the policy of {name} exempts the restoring key. If an interrupted restore has left that, run it \
+                 again with its original options."
+            ));
         }
         // A dry run has not written the settings.
         if !(gets_settings && job.options().dry_run) {
