@@ -72,14 +72,22 @@ def check_grants_follow_their_grantees(old: Cluster, role_id: str) -> None:
     new.run("policy attach all --key new")
     report = backup(new, "restore ./disk new --settings")
     assert any("does not exist" in note for note in report["notes"]), report
-    new_id = new.json("role show viewers")["id"]
-    grants = new.account.s3.get_object_acl(Bucket="photos", Key="shared")["Grants"]
-    assert new_id != role_id
-    assert {grant["Grantee"]["ID"] for grant in grants} == {new_id, "cluster"}
-    restored = new.account.s3.get_bucket_policy(Bucket="photos")["Policy"]
-    assert new_id in restored and "Deny" in restored and "aws:userid" not in restored, restored
+
+    def grantee_id() -> str:
+        current_id: str = new.json("role show viewers")["id"]
+        grants = new.account.s3.get_object_acl(Bucket="photos", Key="shared")["Grants"]
+        assert {grant["Grantee"]["ID"] for grant in grants} == {current_id, "cluster"}
+        restored = new.account.s3.get_bucket_policy(Bucket="photos")["Policy"]
+        assert current_id in restored and "Deny" in restored and "aws:userid" not in restored, restored
+        return current_id
+
+    assert grantee_id() == role_id
     assert new.json("bucket show photos")["quota"]["objects"] == 100
     backup(new, "restore ./disk new --settings")
+    # The ID of a deleted role cannot be reused.
+    new.run("role delete viewers")
+    backup(new, "restore ./disk new --settings --overwrite")
+    assert grantee_id() != role_id
 
 
 def run(workspace: Workspace) -> None:
