@@ -219,6 +219,18 @@ async fn prune_continues_after_an_interrupted_repack() {
 }
 
 #[tokio::test]
+async fn prune_does_not_rewrite_a_snapshot_if_deletions_free_nothing() {
+    let (disk, source, provider) = nearly_full_repository(Arc::default()).await;
+    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    provider.set("", "versioning", versioning).await;
+    add_two_packs(&source).await;
+    assert!(disk.try_create(&source.profile, 5).await.0.is_none());
+    let repository = disk.repository().await;
+    let newest = repository.snapshots().await.unwrap().snapshots.pop().unwrap();
+    assert_eq!(repository.prune(NEWEST, false).await.unwrap().kept, [newest]);
+}
+
+#[tokio::test]
 async fn prune_does_not_rewrite_a_snapshot_while_a_backup_may_be_running() {
     let (disk, source, _provider) = nearly_full_repository(Arc::default()).await;
     let repository = disk.repository().await;

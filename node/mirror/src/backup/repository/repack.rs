@@ -32,6 +32,10 @@ impl Repository {
         if !was_full && !self.later_runs(original).await?.values().any(|is_repack| *is_repack) {
             return Ok(());
         }
+        // If the destination keeps deleted files, the copies would only use up the remaining space.
+        if self.destination.versioning_note().await.is_some() {
+            return Ok(());
+        }
         if dry_run {
             let count = self.select_packs(&report.kept, u64::MAX).await?.len();
             let note =
