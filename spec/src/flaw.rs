@@ -962,6 +962,14 @@ flaws! {
     RenewedFromEndOfReads,
     /// A request does not rely on a revalidation that started a cache lifetime before it.
     OldRevalidationJoined,
+    /// A former owner does not drop a reference only because its version is dead.
+    DeadVersionReleasesBlock,
+    /// A block is unused only if every owner has reported that it has no reference to it.
+    SilentOwnerHasNoReference,
+    /// A node that retains a partition and owns it again keeps the references from before the force.
+    RetainedReferenceCollected,
+    /// A file without a reference is removed only after a forced layout, which an operator has confirmed.
+    ScrubRemovesFiles,
 }
 
 /// Selects the guards that are removed from the protocols.

@@ -7,7 +7,9 @@
 //! removes it only if the [verdict] allows that.
 //!
 //! Only owners supply evidence, and only from the rows that they serve. Two former owners therefore never rely on each
-//! other. The rule for blocks is [`may_release`](crate::share::may_release).
+//! other. The rules for blocks are [`may_release`](crate::share::may_release), [`may_release_dead`] and [`may_collect`].
+
+mod blocks;
 
 use alloc::collections::BTreeMap;
 
@@ -17,6 +19,7 @@ use crate::flaw::{Flaw, Rules};
 use crate::quorum::{self, NodeId, ReplicaSets, Vote};
 use crate::row::BlockName;
 use crate::stamp::Stamp;
+pub use blocks::{OwnerBlock, may_collect, may_release_dead};
 
 /// Identifies the value of a row without its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -122,17 +122,20 @@ pub(super) fn unreferenced() -> Claim {
     Claim {
         name: "unreferenced",
         sentence: "A block whose reference a forced layout has lost is not deleted while a majority has an intact row that \
-                   uses it. A file without any reference is not removed while any replica has such a row, even a corrupt one.",
+                   uses it. A file without any reference is not removed while any replica has such a row, even a corrupt one, \
+                   nor unless a layout was forced.",
         source: "own",
         sizes: vec![
             size(Topic::Grace, "u:S", 38),
             size(Topic::Grace, "ul:SRX", 24_890),
             size(Topic::Grace, "us:SRX", 11_421),
             size(Topic::Grace, "ud:SRG", 3_452),
+            size(Topic::Grace, "uo:S", 38),
         ],
         mutants: vec![
             mutant(Flaw::QuorumProvesUnused, "us:S"),
             mutant(Flaw::UnreadableRowUsesNoBlock, "us:SX"),
+            mutant(Flaw::ScrubRemovesFiles, "uo:S"),
             mutant(Flaw::RelocationUnnoticed, "us:SR"),
             mutant(Flaw::DeletesBeforeReferencesRestored, "ud:G"),
         ],
@@ -292,9 +295,10 @@ pub(super) fn handover() -> Claim {
         name: "handover",
         sentence: "A former owner never removes the last intact copy of a block, or of an inline body that a quorum \
                    can name. It keeps a row whose metadata the owners have lost, and no node collects that row's blocks. \
-                   It removes the row once the owners need nothing.",
+                   It keeps a block that a copy shares with a dead version, and the blocks that a forced layout makes it \
+                   retain. It removes a row or a block once the owners need nothing.",
         source: "own",
-        sizes: vec![size("h:WCHGB", 8_756), size("hl:WCH", 892)],
+        sizes: vec![size("h:WCHGB", 8_756), size("hl:WCH", 892), size("b:CXOHGF", 14_463)],
         mutants: vec![
             mutant(Flaw::BlocksDroppedOnAnnouncement, "h:B"),
             mutant(Flaw::RowsDroppedOnAnnouncement, "h:CH"),
@@ -302,6 +306,15 @@ pub(super) fn handover() -> Claim {
             mutant(Flaw::PlaceholderTakenForReplacement, "h:CH"),
             mutant(Flaw::MixedEvidenceTrusted, "hl:WCH"),
             mutant(Flaw::PlaceholderProvesDead, "h:CG"),
+            mutant(Flaw::DeadVersionReleasesBlock, "b:CXH"),
+            Mutant::named(
+                "former-owner-collects",
+                "the garbage collector drops no reference in a partition that its node has left",
+                Flaw::DeadVersionReleasesBlock,
+                nearest(Topic::Tenures, "b:CXG"),
+            ),
+            mutant(Flaw::SilentOwnerHasNoReference, "b:CXH"),
+            mutant(Flaw::RetainedReferenceCollected, "b:GF"),
         ],
     }
 }

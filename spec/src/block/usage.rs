@@ -6,7 +6,8 @@
 //!
 //! A *usage scan* reads all rows on all their replicas, and restores the reference of every [use](BlockUse). Blocks are
 //! deleted again once it has covered a quorum of every partition ([`may_delete_blocks`]). A file that still has no
-//! reference is removed only if it has covered every replica ([`UsageScan::proves_unused`]).
+//! reference is removed only if it has covered every replica ([`UsageScan::proves_unused`]), and follows a forced
+//! layout ([`may_remove_files`]).
 //!
 //! The scan is not a snapshot. A new object has its own references, so it need not be found. A *relocation* is the only
 //! way in which an existing use can escape: a row moves to another shard, or a restored version shares the blocks of its
@@ -120,6 +121,16 @@ pub fn is_relocation(row: &Row) -> bool {
 /// references there, and `restored` the newest one after which the node has restored them.
 pub fn may_delete_blocks<R: Rules>(damaged: LayoutVersion, restored: LayoutVersion) -> bool {
     damaged <= restored || R::lacks(Flaw::DeletesBeforeReferencesRestored)
+}
+
+/// Whether a scan may remove the files that it proves unused. `forced` is the newest forced layout, and `cleaned` the
+/// newest one after which the node has removed them.
+///
+/// A scan proves only that the rows which it has read do not use a file. A node that was started from an older data
+/// directory by mistake has no rows for its newer blocks. With a force or an adoption, the operator confirms that no
+/// other rows will return.
+pub fn may_remove_files<R: Rules>(forced: LayoutVersion, cleaned: LayoutVersion) -> bool {
+    cleaned < forced || R::lacks(Flaw::ScrubRemovesFiles)
 }
 
 /// The evidence of one usage scan. `C` is a node's count of relocations.

@@ -27,6 +27,7 @@ mod page_settling;
 mod pages;
 mod parts;
 mod resumed;
+mod shared_block;
 mod tenures;
 mod unreferenced;
 mod unused_parts;
@@ -194,6 +195,7 @@ topics! {
     Backup: backup::Repository,
     ;
     Handover: handover::Owners = (Tenures, 'h'),
+    SharedBlock: shared_block::Cluster = (Tenures, 'b'),
     UnusedParts: unused_parts::Rows = (Completion, 'u'),
     Unreferenced: unreferenced::Cluster = (Grace, 'u'),
     PageSettling: page_settling::Transition = (Tenures, 's'),

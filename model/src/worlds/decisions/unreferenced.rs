@@ -8,6 +8,7 @@
 //! | `l` | The file has no reference. Two replicas have the row. |
 //! | `s` | The file has no reference. Only one replica has the row. |
 //! | `d` | The file has the reference of another version, which is dead. Two replicas have the row. |
+//! | `o` | The file has no reference, and no layout was forced. The row is in a data directory that is not mounted. |
 //! | none | The file has no reference, and there is no row. |
 //!
 //! | Letter | Actor |
@@ -19,7 +20,7 @@
 
 use std::collections::BTreeSet;
 
-use trellis_spec::block::usage::{UsageScan, may_delete_blocks};
+use trellis_spec::block::usage::{UsageScan, may_delete_blocks, may_remove_files};
 use trellis_spec::layout::LayoutVersion;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 
@@ -27,7 +28,7 @@ use super::{Action, Findings, System};
 use crate::worlds::rules::MutantRules;
 
 const KEEPS_FILE: &str = "the file of a block that a row uses is not deleted";
-const RESOLVED: &str = "the file gets its reference back, or is removed";
+const RESOLVED: &str = "the file gets its reference back, is removed, or outlasts a scan without a force";
 
 const REPLICAS: usize = 3;
 const POSITIONS: usize = 2;
@@ -55,6 +56,7 @@ pub(super) struct Cluster {
     has_dead_reference: bool,
     is_deleted: bool,
     is_damaged: bool,
+    forced: LayoutVersion,
     /// The forced layout after which the references were restored.
     restored: LayoutVersion,
     /// The evidence of the scan, the number of slots that it has passed, and the replicas that were silent.
@@ -92,9 +94,10 @@ impl Cluster {
         scan.on_partition(sets, scanned.collect());
         counts.for_each(|(node, count)| scan.on_final_count(node, &count));
         if scan.covers_quorums::<MutantRules>() {
-            self.restored = FORCED;
+            self.restored = self.forced;
         }
-        self.is_deleted |= scan.proves_unused::<MutantRules>() && !self.has_reference && !self.has_dead_reference;
+        let is_unused = scan.proves_unused::<MutantRules>() && !self.has_reference && !self.has_dead_reference;
+        self.is_deleted |= is_unused && may_remove_files::<MutantRules>(self.forced, LayoutVersion::default());
         self.is_scan_finished = true;
         Some("read the counts again, and remove the file if it is unused")
     }
@@ -129,7 +132,7 @@ impl Cluster {
     }
 
     fn collect(&mut self) -> Option<&'static str> {
-        let may_delete = self.has_dead_reference && may_delete_blocks::<MutantRules>(FORCED, self.restored);
+        let may_delete = self.has_dead_reference && may_delete_blocks::<MutantRules>(self.forced, self.restored);
         self.is_deleted |= may_delete && !self.has_reference;
         may_delete.then_some("delete the block unless it has another reference")
     }
@@ -146,7 +149,12 @@ impl System for Cluster {
             _ => 0,
         };
         let mut cluster = Cluster {
-            is_used: holders > 0,
+            is_used: holders > 0 || initial == "uo",
+            forced: if initial == "uo" {
+                LayoutVersion::default()
+            } else {
+                FORCED
+            },
             has_dead_reference: initial == "ud",
             ..Cluster::default()
         };
@@ -173,7 +181,8 @@ impl System for Cluster {
             _ => self.collect()?,
         };
         findings.require(KEEPS_FILE, !(self.is_used && self.is_deleted));
-        findings.witness(RESOLVED, self.has_reference || self.is_deleted);
+        let is_left_alone = self.is_scan_finished && self.forced != FORCED;
+        findings.witness(RESOLVED, self.has_reference || self.is_deleted || is_left_alone);
         Some(description)
     }
 
