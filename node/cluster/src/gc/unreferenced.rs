@@ -1,7 +1,6 @@
 //! Restores lost block references, and removes the files that no row uses, with a [usage scan](trellis_spec::block::usage).
 //!
-//! A node does both once after each forced layout, and when an operator requests a scrub. It does not do so routinely: a
-//! node whose data directory was replaced with an older one by mistake would destroy the newer blocks.
+//! A node does both once after each forced layout. When an operator requests a scrub, it only restores references.
 
 mod scan;
 
@@ -10,6 +9,7 @@ use std::time::Duration;
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
+use trellis_spec::block::usage::may_remove_files;
 use trellis_spec::layout::{Partition, retains_permanently};
 use trellis_spec::recovery::Recovery;
 use trellis_spec::row::{BlockName, Placement};
@@ -31,6 +31,7 @@ enum Outcome {
     Failed,
     /// The references are restored, but files without one remain.
     Restored,
+    /// Nothing is left to do.
     Cleaned,
 }
 
@@ -52,7 +53,7 @@ pub(super) async fn run(coordinator: &Coordinator) {
         // Once the references are restored, another scan is useful only if it can remove files.
         let is_useful = recovery.usage_scan().restored < recovery.now().forced
             || is_requested && backoff.is_none()
-            || may_remove_files(coordinator) && have_all_connected(coordinator);
+            || has_clean_audit(coordinator) && have_all_connected(coordinator);
         let is_possible = coordinator.allows_deletion() && coordinator.can_scan_usage();
         if !is_useful || !is_possible || backoff.as_ref().is_some_and(|backoff| !backoff.allows(&attempt)) {
             continue;
@@ -73,7 +74,7 @@ pub(super) async fn restore_if_due(coordinator: &Coordinator) {
 
 /// Whether no object is known to have lost a part or a page. The disk of a lost node may still have such a row, which is
 /// of no use without its blocks.
-fn may_remove_files(coordinator: &Coordinator) -> bool {
+fn has_clean_audit(coordinator: &Coordinator) -> bool {
     coordinator.replica.repairs().recovery.audited_everywhere() >= coordinator.recovery.now().forced
 }
 
@@ -131,7 +132,8 @@ async fn unreferenced_files(
     }
 }
 
-/// Restores the references in the `damaged` partitions and those of these files, and removes the files that remain.
+/// Restores the references in the `damaged` partitions and those of these files, and removes the files that remain
+/// if a forced layout allows that.
 async fn decide_files(
     coordinator: &Coordinator,
     started: Recovery,
@@ -144,15 +146,22 @@ async fn decide_files(
     if wanted.is_empty() {
         return Outcome::Cleaned;
     }
-    let may_remove = may_remove_files(coordinator);
+    let is_audited = has_clean_audit(coordinator);
     let (evidence, has_restored_all) = Scan::new(coordinator, wanted, files).run().await;
     let is_valid = || started.proves_absence::<NodeRules>(coordinator.recovery.now());
     if !evidence.covers_quorums::<NodeRules>() || !is_valid() {
         tracing::info!("the scan for lost block references is incomplete; it will be retried");
         return Outcome::Failed;
     }
+    if !may_remove_files::<NodeRules>(started.forced, coordinator.recovery.usage_scan().cleaned) {
+        return if has_restored_all {
+            Outcome::Cleaned
+        } else {
+            Outcome::Restored
+        };
+    }
     let (store, mut removed) = (coordinator.replica.block_store(), 0_u64);
-    let is_proven = may_remove && has_restored_all && evidence.proves_unused::<NodeRules>();
+    let is_proven = is_audited && has_restored_all && evidence.proves_unused::<NodeRules>();
     let mut outcome = Outcome::Cleaned;
     for file in files {
         let peer = &coordinator.layouts().now().peer;

@@ -188,7 +188,7 @@ impl RepairState {
         self.due.retain(assigned);
     }
 
-    /// Starts a scrub of all blocks and a search for files without references now, and a sweep for garbage with the
+    /// Starts a scrub of all blocks and a search for lost references now, and a sweep for garbage with the
     /// collector's next round.
     pub fn scrub_now(&self) {
         self.is_sweep_requested.store(true, Ordering::Relaxed);

@@ -1,10 +1,13 @@
 //! Garbage that no deletion announces: the parts that a completed upload does not use, and files without references.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use trellis_cluster::Migrator;
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::BLOCK_REFERENCES;
 use trellis_s3api::settings::versioning::Versioning;
+use trellis_spec::layout::{Epoch, Forced, Layout};
 use trellis_storage::Change;
 
 use super::collection::{COLLECTION_TIME, Cluster, block_hashes, bytes};
@@ -27,6 +30,30 @@ impl Cluster {
             store.coordinator.replica.repairs().scrub_now();
         }
         self.sleep(COLLECTION_TIME).await;
+    }
+
+    /// Starts the workers that follow a forced layout.
+    fn start_recovery(&self, node: usize) {
+        let (spawner, store) = (self.nodes[node].env().spawner, &self.stores[node]);
+        let migrator = Migrator::new(store.coordinator.clone(), Arc::new(store.clone()));
+        spawner.spawn("movers", Box::pin(migrator.run()));
+        spawner.spawn("gossip", Box::pin(store.coordinator.clone().gossip()));
+        spawner.spawn("reconciliation", Box::pin(store.clone().reconcile_buckets()));
+    }
+
+    async fn force_same_layout(&self) {
+        let coordinator = &self.stores[0].coordinator;
+        let next = Layout {
+            version: self.layout.version.next(),
+            previous: self.layout.hash(),
+            forced: Some(Forced::assess(
+                &coordinator.layouts().knowledge(),
+                Epoch(1),
+                BTreeSet::new(),
+            )),
+            ..self.layout.clone()
+        };
+        coordinator.force(&next).await.unwrap();
     }
 }
 
@@ -54,7 +81,21 @@ fn repeated_and_omitted_parts_are_collected_while_their_object_lives() {
 }
 
 #[test]
-fn file_without_references_is_removed_only_if_no_row_part_or_page_uses_it() {
+fn scrub_restores_the_references_of_files_that_are_in_use() {
+    Simulation::run(3, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        cluster.put("a", &bytes(1, 2)).await.unwrap();
+        cluster.lose_all_references().await;
+        cluster.request_scrubs().await;
+        // Only the restored references lead the collector to the blocks.
+        cluster.delete("a").await.unwrap();
+        cluster.sleep(COLLECTION_TIME).await;
+        assert_eq!(cluster.stored_blocks(&NODES), BTreeSet::new());
+    });
+}
+
+#[test]
+fn file_without_references_is_removed_only_after_a_force_and_if_no_row_part_or_page_uses_it() {
     Simulation::run(2, |simulation| async move {
         let mut cluster = Cluster::start(simulation).await;
         let [listed, paged, in_parts, unused] = [bytes(1, 2), bytes(2, 70), bytes(3, 2), bytes(4, 2)];
@@ -67,13 +108,22 @@ fn file_without_references_is_removed_only_if_no_row_part_or_page_uses_it() {
         cluster.lose_all_references().await;
         cluster.delete("unused").await.unwrap();
 
+        // The rows may be those of an older data directory.
+        cluster.request_scrubs().await;
+        for node in NODES {
+            assert!(cluster.stored_blocks(&[node]).is_superset(&block_hashes(&unused)));
+        }
+
         // The offline replica may have a row that the others have lost.
         cluster.nodes[2].crash();
-        cluster.request_scrubs().await;
+        [0, 1].into_iter().for_each(|node| cluster.start_recovery(node));
+        cluster.force_same_layout().await;
+        cluster.sleep(COLLECTION_TIME).await;
         assert!(cluster.stored_blocks(&[0]).is_superset(&block_hashes(&unused)));
 
         cluster.restart(2);
-        cluster.request_scrubs().await;
+        cluster.start_recovery(2);
+        cluster.sleep(2 * COLLECTION_TIME).await;
         let used = block_hashes(&[listed, paged, in_parts].concat());
         for node in NODES {
             assert_eq!(cluster.stored_blocks(&[node]), used);
