@@ -79,9 +79,11 @@ pub use health::format::{
 };
 pub use health::handover::handover_of;
 pub use health::local::{read_stale, stale_system_table};
-pub use health::lost::{LostObject, LostObjects, lost_objects};
+pub use health::lost::{LostObject, LostObjects, LostVersion, lost_objects};
 pub use health::lost_rows::LostRow;
-pub use health::missing::{AffectedBucket, AffectedRange, LossReport, report_losses};
+pub use health::missing::{
+    AffectedBucket, AffectedRange, LossReport, VersionedLossReport, report_losses, report_versioned_losses,
+};
 pub use health::reason::Reason;
 pub use health::redundancy::{
     Missing, MissingCopies, Redundancy, UnderReplicated, assess_redundancy, survey_redundancy,

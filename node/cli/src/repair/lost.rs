@@ -3,7 +3,8 @@
 use clap::Args;
 use trellis_admin::{LinkState, NodeRole, NodeStatus};
 use trellis_cluster::{
-    AffectedBucket, AffectedRange, LossReport, LostObject, LostObjects, NeededDisk, UnreadableObjects,
+    AffectedBucket, AffectedRange, LossReport, LostObject, LostVersion, NeededDisk, UnreadableObjects,
+    VersionedLossReport,
 };
 
 use crate::CliResult;
@@ -36,7 +37,7 @@ impl LostList {
     pub(super) fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let report: LossReport = node.get("/v1/lost").await?;
+            let report: VersionedLossReport = node.get("/v1/lost").await?;
             let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
             let is_connected = |node: &NodeStatus| matches!(node.state, LinkState::ThisNode | LinkState::Connected);
             if (nodes.iter()).any(|node| node.role == NodeRole::Storage && !is_connected(node)) {
@@ -47,12 +48,13 @@ impl LostList {
     }
 }
 
-fn format_report(report: &LossReport, names: &Names<'_>) -> String {
+fn format_report(versioned: &VersionedLossReport, names: &Names<'_>) -> String {
+    let report = &versioned.losses;
     let unreadable = format_unreadable(report, names);
     let corrupt = format_corrupt(report);
     let shows_blocks = unreadable.is_none() && corrupt.is_none() || !report.blocks.objects.is_empty();
     let sections = [
-        shows_blocks.then(|| format_lost(&report.blocks)),
+        shows_blocks.then(|| format_lost(versioned)),
         corrupt,
         unreadable,
         format_missing(report),
@@ -86,7 +88,7 @@ fn format_unreadable(report: &LossReport, names: &Names<'_>) -> Option<String> {
     }
     lines.push(
         "These are not known to be lost. Do not delete them, and keep the disks of those nodes. Start the node, even if it \
-         was replaced, or mount the disk. Upgrade a replaced node before you start it, because 0.3.0 and earlier then \
+         was replaced, or mount the disk. Upgrade a replaced node before you start it, because 0.4.0 and earlier can \
          erase their data. If only its disk is readable, run `trellis repair import-blocks`. If that has failed too, see \
          docs/operate/disaster-recovery.md."
             .to_owned(),
@@ -103,11 +105,16 @@ fn holders(group: &UnreadableObjects, names: &Names<'_>) -> String {
     Vec::from_iter(nodes.chain(group.disks.iter().map(disk))).join(" or ")
 }
 
-fn format_lost(lost: &LostObjects) -> String {
+fn format_lost(report: &VersionedLossReport) -> String {
+    let lost = &report.losses.blocks;
     if lost.objects.is_empty() {
         return "no objects with lost blocks are known".to_owned();
     }
-    let mut lines: Vec<String> = lost.objects.iter().map(lost_object).collect();
+    let mut lines = Vec::new();
+    for objects in lost.objects.chunk_by(|first, second| key_of(first) == key_of(second)) {
+        lines.extend(objects.iter().map(lost_object));
+        lines.extend(versions_of(report, &objects[0]).iter().map(lost_version));
+    }
     if lost.more > 0 {
         lines.push(format!(
             "and about {} more, which will be listed once these are restored or deleted",
@@ -116,13 +123,20 @@ fn format_lost(lost: &LostObjects) -> String {
     }
     lines.push(
         "\nFirst bring back any offline node or missing disk. That includes a node that was removed or replaced, but \
-         upgrade it before you start it, because 0.3.0 and earlier then erase their data. If only its disk is readable, \
+         upgrade it before you start it, because 0.4.0 and earlier can erase their data. If only its disk is readable, \
          or it was declared lost, run `trellis repair import-blocks`. That also finds intact files in a node's `damaged` \
          directory. Restore the objects from a backup, or delete them, \
          only if they are still listed then. For an incomplete multipart upload, upload the parts again, or abort it by \
          its upload ID."
             .to_owned(),
     );
+    if !report.versions.is_empty() {
+        lines.push(
+            "If versions are listed, only those are affected. Delete them by their IDs (`aws s3api delete-object \
+             --version-id`), and do not overwrite or delete a key whose current version is not listed."
+                .to_owned(),
+        );
+    }
     lines.join("\n")
 }
 
@@ -135,8 +149,8 @@ fn format_corrupt(report: &LossReport) -> Option<String> {
         lines.push("  and more, which will be listed once these are restored or deleted".to_owned());
     }
     lines.push(
-        "If a node is offline, start it first. Upgrade a removed or replaced node before that, because 0.3.0 and earlier \
-         then erase their data. Otherwise overwrite objects and items from a backup, or delete them; see \
+        "If a node is offline, start it first. Upgrade a removed or replaced node before that, because 0.4.0 and earlier \
+         can erase their data. Otherwise overwrite objects and items from a backup, or delete them; see \
          docs/operate/corrupt-files.md."
             .to_owned(),
     );
@@ -206,6 +220,26 @@ fn bucket(name: Option<&str>) -> String {
     }
 }
 
+fn key_of(object: &LostObject) -> (&Option<String>, &String) {
+    (&object.bucket, &object.key)
+}
+
+/// The affected versions of an object's key. The report sorts them by bucket and key.
+fn versions_of<'a>(report: &'a VersionedLossReport, object: &LostObject) -> &'a [LostVersion] {
+    let start = (report.versions).partition_point(|version| (&version.bucket, &version.key) < key_of(object));
+    let end = (report.versions).partition_point(|version| (&version.bucket, &version.key) <= key_of(object));
+    &report.versions[start..end]
+}
+
+fn lost_version(version: &LostVersion) -> String {
+    let state = match version.is_current {
+        Some(true) => " (current)",
+        Some(false) => " (noncurrent)",
+        None => "",
+    };
+    format!("  version {}{state}", version.version_id)
+}
+
 fn lost_object(object: &LostObject) -> String {
     let parts: Vec<String> = object.parts.iter().map(u16::to_string).collect();
     let parts = match parts.as_slice() {
@@ -218,4 +252,23 @@ fn lost_object(object: &LostObject) -> String {
         .as_ref()
         .map_or_else(String::new, |id| format!(", upload id {id}"));
     format!("{}{parts}{id}", object.describe(usize::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn lost_noncurrent_version_is_named_below_its_key() {
+        let object = |key: &str| json!({"bucket": "photos", "key": key, "upload_id": null, "parts": []});
+        let version = json!({"bucket": "photos", "key": "cat", "version_id": "0123", "is_current": false});
+        let report = json!({"objects": [object("cat"), object("dog")], "more": 0, "versions": [version]});
+        let text = format_lost(&serde_json::from_value(report).unwrap());
+        let listed =
+            "object \"cat\" in bucket \"photos\"\n  version 0123 (noncurrent)\nobject \"dog\" in bucket \"photos\"\n\n";
+        assert!(text.starts_with(listed), "{text}");
+        assert!(text.contains("do not overwrite or delete a key whose current version is not listed"));
+    }
 }

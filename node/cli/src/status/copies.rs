@@ -188,16 +188,16 @@ fn format_lost_objects(lost: &LostObjects, options: &str) -> String {
         (true, 0) => return "\n         no object needs the lost blocks; they will be garbage collected".to_owned(),
         (_, 0) => (
             objects,
-            format!("trellis repair lost{options} lists the affected parts"),
+            format!("trellis repair lost{options} lists the affected versions and parts"),
         ),
         (_, more) => (
             format!("{objects}\n           and {more} more"),
-            format!("trellis repair lost{options} lists all"),
+            format!("trellis repair lost{options} lists all, with the affected versions"),
         ),
     };
     format!(
         "\n         objects with lost blocks:{objects}\n         if no offline node or missing disk can be brought \
-         back, restore them from a backup, or delete them ({hint})\n         until then, keep the disks of failed and \
+         back, restore or delete the affected data, which can be only an older version ({hint})\n         until then, keep the disks of failed and \
          removed nodes, which may have the blocks: trellis repair import-blocks DIR...{options}"
     )
 }
@@ -388,7 +388,7 @@ mod tests {
             "object \"cat.jpg\" in bucket \"photos\"",
             "object \"dog.jpg\"",
             "and 3 more",
-            "restore them from a backup, or delete them",
+            "restore or delete the affected data",
             "trellis repair lost --data here",
         ] {
             assert!(output.contains(fragment), "no {fragment:?} in: {output}");

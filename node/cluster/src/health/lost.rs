@@ -19,6 +19,7 @@ use trellis_spec::block::RefersToBlocks;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, BlockReference, NeededBy, Part, Placement, Row, UploadId, UploadState, VersionId};
+use trellis_spec::version::{self, RowId};
 
 use super::condition::{Inquiry, StatusServer, decode_status, encode_status};
 use crate::coordinator::Coordinator;
@@ -58,6 +59,24 @@ pub struct LostObjects {
     /// The approximate number of additional objects, which were not examined.
     pub more: u64,
 }
+
+/// A version of an object that has a block of which no replica remains.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct LostVersion {
+    /// The name of the bucket. Null if it cannot currently be determined.
+    pub bucket: Option<String>,
+    /// The object key.
+    pub key: String,
+    /// The version ID, as in S3 requests. That of the null version is `null`.
+    pub version_id: String,
+    /// Whether it is the current version of the key. Null if that cannot currently be determined.
+    pub is_current: Option<bool>,
+}
+
+/// An affected object or upload, and its versions if the key has any.
+type Loss = (LostObject, Vec<LostVersion>);
 
 /// The object or upload that a reference belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -140,12 +159,17 @@ fn decode_references(body: &Bytes) -> Vec<BlockReference> {
 
 /// Lists the objects and uploads that need a block which repairs found on no node. Examines at most `max` of them.
 pub async fn lost_objects(coordinator: &Coordinator, max: usize) -> LostObjects {
-    objects_needing(coordinator, &PossibleHolders::default(), max).await
+    objects_needing(coordinator, &PossibleHolders::default(), max).await.0
 }
 
-/// Lists the objects and uploads that need a block which only `holders` may have. Examines at most `max` of them.
+/// Lists the objects and uploads that need a block which only `holders` may have, and their affected versions.
+/// Examines at most `max` of them.
 #[boxed]
-pub(super) async fn objects_needing(coordinator: &Coordinator, holders: &PossibleHolders, max: usize) -> LostObjects {
+pub(super) async fn objects_needing(
+    coordinator: &Coordinator,
+    holders: &PossibleHolders,
+    max: usize,
+) -> (LostObjects, Vec<LostVersion>) {
     let snapshot = coordinator.layouts().now();
     let members = snapshot.peer.knowledge.newest().map(|newest| newest.members.clone());
     let queries = members.into_iter().flatten().map(|member| async move {
@@ -166,28 +190,37 @@ pub(super) async fn objects_needing(coordinator: &Coordinator, holders: &Possibl
         rows.insert((reference.owner, reference.version));
     }
     let more = affected.len().saturating_sub(max) as u64;
-    let examine = |(owner, rows)| -> Boxed<'_, Option<LostObject>> { Box::pin(lost_object(coordinator, owner, rows)) };
+    let examine = |(owner, rows)| -> Boxed<'_, Option<Loss>> { Box::pin(lost_object(coordinator, owner, rows)) };
     let checks: Vec<_> = affected.into_iter().take(max).map(examine).collect();
     let checks = futures_util::stream::iter(checks).buffer_unordered(CONCURRENT_READS);
-    let mut objects: Vec<LostObject> = checks.filter_map(std::future::ready).collect().await;
-    objects.sort();
+    let losses: Vec<Loss> = checks.filter_map(std::future::ready).collect().await;
     // Several versions of a key can be affected.
-    objects.dedup();
-    LostObjects { objects, more }
+    let (mut objects, mut versions) = (BTreeSet::new(), BTreeSet::new());
+    for (object, its_versions) in losses {
+        objects.insert(object);
+        versions.extend(its_versions);
+    }
+    let objects = Vec::from_iter(objects);
+    (LostObjects { objects, more }, Vec::from_iter(versions))
 }
 
 /// Describes an affected object or upload. Returns `None` if it no longer exists.
 #[boxed]
-async fn lost_object(coordinator: &Coordinator, owner: Owner, rows: AffectedRows) -> Option<LostObject> {
+async fn lost_object(coordinator: &Coordinator, owner: Owner, rows: AffectedRows) -> Option<Loss> {
     match owner {
         Owner::Object(address) => {
-            for (_, version) in rows {
-                // An object that cannot be checked is reported.
-                if is_stored(coordinator, &address, version).await.unwrap_or(true) {
-                    return identify_object(coordinator, &address).await;
+            let (mut ids, mut is_unchecked) = (Vec::new(), false);
+            for (_, object) in rows {
+                match storing_versions(coordinator, &address, object).await {
+                    Ok(more) => ids.extend(more),
+                    Err(_) => is_unchecked = true,
                 }
             }
-            None
+            // An object that cannot be checked is reported.
+            (is_unchecked || !ids.is_empty()).then_some(())?;
+            let object = identify_object(coordinator, &address).await?;
+            let versions = describe_versions(coordinator, &address, &object, ids).await;
+            Some((object, versions))
         }
         Owner::Upload(upload) => {
             let read = |(part, version)| -> Boxed<'_, Option<Part>> { Box::pin(read_part(coordinator, part, version)) };
@@ -197,14 +230,50 @@ async fn lost_object(coordinator: &Coordinator, owner: Owner, rows: AffectedRows
             let parts: Vec<Part> = reads.filter_map(std::future::ready).collect().await;
             let upload_row = parts.first()?.upload.clone();
             let numbers: BTreeSet<u16> = parts.iter().map(|part| part.number).collect();
-            let is_finished = is_finished(coordinator, &upload_row).await?;
-            let (object, _) = upload_row.uploaded_object()?;
-            Some(LostObject {
-                upload_id: (!is_finished).then(|| hex(&upload.0)),
+            let ids = completed_versions(coordinator, &upload_row).await?;
+            let (address, _) = upload_row.uploaded_object()?;
+            let object = LostObject {
+                upload_id: ids.is_empty().then(|| hex(&upload.0)),
                 parts: numbers.into_iter().collect(),
-                ..identify_object(coordinator, &object).await?
-            })
+                ..identify_object(coordinator, &address).await?
+            };
+            let versions = describe_versions(coordinator, &address, &object, ids).await;
+            Some((object, versions))
         }
+    }
+}
+
+/// Describes these versions of the key of the row `owner`. The result is empty for a key that has never had versions.
+async fn describe_versions(
+    coordinator: &Coordinator,
+    owner: &Address,
+    object: &LostObject,
+    ids: Vec<version::VersionId>,
+) -> Vec<LostVersion> {
+    let Some(key) = owner.versioned_key().filter(|_| !ids.is_empty()) else {
+        return Vec::new();
+    };
+    let current = coordinator
+        .read_row(&Target::of(key.row(RowId::Current)), Fetch::Head)
+        .await;
+    let current = current.map(|found| found.live().and_then(Row::version).map(|version| version.id));
+    if ids == [version::VersionId::Null] && !matches!(current, Ok(Some(_))) {
+        return Vec::new();
+    }
+    let describe = |id| LostVersion {
+        bucket: object.bucket.clone(),
+        key: object.key.clone(),
+        version_id: version_text(id),
+        is_current: current.as_ref().ok().copied().flatten().map(|current| current == id),
+    };
+    ids.into_iter().map(describe).collect()
+}
+
+/// The ID of a version in S3 requests.
+pub(super) fn version_text(id: version::VersionId) -> String {
+    match id {
+        version::VersionId::Null => "null".to_owned(),
+        version::VersionId::Stamped(id) => format!("{:016x}{:016x}", id.time, id.by.0),
     }
 }
 
@@ -216,7 +285,7 @@ pub(crate) async fn describe_owner(coordinator: &Coordinator, owner: &Address) -
     let row = read_row(coordinator, owner.clone()).await?;
     let part = row.part()?;
     let (object, upload) = part.upload.uploaded_object()?;
-    let is_finished = is_finished(coordinator, &part.upload).await.unwrap_or(true);
+    let is_finished = (completed_versions(coordinator, &part.upload).await).is_none_or(|ids| !ids.is_empty());
     Some(LostObject {
         upload_id: (!is_finished).then(|| hex(&upload.0)),
         parts: vec![part.number],
@@ -224,41 +293,47 @@ pub(crate) async fn describe_owner(coordinator: &Coordinator, owner: &Address) -
     })
 }
 
-/// Whether the upload has been completed. `None` if neither the upload nor its object still exists.
-async fn is_finished(coordinator: &Coordinator, upload: &Address) -> Option<bool> {
+/// The versions that store the object of an upload, which are none while it is open. `None` if neither the upload nor its
+/// object still exists.
+async fn completed_versions(coordinator: &Coordinator, upload: &Address) -> Option<Vec<version::VersionId>> {
     match &read_row(coordinator, upload.clone()).await?.upload()?.state {
-        UploadState::Open | UploadState::Completing(_) => Some(false),
+        UploadState::Open | UploadState::Completing(_) => Some(Vec::new()),
         UploadState::Aborted => None,
         UploadState::Completed(completion) => {
             let (object, _) = upload.uploaded_object()?;
-            let is_stored = is_stored(coordinator, &object, completion.object.version).await;
-            is_stored.ok()?.then_some(true)
+            let ids = storing_versions(coordinator, &object, completion.object.version).await;
+            ids.ok().filter(|ids| !ids.is_empty())
         }
     }
 }
 
-/// Whether the object that a reference attributes to the row `owner` still exists. In a versioned bucket, it can be in
-/// any version that its attempt log lists, including a restored version that shares its blocks.
-async fn is_stored(coordinator: &Coordinator, owner: &Address, object: VersionId) -> Result<bool, ClusterError> {
+/// The versions that store the object which a reference attributes to the row `owner`. In a versioned bucket, it can be in
+/// any version that its attempt log lists, including a restored version that shares its blocks. An unversioned object is
+/// the null version.
+async fn storing_versions(
+    coordinator: &Coordinator,
+    owner: &Address,
+    object: VersionId,
+) -> Result<Vec<version::VersionId>, ClusterError> {
     let read = |address| async move {
         let found = coordinator.read_row(&Target::of(address), Fetch::Head).await?;
         Ok::<_, ClusterError>(found.into_live())
     };
-    let stores = |row: Option<Row>| row.is_some_and(|row| row.attempt_log().is_none() && row.names(object));
-    if stores(read(owner.clone()).await?) {
-        return Ok(true);
+    let stores = |row: &Row| row.attempt_log().is_none() && row.names(object);
+    let mut ids = BTreeSet::new();
+    if let Some(row) = read(owner.clone()).await?.filter(stores) {
+        ids.insert(row.version().map_or(version::VersionId::Null, |version| version.id));
     }
-    let Some(key) = owner.versioned_key() else {
-        return Ok(false);
-    };
-    let log = read(key.attempt_log(object)).await?;
-    let attempts = log.as_ref().and_then(Row::attempt_log).map(|log| log.attempts.clone());
-    for attempt in attempts.unwrap_or_default() {
-        if stores(read(key.version(attempt.id)).await?) {
-            return Ok(true);
+    if let Some(key) = owner.versioned_key() {
+        let log = read(key.attempt_log(object)).await?;
+        let attempts = log.as_ref().and_then(Row::attempt_log).map(|log| log.attempts.clone());
+        for attempt in attempts.unwrap_or_default() {
+            if read(key.version(attempt.id)).await?.as_ref().is_some_and(stores) {
+                ids.insert(attempt.id);
+            }
         }
     }
-    Ok(false)
+    Ok(Vec::from_iter(ids))
 }
 
 async fn read_part(coordinator: &Coordinator, address: Address, version: VersionId) -> Option<Part> {

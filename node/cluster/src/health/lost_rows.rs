@@ -14,6 +14,7 @@ use trellis_spec::row::{BucketId, VersionedKey, bucket_of};
 use trellis_spec::version::{RowId, VersionId};
 
 use super::condition::{Inquiry, StatusServer, decode_status, encode_status};
+use super::lost::version_text;
 use crate::common::item_keys::{bucket_in, names_in};
 use crate::common::row_names::{describe, describe_item};
 use crate::coordinator::Coordinator;
@@ -118,7 +119,7 @@ pub(super) fn describe_rows(rows: &LostRows, names: &BTreeMap<BucketId, Option<S
                 // The current row is a copy of a version.
                 RowId::Current if with_lost_version.contains(&object) => continue,
                 RowId::Current | RowId::Version(VersionId::Null) => None,
-                RowId::Version(VersionId::Stamped(id)) => Some(format!("{:016x}{:016x}", id.time, id.by.0)),
+                RowId::Version(id) => Some(version_text(id)),
             };
         }
         row.description = match key {

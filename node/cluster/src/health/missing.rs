@@ -16,13 +16,14 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{BucketId, VersionedKey};
 
 use super::condition::{Inquiry, StatusServer, decode_status, encode_status};
-use super::lost::{LostObjects, lost_objects};
+use super::lost::{LostObjects, LostVersion, objects_needing};
 use super::lost_rows::{LostRow, describe_rows, recorded_rows};
 use super::unreadable::{UnreadableObjects, unreadable_objects};
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::gc::missing::{bucket_name, is_missing};
 use crate::inventory::corrupt::{LOST_ROWS_MAX, LostKey};
+use crate::inventory::lost::PossibleHolders;
 use crate::layouts::losses::{BucketDamage, LossRecords};
 use crate::wire::{decode, encode};
 
@@ -62,6 +63,19 @@ pub struct LossReport {
     /// Whether more records are corrupt than `corrupt` lists.
     #[serde(default)]
     pub corrupt_is_truncated: bool,
+}
+
+/// The known losses of the cluster, with the versions that they affect.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "LossReport"))]
+#[non_exhaustive]
+pub struct VersionedLossReport {
+    #[serde(flatten)]
+    pub losses: LossReport,
+    /// The affected versions of those `objects` whose keys have versions. The other versions of these keys are not known to
+    /// be lost. Sorted by bucket and key.
+    #[serde(default)]
+    pub versions: Vec<LostVersion>,
 }
 
 /// An object that no longer appears in listings.
@@ -140,10 +154,16 @@ impl Calls {
 /// Builds the report. It examines at most `max` objects with lost blocks.
 #[boxed]
 pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport {
+    report_versioned_losses(coordinator, max).await.losses
+}
+
+/// Like [`report_losses`], and also lists the affected versions.
+#[boxed]
+pub async fn report_versioned_losses(coordinator: &Coordinator, max: usize) -> VersionedLossReport {
     let is_incomplete =
         coordinator.recovery.now().is_pending() || coordinator.replica.repairs().recovery.report().is_some();
-    let (blocks, unreadable, rows) = join3(
-        lost_objects(coordinator, max),
+    let ((blocks, versions), unreadable, rows) = join3(
+        objects_needing(coordinator, &PossibleHolders::default(), max),
         unreadable_objects(coordinator, max),
         recorded_rows(coordinator),
     )
@@ -152,13 +172,14 @@ pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport 
     let corrupt = describe_rows(&rows, &names_of(coordinator, buckets).await);
     let corrupt_is_truncated = rows.len() > LOST_ROWS_MAX;
     if coordinator.recovery.now().forced == LayoutVersion::default() {
-        return LossReport {
+        let losses = LossReport {
             blocks,
             unreadable,
             corrupt,
             corrupt_is_truncated,
             ..LossReport::default()
         };
+        return VersionedLossReport { losses, versions };
     }
     let (damage, keys) = (coordinator.recovery.losses().damage(), recorded_keys(coordinator).await);
     let buckets = damage.iter().map(|damage| damage.bucket);
@@ -184,7 +205,7 @@ pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport 
     let checked: Vec<_> = stream::iter(checks).buffer_unordered(CONCURRENT_CHECKS).collect().await;
     let mut missing: Vec<MissingObject> = checked.into_iter().flatten().collect();
     missing.sort();
-    LossReport {
+    let losses = LossReport {
         blocks,
         unreadable,
         missing,
@@ -194,7 +215,8 @@ pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport 
         is_incomplete,
         corrupt,
         corrupt_is_truncated,
-    }
+    };
+    VersionedLossReport { losses, versions }
 }
 
 /// The keys that the reachable members have recorded. There are more than [`KEYS_MAX`] if any were omitted.

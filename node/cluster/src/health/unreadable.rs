@@ -102,7 +102,7 @@ pub(super) async fn unreadable_objects(coordinator: &Coordinator, max: usize) ->
     let mut groups = Vec::new();
     let mut remaining = max;
     for holders in holders_known_to(coordinator, members).await {
-        let objects = objects_needing(coordinator, &holders, remaining).await;
+        let (objects, _) = objects_needing(coordinator, &holders, remaining).await;
         remaining = remaining.saturating_sub(objects.objects.len());
         if objects == LostObjects::default() {
             continue;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_admin::{NextStep, Verdict, simulated_status};
-use trellis_cluster::{Imported, LostObject, LostObjects, import_block, report_losses};
+use trellis_cluster::{Imported, LostObject, LostObjects, import_block, report_losses, report_versioned_losses};
 use trellis_s3api::body::Body;
 use trellis_s3api::object::Metadata;
 use trellis_s3api::object::condition::WriteCondition;
@@ -28,8 +28,8 @@ fn body(filled_with: u8) -> Bytes {
 }
 
 impl Cluster {
-    async fn copy(&self, from: &str, to: &str) {
-        let store = &self.nodes[0].store;
+    pub(super) async fn copy_through(&self, node: usize, from: &str, to: &str) {
+        let store = &self.nodes[node].store;
         let source = store.get_object(&self.bucket, &key(from)).await.unwrap();
         let copy = CopyObject {
             metadata: Metadata::default(),
@@ -80,7 +80,7 @@ fn report_identifies_objects_copies_and_uploads_with_lost_blocks() {
         let cluster = Cluster::three_nodes(&simulation).await;
         let unusual_key = "ö/\u{1b}[31m red";
         cluster.put(0, unusual_key, &body(1)).await.unwrap();
-        cluster.copy(unusual_key, "twin").await;
+        cluster.copy_through(0, unusual_key, "twin").await;
         let (film, part) = cluster.upload("film", 3, body(2)).await;
         let completion = Completion {
             parts: vec![part],
@@ -295,9 +295,30 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
             from: VersionBound::Key(Bound::Unbounded),
             limit: 10,
         };
-        for entry in store.scan_versions(bucket, scan).await.unwrap().entries {
-            delete(entry.key.as_str(), entry.version).await;
+        let entries = store.scan_versions(bucket, scan).await.unwrap().entries;
+        let versions = report_versioned_losses(&cluster.nodes[1].coordinator, 9).await.versions;
+        let states = Vec::from_iter(
+            versions
+                .iter()
+                .map(|version| (version.key.as_str(), version.is_current.unwrap())),
+        );
+        assert_eq!(
+            states,
+            [
+                ("film", true),
+                ("legacy", true),
+                ("noncurrent", false),
+                ("noncurrent", false)
+            ]
+        );
+        // Deleting the listed versions suffices, and leaves the intact one.
+        for version in &versions {
+            let entry = entries
+                .iter()
+                .find(|entry| entry.version.as_str() == version.version_id);
+            delete(&version.key, entry.unwrap().version.clone()).await;
         }
         assert!(lost().await.is_empty());
+        assert_eq!(cluster.get(1, "noncurrent").await, Ok(body(4)));
     });
 }

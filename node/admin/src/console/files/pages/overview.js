@@ -99,7 +99,7 @@ function Losses() {
   return html`<section class="card">
     <h3>Data without an intact copy</h3>
     <${Names} names=${[...new Set(names)]} />
-    <p class="hint">For the full list, run <code>trellis repair lost</code>.</p>
+    <p class="hint">For the full list, and the affected versions of each key, run <code>trellis repair lost</code>.</p>
   </section>`;
 }
 
