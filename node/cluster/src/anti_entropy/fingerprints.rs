@@ -73,6 +73,7 @@ impl Repairer {
         reports.insert(coordinator.me(), own_fingerprints);
         let difference = Difference {
             doubtful: LeafSet::default(),
+            offsets: Vec::new(),
             has_same_root: true,
             scope: DigestScope::ALL_ROWS,
         };

@@ -19,6 +19,7 @@ mod intact_copies;
 pub mod items;
 mod lost_rows;
 pub mod references;
+mod retained;
 pub(crate) mod scrub;
 pub mod scrub_log;
 
@@ -46,6 +47,7 @@ use crate::inventory::workers::Worker;
 use crate::peers::trust::as_us;
 use crate::replica::rows::local::StartedComparison;
 use crate::transition::migration::{Interrupted, LastComplete, Migrator};
+use retained::RetainedDifferences;
 
 /// The delay before a partition is due again if it was not found to be in sync. After a lasting failure, it is checked
 /// only if the rule for [retries](crate::inventory::retries) allows that too.
@@ -63,6 +65,7 @@ pub struct Repairer {
     migrator: Migrator,
     /// The wall-clock time at which the worker was created, in microseconds.
     started_us: u64,
+    retained: RetainedDifferences,
 }
 
 /// The result of checking a partition.
@@ -83,6 +86,7 @@ impl Repairer {
         Repairer {
             migrator: migrator.for_worker(Worker::Comparison, coordinator.replica.repairs().repaired.clone()),
             started_us: coordinator.env.clock.wall_us(),
+            retained: RetainedDifferences::default(),
             coordinator,
         }
     }
@@ -307,7 +311,7 @@ impl Repairer {
         if self.catch_up(partition, difference.doubtful).await {
             difference = compare(&self.coordinator, &place).await?;
         }
-        let mut differing_leaves = difference.doubtful;
+        let mut differing_leaves = self.retained.unexplained(partition, &difference);
         // Read before the repair, which can be slow: a disk scan during the repair is not part of this comparison.
         let age = self.repairs().disk_scans.age(partition, now);
         // With a single replica, missing block data causes no difference between digests, so those leaves are added
@@ -329,6 +333,7 @@ impl Repairer {
         let repair_result = self.migrator.repair(partition, differing_leaves).await;
         self.record_lost(partition, &repair_result);
         if repair_result.is_ok() {
+            self.retained.record(coordinator, &place, &difference);
             self.record_repaired(partition, &differing_leaves).await;
             self.renew_ledger(&place, started, &difference).await;
         }

@@ -10,7 +10,7 @@
 //! Each round takes the candidates that are due from a durable `queue`, and obtains a `verdict` on them. A candidate is
 //! only a hint: only an [`Inquiry`](trellis_spec::block::Inquiry), or the row of a deleted bucket, proves a version dead
 //! and allows the `removal` of its dependents. A block that loses its last reference gets a deletion mark, and is
-//! deleted after the grace period (`marks`).
+//! deleted after the grace period (`marks`). The references of a former owner are left to the handover.
 
 mod marks;
 pub(crate) mod notices;

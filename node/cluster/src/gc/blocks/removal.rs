@@ -313,6 +313,10 @@ impl Collector {
         let (Some(proof), Some(now_us)) = (proof, self.coordinator.replica.grace_start_us()) else {
             return Ok(false);
         };
+        // The inquiry can be what has made a returning node learn that it has left the partition.
+        if !self.may_collect(partition, &reference) {
+            return Ok(true);
+        }
         let (version, block) = ((reference.owner.clone(), reference.version), reference.block);
         let since_us = unreadable.block_since_us::<NodeRules>(&version, block, now_us);
         let outcome = self
@@ -351,6 +355,7 @@ impl Collector {
             let keys = self.keys(&from, &end, STEP_ENTRIES)?;
             for dependent in keys.iter().filter_map(|key| Dependent::parse(key)) {
                 if let Ok(Some(reference)) = references.get(&dependent)
+                    && self.may_collect(dependent.partition, &reference)
                     && !references.has_others(dependent.partition, &reference)?
                 {
                     check.count_block(reference.block);

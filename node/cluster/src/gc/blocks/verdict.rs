@@ -8,6 +8,8 @@ use std::time::Duration;
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::block::{Dead, DeadOwner, Finding, RefersToBlocks, UploadVerdict, upload_verdict};
+use trellis_spec::handover::may_collect;
+use trellis_spec::layout::Partition;
 use trellis_spec::register::{Accepted, Fetch, OpId};
 use trellis_spec::row::{Address, BlockReference, NeededBy, Row, Upload, VersionId, VersionedKey, bucket_of};
 use trellis_spec::trace::{Record, UploadVerdictStep};
@@ -84,8 +86,20 @@ impl Verdict {
 }
 
 impl Collector {
+    /// Whether the collector may drop this reference once its version is dead. If not, the reference needs no place in
+    /// the queue: only a new layout can change the result, and it starts a sweep.
+    pub(super) fn may_collect(&self, partition: Partition, reference: &BlockReference) -> bool {
+        let snapshot = self.coordinator.layouts().now();
+        let recovery = &self.coordinator.recovery;
+        // The time of the force is known only after the reconciliation.
+        let predates_force = recovery.now().is_pending() || recovery.predates_force(reference.until);
+        may_collect::<NodeRules>(&snapshot.peer.knowledge, snapshot.peer.me, partition, predates_force)
+    }
+
+    /// `None` if the dependent is not collected, whatever the verdict.
     pub(super) fn subject_of(&self, dependent: &Dependent, stored: &Stored) -> Option<Subject> {
         let accepted = match stored {
+            Stored::Reference(reference) if !self.may_collect(dependent.partition, reference) => return None,
             Stored::Reference(reference) => {
                 return Some(Subject::Version(
                     (reference.owner.clone(), reference.version),

@@ -15,10 +15,10 @@ use super::{Cluster, INLINE_MAX_BYTES, Simulation};
 use crate::fixtures::key;
 
 const SMALL: Bytes = Bytes::from_static(&[7; 3000]);
-const MINUTE: Duration = Duration::from_secs(60);
-const OWNERS: [usize; 3] = [1, 2, 3];
+pub(super) const MINUTE: Duration = Duration::from_secs(60);
+pub(super) const OWNERS: [usize; 3] = [1, 2, 3];
 
-fn large(seed: u8) -> Bytes {
+pub(super) fn large(seed: u8) -> Bytes {
     vec![seed; INLINE_MAX_BYTES + 1].into()
 }
 
@@ -58,7 +58,7 @@ impl Cluster {
         keys
     }
 
-    async fn assert_handed_over(&self) {
+    pub(super) async fn assert_handed_over(&self) {
         assert_eq!(self.handover().await, HandoverReport::default());
         assert_eq!(self.stored_epoch_count(0), 0);
         assert_eq!(self.nodes[0].durable.blocks.names(), []);
