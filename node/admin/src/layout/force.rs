@@ -28,7 +28,7 @@ use super::{
     newest,
 };
 use crate::error::{AdminError, admin_error};
-use crate::plan::{Draft, DraftError, UnrecoverableBlocks, losses};
+use crate::plan::{Draft, DraftError, UnrecoverableBlocks, losses, unsynced_partitions, unused_former_owners};
 use crate::status::context::AdminContext;
 use crate::status::health::Quorums;
 use crate::status::verdict::node_label;
@@ -259,8 +259,46 @@ async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
         losses: Some(losses),
     };
     report.preview.coding.notes.extend(unrecoverable.warnings());
+    report.preview.coding.notes.extend(unsynced_warning(context, &forced));
+    report
+        .preview
+        .coding
+        .notes
+        .extend(former_owners_warning(context, &forced).await);
     report.preview.coding.notes.extend(cut_off_warning(context));
     report
+}
+
+/// A warning if the only survivors of a partition were still being filled.
+fn unsynced_warning(context: &AdminContext, forced: &Forced) -> Option<String> {
+    let snapshot = context.layouts();
+    let unrecoverable = UnrecoverableBlocks::of(&snapshot.peer.knowledge, forced);
+    // Those that only the witness survives have a separate warning.
+    let unsynced = &unsynced_partitions(&snapshot, forced, false) - &unrecoverable.only_witness;
+    let warning = "OBJECTS ARE LOST: the surviving nodes had not finished copying their data. Keep the disks of the lost \
+                   nodes: `trellis repair import-blocks` can restore blocks from their files.";
+    (!unsynced.is_empty()).then(|| warning.to_owned())
+}
+
+async fn former_owners_warning(context: &AdminContext, forced: &Forced) -> Option<String> {
+    let snapshot = context.layouts();
+    let member = |node| {
+        snapshot
+            .peer
+            .knowledge
+            .newest_first()
+            .find_map(|layout| layout.member(node))
+    };
+    let former = unused_former_owners(context.coordinator(), forced).await;
+    let names = Vec::from_iter(former.into_iter().filter_map(member).map(NodeName::of));
+    (!names.is_empty()).then(|| {
+        format!(
+            "The forced layout does not use the data of these former owners, which may still have affected objects: {}. \
+             Keep their directories. They can restore missing blocks, but not lost metadata \
+             (docs/reference/failures.md).",
+            join_short_ids(&names)
+        )
+    })
 }
 
 /// A warning if one failed link could explain why the lost nodes are unreachable. They would then still be serving.

@@ -29,7 +29,7 @@ use trellis_spec::row::{
 };
 use trellis_spec::shard::{ShardId, ShardMap};
 
-use super::UnrecoverableBlocks;
+use super::{UnrecoverableBlocks, unsynced_partitions};
 
 /// The time limit for all scans. The outcome for data that was not scanned in time is unknown.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -99,6 +99,10 @@ struct LossEstimator<'a> {
     lost_copies: BTreeSet<Partition>,
     /// The block partitions whose coded blocks are lost.
     lost_coded: BTreeSet<Partition>,
+    /// The partitions whose survivors have only some of the rows or full copies.
+    unsynced: BTreeSet<Partition>,
+    /// The partitions whose survivors have only some of the rows or coded blocks.
+    unsynced_coded: BTreeSet<Partition>,
 }
 
 /// Estimates the effect of a forced layout on each bucket from the data on the surviving nodes. Only the nodes in
@@ -110,7 +114,8 @@ pub async fn losses(
     connected: &BTreeSet<NodeId>,
 ) -> Losses {
     let is_lost = |partition: &Partition| forced.gone.contains(partition);
-    let unrecoverable = UnrecoverableBlocks::of(&coordinator.layouts().now().peer.knowledge, forced);
+    let snapshot = coordinator.layouts().now();
+    let unrecoverable = UnrecoverableBlocks::of(&snapshot.peer.knowledge, forced);
     let lost_copies: BTreeSet<Partition> = newest
         .block_partitions()
         .filter(is_lost)
@@ -124,6 +129,8 @@ pub async fn losses(
         block_partitions: newest.block_partitions().count() as u64,
         lost_coded: &lost_copies | &unrecoverable.too_few_fragments,
         lost_copies,
+        unsynced: unsynced_partitions(&snapshot, forced, false),
+        unsynced_coded: unsynced_partitions(&snapshot, forced, true),
     };
     let system_partition = Placement::System.partition(newest);
     let clock = &coordinator.env.clock;
@@ -185,6 +192,7 @@ impl LossEstimator<'_> {
             };
         }
         match self.forced.doubtful.contains(&partition) {
+            true if self.unsynced.contains(&partition) => LossOutcome::SomeLost,
             true => LossOutcome::NewestInDoubt,
             false => LossOutcome::Kept,
         }
@@ -297,16 +305,24 @@ impl LossEstimator<'_> {
         else {
             return (LossOutcome::Lost, Some(100));
         };
-        let lost = if *has_been_coded {
-            &self.lost_coded
-        } else {
-            &self.lost_copies
+        let (lost, unsynced) = match has_been_coded {
+            true => (&self.lost_coded, &self.unsynced_coded),
+            false => (&self.lost_copies, &self.unsynced),
         };
+        // An unknown part of the blocks in these partitions is lost.
+        let mut incomplete = unsynced - lost;
+        incomplete.retain(|partition| self.newest.is_block_partition(*partition));
         let (mut worst, mut lost_ppm, mut is_known) = (LossOutcome::Kept, 0, true);
         for &shard in shards {
             let partition = Placement::Index(shard, 0).partition(self.newest);
             let outcome = self.outcome(partition);
             worst = worst.max(outcome);
+            if is_known && outcome <= LossOutcome::NewestInDoubt && !incomplete.is_empty() {
+                match self.lost_fraction(partition, shard, &incomplete).await {
+                    Some(exposed_ppm) => is_known = exposed_ppm == 0,
+                    None => return (LossOutcome::Unknown, None),
+                }
+            }
             match outcome {
                 LossOutcome::Lost => lost_ppm += PPM_SCALE,
                 LossOutcome::SomeLost | LossOutcome::Unknown => is_known = false,
@@ -364,14 +380,21 @@ impl LossEstimator<'_> {
 
     /// The probability that an object is lost with the block partitions in `lost`, in parts per million.
     fn loss_probability(&self, object: &Object, lost: &BTreeSet<Partition>) -> u64 {
-        let is_lost = |partition| self.forced.gone.contains(&partition) || lost.contains(&partition);
+        let is_lost = |partition| lost.contains(&partition);
         match &object.body {
             Body::Inline(_) => 0,
             Body::Blocks(blocks) => {
                 let mut names = blocks.iter().map(|block| self.newest.block_partition_of(&block.name.0));
                 if names.any(is_lost) { PPM_SCALE } else { 0 }
             }
-            Body::Paged(pages) if is_lost(Placement::Manifest(pages.manifest).partition(self.newest)) => PPM_SCALE,
+            Body::Paged(pages)
+                if self
+                    .forced
+                    .gone
+                    .contains(&Placement::Manifest(pages.manifest).partition(self.newest)) =>
+            {
+                PPM_SCALE
+            }
             // The block list is in other rows, so assume that the blocks are spread evenly over all partitions.
             Body::Paged(_) => {
                 let (total, lost) = (self.block_partitions, lost.len() as u64);

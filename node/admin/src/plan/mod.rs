@@ -11,6 +11,7 @@ mod duration;
 mod footprint;
 pub mod losses;
 mod sizes;
+mod survivors;
 mod unrecoverable;
 
 use std::collections::BTreeSet;
@@ -32,6 +33,8 @@ pub use draft::{Draft, DraftError, draft, draft_forced};
 pub(crate) use duration::RateLimits;
 pub use losses::{BucketLoss, LossOutcome, Losses, losses};
 pub use sizes::{MigrationSize, PartitionSizes};
+pub(crate) use survivors::unsynced_partitions;
+pub use survivors::unused_former_owners;
 pub(crate) use unrecoverable::UnrecoverableBlocks;
 
 /// Plans layouts from a snapshot of the node's layout knowledge. `IsReachable` reports whether a node is currently

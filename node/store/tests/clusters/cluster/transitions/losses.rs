@@ -4,9 +4,10 @@
 //! quorum; it can lose or roll back rows.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_admin::plan::{BucketLoss, LossOutcome, Losses, losses};
+use trellis_admin::plan::{BucketLoss, LossOutcome, Losses, losses, unused_former_owners};
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
@@ -112,5 +113,35 @@ fn predicted_losses_of_each_bucket_match_its_unreadable_objects() {
         );
         assert!(without_names.nameless_buckets > 0 && without_names.nameless_buckets < BUCKETS as u64);
         assert!(indexed_elsewhere > 0);
+    });
+}
+
+#[test]
+fn unsynced_survivor_loses_objects_and_the_former_owner_is_named() {
+    Simulation::run(3, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        let large = Bytes::from(vec![1; INLINE_MAX_BYTES + 1]);
+        cluster.put(0, "object", &large).await.unwrap();
+        // Node 3 replaces node 0, and gets the rows, but not the block.
+        cluster.nodes[3].durable.blocks.set_full(true);
+        cluster.replace_offline_node(&simulation).await;
+        let coordinator = &cluster.nodes[3].coordinator;
+        let preview = async || {
+            let knowledge = coordinator.layouts().knowledge();
+            let lost = BTreeSet::from([1, 2].map(|node| cluster.nodes[node].member.id));
+            let forced = Forced::assess(&knowledge, Epoch(1), lost);
+            let connected = BTreeSet::from([cluster.nodes[3].member.id]);
+            let report = losses(coordinator, knowledge.newest().unwrap(), &forced, &connected).await;
+            (
+                report.buckets[0].objects,
+                unused_former_owners(coordinator, &forced).await,
+            )
+        };
+        let former_owner = BTreeSet::from([cluster.nodes[0].member.id]);
+        assert_eq!(preview().await, (LossOutcome::SomeLost, former_owner.clone()));
+
+        cluster.nodes[3].durable.blocks.set_full(false);
+        simulation.sleep(Duration::from_secs(120)).await;
+        assert_eq!(preview().await, (LossOutcome::NewestInDoubt, former_owner));
     });
 }
