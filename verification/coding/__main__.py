@@ -16,12 +16,13 @@ from pathlib import Path
 
 from client import Request
 from contents import BUCKET, MIB, Contents
+from full_node import run_full_node
 from harness import Stuck
 from nodes import TIMEOUT_S, Binary, Node, Violation, until
 from restore import DISASTERS, Restore
 from sites import CODES, Sites, block_files
 
-SCENARIOS = [*CODES, "witness", *DISASTERS]
+SCENARIOS = [*CODES, "witness", "full-2+1", *DISASTERS]
 # The space that the block files may use beyond (k+m)/k, as a multiple of the data's size.
 OVERHEAD_MAX = 0.05
 KILL_ATTEMPTS = 5
@@ -180,6 +181,8 @@ def main() -> int:
             try:
                 if scenario == "witness":
                     run_witness(sites)
+                elif scenario == "full-2+1":
+                    run_full_node(sites)
                 elif scenario in DISASTERS:
                     Restore(sites, DISASTERS[scenario]).run()
                 else:

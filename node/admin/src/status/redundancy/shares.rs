@@ -3,7 +3,7 @@
 //!
 //! A paused conversion is not a problem in itself, because the waiting data is complete. Its cause usually is one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
@@ -110,19 +110,24 @@ impl ShareSurvey<'_> {
         let Some(newest) = knowledge.newest().filter(|newest| newest.has_shares()) else {
             return Vec::new();
         };
-        let mut stalled = BTreeSet::new();
+        let mut stalled = BTreeMap::new();
         for partition in newest
             .block_partitions()
             .filter(|partition| knowledge.view(*partition).lo < newest.version)
         {
-            let cannot_sync = |node: &NodeId| {
-                let reason = self.reason(*node, partition);
-                let is_faulty = matches!(reason, Some(Reason::DiskFull | Reason::DiskStalled));
-                self.snapshot.synced(partition, *node) < newest.version && (is_faulty || !self.is_available(*node))
-            };
-            stalled.extend(newest.replicas(partition).into_iter().filter(cannot_sync));
+            let is_unsynced = |node: &NodeId| self.snapshot.synced(partition, *node) < newest.version;
+            for node in newest.replicas(partition).into_iter().filter(is_unsynced) {
+                // A node that is running may hold the last fragments of the previous layout, and cannot be replaced then.
+                let remedy = match self.reason(node, partition) {
+                    Some(Reason::DiskFull) => "add a disk to that node (docs/operate/disks.md)",
+                    Some(Reason::DiskStalled) => "repair or replace that node's disk (docs/operate/disks.md)",
+                    _ if !self.is_available(node) => "restore or replace that node",
+                    Some(_) | None => continue,
+                };
+                stalled.insert(node, remedy);
+            }
         }
-        let problem = |node| {
+        let problem = |(node, remedy)| {
             let (label, version) = (self.label(node), newest.version.0);
             let summary = format!(
                 "{label} stalls the migration to layout {version}, which needs every replica because of its {}",
@@ -132,7 +137,7 @@ impl ShareSurvey<'_> {
                     "witness"
                 }
             );
-            let action = "restore or replace that node, and keep the nodes of the previous layout running";
+            let action = format!("{remedy}, and keep the nodes of the previous layout running");
             Problem::new(ProblemCode::Migrating, summary, action)
                 .on(self.id(node))
                 .about("layout")
