@@ -160,12 +160,10 @@ fn former_owner_keeps_only_the_fragments_of_lost_blocks_until_they_are_restored_
             let names = disks.map(|disk| disk.names().into_iter().find(is_fragment).unwrap());
             let old_disk = MemoryBlocks::open(&disks[0].copy(), coordinator.env.clone(), Duration::ZERO);
             assert!(disks[0].lose(names[0]) && disks[1].lose(names[1]));
-            let collector = Collector::new(cluster.nodes[2].coordinator.clone());
-            cluster.nodes[2]
-                .process
-                .env()
-                .spawner
-                .spawn("collector", Box::pin(collector.run()));
+            for node in &cluster.nodes {
+                let collector = Collector::new(node.coordinator.clone());
+                node.process.env().spawner.spawn("collector", Box::pin(collector.run()));
+            }
 
             cluster.change_code(&simulation, &[0, 1, 3], Some(Code::TwoOne)).await;
             simulation.sleep(60 * SECOND).await;
