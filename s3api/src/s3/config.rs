@@ -106,7 +106,8 @@ impl Default for S3ServerConfig {
             shutdown_delay_ms: 0,
             // The service and the Compose files allow 60 s, which must also cover closing the store.
             shutdown_grace_ms: 45_000,
-            delete_parallelism: 256,
+            // A replica with a slow disk rejects requests once 64 are waiting, and other clients need some of these places.
+            delete_parallelism: 32,
             rates: Arc::default(),
             webhooks: Vec::new(),
             clock: Arc::new(clock::system),
