@@ -24,7 +24,9 @@ impl Engine {
     pub(crate) fn admission(&self) -> WriteAdmission {
         let mut table = self.table.lock();
         // If the free space cannot be determined, keep the restriction.
-        if let (WriteAdmission::Upkeep | WriteAdmission::Nothing, Ok(free)) = (table.admission, self.free_bytes()) {
+        if table.admission != WriteAdmission::Everything
+            && let Ok(free) = self.free_bytes()
+        {
             self.update_admission(&mut table, free);
         }
         table.admission
