@@ -286,6 +286,10 @@ impl Scrubber {
             let (permit, page);
             permit = self.permit(pass.speed).await;
             (walk, page) = block_store.walk(walk, PAGE_BLOCKS).await?;
+            // The files are adjacent, but a lookup between two of them would move the disk's head away and back.
+            if let Some(load) = block_store.load_metadata(page.found.clone()) {
+                load.await;
+            }
             drop(permit);
             // Counted immediately, so that the failure is persisted with the progress.
             pass.progress.read_failures += u64::from(page.unread.is_some() && list_error.is_none());

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{BLOCK_MAX_BYTES, BlockDir, BlockName, BlocksError, Defect, Form};
+use super::{BLOCK_MAX_BYTES, BlockDir, BlockName, BlocksError, Defect, Form, Packing};
 use crate::blocks::fragment::FragmentFile;
 use crate::files::{FileHandle, OpenFor};
 
@@ -95,8 +95,16 @@ impl BlockDir {
     /// See [`crate::Blocks::load_metadata`]. All inodes are loaded before the first attribute, because the file system
     /// keeps each kind together. Errors are left to the reads that follow.
     pub(crate) fn load_metadata(&self, names: &[BlockName]) {
-        let mut paths: Vec<_> = names.iter().map(|name| self.path(*name, Form::Raw)).collect();
-        paths.retain(|path| matches!(self.files.size(path), Ok(Some(_))));
+        // The lookup of an absent name costs a seek, so compressed files are looked for only where they are likely.
+        let forms: &[Form] = match self.packing {
+            Packing::Uncompressed => &[Form::Raw],
+            Packing::Zstd { .. } => &Form::ALL,
+        };
+        let existing_path = |name: &BlockName| {
+            let mut paths = forms.iter().map(|form| self.path(*name, *form));
+            paths.find(|path| matches!(self.files.size(path), Ok(Some(_))))
+        };
+        let paths: Vec<_> = names.iter().filter_map(existing_path).collect();
         for path in paths {
             let _ = self.files.open(&path, OpenFor::Read).and_then(|file| file.checksums());
         }
@@ -151,13 +159,13 @@ impl BlockDir {
         if self.check_open().is_err() {
             return;
         }
-        for form in Form::ALL {
-            if let Ok(file) = self.files.open(&self.path(name, form), OpenFor::Write)
-                && file.checksums().ok().flatten().as_deref() != Some(attribute)
-                && has_space()
-            {
-                let _ = file.set_checksums(attribute);
-            }
+        // Reads use the first form that exists. Looking for the other one would read another page of the directory.
+        let open = |form| self.files.open(&self.path(name, form), OpenFor::Write).ok();
+        if let Some(file) = Form::ALL.into_iter().find_map(open)
+            && file.checksums().ok().flatten().as_deref() != Some(attribute)
+            && has_space()
+        {
+            let _ = file.set_checksums(attribute);
         }
     }
 
@@ -181,7 +189,6 @@ mod tests {
 
     use super::*;
     use crate::blocks::Block;
-    use crate::blocks::packing::Packing;
     use crate::files::{Files, RealFiles};
 
     fn open(home: &tempfile::TempDir, packing: Packing) -> BlockDir {
