@@ -22,8 +22,9 @@ use crate::replica::rows::abridged::Abridgement;
 use crate::replica::rows::recent::{RecentRow, RecentRows};
 use crate::wire::{decode, encoded_bytes};
 
-/// The sync of a partition with fewer pages is fast enough.
-const PAGES_MIN: u64 = 8;
+/// The sync of a partition with fewer pages takes a few seconds. It also sends less, because it copies the missed rows
+/// without writing them back, and does not list the keys of those that were written just before the outage.
+const PAGES_MIN: u64 = 64;
 /// The total size of the rows that are being repaired. Their inline bodies share a connection with client requests.
 const WINDOW_BYTES: u64 = 192 << 10;
 /// Smaller rows count as this size, which limits their number.
