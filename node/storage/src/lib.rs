@@ -40,6 +40,7 @@ mod write_progress;
 // The loom tests include some files of this crate, and supply their own `crate::sync`.
 use trellis_env::sync;
 
+pub use blocks::PresentBlocks;
 pub use blocks::fragment;
 pub use blocks::packing::{BlocksConfig, COMPRESSION_LEVEL_MAX, Compression};
 pub use blocks::{BLOCK_MAX_BYTES, Block, BlockName, BlockNames, Blocks, BlocksError, CachedBlock, Urgency};

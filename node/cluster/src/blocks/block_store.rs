@@ -173,6 +173,23 @@ impl BlockStore {
         Ok(missing)
     }
 
+    /// See [`References::positions`].
+    pub(super) async fn reference_positions(
+        &self,
+        partition: Partition,
+        after: Option<(BlockName, VersionId)>,
+        last: Option<BlockName>,
+        limit: usize,
+    ) -> Result<Vec<(BlockName, VersionId)>, CellsError> {
+        let positions = || self.inner.references.positions(partition, after, last, limit);
+        read(&*self.inner.rows, positions).await
+    }
+
+    /// The suspect blocks that match `filter`. They are not looked up.
+    pub(crate) fn suspects(&self, filter: impl Fn(&BlockName) -> bool) -> Vec<BlockName> {
+        self.inner.suspects.among(filter)
+    }
+
     /// Records that a block's data was not found. Returns whether the block is newly suspect.
     pub fn suspect(&self, block: BlockName) -> bool {
         self.inner.suspects.not_found(block)

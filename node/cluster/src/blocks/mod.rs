@@ -6,6 +6,7 @@
 pub(crate) mod block_store;
 pub(crate) mod conversions;
 pub(crate) mod dependents;
+pub mod listing;
 pub mod presence;
 pub mod references;
 pub(crate) mod suspects;

@@ -181,6 +181,24 @@ impl References {
         Ok((page.value, next, page.written_at))
     }
 
+    /// The positions of at most `limit` references of a partition that follow `after`, up to the block `last`. It
+    /// reads only keys, so it includes corrupt references.
+    pub(super) fn positions(
+        &self,
+        partition: Partition,
+        after: Option<(BlockName, VersionId)>,
+        last: Option<BlockName>,
+        limit: usize,
+    ) -> Result<Vec<(BlockName, VersionId)>, CellsError> {
+        let epoch = PartitionEpoch::of_blocks(partition);
+        let start = physical(BLOCK_REFERENCES, epoch, &after.map_or_else(Vec::new, key_after));
+        let last_prefix = last.as_ref().map_or(&[][..], |last| &last.0);
+        let end = end_of(&physical(BLOCK_REFERENCES, epoch, last_prefix));
+        let keys = self.rows.keys(&start, &end, limit)?.value;
+        let references = keys.iter().filter_map(|key| referenced_by(key));
+        Ok(references.map(|(_, block, version)| (block, version)).collect())
+    }
+
     /// At most `limit` references of a partition, starting at the key `from`.
     fn read_from(
         &self,

@@ -6,6 +6,7 @@
 //! A *reference* is the record, stored with a block, that an object version uses the block. A *leaf* is one hash range
 //! of a partition's digest tree (`docs/design/anti-entropy.md`).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trellis_env::seeded::NodeRules;
@@ -51,15 +52,27 @@ pub(crate) async fn leaves_without_data(
 }
 
 /// Returns the partitions that have lost blocks since their last comparison, and schedules their repair. A routine
-/// check skips the partitions whose last scan is still valid, because a scan can take as long as a scrub.
+/// check skips the partitions whose last scan is still valid.
 pub(crate) async fn detect_lost_blocks(
     coordinator: &Coordinator,
     is_routine: bool,
 ) -> Result<Vec<Partition>, BlockStoreError> {
     let (repairs, mut lost) = (coordinator.replica.repairs(), Vec::new());
-    for partition in coordinator.replica.partitions_of_blocks() {
-        let now = coordinator.env.clock.monotonic();
-        if is_routine && repairs.disk_scans.is_valid(partition, now) {
+    let mut partitions = coordinator.replica.partitions_of_blocks();
+    let is_due = |partition| {
+        !is_routine
+            || !repairs
+                .disk_scans
+                .is_valid(partition, coordinator.env.clock.monotonic())
+    };
+    partitions.retain(|partition| is_due(*partition));
+    let unlisted = match partitions.iter().any(|partition| repairs.copies.is_in_sync(*partition)) {
+        true => coordinator.replica.digests().unlisted_leaves(&partitions).await?,
+        false => BTreeMap::new(),
+    };
+    for partition in partitions {
+        // A comparison may have scanned the partition in the meantime.
+        if !is_due(partition) {
             continue;
         }
         let is_in_sync = repairs.copies.is_in_sync(partition);
@@ -79,7 +92,12 @@ pub(crate) async fn detect_lost_blocks(
                 .filter(|leaf| !already_missing.has(*leaf))
                 .collect::<LeafSet>()
         };
-        let mut missing = is_new(leaves_without_data(&coordinator.replica, partition, &Extent::Everything).await?);
+        let extent = match unlisted.get(&partition) {
+            Some(leaves) if leaves.is_empty() => continue,
+            Some(leaves) => Extent::Leaves(*leaves),
+            None => Extent::Everything,
+        };
+        let mut missing = is_new(leaves_without_data(&coordinator.replica, partition, &extent).await?);
         if !missing.is_empty() {
             // The block may be in the process of being stored, which writes the reference first.
             coordinator.env.clock.sleep(STORE_GRACE).await;

@@ -32,6 +32,7 @@ use super::recovery::RecoveryProgress;
 use super::retries::{RetryEvents, RetrySchedule};
 use super::trees::SentTrees;
 use super::workers::{Worker, WorkerReport, WorkerState, Workers};
+use crate::blocks::listing::Listing;
 use crate::blocks::presence::DiskScans;
 use crate::common::amount::{Amount, Count};
 use crate::layouts::LayoutSnapshot;
@@ -105,6 +106,8 @@ pub struct RepairState {
     pub disk_scans: DiskScans,
     /// Held during each step of a disk scan, so that scans occupy only one of the threads that read blocks.
     pub(crate) scan_lock: tokio::sync::Mutex<()>,
+    /// The listing of the block directories that is in progress. It is locked during each step.
+    pub(crate) listing: tokio::sync::Mutex<Option<Listing>>,
     /// The use of the disks by background work.
     pub disk_share: DiskShare,
     /// The digest trees whose roots were sent to peers.

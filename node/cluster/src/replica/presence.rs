@@ -2,9 +2,12 @@
 //!
 //! The result of a slow scan is stored with the digest tree of the references that it covered. After a restart, only
 //! the leaves that differ from that tree are checked. They include every reference whose data a crash has cut off.
+//! Newer references are added to the stored tree hourly, once their data is durable.
 //!
 //! A *reference* is the record, stored with a block, that an object version uses the block. A *leaf* is one hash range
 //! of a partition's digest tree (`docs/design/anti-entropy.md`).
+
+mod listing;
 
 use std::time::Duration;
 
@@ -12,7 +15,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_env::tags::table::BLOCK_SCANS;
-use trellis_spec::digest::leaves::{Extent, Leaf, Tree};
+use trellis_spec::digest::leaves::{Extent, LEAVES, Leaf, Tree};
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::row::BlockName;
 use trellis_storage::{Change, SpaceClass};
@@ -20,9 +23,11 @@ use trellis_storage::{Change, SpaceClass};
 use super::Replica;
 use super::digest::{BETWEEN_STEPS, Digests};
 use crate::blocks::block_store::BlockStoreError;
-use crate::blocks::presence::{PartialScan, RestoredScan, ScanDecision, ScanGuard, ScanTotals, validity};
+use crate::blocks::presence::listings::is_listing_faster;
+use crate::blocks::presence::{PartialScan, RestoredScan, ScanDecision, ScanGuard, ScanTotals, StoredUpdate, validity};
 use crate::blocks::references::ReferenceTotals;
 use crate::common::amount::{Amount, Count};
+use crate::common::reader::read;
 use crate::inventory::due::Priority;
 use crate::peers::trust::as_us;
 use crate::wire::{decode, encode};
@@ -54,7 +59,8 @@ struct StoredScan {
     references: u64,
     blocks: u64,
     bytes: u64,
-    /// The references when the scan started. Leaves with missing data are salted, so that they match no other tree.
+    /// The references when the scan started, or at the last update. Leaves with missing data are salted, so that they
+    /// match no other tree.
     tree: Tree,
 }
 
@@ -115,19 +121,60 @@ impl Digests<'_> {
             };
             let leaves = missing.iter().map(|block| Leaf::of(&block.0)).collect();
             repairs.copies.record_missing_leaves(partition, leaves);
-            return Ok(Some(tree_of(&missing)));
+            let missing = tree_of(&missing);
+            self.update_stored_scan(partition, &references.tree, &missing).await;
+            return Ok(Some(missing));
         }
         Ok(None)
     }
 
     /// The blocks that are known to be missing without a full scan.
     async fn known_to_be_missing(&self, partition: Partition) -> Result<Vec<BlockName>, BlockStoreError> {
-        let snapshot = self.replica.layouts().now();
-        let Some(newest) = snapshot.peer.knowledge.newest() else {
-            return Ok(Vec::new());
-        };
-        let is_in_partition = |block: &BlockName| newest.block_partition_of(&block.0) == partition;
+        let is_in_partition = self.partition_filter(partition);
         self.replica.block_store().missing(partition, is_in_partition).await
+    }
+
+    /// The blocks of a partition that may be missing.
+    fn suspects(&self, partition: Partition) -> Vec<BlockName> {
+        self.replica.block_store().suspects(self.partition_filter(partition))
+    }
+
+    fn partition_filter(&self, partition: Partition) -> impl Fn(&BlockName) -> bool + use<> {
+        let snapshot = self.replica.layouts().now();
+        move |block| {
+            let newest = snapshot.peer.knowledge.newest();
+            newest.is_some_and(|newest| newest.block_partition_of(&block.0) == partition)
+        }
+    }
+
+    /// Chooses the fastest way to scan a partition: updating a stored result, a listing, or a lookup of every block.
+    async fn start_scan(
+        &self,
+        partition: Partition,
+        references: &ReferenceTotals,
+        scan: &mut ScanGuard<'_>,
+    ) -> Result<(), BlockStoreError> {
+        let restored = self.restore(partition, &references.tree, scan.is_first).await;
+        // Changes are spread evenly, so the other partitions have about as many.
+        let changed_leaves = restored.map_or(LEAVES.into(), |restored| restored.changed.count());
+        let listed = match is_listing_faster(changed_leaves as usize, LEAVES.into()) {
+            true => self.listed(partition, references.count).await?,
+            false => None,
+        };
+        let progress = &mut scan.progress;
+        match listed {
+            Some(listed) => {
+                if restored.is_some() {
+                    self.change_stored_scan(partition, Change::Remove);
+                }
+                progress.started = listed.started;
+                progress.cost = listed.cost;
+                progress.listed = Some(listed);
+            }
+            None => progress.restored = restored,
+        }
+        progress.references = Some(references.tree.clone());
+        Ok(())
     }
 
     /// Starts or resumes a scan, and records the size of the partition. Returns the missing blocks.
@@ -139,11 +186,18 @@ impl Digests<'_> {
     ) -> Result<Vec<BlockName>, BlockStoreError> {
         let (count, is_resumed) = (self.empty_count(), scan.progress.references.is_some());
         if !is_resumed {
-            scan.progress.restored = self.restore(partition, &references.tree, scan.is_first).await;
-            scan.progress.references = Some(references.tree.clone());
+            self.start_scan(partition, references, &mut scan).await?;
         }
-        let extent = match scan.progress.restored {
-            Some(restored) => (!restored.changed.is_empty()).then_some(Extent::Leaves(restored.changed)),
+        self.sample_listed_blocks(partition, references.count, &mut scan.progress)
+            .await?;
+        let is_listed = scan.progress.listed.is_some();
+        let restored = scan
+            .progress
+            .restored
+            .map(|restored| (restored.changed, restored.totals));
+        let earlier = restored.or(scan.progress.listed.map(|listed| (listed.unlisted, listed.totals())));
+        let extent = match earlier {
+            Some((leaves, _)) => (!leaves.is_empty()).then_some(Extent::Leaves(leaves)),
             None => (references.count > 0).then_some(Extent::Everything),
         };
         while let Some(extent) = &extent
@@ -151,8 +205,8 @@ impl Digests<'_> {
         {
             self.replica.sleep(BETWEEN_STEPS).await;
         }
-        let (totals, size) = match (scan.progress.restored, scan.progress.totals) {
-            (Some(RestoredScan { totals, .. }), _) => (totals, totals.scaled_to(references.count)),
+        let (totals, size) = match (earlier, scan.progress.totals) {
+            (Some((_, totals)), _) => (totals, totals.scaled_to(references.count)),
             (None, totals) => (totals, (totals.blocks, totals.bytes)),
         };
         self.record_block_size(partition, count, size);
@@ -163,15 +217,15 @@ impl Digests<'_> {
         if missing.len() > MISSING_CACHED_MAX {
             scan.finish_without_caching();
         } else {
-            let stored = self.stored_form(&scan.progress, &missing);
+            let stored = self.stored_form(partition, &scan.progress, totals);
             if scan.done(self.replica.env.clock.monotonic(), totals)
                 && let Some(stored) = stored
             {
                 self.change_stored_scan(partition, Change::Put(encode(&stored)));
             }
         }
-        if is_resumed {
-            // References may have been added to the part that an earlier request has scanned.
+        if is_resumed || is_listed {
+            // References may have been added to the part that an earlier request or the listing has covered.
             missing.extend(self.known_to_be_missing(partition).await?);
         }
         Ok(missing)
@@ -262,14 +316,15 @@ impl Digests<'_> {
     }
 
     /// The result of a finished scan, if it is worth storing.
-    fn stored_form(&self, progress: &PartialScan, missing: &[BlockName]) -> Option<StoredScan> {
-        let (totals, cost) = (progress.totals, progress.cost);
+    fn stored_form(&self, partition: Partition, progress: &PartialScan, totals: ScanTotals) -> Option<StoredScan> {
+        let cost = progress.cost;
         if progress.restored.is_some() || cost < STORED_COST_MIN || totals.blocks < STORED_BLOCKS_MIN {
             return None;
         }
         let (clock, layouts) = (&self.replica.env.clock, self.replica.layouts().now());
         let mut tree = progress.references.clone()?;
-        tree.salt_leaves(&tree_of(missing), layouts.peer.me);
+        // The suspects include the blocks that the scan has found missing, and unfinished writes since a listing.
+        tree.salt_leaves(&tree_of(&self.suspects(partition)), layouts.peer.me);
         // The pass may be incomplete. Blocks are spread evenly, so its duration is estimated from this partition.
         let partitions = u32::try_from(self.replica.partitions_of_blocks().len()).unwrap_or(u32::MAX);
         let (now_us, elapsed) = (clock.wall_us(), clock.monotonic().saturating_sub(progress.started));
@@ -283,6 +338,35 @@ impl Digests<'_> {
             bytes: totals.bytes,
             tree,
         })
+    }
+
+    /// Replaces the tree of the stored result if that is due, so that a restart need not check the blocks that were
+    /// written since the scan. The result keeps its expiry, because the older blocks have not been checked again.
+    ///
+    /// `missing` must have been determined after `references`. A block is suspect from before its reference is stored
+    /// until its data is durable, so every other block of that tree survives a crash.
+    async fn update_stored_scan(&self, partition: Partition, references: &Tree, missing: &Tree) {
+        let (scans, rows) = (&self.replica.repairs().disk_scans, &self.replica.cells().rows);
+        let mut tree = references.clone();
+        tree.salt_leaves(missing, self.replica.layouts().now().peer.me);
+        let update = StoredUpdate {
+            root: tree.root(),
+            at: self.replica.env.clock.monotonic(),
+        };
+        if !scans.start_update(partition, update) {
+            return;
+        }
+        let key = scan_key(partition);
+        let row = read(&**rows, || rows.get(&key)).await.ok().and_then(|row| row.value);
+        let stored = row.and_then(|row| decode::<StoredScan>(&row).ok());
+        let Some(stored) = stored.filter(|stored| stored.tree != tree) else {
+            return;
+        };
+        self.change_stored_scan(partition, Change::Put(encode(&StoredScan { tree, ..stored })));
+        // A loss invalidates the scan before it removes the row. Either that removal follows the write, or this one does.
+        if !scans.is_current(partition, update) {
+            self.change_stored_scan(partition, Change::Remove);
+        }
     }
 
     fn change_stored_scan(&self, partition: Partition, change: Change) {

@@ -16,6 +16,7 @@ mod checksum_cache;
 mod chunks;
 mod faults;
 pub(crate) mod inode_order;
+pub(crate) mod present;
 mod quarantine;
 mod recent;
 mod subdirectories;
@@ -56,6 +57,11 @@ const LEAVES: [&str; 16] = [
     "0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "a", "b", "c", "d", "e", "f",
 ];
 const LEAF_COUNT: usize = 256 * LEAVES.len();
+
+/// The number of the block's subdirectory: the first three hexadecimal digits of its hash.
+fn leaf_number(name: BlockName) -> usize {
+    usize::from(u16::from_be_bytes([name.0[0], name.0[1]]) >> 4)
+}
 
 /// Why a file that exists needs a repair.
 #[derive(Clone, Copy, PartialEq, Eq)]

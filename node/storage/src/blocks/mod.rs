@@ -205,6 +205,18 @@ pub struct BlockNames {
     pub unread: Option<BlocksError>,
 }
 
+/// The number of blocks after which a page of [`Blocks::list_present`] ends.
+const PRESENT_PAGE_BLOCKS: usize = 1024;
+
+/// A page of [`Blocks::list_present`].
+#[derive(Debug, Default)]
+pub struct PresentBlocks {
+    /// The hashes, in order.
+    pub names: Vec<BlockName>,
+    /// The highest hash that the page covers, or `None` if it is the last page.
+    pub last: Option<BlockName>,
+}
+
 /// A store of immutable blocks, addressed by their hash.
 pub trait Blocks: Send + Sync {
     /// Hashes data on a thread other than the network threads.
@@ -261,6 +273,15 @@ pub trait Blocks: Send + Sync {
     fn remove(&self, name: BlockName) -> Boxed<'_, Result<(), BlocksError>>;
     /// The first `limit` hashes after `after`, in order. Unreadable directories are skipped and reported.
     fn list(&self, after: Option<BlockName>, limit: usize) -> Boxed<'_, Result<BlockNames, BlocksError>>;
+    /// Lists blocks for which [`has`](Self::has) is true, at a fraction of its cost. A block that is omitted may be
+    /// present too. `after` is [the end](PresentBlocks::last) of the previous page.
+    fn list_present(&self, after: Option<BlockName>) -> Boxed<'_, Result<PresentBlocks, BlocksError>> {
+        Box::pin(async move {
+            let names = self.list(after, PRESENT_PAGE_BLOCKS).await?.found;
+            let last = names.get(PRESENT_PAGE_BLOCKS - 1).copied();
+            Ok(PresentBlocks { names, last })
+        })
+    }
     /// Performs one short step of a pass over all blocks, in the order in which they are fastest to read. Returns at
     /// most `limit` hashes, and possibly none before the pass [is finished](BlockWalk::is_finished).
     fn walk(&self, mut walk: BlockWalk, limit: usize) -> Boxed<'_, Result<(BlockWalk, BlockNames), BlocksError>> {

@@ -19,7 +19,7 @@ use super::walk::BlockWalk;
 use super::{BlockDirectoryInfo, BlockFolderConfig, Disks};
 use crate::blocks::hashing::BlockHasher;
 use crate::blocks::packing::BlocksConfig;
-use crate::blocks::{Block, BlockName, BlockNames, Blocks, BlocksError, CachedBlock, Urgency};
+use crate::blocks::{Block, BlockName, BlockNames, Blocks, BlocksError, CachedBlock, PresentBlocks, Urgency};
 use crate::data_dir::{DataFolder, OpenError};
 use crate::write_progress::WriteProgress;
 
@@ -223,6 +223,10 @@ impl Blocks for BlockFiles {
 
     fn list(&self, after: Option<BlockName>, limit: usize) -> Boxed<'_, Result<BlockNames, BlocksError>> {
         Box::pin(self.run(&self.reads, move |disks| Ok(disks.list(after, limit))))
+    }
+
+    fn list_present(&self, after: Option<BlockName>) -> Boxed<'_, Result<PresentBlocks, BlocksError>> {
+        Box::pin(self.run(&self.reads, move |disks| Ok(disks.list_present(after))))
     }
 
     fn walk(&self, mut walk: BlockWalk, limit: usize) -> Boxed<'_, Result<(BlockWalk, BlockNames), BlocksError>> {

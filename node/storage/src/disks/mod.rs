@@ -28,8 +28,9 @@ use bytes::Bytes;
 
 use trellis_env::Random;
 
+use crate::blocks::directory::present::list_present;
 use crate::blocks::directory::{BlockDir, CHUNK_BYTES};
-use crate::blocks::{Block, BlockName, BlockNames, BlocksError, CachedBlock};
+use crate::blocks::{Block, BlockName, BlockNames, BlocksError, CachedBlock, PresentBlocks};
 use crate::data_dir::OpenError;
 use crate::files::Files;
 use crate::write_progress::WriteProgress;
@@ -244,6 +245,11 @@ impl Disks {
             found: listed,
             unread: list_error,
         }
+    }
+
+    pub(crate) fn list_present(&self, after: Option<BlockName>) -> PresentBlocks {
+        let online: Vec<Arc<BlockDir>> = self.disks.iter().filter_map(Disk::dir).collect();
+        list_present(&online, after)
     }
 
     /// Moves a block to the most preferred disk that has space, and removes it from all others.

@@ -17,6 +17,7 @@ mod index;
 mod inode_order;
 mod misplaced;
 mod power_cut;
+mod present;
 mod pressure;
 mod reclaim;
 mod residency;

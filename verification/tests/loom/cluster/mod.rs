@@ -6,7 +6,7 @@ pub(crate) mod changes;
 mod due;
 #[path = "../../../../node/cluster/src/layouts/mod.rs"]
 mod layouts;
-#[path = "../../../../node/cluster/src/blocks/presence.rs"]
+#[path = "../../../../node/cluster/src/blocks/presence/mod.rs"]
 mod presence;
 
 mod coordinator;

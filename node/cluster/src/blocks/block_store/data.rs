@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use trellis_env::Boxed;
-use trellis_storage::{Block, BlockName, BlockNames, BlockWalk, BlocksError, CachedBlock, Urgency};
+use trellis_storage::{Block, BlockName, BlockNames, BlockWalk, BlocksError, CachedBlock, PresentBlocks, Urgency};
 
 use super::BlockStore;
 
@@ -37,6 +37,11 @@ impl BlockStore {
     /// See [`trellis_storage::Blocks::load_metadata`].
     pub(crate) fn load_metadata(&self, names: Vec<BlockName>) -> Option<Boxed<'_, ()>> {
         self.inner.blocks.load_metadata(names)
+    }
+
+    /// See [`trellis_storage::Blocks::list_present`].
+    pub(crate) async fn list_present(&self, after: Option<BlockName>) -> Result<PresentBlocks, BlocksError> {
+        self.inner.blocks.list_present(after).await
     }
 
     /// One step of a pass over all blocks, in the order in which they are fastest to read.

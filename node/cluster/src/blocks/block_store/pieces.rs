@@ -67,6 +67,21 @@ impl BlockStore {
         self.inner.files(name).await.pieces
     }
 
+    /// Whether the block counts as present if these files exist, which must be sorted. The rule is that of a lookup.
+    pub(crate) fn is_present_among(&self, name: BlockName, files: &[BlockName]) -> bool {
+        let exists = |file: &BlockName| files.binary_search(file).is_ok();
+        if exists(&name) {
+            return true;
+        }
+        let assignment = self.inner.assignment(name);
+        let possible = files_of(name, assignment.possible).into_iter();
+        let pieces: Pieces = possible
+            .filter(|(_, file)| exists(file))
+            .map(|(share, _)| share)
+            .collect();
+        pieces.covers(assignment.share)
+    }
+
     /// Estimates the mean size of these blocks as full copies. A block of which this node has nothing counts as empty.
     pub(crate) async fn average_copy_bytes(&self, names: &[BlockName]) -> u64 {
         let mut total = 0;

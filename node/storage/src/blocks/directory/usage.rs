@@ -8,7 +8,7 @@
 use std::io;
 use std::path::Path;
 
-use super::{BlockDir, BlockName, Form, LEAF_COUNT, LEAVES};
+use super::{BlockDir, BlockName, Form, LEAF_COUNT, LEAVES, leaf_number};
 use crate::files::{Files, OpenFor};
 
 const USAGE_FILE: &str = "usage";
@@ -155,11 +155,6 @@ impl BlockDir {
         let file = self.files.open(&self.dir.join(USAGE_FILE), mode)?;
         file.write_at(0, &encode(&counters))
     }
-}
-
-/// The number of the block's subdirectory: the first three hexadecimal digits of its hash.
-fn leaf_number(name: BlockName) -> usize {
-    usize::from(u16::from_be_bytes([name.0[0], name.0[1]]) >> 4)
 }
 
 fn checksum_of(name: BlockName) -> u64 {

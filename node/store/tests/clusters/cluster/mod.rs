@@ -6,6 +6,7 @@
 //! This file tests corrupt, full and stale disks.
 
 mod background_limits;
+mod block_listings;
 mod block_sizes;
 mod block_syncs;
 mod bucket_deletions;

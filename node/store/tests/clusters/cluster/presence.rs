@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use trellis_cluster::blocks::presence::listings::{ListedPartition, ListingDecision};
 use trellis_cluster::blocks::presence::{DiskScans, ScanDecision, ScanTotals};
 use trellis_spec::layout::Partition;
 
@@ -108,4 +109,50 @@ fn estimated_size_scales_with_the_number_of_references() {
         ((14, 700), (16, 800), (0, 0))
     );
     assert_eq!(ScanTotals::default().scaled_to(3), (0, 0));
+}
+
+/// The scans of 256 partitions, which take 7 seconds each and stay valid for a day.
+fn scanned_partitions() -> (DiskScans, Vec<Partition>) {
+    let (scans, all) = (DiskScans::default(), Vec::from_iter((0..256).map(Partition)));
+    for partition in &all {
+        let from = 7 * u64::from(partition.0);
+        scan_partition(&scans, *partition, from, from + 7);
+    }
+    (scans, all)
+}
+
+#[test]
+fn listing_starts_only_if_several_partitions_need_it_and_omits_those_that_are_invalidated() {
+    let (scans, all) = scanned_partitions();
+    let decide = |number: usize| scans.decide_listing(all[number], &all, secs(2000));
+    scans.invalidate(&all[..3]);
+    assert!(matches!(decide(0), ListingDecision::Skip));
+    scans.invalidate(&all[..4]);
+    assert!(matches!(decide(0), ListingDecision::Start));
+    assert!(matches!(decide(1), ListingDecision::Continue));
+    scans.invalidate(&all[1..2]);
+    scans.finish_listing(
+        all.iter()
+            .map(|partition| (*partition, ListedPartition::default()))
+            .collect(),
+    );
+    scans.invalidate(&all[2..3]);
+    assert!(matches!(decide(0), ListingDecision::Ready(_)));
+    assert!(matches!(
+        [decide(1), decide(2)],
+        [ListingDecision::Skip, ListingDecision::Skip]
+    ));
+}
+
+#[test]
+fn first_expiry_starts_a_listing_and_other_results_stay_valid_only_while_it_advances() {
+    const DAY: u64 = 24 * 3600;
+    let (scans, all) = scanned_partitions();
+    let decision = scans.decide_listing(all[0], &all, secs(DAY + 7));
+    assert!(matches!(decision, ListingDecision::Start));
+    let is_valid = || scans.is_valid(all[1], secs(DAY + 2000));
+    let wait = scans.wait_for_listing();
+    assert!(is_valid());
+    drop(wait);
+    assert!(!is_valid());
 }

@@ -44,7 +44,7 @@ const TABLE: &[(&str, [Growth; 3])] = &[
     ("gossip", [FLAT; 3]),
     ("bandwidth", [FLAT; 3]),
     ("caches", [FLAT; 3]),
-    // Only a lookup of each file detects lost blocks. If the lookups take a minute, they run at most daily.
+    // Only a lookup or a listing of each file detects lost blocks. If that takes a minute, it runs at most daily.
     ("repairer", [BLOCKS, FLAT, FLAT]),
     ("scrubber", [FLAT; 3]),
     ("collector", [FLAT; 3]),

@@ -286,3 +286,27 @@ fn repair_fetches_no_copies_for_a_deleted_bucket() {
         assert!(disk.names().iter().all(|name| files.contains(name)));
     });
 }
+
+#[test]
+fn listing_accepts_only_the_fragment_of_its_own_node() {
+    Simulation::run(1, |simulation| async move {
+        let (cluster, _) = Cluster::with_coded_object(&simulation, Code::ALL[0], 0).await;
+        let list = async || {
+            let results = cluster.list_blocks(0).await;
+            let unlisted: u32 = results.values().map(|listed| listed.unlisted.count()).sum();
+            (results.values().map(|listed| listed.blocks).sum::<u64>(), unlisted)
+        };
+        assert_eq!(list().await, (3, 0));
+        let [disk, other_disk] = [0, 1].map(|node| &cluster.nodes[node].durable.blocks);
+        assert!(disk.lose(disk.names()[0]));
+        let env = cluster.nodes[0].process.env();
+        let open = |disk| MemoryBlocks::open(disk, env.clone(), Duration::ZERO);
+        let name = other_disk.names()[0];
+        let other_fragment = open(other_disk).get(name).await.unwrap().unwrap();
+        open(disk)
+            .put(trellis_storage::Block::verified(name, other_fragment))
+            .await
+            .unwrap();
+        assert_eq!(list().await, (2, 1));
+    });
+}

@@ -1,10 +1,11 @@
 //! Tracks whether block data is present on this node, and limits how often the disk is scanned for it.
 //!
 //! The digest trees that replicas compare cover only references ([`super::references`]), so missing data must be
-//! detected separately. That costs one disk access per block that the kernel has not cached: minutes for one partition
-//! of a large store on a hard disk. The result of a scan is therefore reused for a time that is proportional to the
-//! duration of a *pass*: one scan of every partition. During that time, only suspect blocks are looked up, and all
-//! others are assumed to be present. A small store is scanned for every comparison.
+//! detected separately. A lookup costs a seek or two unless the kernel has cached it: minutes for one partition of a
+//! large store on a hard disk. If many partitions need a scan, they therefore share one *listing* of the directories,
+//! and look up only what it lacks. The result of a scan is reused for a time that is proportional to the duration of a
+//! *pass*: one scan of every partition. During that time, only suspect blocks are looked up, and all others are
+//! assumed to be present. A small store is scanned for every comparison.
 //!
 //! The node's own changes to its blocks are known without a scan. A loss that is caused by another process or a disk is
 //! detected when the block is read, when a status request samples the blocks, or by the next scan.
@@ -12,15 +13,18 @@
 //! A *reference* is the record, stored with a block, that an object version uses the block. A *suspect* block is one
 //! that is referenced, but whose data is still being stored or was not found.
 
+pub mod listings;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trellis_spec::block::{Data, PulledReference};
-use trellis_spec::digest::leaves::{LeafSet, Tree};
+use trellis_spec::digest::leaves::{Digest, LeafSet, Tree};
 use trellis_spec::layout::Partition;
 use trellis_spec::row::{BlockName, BlockReference, VersionId};
 
 use crate::sync::{Mutex, MutexGuard};
+use listings::ListedPartition;
 
 /// The result of a scan stays valid for this multiple of the duration of a pass.
 const VALIDITY_FACTOR: u32 = 20;
@@ -28,6 +32,8 @@ const VALIDITY_FACTOR: u32 = 20;
 const SLOW_PASS: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const VALIDITY_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+/// The minimum interval between two updates of a stored result.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// How long the result of a scan stays valid if a pass takes this long.
 pub fn validity(pass: Duration) -> Duration {
@@ -124,6 +130,14 @@ struct Table {
     known: BTreeSet<Partition>,
     /// The number of scans that have started.
     started_count: u64,
+    /// The partitions whose last scan found many blocks missing. A listing would save none of their lookups.
+    incomplete: BTreeSet<Partition>,
+    /// The partitions of the listing in progress that have not been invalidated since it started.
+    listing: BTreeSet<Partition>,
+    /// The number of scans that are waiting for that listing.
+    waiting_count: usize,
+    /// The results of the last listing that no scan has used yet.
+    listed: BTreeMap<Partition, ListedPartition>,
 }
 
 /// The last completed scan of a partition, whether or not its result is still valid.
@@ -148,7 +162,16 @@ enum ScanState {
         /// How long the result stays valid, if the duration of a pass does not determine that.
         validity: Option<Duration>,
         totals: ScanTotals,
+        /// The last update of the stored result.
+        update: Option<StoredUpdate>,
     },
+}
+
+/// An update of a stored result: the root of its tree, and the monotonic time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct StoredUpdate {
+    pub root: Digest,
+    pub at: Duration,
 }
 
 /// The progress of a scan.
@@ -160,6 +183,8 @@ pub struct PartialScan {
     pub references: Option<Tree>,
     /// The result from before a restart that this scan only updates, if any.
     pub restored: Option<RestoredScan>,
+    /// The result of the listing that this scan completes, if any.
+    pub listed: Option<ListedPartition>,
     /// The last reference that was checked.
     pub after: Option<(BlockName, VersionId)>,
     pub missing: Vec<BlockName>,
@@ -249,13 +274,35 @@ impl DiskScans {
     pub fn invalidate(&self, partitions: &[Partition]) {
         let mut table = self.table();
         table.last.retain(|partition, _| !partitions.contains(partition));
+        partitions.iter().for_each(|partition| table.leave_listing(*partition));
         table.known.extend(partitions);
+    }
+
+    /// Records an update of the stored result, and returns `true`, if the references have changed and one is due.
+    pub(crate) fn start_update(&self, partition: Partition, new: StoredUpdate) -> bool {
+        let mut table = self.table();
+        let Some(ScanState::Done { update, .. }) = table.last.get_mut(&partition) else {
+            return false;
+        };
+        let is_due = update.is_none_or(|last| last.root != new.root && new.at >= last.at + UPDATE_INTERVAL);
+        if is_due {
+            *update = Some(new);
+        }
+        is_due
+    }
+
+    /// Whether the scan for which this update was started is still the partition's result.
+    pub(crate) fn is_current(&self, partition: Partition, started: StoredUpdate) -> bool {
+        let table = self.table();
+        matches!(table.last.get(&partition), Some(ScanState::Done { update, .. }) if *update == Some(started))
     }
 
     /// Removes all partitions except these from the duration of a pass.
     pub fn retain(&self, assigned: &[Partition]) {
         let mut table = self.table();
         table.completed.retain(|partition, _| assigned.contains(partition));
+        table.listing.retain(|partition| assigned.contains(partition));
+        table.listed.retain(|partition, _| assigned.contains(partition));
         table.pass = table.completed.values().map(|scan| scan.cost).sum();
     }
 
@@ -271,12 +318,15 @@ impl Table {
             finished,
             validity: fixed,
             totals,
+            ..
         }) = self.last.get(&partition)
         else {
             return None;
         };
         let valid_until = finished.saturating_add(fixed.unwrap_or_else(|| validity(self.pass)));
-        (now < valid_until).then_some(*totals)
+        let is_being_renewed = self.waiting_count > 0 && self.listing.contains(&partition) && self.pass >= SLOW_PASS;
+        let is_superseded = self.listed.contains_key(&partition);
+        ((now < valid_until || is_being_renewed) && !is_superseded).then_some(*totals)
     }
 
     /// Whether a scan has been neither invalidated nor finished.
@@ -293,6 +343,7 @@ impl ScanGuard<'_> {
             finished: now,
             validity: self.progress.restored.map(|restored| restored.validity),
             totals,
+            update: None,
         };
         self.finish(Some(state))
     }
@@ -306,6 +357,13 @@ impl ScanGuard<'_> {
         let mut table = self.scans.table();
         if !table.is_running(self) {
             return false;
+        }
+        if state.is_some() {
+            table.incomplete.remove(&self.partition);
+        } else {
+            table.incomplete.insert(self.partition);
+            // A listing may have seen these blocks before they were lost, and only some of them are suspect.
+            table.leave_listing(self.partition);
         }
         table.last.remove(&self.partition);
         table.last.extend(state.map(|state| (self.partition, state)));
