@@ -29,12 +29,13 @@ import manual
 from background import blocks, copies, idle
 from bench import Bench
 from foreground import calibrate, small_objects, stalls, wide_rows, writes
+from full import full_disk
 from servers import Garage, Minio, Server, Trellis
 
 SYSTEMS: dict[str, type[Server]] = {"trellis": Trellis, "garage": Garage, "minio": Minio}
 SCENARIOS = {
     scenario.__name__: scenario
-    for scenario in (calibrate, writes, small_objects, wide_rows, blocks, idle, stalls, copies)
+    for scenario in (calibrate, writes, small_objects, wide_rows, blocks, idle, stalls, copies, full_disk)
 }
 
 # The highest acceptable value of each result, by scenario. In addition, no request may fail, and no connection between
@@ -49,7 +50,8 @@ TARGETS: dict[str, dict[str, float]] = {
         "start_after_kill.disk_ms": 10_000,
     },
     "wide_rows": {"list_wide.disk_ms": 200, "search_wide.disk_ms": 200, "start_wide.disk_ms": 5000},
-    "blocks": {"get_64mb.disk_ms": 750, "scrub_3mb.days_8tb": 1, "scrub_64mb.days_8tb": 1},
+    "blocks": {"get_64mb_cached_inodes.disk_ms": 750, "scrub_3mb.days_8tb": 1, "scrub_64mb.days_8tb": 1},
+    "full_disk": {"full_scrub.days": 1.6, "full_check.minutes": 60},
     "idle": {"idle_per_day.flushes": 1500},
     "stalls": {
         f"beside_{work}_n{nodes}.{result}": limit

@@ -15,6 +15,8 @@ from system import KIB
 
 DAY_S = 86_400
 IDLE_S = 120
+# With a few hundred objects in the default 256 partitions, the cost of each partition would hide that of the objects.
+PARTITIONS = 8
 
 
 class Objects(NamedTuple):
@@ -34,9 +36,16 @@ async def blocks(bench: Bench) -> None:
     for objects in [Objects("200kb", 200_000, 3000), Objects("3mb", 3_000_000, 300), Objects("64mb", 64_000_000, 8)]:
         name, size, count = objects
         async with bench.servers() as (server,):
-            keys = await server.load(name, count, size, clients=2)
+            # The blocks of concurrent uploads would interleave on the disk.
+            keys = await server.load(name, count, size, clients=1)
             await server.make_cold()
-            await bench.measure(f"get_{name}", server, gets(random.sample(keys, min(50, count // 4))), 1)
+            sample = random.sample(keys, min(50, count // 4))
+            if isinstance(server, Trellis):
+                # Unlike the other stores, a node looks up its files when it starts.
+                await bench.measure(f"get_{name}_cached_inodes", server, gets(sample), 1)
+                await server.make_cold()
+                server.disk.evict_directories()
+            await bench.measure(f"get_{name}", server, gets(sample), 1)
             if isinstance(server, Trellis):
                 # Directories are cached first: their number is fixed, so their cost must not be extrapolated.
                 with server.disk.without_delays():
@@ -100,7 +109,7 @@ async def copies(bench: Bench) -> None:
     if not bench.is_trellis:
         return
     for objects in [Objects("3mb", 3_000_000, 100), Objects("200kb", 200_000, 600), Objects("16kb", 16_000, 4000)]:
-        async with bench.servers(3) as servers:
+        async with bench.servers(3, partitions=PARTITIONS) as servers:
             nodes = trellis_nodes(servers)
             first, _, last = nodes
             await make_all_cold(nodes)

@@ -27,7 +27,9 @@ class Bench:
         run("mount", "--make-rprivate", "/")
 
     @contextlib.asynccontextmanager
-    async def servers(self, count: int = 1, settings: str = "") -> AsyncIterator[list[Server]]:
+    async def servers(
+        self, count: int = 1, settings: str = "", partitions: int | None = None
+    ) -> AsyncIterator[list[Server]]:
         """A running cluster with an empty bucket. `settings` is added to the configuration of Trellis."""
         with contextlib.ExitStack() as cleanup:
             directory, servers = Path(cleanup.enter_context(tempfile.TemporaryDirectory())), []
@@ -42,7 +44,7 @@ class Bench:
                 server = self.system(self.binary, disk, self.port + index)
                 cleanup.callback(server.stop, signal.SIGKILL)
                 if isinstance(server, Trellis):
-                    server.configure(generated, index + 1, settings)
+                    server.configure(generated, index + 1, settings, partitions)
                 server.start()
                 servers.append(server)
             await servers[0].create_bucket()

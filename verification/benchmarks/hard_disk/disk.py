@@ -55,6 +55,16 @@ class Disk:
     def sync(self) -> None:
         run("sync", "--file-system", self.path)
 
+    def evict_directories(self) -> None:
+        """Drops the cached directories and inodes, of which a full disk has too many for a small machine."""
+        with self.without_delays():
+            # Metadata cannot be dropped while it is only in the journal. Freezing writes it to its place.
+            run("fsfreeze", "--freeze", self.path)
+            run("fsfreeze", "--unfreeze", self.path)
+            run("mount", "-o", "remount", self.path)
+            with Path(run("findmnt", "--noheadings", "--output", "SOURCE", self.path).strip()).open("rb") as device:
+                os.posix_fadvise(device.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
     def usage(self, since: Usage = UNUSED) -> Usage:
         return Usage(*(getattr(self.counters, name) - value for name, value in since._asdict().items()))
 

@@ -20,6 +20,7 @@ ROWS = {
     "GET of 200 KB, ms": ("get_200kb.disk_ms", 1),
     "GET of 3 MB, ms": ("get_3mb.disk_ms", 1),
     "GET of 64 MB, ms": ("get_64mb.disk_ms", 1),
+    "GET of 64 MB with cached directories and inodes, ms": ("get_64mb_cached_inodes.disk_ms", 1),
     "LIST of 1,000 keys, ms": ("list.disk_ms", 1),
     "First LIST page with 400 bytes of metadata per object, ms": ("list_wide.disk_ms", 1),
     "Cached GET beside 32 cold readers, median elapsed ms": ("beside_32_gets_n1.wall_median_ms", 1),
@@ -28,6 +29,11 @@ ROWS = {
     "Scrub of 8 TB in objects of 200 KB, days": ("scrub_200kb.days_8tb", 1),
     "Rebalance of 8 TB in objects of 3 MB, days": ("rebalance_3mb.days_8tb", 1),
     "Rebalance of 8 TB in objects of 200 KB, days": ("rebalance_200kb.days_8tb", 1),
+    "Full disk: GET of 1 MiB, ms": ("full_get.disk_ms", 1),
+    "Full disk: scrub, days": ("full_scrub.days", 1),
+    "Full disk: check for missing files, minutes": ("full_check.minutes", 1),
+    "Full disk: rebuild, days of the source's disk": ("full_rebuild_source.days", 1),
+    "Full disk: rebuild, days of the new disk": ("full_rebuild_target.days", 1),
 }
 
 

@@ -91,11 +91,13 @@ class Server(ABC):
 
 
 class Trellis(Server):
-    def configure(self, generated: Path, number: int, settings: str) -> None:
+    def configure(self, generated: Path, number: int, settings: str, partitions: int | None) -> None:
         """Makes this server a node of the cluster that `trellis config generate` has written to `generated`."""
         self.config = generated / f"node-{number}.toml"
         shutil.move(generated / f"node-{number}", self.data)
         text = self.config.read_text().replace(f'data_dir = "node-{number}"', f'data_dir = "{self.data}"')
+        if partitions:
+            text = text.replace("[initial_layout]\n", f"[initial_layout]\npartitions = {partitions}\n")
         port = self.endpoint.port
         self.config.write_text(f'{text}\n[metrics]\nlisten = "127.0.0.1:{port + METRICS_PORT}"\n{settings}\n')
         self.endpoint = Endpoint(port, Credentials.from_variables(read_variables(generated / "credentials.env")))
