@@ -2,7 +2,8 @@
 """Measures the requests and the memory of `trellis backup`, and compares its speed with restic's.
 
 The requests and the memory are measured with a synthetic source, which generates its listing, and a destination that
-counts requests. The speed is measured with a real node on this machine, while restic reads the same data as files.
+counts requests. The download of a restore is measured in the same way, after many nightly backups. The speed is measured
+with a real node on this machine, while restic reads the same data as files.
 """
 
 import argparse
@@ -30,6 +31,11 @@ from mirror import (
 
 MODIFIED = "<LastModified>2026-01-01T00:00:00.001Z</LastModified>"
 REQUESTS = multiprocessing.Value("Q", 0)
+DOWNLOADED_BYTES = multiprocessing.Value("Q", 0)
+SEGMENT_READS = multiprocessing.Value("Q", 0)
+MEDIA_OBJECTS = multiprocessing.Value("Q", 0)
+MEDIA_BODY = bytes(24_000)
+MEDIA_ETAG = f'"{hashlib.md5(MEDIA_BODY).hexdigest()}"'
 
 
 class Source(SyntheticStore):
@@ -50,6 +56,34 @@ class Source(SyntheticStore):
         return f"<ListVersionsResult>{truncation * (end < keys)}{''.join(entries)}</ListVersionsResult>"
 
 
+class MediaSource(SyntheticStore):
+    """Serves a bucket of `MEDIA_OBJECTS` small objects. Their keys are random, and their metadata fills many ranges."""
+
+    def listing(self, bucket: str, query: dict[str, str]) -> str:
+        start = int(query.get("version-id-marker", "-1")) + 1
+        end = min(MEDIA_OBJECTS.value, start + int(query["max-keys"]))
+        entries = (
+            f"<Version><Key>{hashlib.md5(b'%d' % index).hexdigest()}</Key><VersionId>{index:032}</VersionId>{MODIFIED}"
+            f"<ETag>{MEDIA_ETAG}</ETag><Size>{len(MEDIA_BODY)}</Size><ChangeToken>{index:032}</ChangeToken></Version>"
+            for index in range(start, end)
+        )
+        truncation = f"<IsTruncated>true</IsTruncated><NextVersionIdMarker>{end - 1}</NextVersionIdMarker>"
+        return f"<ListVersionsResult>{truncation * (end < MEDIA_OBJECTS.value)}{''.join(entries)}</ListVersionsResult>"
+
+    def respond(self, body: bytes, status: int = 200, etag: str = "") -> None:
+        if etag:
+            self.send_response(status)
+            self.send_header("Content-Length", str(len(MEDIA_BODY)))
+            self.send_header("ETag", MEDIA_ETAG)
+            self.send_header("x-trellis-inspect", "none")
+            self.send_header("x-amz-meta-description", "x" * 1800)
+            self.end_headers()
+            if self.command != "HEAD":
+                self.wfile.write(MEDIA_BODY)
+        else:
+            super().respond(body, status)
+
+
 class Destination(SyntheticStore):
     """One bucket in memory."""
 
@@ -66,8 +100,10 @@ class Destination(SyntheticStore):
         elif self.command == "DELETE":
             self.files.pop(key, None)
             self.respond(b"")
+        elif key in self.files:
+            self.send_file(key)
         elif key:
-            self.respond(self.files.get(key, b"<Error><Code>NoSuchKey</Code></Error>"), 200 if key in self.files else 404)
+            self.respond(b"<Error><Code>NoSuchKey</Code></Error>", 404)
         else:
             prefix, after = query.get("prefix", ""), query.get("continuation-token", "")
             names = [name for name in sorted(self.files) if name.startswith(prefix) and name > after][:PAGE_ENTRIES]
@@ -75,6 +111,20 @@ class Destination(SyntheticStore):
             if len(names) == PAGE_ENTRIES:
                 page += f"<IsTruncated>true</IsTruncated><NextContinuationToken>{names[-1]}</NextContinuationToken>"
             self.respond(f"<ListBucketResult>{page}</ListBucketResult>".encode())
+
+    def send_file(self, key: str) -> None:
+        content = self.files[key]
+        first, last = map(int, self.headers.get("Range", f"0-{len(content)}").removeprefix("bytes=").split("-"))
+        part = content[first : last + 1]
+        with DOWNLOADED_BYTES.get_lock():
+            DOWNLOADED_BYTES.value += len(part)
+            SEGMENT_READS.value += key.startswith("catalogue/")
+        self.send_response(206 if "Range" in self.headers else 200)
+        self.send_header("Content-Length", str(len(part)))
+        if "Range" in self.headers:
+            self.send_header("Content-Range", f"bytes {first}-{first + len(part) - 1}/{len(content)}")
+        self.end_headers()
+        self.wfile.write(part)
 
     do_GET = do_PUT = do_DELETE = serve
 
@@ -97,6 +147,28 @@ def measure_scale(arguments: argparse.Namespace, directory: Path) -> None:
         REQUESTS.value = 0
         seconds, memory, _ = run(command, variables)
         print(f"| {arguments.keys} | {name} | {REQUESTS.value} | {seconds:.1f} | {memory:.0f} |", flush=True)
+
+
+def measure_restore(arguments: argparse.Namespace, directory: Path) -> None:
+    variables = client_variables(directory, {"source": start(MediaSource), "offsite": start(Destination)})
+    variables["TRELLIS_BACKUP_KEY_FILE"] = str(directory / "key")
+    trellis = [arguments.binary, "backup"]
+    run([*trellis, "init", "offsite/backup"], variables)
+    for _ in range(arguments.nights):
+        MEDIA_OBJECTS.value += arguments.nightly_objects
+        run([*trellis, "create", "source/media", "offsite/backup"], variables)
+    run([*trellis, "prune", "offsite/backup", "--keep-daily", "1"], variables)
+    size = MEDIA_OBJECTS.value * len(MEDIA_BODY)
+    print("\n| Binary | Objects | Segments | Restored, MiB | Downloaded, MiB | Requests | Peak memory, MiB |")
+    print("|---|---|---|---|---|---|---|")
+    for number, binary in enumerate([arguments.binary, *arguments.compare]):
+        REQUESTS.value = DOWNLOADED_BYTES.value = SEGMENT_READS.value = 0
+        restored = directory / f"restored-{number}"
+        _, memory, _ = run([binary, "backup", "restore", "offsite/backup", str(restored)], variables)
+        if sum(file.read_bytes() == MEDIA_BODY for file in (restored / "media").iterdir()) != MEDIA_OBJECTS.value:
+            raise RuntimeError(f"{binary} did not restore all objects")
+        sizes = f"{size / MIB:.0f} | {DOWNLOADED_BYTES.value / MIB:.0f}"
+        print(f"| {binary} | {MEDIA_OBJECTS.value} | {SEGMENT_READS.value} | {sizes} | {REQUESTS.value} | {memory:.0f} |", flush=True)
 
 
 def measure_speed(arguments: argparse.Namespace, directory: Path, count: int, size: int) -> None:
@@ -133,12 +205,18 @@ def main() -> None:
     parser.add_argument("--large", type=int, default=8, help="the number of objects of 64 MiB")
     parser.add_argument("--keys", type=int, default=1_000_000, help="the number of keys in the synthetic source")
     parser.add_argument("--interval", type=int, default=100, help="one in this many keys is not a delete marker")
-    parser.add_argument("--only", choices=["scale", "speed"], help="run one of the measurements")
+    parser.add_argument("--nights", type=int, default=365, help="the number of backups before the measured restore")
+    parser.add_argument("--nightly-objects", type=int, default=50, help="the number of new objects in each of those backups")
+    parser.add_argument("--compare", action="append", default=[], help="another trellis binary that repeats the restore")
+    parser.add_argument("--only", choices=["scale", "restore", "speed"], help="run one of the measurements")
     arguments = parser.parse_args()
-    if arguments.only != "speed":
+    if arguments.only in (None, "scale"):
         with tempfile.TemporaryDirectory() as directory:
             measure_scale(arguments, Path(directory))
-    if arguments.only != "scale":
+    if arguments.only in (None, "restore"):
+        with tempfile.TemporaryDirectory() as directory:
+            measure_restore(arguments, Path(directory))
+    if arguments.only in (None, "speed"):
         print("\n| Objects | Command | Seconds | Peak memory, MiB |\n|---|---|---|---|")
         for count, size in [(arguments.small, 4 * KIB), (arguments.large, 64 * MIB)]:
             with tempfile.TemporaryDirectory() as directory:

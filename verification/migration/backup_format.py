@@ -44,6 +44,21 @@ def assert_reader_finds(workspace: Workspace, state: Any) -> None:
         assert (histories[name], items[name]) == (expected, bucket["items"]), name
 
 
+def assert_listing_matches(cluster: Cluster, state: Any) -> None:
+    current = [
+        (name, key)
+        for name, bucket in state.items()
+        for key, history in bucket["histories"].items()
+        if history[-1].get("content")
+    ]
+    listed = json.loads(cluster.run(f"backup ls ./disk --json {KEY_FILE}"))
+    assert [(entry["bucket"], entry["key"]) for entry in listed if entry["bucket"] in state] == sorted(current), listed
+    header, *rows = cluster.run(f"backup ls ./disk history/two --all {KEY_FILE}").splitlines()
+    assert header.split()[:2] == ["MODIFIED", "SIZE"] and len(rows) == 1, rows
+    assert rows[0].endswith(f"9.0 MiB  {listed[0]['snapshot']}  history/two packs"), rows
+    cluster.run(f"backup ls ./disk history/absent {KEY_FILE}", status=1)
+
+
 def add_operator(cluster: Cluster, name: str, *actions: str) -> None:
     """Creates a key and a profile that may perform these actions in all buckets."""
     policy = {"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Action": actions, "Resource": "*"}}
@@ -66,9 +81,11 @@ def run(workspace: Workspace) -> None:
 
     contents.upload_parts(owner.s3, "history", "two packs", [9 * contents.MIB, 1000])
     owner.add_profile(workspace, "cluster")
-    for command in ("create cluster ./disk", "prune ./disk --keep-daily 1", "check ./disk --read-data 100"):
+    for command in ("create cluster ./disk", "prune ./disk", "prune ./disk --keep-daily 1", "check ./disk --read-data 100"):
         cluster.run(f"backup {command} {KEY_FILE}")
-    assert_reader_finds(workspace, visible_state(owner))
+    state = visible_state(owner)
+    assert_reader_finds(workspace, state)
+    assert_listing_matches(cluster, state)
 
     # Only a prune needs the permission to delete.
     add_operator(cluster, "append", "s3:GetObject", "s3:PutObject", "s3:ListBucket")

@@ -8,6 +8,7 @@
 //! | `profile` | The AWS configuration files. |
 //! | `client`, `xml` | Signed requests, their retries, and the rate limit. |
 //! | `bucket`, `listing` | The state of a bucket, and its versions in the byte order of their keys. |
+//! | `sorter` | Sorting on disk. |
 //! | `plan` | The pure decision which versions of a key to copy and to delete. |
 //! | `ledger` | The record of which values in the destination are copies, and may be replaced. |
 //! | `object` | The attributes of a version: reading, comparing and updating them. |
@@ -38,6 +39,7 @@ mod report;
 mod run;
 mod session;
 mod settings;
+mod sorter;
 #[cfg(test)]
 mod tests;
 mod transfer;

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::loss::Loss;
 
-/// The number of failures, and of examples of each loss, that a report keeps.
+/// The number of failures, of changes, and of examples of each loss, that a report keeps.
 const FINDINGS_MAX: usize = 100;
 
 /// The result of a run. In a dry run, the counts are those that a real run would have.
@@ -17,6 +17,9 @@ pub struct Report {
     /// The source buckets of the run.
     pub buckets: Vec<String>,
     pub counts: Counts,
+    /// The first changes to objects that the dry run of a restore has found.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<Finding>,
     pub losses: Vec<LossReport>,
     pub failure_count: u64,
     /// The first failures.
@@ -63,7 +66,7 @@ pub struct LossReport {
     pub examples: Vec<Finding>,
 }
 
-/// One loss or failure.
+/// One loss, failure or change.
 #[derive(Debug, Clone, Serialize)]
 pub struct Finding {
     /// The source bucket; empty if the entire run is affected.
@@ -98,6 +101,12 @@ impl Report {
         // The failure of a bucket or of the run usually explains the others, so it is always kept.
         if self.failures.len() < FINDINGS_MAX || finding.key.is_none() {
             self.failures.push(finding);
+        }
+    }
+
+    pub(crate) fn add_change(&mut self, finding: Finding) {
+        if self.changes.len() < FINDINGS_MAX {
+            self.changes.push(finding);
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod configuration;
 mod create;
+mod ls;
 mod record;
 mod repository;
 mod restore;
@@ -24,6 +25,7 @@ pub(super) enum Backup {
     Init(repository::Init),
     Create(create::Create),
     Snapshots(repository::Snapshots),
+    Ls(ls::Ls),
     Restore(restore::Restore),
     Check(repository::Check),
     Prune(repository::Prune),
@@ -50,6 +52,7 @@ impl Backup {
             Backup::Init(init) => init.run(),
             Backup::Create(create) => create.run(),
             Backup::Snapshots(snapshots) => snapshots.run(),
+            Backup::Ls(ls) => ls.run(),
             Backup::Restore(restore) => restore.run(),
             Backup::Check(check) => check.run(),
             Backup::Prune(prune) => prune.run(),

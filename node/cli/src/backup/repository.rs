@@ -73,10 +73,14 @@ impl RepositoryArgs {
         }
     }
 
+    pub(super) async fn open(&self) -> Result<Repository, Failure> {
+        Ok(Repository::open(self.destination()?, Key::read(&self.key_file)?).await?)
+    }
+
     /// Opens the repository, and runs `work` while showing its progress.
     fn run<T>(&self, work: impl AsyncFnOnce(&Repository) -> Result<T, trellis_mirror::Error>) -> Result<T, Failure> {
         block_on(async {
-            let repository = Repository::open(self.destination()?, Key::read(&self.key_file)?).await?;
+            let repository = self.open().await?;
             let (mut work, mut display) = (pin!(work(&repository)), Progress::new());
             loop {
                 if let Ok(result) = tokio::time::timeout(POLL_INTERVAL, &mut work).await {
@@ -251,6 +255,7 @@ fn parse_percent(text: &str) -> Result<u8, &'static str> {
 
 /// Delete old snapshots, and the files that no other snapshot uses.
 ///
+/// Without --keep-daily, all snapshots are kept, and only unused files are deleted, such as those of runs that filled the destination.
 /// The newest snapshot is always kept, and an incomplete snapshot never displaces a complete one. Days and months are in UTC.
 /// The exit code is 1 if a file is missing or cannot be deleted.
 #[derive(Debug, Args)]
@@ -262,9 +267,9 @@ pub(crate) struct Prune {
     repository: RepositoryArgs,
     /// Keep the last snapshot of each of the last N days that have one.
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
-    keep_daily: u32,
+    keep_daily: Option<u32>,
     /// Also keep the last snapshot of each of the last N months that have one.
-    #[arg(long, value_name = "N", default_value_t = 0)]
+    #[arg(long, value_name = "N", default_value_t = 0, requires = "keep_daily")]
     keep_monthly: u32,
     /// Report what would be deleted, and change nothing.
     #[arg(long)]
@@ -276,13 +281,13 @@ pub(crate) struct Prune {
 
 impl Prune {
     pub(super) fn run(self) -> CliResult {
-        let retention = Retention {
-            daily: self.keep_daily,
+        let retention = self.keep_daily.map(|daily| Retention {
+            daily,
             monthly: self.keep_monthly,
-        };
+        });
         let report = self
             .repository
-            .run(async |repository| repository.prune(retention, self.dry_run).await);
+            .run(async |repository| Box::pin(repository.prune(retention, self.dry_run)).await);
         let succeeded = report.as_ref().is_ok_and(|report| report.problems.is_empty());
         if !self.dry_run {
             self.repository.record(MaintenanceTask::Prune, succeeded);

@@ -19,7 +19,7 @@ use crate::mirror::{
     Failure, TransferArgs, block_on, format_finding, format_report, ledger_directory, require_complete,
 };
 use crate::terminal::admin::seconds;
-use crate::terminal::output::{note, print, quoted, utc_time};
+use crate::terminal::output::{note, print, print_line, quoted, utc_time};
 
 /// Where a restore into a directory writes the configuration. No bucket can have this name.
 const CONFIGURATION_DIRECTORY: &str = "_configuration";
@@ -65,7 +65,7 @@ pub(crate) struct Restore {
     /// and creates deleted roles again. Deleted keys stay deleted, and newer keys stay.
     #[arg(long)]
     settings: bool,
-    /// Report what would be restored, and change nothing.
+    /// Name the objects that would be restored, and change nothing.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -115,6 +115,9 @@ impl Restore {
             restore.summary.id,
             utc_time(restore.summary.time_ms)
         ));
+        if !self.transfer.json {
+            restore.set_preview(|change| print_line(format_finding(change).trim_start()));
+        }
         match (&self.only, self.settings, restore.configuration().is_empty()) {
             (None, true, true) => backup.note("The snapshot has no access keys, policies or permissions."),
             (None, false, false) => backup.note("--settings also restores the access keys, policies and permissions."),
@@ -211,7 +214,7 @@ fn parse_target(text: &str) -> Result<Target, String> {
     }
 }
 
-fn parse_selector(text: &str) -> Result<Selector, String> {
+pub(super) fn parse_selector(text: &str) -> Result<Selector, String> {
     let unix_s = |time: OffsetDateTime| u64::try_from(time.unix_timestamp()).unwrap_or(0);
     let is_hex = |part: &str| part.len() >= 8 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
     if text

@@ -9,8 +9,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use trellis_s3api::object::hex;
 
-use super::repository::{Extent, Segment};
+use super::repository::{Extent, Label, Segment, Snapshot};
 use crate::client::Reply;
+use crate::error::{Error, Result};
 use crate::listing::Entry;
 
 /// The headers that are part of a document.
@@ -50,6 +51,18 @@ pub struct Recording {
     pub access_key: String,
     /// The admin port; `None` for the node on the same machine.
     pub admin_url: Option<String>,
+}
+
+impl Details {
+    /// Parses the details of a snapshot.
+    pub(super) fn parse(snapshot: &Snapshot) -> Result<Details> {
+        Details::deserialize(&snapshot.details).map_err(|error| {
+            let id = snapshot.summary.id;
+            Error::Other(format!(
+                "cannot read snapshot {id}: {error}; use a newer version of Trellis"
+            ))
+        })
+    }
 }
 
 impl Recording {
@@ -243,6 +256,17 @@ pub(super) fn ranges(segments: &[Segment]) -> impl Iterator<Item = &[Segment]> {
         let (a, b) = (&a.label, &b.label);
         (&a.bucket, &a.kind, &a.first) == (&b.bucket, &b.kind, &b.first)
     })
+}
+
+/// The ranges of a bucket that may have records with this prefix. Only objects can match a prefix that is not empty.
+pub(super) fn ranges_with<'a, R: Record>(segments: &'a [Segment], bucket: &str, prefix: &str) -> Vec<&'a [Segment]> {
+    let is_selected = |label: &Label| {
+        let has_prefix = *label.last >= *prefix && (*label.first < *prefix || label.first.starts_with(prefix));
+        label.bucket == bucket
+            && label.kind == R::KIND
+            && (prefix.is_empty() || (R::KIND == StoredVersion::KIND && has_prefix))
+    };
+    ranges(segments).filter(|range| is_selected(&range[0].label)).collect()
 }
 
 pub(super) fn header_text(value: &[u8]) -> String {

@@ -5,8 +5,10 @@
 //! | `repository` | The files of a backup: their encryption, checking and pruning. |
 //! | `entry` | The contents of a snapshot. |
 //! | `create` | Merges the listings of a store with its previous snapshot. |
+//! | `contents` | Lists and finds the objects in snapshots. |
 //! | `restore` | Mirrors a snapshot into a store, or writes it to a directory. |
 
+mod contents;
 mod create;
 mod entry;
 mod repository;
@@ -24,14 +26,15 @@ use crate::options::Options;
 use crate::profile::{Endpoint, Profile};
 use crate::report::{Progress, Report};
 use crate::session::Session;
+pub use contents::{Contents, ListedObject};
 pub use create::Source;
 pub use entry::{Configuration, Recording};
 pub use repository::{
     Address, CheckReport, Destination, InitReport, Key, Problem, PruneReport, Repository, Retention, RunId,
     SnapshotList, Summary, fuzz,
 };
+pub(crate) use restore::{Change, StoredBody, View};
 pub use restore::{ExportedKey, Journal, Mark, Restore, Scope, Selector};
-pub(crate) use restore::{StoredBody, View};
 
 /// A run of `trellis backup create` or `trellis backup restore`.
 pub struct Backup {

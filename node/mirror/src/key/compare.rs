@@ -4,6 +4,7 @@ use futures_util::future::try_join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::KeyJob;
+use crate::backup::Change;
 use crate::error::{Error, Result};
 use crate::ledger::Subject;
 use crate::listing::Entry;
@@ -130,6 +131,9 @@ impl KeyJob<'_> {
             return Ok(Verdict::Rewrite);
         }
         let (is_updated, _) = job.update(comparison).await?;
+        if is_updated {
+            self.preview(Change::Attributes);
+        }
         for (loss, detail) in differences {
             self.lose(loss, detail);
         }

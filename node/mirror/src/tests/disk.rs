@@ -138,6 +138,36 @@ impl Disk {
         backup.report()
     }
 
+    /// Restores the newest snapshot into a store and into a directory, and compares both with an unversioned source. Returns the
+    /// bytes that each restore has received, which include the small responses of the store.
+    pub(super) async fn measure_restores(&self, source: &Store) -> [u64; 2] {
+        let target = Store::start("target").await;
+        let mut downloaded = [0; 2];
+        for (index, bytes) in downloaded.iter_mut().enumerate() {
+            let backup = self.open(options()).await;
+            let restore = backup
+                .select(&Selector::Newest, Scope::default(), |_| ())
+                .await
+                .unwrap();
+            if index == 0 {
+                restore
+                    .write_store(&target.profile, &restore.journal(&target.profile))
+                    .await;
+            } else {
+                std::fs::create_dir(self.path("files")).unwrap();
+                restore.write_directory(&self.path("files")).await;
+            }
+            assert!(backup.report().complete, "{:#?}", backup.report());
+            *bytes = backup.progress().bytes;
+        }
+        assert_eq!(target.contents().await, source.contents().await);
+        for (key, _) in source.objects().await {
+            let file = std::fs::read_to_string(self.path("files/photos").join(&key)).unwrap();
+            assert!(file == source.text(&key, &[]).await, "{key}");
+        }
+        downloaded
+    }
+
     pub(super) async fn restore_all(&self, day: u64) -> (Store, Report) {
         let target = Store::start("target").await;
         let report = self.restore(day, Scope::default(), &target, options()).await;

@@ -2,7 +2,9 @@
 
 mod backups;
 mod conflicts;
+mod contents;
 mod disk;
+mod downloads;
 mod faults;
 mod implicit;
 mod principals;

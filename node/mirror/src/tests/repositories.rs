@@ -5,32 +5,35 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use hyper::Method;
-use tokio::sync::Notify;
+use serde_json::json;
 use trellis_locks::Mutex;
 
 use super::MIB;
 use super::disk::{Disk, all_buckets, files};
+use super::restores::{has_note, policy};
 use super::snapshots::fill;
 use super::support::{Fault, Store, losses, options, with};
 use crate::backup::Retention;
 
-const NEWEST: Retention = Retention { daily: 1, monthly: 0 };
+const NEWEST: Option<Retention> = Some(Retention { daily: 1, monthly: 0 });
 
-/// Each night replaces a dump, and adds a small object that stays.
-async fn check_growth(nights: u64, retention: Retention) {
+/// Each night replaces a dump, and adds two small objects with random keys, which stay. Ends with a measured restore.
+async fn check_growth(nights: u64, retention: Option<Retention>) {
     let (disk, source) = fill(false, 0).await;
     let repository = disk.repository().await;
     let sizes = [("video", 8 * MIB + 50_000), ("dump", MIB + 1000), ("note", 150_000)];
     let [video_bytes, dump_bytes, note_bytes] = sizes.map(|(_, size)| size as u64);
     source.put("video", &[], &"v".repeat(sizes[0].1)).await;
     let mut uploaded = 0;
+    let mut random = fastrand::Rng::with_seed(1);
     for night in 1..=nights {
         source
             .put("dump", &[], &format!("{night:08}").repeat(sizes[1].1 / 8))
             .await;
-        source
-            .put(&format!("notes/{night:03}"), &[], &"n".repeat(sizes[2].1))
-            .await;
+        for _ in 0..2 {
+            let key = format!("notes/{:016x}", random.u64(..));
+            source.put(&key, &[], &"n".repeat(sizes[2].1 / 2)).await;
+        }
         uploaded += disk.create(&source, night).await.0.added_bytes;
         let report = repository.prune(retention, false).await.unwrap();
         let stored: u64 = files(&disk.path("backup"))
@@ -47,10 +50,11 @@ async fn check_growth(nights: u64, retention: Retention) {
             "night {night}: {uploaded} bytes"
         );
     }
-    assert_eq!(
-        disk.restore_all(nights).await.0.contents().await,
-        source.contents().await
-    );
+    let restored = video_bytes + dump_bytes + nights * note_bytes;
+    for downloaded in disk.measure_restores(&source).await {
+        println!("a restore of {restored} bytes downloaded {downloaded}");
+        assert!(downloaded * 10 <= restored * 13, "{downloaded} bytes for {restored}");
+    }
 }
 
 #[tokio::test]
@@ -62,7 +66,11 @@ mod extended {
     #[tokio::test]
     #[ignore = "extended"]
     async fn year_of_backups_stores_little_more_than_the_data_and_its_changes() {
-        Box::pin(super::check_growth(365, super::Retention { daily: 30, monthly: 12 })).await;
+        Box::pin(super::check_growth(
+            365,
+            Some(super::Retention { daily: 30, monthly: 12 }),
+        ))
+        .await;
     }
 }
 
@@ -103,9 +111,8 @@ async fn prune_stops_the_compaction_that_does_not_fit() {
     assert_eq!(disk.restore_all(8).await.0.contents().await, source.contents().await);
 }
 
-/// A repository with three mostly unused packs, whose destination has room for four packs. The next backup needs two more.
-/// Each upload of a pack notifies `uploads`.
-async fn nearly_full_repository(uploads: Arc<Notify>) -> (Disk, Store, Store) {
+/// An empty repository whose destination has room for two packs, and its source.
+async fn small_repository() -> (Disk, Store, Store) {
     let (_, source) = fill(false, 0).await;
     let provider = Store::with_bucket("provider", false).await;
     let packs = Mutex::new(BTreeSet::new());
@@ -115,130 +122,82 @@ async fn nearly_full_repository(uploads: Arc<Notify>) -> (Disk, Store, Store) {
             packs.remove(uri);
         }
         let is_new_pack = method == Method::PUT && uri.contains("/packs/");
-        let is_full = is_new_pack && packs.len() >= 4;
+        let is_full = is_new_pack && packs.len() >= 2;
         packs.extend((is_new_pack && !is_full).then(|| uri.to_owned()));
-        if is_new_pack {
-            uploads.notify_waiters();
-        }
         Fault::Reject(507).only_if(is_full)
     });
-    let disk = Disk::at(Some(proxy.await)).await;
-    for day in 1..4 {
-        source.put(&format!("deleted-{day}"), &[], &"d".repeat(MIB)).await;
-        source
-            .put(&format!("kept-{day}"), &[], &day.to_string().repeat(1000))
-            .await;
-        let annotation = [("annotation", ""), ("annotationName", "label")];
-        source
-            .send("PUT", &format!("kept-{day}"), &annotation, &[], "cat")
-            .await;
-        disk.create(&source, day).await;
-    }
-    for day in 1..4 {
-        source.send("DELETE", &format!("deleted-{day}"), &[], &[], "").await;
-    }
-    disk.create(&source, 4).await;
-    (disk, source, provider)
+    (Disk::at(Some(proxy.await)).await, source, provider)
 }
 
-async fn add_two_packs(source: &Store) {
-    for key in ["x", "y"] {
-        source.put(key, &[], &key.repeat(4 * MIB)).await;
+#[tokio::test]
+async fn advice_for_a_full_destination_keeps_all_snapshots_and_states_if_it_is_too_small() {
+    let (disk, source, _provider) = small_repository().await;
+    let repository = disk.repository().await;
+    source.put("kept", &[], "content").await;
+    let mut snapshots = Vec::new();
+    // Both snapshots are of one day, so any retention would delete the first.
+    for is_too_small in [true, false] {
+        snapshots.push(disk.create(&source, 1).await.0);
+        source.put("mistake", &[], &"m".repeat(8 * MIB + 1)).await;
+        let (_, report) = disk.try_create(&source.profile, 2).await;
+        let detail = &report.failures[0].detail;
+        assert!(
+            detail.contains("`trellis backup prune`") && !detail.contains("version"),
+            "{detail}"
+        );
+        assert_eq!(
+            has_note(&report, "The destination is too small"),
+            is_too_small,
+            "{report:#?}"
+        );
+
+        let report = repository.prune(None, false).await.unwrap();
+        assert_eq!(report.kept, snapshots);
+        assert_eq!(report.notes.concat().contains("too small"), is_too_small, "{report:#?}");
+        source.send("DELETE", "mistake", &[], &[], "").await;
+    }
+    source.put("later", &[], "fits into the freed space").await;
+    disk.create(&source, 3).await;
+}
+
+#[tokio::test]
+async fn only_the_response_to_get_bucket_versioning_causes_a_warning() {
+    let provider = Store::with_bucket("provider", true).await;
+    // The responses to writes have version IDs in all cases.
+    for (fault, is_versioned) in [
+        (Fault::None, true),
+        (Fault::Reject(200), false),
+        (Fault::Reject(403), false),
+        (Fault::Reject(501), false),
+    ] {
+        let proxy = provider.behind_proxy(move |_, uri| fault.only_if(uri.contains("?versioning")));
+        let disk = Disk::at(Some(proxy.await)).await;
+        let report = disk.repository().await.prune(NEWEST, true).await.unwrap();
+        assert_eq!(report.notes.concat().contains("versioning"), is_versioned);
+        provider.send("DELETE", "backup/repository", &[], &[], "").await;
     }
 }
 
 #[tokio::test]
-async fn prune_frees_mostly_unused_packs_of_a_full_destination() {
-    let (disk, source, _provider) = nearly_full_repository(Arc::default()).await;
-    let repository = disk.repository().await;
-    let saved = source.contents().await;
-    add_two_packs(&source).await;
-    assert!(disk.try_create(&source.profile, 5).await.0.is_none());
-    // An older snapshot still uses the packs, so copies would only take more space.
-    let report = repository
-        .prune(Retention { daily: 2, monthly: 0 }, false)
-        .await
-        .unwrap();
-    assert!(report.notes.concat().contains("keep fewer snapshots"), "{report:#?}");
-    let original = report.kept[1].clone();
+async fn denied_backup_fails_and_names_an_exemption_that_admits_it() {
+    for resource in ["arn:aws:s3:::photos", "arn:aws:s3:::photos/*"] {
+        let (disk, source) = fill(false, 1).await;
+        let mut denial = json!({
+            "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": resource,
+            "Condition": {"Bool": {"aws:SecureTransport": "false"}},
+        });
+        source.set("", "policy", &policy(&[denial.clone()])).await;
+        let (summary, report) = disk.try_create(&source.profile, 1).await;
+        assert!(!report.complete && has_note(&report, "https://"), "{report:#?}");
+        assert!(summary.unwrap().failures > 0);
 
-    let preview = repository.prune(NEWEST, true).await.unwrap();
-    assert!(preview.notes.concat().contains("(packs: 3)"), "{preview:#?}");
-    let report = repository.prune(NEWEST, false).await.unwrap();
-    assert!(
-        report.problems.is_empty() && report.bytes > 3 * MIB as u64,
-        "{report:#?}"
-    );
-    let [copy] = report.kept.as_slice() else {
-        panic!("{report:#?}")
-    };
-    assert_eq!((copy.time_ms, copy.objects), (original.time_ms, original.objects));
-    assert!(report.notes.concat().contains(&copy.id.to_string()), "{report:#?}");
-    let (restored, _) = disk.restore_all(4).await;
-    assert_eq!(restored.contents().await, saved);
-    let annotation = [("annotation", ""), ("annotationName", "label")];
-    assert_eq!(restored.text("kept-2", &annotation).await, "cat");
-
-    let (summary, _) = disk.create(&source, 5).await;
-    assert!(summary.added_bytes < 8 * MIB as u64 + 100_000, "{summary:?}");
-    assert_eq!(disk.restore_all(5).await.0.contents().await, source.contents().await);
-}
-
-#[tokio::test]
-async fn prune_continues_after_an_interrupted_repack() {
-    let uploads = Arc::new(Notify::new());
-    let (disk, source, provider) = nearly_full_repository(Arc::clone(&uploads)).await;
-    let repository = disk.repository().await;
-    add_two_packs(&source).await;
-    assert!(disk.try_create(&source.profile, 5).await.0.is_none());
-    tokio::select! {
-        biased;
-        () = uploads.notified() => {}
-        report = repository.prune(NEWEST, false) => panic!("{report:#?}"),
+        let notes = report.notes.concat();
+        let (_, rest) = notes.split_once("\"StringNotEquals\": ").unwrap();
+        let (exemption, _) = rest.split_once(" to the Condition").unwrap();
+        denial["Condition"]["StringNotEquals"] = serde_json::from_str(exemption).unwrap();
+        source.set("", "policy", &policy(&[denial])).await;
+        assert_eq!(disk.create(&source, 2).await.1.counts.versions, 1);
     }
-    // The upload continues in its own task.
-    let pack_count = async || {
-        provider
-            .objects()
-            .await
-            .iter()
-            .filter(|(key, _)| key.contains("/packs/"))
-            .count()
-    };
-    while pack_count().await < 4 {}
-    // The interrupted run's pack takes the last space, so the first rerun can only explain how to free that.
-    let notes = repository.prune(NEWEST, false).await.unwrap().notes.concat();
-    let (path, _) = notes.split_once(".cancelled").unwrap();
-    let (_, name) = path.rsplit_once("snapshots/").unwrap();
-    provider
-        .put(&format!("backup/snapshots/{name}.cancelled"), &[], "")
-        .await;
-    let report = repository.prune(NEWEST, false).await.unwrap();
-    assert!(report.bytes > 3 * MIB as u64, "{report:#?}");
-    disk.create(&source, 5).await;
-}
-
-#[tokio::test]
-async fn prune_does_not_rewrite_a_snapshot_if_deletions_free_nothing() {
-    let (disk, source, provider) = nearly_full_repository(Arc::default()).await;
-    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-    provider.set("", "versioning", versioning).await;
-    add_two_packs(&source).await;
-    assert!(disk.try_create(&source.profile, 5).await.0.is_none());
-    let repository = disk.repository().await;
-    let newest = repository.snapshots().await.unwrap().snapshots.pop().unwrap();
-    assert_eq!(repository.prune(NEWEST, false).await.unwrap().kept, [newest]);
-}
-
-#[tokio::test]
-async fn prune_does_not_rewrite_a_snapshot_while_a_backup_may_be_running() {
-    let (disk, source, _provider) = nearly_full_repository(Arc::default()).await;
-    let repository = disk.repository().await;
-    add_two_packs(&source).await;
-    assert!(disk.abandon(&source, 5, 0, true).await.is_none());
-    assert!(disk.try_create(&source.profile, 5).await.0.is_none());
-    let newest = repository.snapshots().await.unwrap().snapshots.pop().unwrap();
-    assert_eq!(repository.prune(NEWEST, false).await.unwrap().kept, [newest]);
 }
 
 #[tokio::test]

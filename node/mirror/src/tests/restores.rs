@@ -127,7 +127,7 @@ async fn check_recovery(seed: u64) {
     let repository = disk.repository().await;
     let prune = async || {
         repository
-            .prune(Retention { daily: 3, monthly: 0 }, false)
+            .prune(Some(Retention { daily: 3, monthly: 0 }), false)
             .await
             .unwrap()
     };

@@ -77,7 +77,7 @@ async fn check_random_history(seed: u64) {
         }
         if random.bool() {
             let report = repository
-                .prune(Retention { daily: 2, monthly: 3 }, false)
+                .prune(Some(Retention { daily: 2, monthly: 3 }), false)
                 .await
                 .unwrap();
             states.retain(|day, _| report.kept.iter().any(|kept| kept.time_ms == day * DAY_S * 1000));

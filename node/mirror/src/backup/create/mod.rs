@@ -1,5 +1,6 @@
 //! Creates a snapshot, one bucket after another.
 
+mod advice;
 mod catalogue;
 mod digest;
 mod items;
@@ -58,11 +59,18 @@ impl Backup {
         if let Some((client, bucket)) = k2v.as_ref().zip(names.first()) {
             unless_stopped(session, items::check_endpoint(client, bucket)).await?;
         }
-        let (run, bases) = unless_stopped(session, self.repository.start()).await?;
+        let started = unless_stopped(session, self.repository.start()).await;
+        if matches!(started, Err(Error::Full(_))) {
+            Box::pin(self.note_capacity()).await;
+        }
+        let (run, bases) = started?;
         let clients = (&s3, k2v.as_ref());
         let result = Box::pin(self.store_buckets(source, names, clients, run.clone(), bases)).await;
         if result.is_err() {
             run.end().await;
+            if run.is_full() {
+                Box::pin(self.note_capacity()).await;
+            }
         }
         result
     }
@@ -118,6 +126,7 @@ impl Backup {
                 }
                 Err(error) => {
                     session.fail(&name, None, error.to_string());
+                    advice::note_denial(s3, &name, &error);
                     catalogue.keep_base(&name);
                     StoredBucket {
                         error: Some(error.to_string()),

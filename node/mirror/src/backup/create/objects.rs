@@ -8,6 +8,7 @@ use tokio::sync::OnceCell;
 use trellis_env::Boxed;
 use trellis_s3api::checksum::{Algorithm, Checksum};
 
+use super::advice::note_denial;
 use super::catalogue::{Listing, PartialGroups};
 use super::digest::Verifier;
 use super::repositories::Repositories;
@@ -171,6 +172,7 @@ impl Reader {
                         true => self.lose(Loss::Integrity, &key, format!("not copied: {error}")),
                         false => self.session.fail(&self.bucket.name, Some(&key), error.to_string()),
                     }
+                    note_denial(&self.bucket.client, &self.bucket.name, &error);
                     unreadable(listed, error.to_string())
                 }
             };

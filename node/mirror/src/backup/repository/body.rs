@@ -71,7 +71,7 @@ impl Run {
     }
 
     /// Stores the data of an extent again, in a pack for old data.
-    pub(super) async fn copy_extent(&self, extent: Extent) -> Result<Extent> {
+    async fn copy_extent(&self, extent: Extent) -> Result<Extent> {
         let _memory = self.body(extent.length()).await;
         let mut reader = self.repository().body(&[extent], 0..extent.length());
         let mut data = Vec::with_capacity(stored_bytes(extent.length() as usize));

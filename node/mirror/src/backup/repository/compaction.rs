@@ -46,7 +46,7 @@ impl Repository {
         Ok((postponed > 0).then(|| {
             format!(
                 "mostly unused packs stay, because the destination has been full, and may lack the space to replace them \
-                 (packs: {postponed}); if backups still fail, keep fewer snapshots, or enlarge the destination"
+                 (packs: {postponed})"
             )
         }))
     }
@@ -83,7 +83,7 @@ impl Repository {
 
 /// The packs of which the newest snapshot uses less than half. Waiting until older snapshots no longer use the rest would make
 /// every snapshot in between keep the entire pack too.
-pub(super) fn sparse(current: &Usages, inventory: &Inventory) -> Vec<FileId> {
+fn sparse(current: &Usages, inventory: &Inventory) -> Vec<FileId> {
     let is_sparse = |file: &FileId| {
         let usage = current[file];
         let is_mostly_unused = |size| size >= SPARSE_MIN_BYTES && u64::from(usage.bytes) < size / 2;

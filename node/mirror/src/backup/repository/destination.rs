@@ -4,7 +4,6 @@ use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use trellis_env::Env;
@@ -18,6 +17,11 @@ use crate::error::{Error, Result};
 use crate::options::Options;
 use crate::profile::Profile;
 use crate::session::Session;
+
+/// The next step if the destination is full. It must name no retention, because any could delete snapshots that the
+/// schedule keeps.
+pub(super) const FULL_ADVICE: &str = "earlier snapshots are unaffected; enlarge the destination, or free the space of failed runs \
+                                      with `trellis backup prune`, which keeps all snapshots unless you pass --keep-daily";
 
 /// A repository as the user names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -115,7 +119,6 @@ impl Destination {
                 client: Client::s3(session, profile)?,
                 bucket: bucket.clone(),
                 prefix: format!("{prefix}/").trim_start_matches('/').to_owned(),
-                is_versioned: AtomicBool::new(false),
             })),
         };
         let (session, address) = (Arc::clone(session), Arc::new(address.clone()));

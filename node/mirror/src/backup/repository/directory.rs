@@ -10,6 +10,7 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use trellis_locks::Mutex;
 
+use super::destination::FULL_ADVICE;
 use super::names::{HEADER, RECORDS, TEMPORARY};
 use crate::error::{Error, Result};
 
@@ -108,10 +109,9 @@ impl Directory {
     }
 
     fn error(&self, action: &str, name: &str, cause: &io::Error) -> Error {
-        const FULL: &str = "earlier snapshots are unaffected; free space with `trellis backup prune --keep-daily N`, or use a larger disk";
         let known = [
-            (ErrorKind::StorageFull, FULL),
-            (ErrorKind::QuotaExceeded, FULL),
+            (ErrorKind::StorageFull, FULL_ADVICE),
+            (ErrorKind::QuotaExceeded, FULL_ADVICE),
             (
                 ErrorKind::PermissionDenied,
                 "give the repository to the user that runs the backup, with `chown -R`",
@@ -125,7 +125,7 @@ impl Directory {
         let advice = known.iter().find(|(kind, _)| *kind == cause.kind());
         let advice = advice.map_or("check that the disk is connected and mounted", |(_, advice)| advice);
         let message = format!("cannot {action} {}: {cause}; {advice}", self.root.join(name).display());
-        let error = match advice == FULL {
+        let error = match advice == FULL_ADVICE {
             true => Error::Full(message),
             false => Error::Other(message),
         };

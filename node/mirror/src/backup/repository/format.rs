@@ -119,6 +119,16 @@ impl Segment {
         Segment { label, file, packs }
     }
 
+    /// A name that is unique in the repository.
+    pub(crate) fn name(&self) -> String {
+        self.file.into()
+    }
+
+    /// A copy that suffices to read the entries, and is much smaller.
+    pub(crate) fn without_packs(&self) -> Segment {
+        Segment::new(self.label.clone(), self.file, &[])
+    }
+
     pub(super) fn files(&self) -> impl Iterator<Item = FileId> {
         self.packs.iter().map(|pack| pack.0).chain([self.file])
     }

@@ -26,7 +26,6 @@ mod open;
 mod prefix;
 mod prune;
 mod reader;
-mod repack;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -37,6 +36,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trellis_env::Env;
+use trellis_locks::Mutex;
 use trellis_spec::backup::Kind;
 
 use crate::error::{Error, Result};
@@ -53,7 +53,7 @@ use names::{CATALOGUE, RECORDS, Record, parse_record, record_name};
 pub(crate) use names::{HEADER, repository_prefix};
 pub use open::InitReport;
 pub use prune::{PruneReport, Retention};
-pub(crate) use reader::BodyReader;
+pub(crate) use reader::{BodyReader, PackOffset, ReadPlan};
 pub(crate) use writer::{Bases, Run};
 
 type Records = trellis_spec::backup::Records<RunId>;
@@ -68,7 +68,7 @@ pub struct Repository {
     key: Key,
     /// Without an intact header, the repository can only be read.
     has_header: bool,
-    cache: Arc<reader::Cache>,
+    cache: Arc<Mutex<reader::Cache>>,
 }
 
 /// The snapshots of a repository.
@@ -140,7 +140,7 @@ impl Repository {
         self.documents(&segment.file.name(CATALOGUE)).await
     }
 
-    fn env(&self) -> &Env {
+    pub(super) fn env(&self) -> &Env {
         &self.destination.session.env
     }
 

@@ -1,16 +1,16 @@
 //! A repository under a prefix of a bucket. It needs only PutObject, GetObject, ListObjectsV2 and DeleteObject.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use hyper::Method;
 
+use super::destination::FULL_ADVICE;
 use super::format::FILE_MAX_BYTES;
 use super::names::HEADER;
+use crate::bucket::VERSIONING;
 use crate::client::{Call, Client, Reply};
 use crate::error::{Error, Result};
-use crate::listing::NULL_VERSION;
 use crate::profile::DEFAULT_REGION;
 use crate::xml::Element;
 
@@ -22,8 +22,6 @@ pub(super) struct Prefix {
     pub(super) bucket: String,
     /// Empty, or ends with a slash.
     pub(super) prefix: String,
-    /// Whether a response has shown that the bucket has versioning.
-    pub(super) is_versioned: AtomicBool,
 }
 
 impl Prefix {
@@ -32,16 +30,25 @@ impl Prefix {
     }
 
     async fn send(&self, call: Call) -> Result<Reply> {
-        let reply = Box::pin(self.client.send(call)).await?;
-        if reply.header("x-amz-version-id").is_some_and(|id| id != NULL_VERSION) {
-            self.is_versioned.store(true, Ordering::Relaxed);
+        Box::pin(self.client.send(call)).await
+    }
+
+    /// Whether the bucket has versioning, even if suspended; `None` if the key may not read that.
+    ///
+    /// A version ID in a response is no evidence, because Garage and Cloudflare R2 send one without having versions.
+    async fn is_versioned(&self) -> Option<bool> {
+        let call = Call::new(VERSIONING.operations[0], Method::GET, &self.bucket).query(VERSIONING.query, "");
+        let reply = Box::pin(self.client.send_once(&call)).await;
+        match reply.and_then(|reply| reply.xml(VERSIONING.roots)) {
+            Ok(document) => Some(matches!(document.get("Status"), Some("Enabled" | "Suspended"))),
+            Err(error) if error.has_status(&[403]) => None,
+            Err(_) => Some(false),
         }
-        Ok(reply)
     }
 
     /// The warning for a bucket with versioning, unless a lifecycle rule is known to remove the deleted files.
     pub(super) async fn versioning_note(&self) -> Option<String> {
-        if !self.is_versioned.load(Ordering::Relaxed) {
+        if self.is_versioned().await != Some(true) {
             return None;
         }
         let call = Call::new("GetBucketLifecycleConfiguration", Method::GET, &self.bucket).query("lifecycle", "");
@@ -68,11 +75,7 @@ impl Prefix {
         let is_full =
             error.has_status(&[507]) || text.is_some_and(|text| text.contains("quota") || text.contains("storage cap"));
         let advice = if is_full {
-            let advice = "; earlier snapshots are unaffected; free space with `trellis backup prune --keep-daily N`, or raise the quota";
-            match self.is_versioned.load(Ordering::Relaxed) {
-                true => format!("{advice}; {VERSIONING_NOTE}"),
-                false => advice.to_owned(),
-            }
+            format!("; {FULL_ADVICE}")
         } else if error.has_code(&["NoSuchBucket"]) {
             "; check the name, or create the repository with `trellis backup init`".to_owned()
         } else if error.has_code(&["InvalidObjectState"]) {
@@ -115,7 +118,14 @@ impl Prefix {
         // A bucket with default retention requires the MD5.
         let call = self.call("PutObject", Method::PUT, name).document(content);
         let result = self.send(call.header("content-type", "application/octet-stream")).await;
-        result.map(drop).map_err(|error| self.explain(error))
+        match result.map(drop).map_err(|error| self.explain(error)) {
+            Err(Error::Full(message)) => Err(Error::Full(match self.is_versioned().await {
+                Some(true) => format!("{message}; {VERSIONING_NOTE}"),
+                Some(false) => message,
+                None => format!("{message}; if the bucket keeps deleted versions, those also use its space"),
+            })),
+            result => result,
+        }
     }
 
     pub(super) async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {

@@ -79,20 +79,8 @@ fn unreadable(detail: &str) -> Error {
 
 impl Repository {
     /// Deletes the snapshots that the retention does not keep, and the files that no snapshot or running backup uses.
-    pub async fn prune(&self, retention: Retention, dry_run: bool) -> Result<PruneReport> {
-        let (mut report, was_full) = Box::pin(self.prune_once(retention, dry_run)).await?;
-        if let Err(error) = Box::pin(self.repack(retention, was_full, dry_run, &mut report)).await {
-            let message = format!("mostly unused packs could not be freed: {error}");
-            match matches!(error, Error::Corrupt(_)) {
-                true => report.add_problem(format!("{message}; run `trellis backup check --read-data 100`")),
-                false => report.notes.push(message),
-            }
-        }
-        Ok(report)
-    }
-
-    /// Also returns whether the newest run has found the destination full.
-    pub(super) async fn prune_once(&self, retention: Retention, dry_run: bool) -> Result<(PruneReport, bool)> {
+    /// Without a retention, all snapshots are kept.
+    pub async fn prune(&self, retention: Option<Retention>, dry_run: bool) -> Result<PruneReport> {
         self.require_header()?;
         let records = self.records().await?;
         let list = self.summaries(&records).await?;
@@ -117,11 +105,11 @@ impl Repository {
             let problem = "all snapshots are kept, because the newest one is damaged; run `trellis backup create`";
             report.add_problem(problem.to_owned());
         }
-        let kept = retention.select(&list.snapshots);
+        let kept = retention.map(|retention| retention.select(&list.snapshots));
         (report.kept, report.removed) = list
             .snapshots
             .into_iter()
-            .partition(|snapshot| is_damaged || kept.contains(&snapshot.id));
+            .partition(|snapshot| is_damaged || kept.as_ref().is_none_or(|kept| kept.contains(&snapshot.id)));
         assert!(
             report.removed.iter().all(|snapshot| Some(snapshot.id) != newest),
             "every retention keeps the newest snapshot"
@@ -178,7 +166,18 @@ impl Repository {
             }
         }
         report.notes.extend(self.destination.versioning_note().await);
-        Ok((report, is_full))
+        if is_full {
+            let advice = match report.kept.len() {
+                0 | 1 => {
+                    "the destination is too small, because no further snapshot can be deleted; enlarge it, or back up less"
+                }
+                _ => "enlarge the destination, or keep fewer snapshots with --keep-daily and --keep-monthly",
+            };
+            report
+                .notes
+                .push(format!("if the next backup also runs out of space, {advice}"));
+        }
+        Ok(report)
     }
 
     /// Whether the listing or an earlier check shows that one of these files is damaged.

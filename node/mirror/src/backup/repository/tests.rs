@@ -10,7 +10,7 @@ use super::writer::PACK_MAX_BYTES;
 use super::*;
 use crate::Options;
 
-const NEWEST: Retention = Retention { daily: 1, monthly: 0 };
+const NEWEST: Option<Retention> = Some(Retention { daily: 1, monthly: 0 });
 
 struct Fixture(TempDir);
 
@@ -360,5 +360,54 @@ async fn mostly_unused_pack_is_not_reused() {
             .unwrap();
         repository.prune(NEWEST, false).await.unwrap();
         assert_eq!(start(&repository).await.can_reuse(&segments[0]), is_reused);
+    }
+}
+
+/// A prune of 0.4.0 could rewrite the newest snapshot, in a run that followed the one which had found the destination full.
+#[tokio::test]
+async fn rewrite_by_an_earlier_release_is_pruned_whether_it_finished_or_not() {
+    for is_finished in [true, false] {
+        let (fixture, repository) = Fixture::new().await;
+        let original = back_up(&repository, &[10]).await;
+        let full = names::ending_name(RunId { sequence: 2, nonce: 0 }, names::Ending::Full);
+        fs::write(fixture.path(&full), "1000").unwrap();
+        let rewrite = start(&repository).await;
+        let copy = [store(&rewrite, 10).await];
+        let start_record = Snapshot {
+            details: serde_json::json!({"is_repack": true}),
+            ..snapshot(&original)
+        };
+        if is_finished {
+            rewrite.finish(snapshot(&copy)).await.unwrap();
+        } else {
+            rewrite.checkpoint(&snapshot(&copy)).await.unwrap();
+            fs::remove_file(fixture.path(&record_name((copy[0].file.run, Kind::Checkpoint(1))))).unwrap();
+        }
+        // Even a finished rewrite could be killed before it deleted this record.
+        repository
+            .write_record((copy[0].file.run, Kind::Start), &start_record)
+            .await
+            .unwrap();
+
+        let repository = fixture.open().await.unwrap();
+        let (kept, unused) = if is_finished {
+            (&copy[0], &original[0])
+        } else {
+            (&original[0], &copy[0])
+        };
+        let report = repository.prune(NEWEST, false).await.unwrap();
+        assert!(report.problems.is_empty(), "{report:#?}");
+        assert_eq!(
+            Vec::from_iter(report.kept.iter().map(|summary| summary.id)),
+            [kept.file.run]
+        );
+        // Like any run that may be active, an unfinished one keeps its files until a later one has a snapshot.
+        assert_eq!(fixture.pack(unused).exists(), !is_finished);
+        let (run, bases) = repository.start().await.unwrap();
+        run.finish(bases.snapshot.unwrap()).await.unwrap();
+        repository.prune(NEWEST, false).await.unwrap();
+        assert!(!fixture.pack(unused).exists());
+        assert_eq!(load(&repository, kept, 0..10).await.unwrap(), content(10));
+        assert!(problems(&repository, 100).await.is_empty());
     }
 }

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use bytes::Bytes;
 use serde::Serialize;
-use serde_json::Value;
 use tokio::sync::{Semaphore, watch};
 use trellis_locks::Mutex;
 use trellis_spec::backup::Kind;
@@ -80,14 +79,9 @@ struct Uploads {
 impl Repository {
     /// Announces a run, and reserves the files of its bases.
     pub(crate) async fn start(&self) -> Result<(Run, Bases)> {
-        self.start_with(&Value::Null).await
-    }
-
-    /// Like [`Self::start`], with these details in the start record.
-    pub(super) async fn start_with(&self, details: &Value) -> Result<(Run, Bases)> {
         self.require_header()?;
         for _ in 0..ATTEMPTS_MAX {
-            if let Some(started) = Box::pin(self.try_start(details)).await? {
+            if let Some(started) = Box::pin(self.try_start()).await? {
                 return Ok(started);
             }
         }
@@ -95,7 +89,7 @@ impl Repository {
     }
 
     /// Returns `None` if a base was removed meanwhile.
-    async fn try_start(&self, details: &Value) -> Result<Option<(Run, Bases)>> {
+    async fn try_start(&self) -> Result<Option<(Run, Bases)>> {
         let records = self.records().await?;
         // The catalogue also shows the runs whose snapshots were lost.
         let mut runs = self.inventory(&[CATALOGUE]).await?.runs();
@@ -130,7 +124,6 @@ impl Repository {
                 }
             }
         }
-        start.details.clone_from(details);
         start.segments.sort_by_key(|segment| segment.file);
         start.segments.dedup_by_key(|segment| segment.file);
         let result = self.write_record((id, Kind::Start), &start).await;
@@ -183,7 +176,7 @@ impl Run {
     }
 
     /// Whether a write has failed for lack of space.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.0.uploads.borrow().is_full
     }
 

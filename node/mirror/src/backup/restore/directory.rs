@@ -8,7 +8,7 @@ use tempfile::NamedTempFile;
 use trellis_s3api::checksum::{Algorithm, Checksum};
 use trellis_s3api::object::{hex, unhex};
 
-use super::{Context, Restore};
+use super::{Change, Context, Restore};
 use crate::backup::entry::{StoredItem, StoredVersion};
 use crate::backup::unless_stopped;
 use crate::error::{Error, Result};
@@ -24,39 +24,58 @@ impl Restore {
     pub async fn write_directory(&self, root: &Path) {
         let session = &self.context.session;
         for (bucket, _) in self.buckets() {
-            let mut paths = Paths::default();
-            let work = self.for_each_key(bucket, |mut versions| {
-                session.progress().done += versions.len() as u64;
-                let Some(version) = versions.pop().filter(|current| current.etag.is_some()) else {
-                    return Box::pin(std::future::ready(Ok(())));
+            let work = async {
+                let mut paths = Paths::default();
+                let assign = |versions: &mut Vec<StoredVersion>| {
+                    let current = versions.pop().filter(|current| current.etag.is_some());
+                    *versions = Vec::from_iter(current);
+                    let Some(current) = versions.first_mut() else {
+                        return PathBuf::new();
+                    };
+                    current.annotations.clear();
+                    self.assign_path(&mut paths, bucket, current)
                 };
-                let is_directory = version.size == 0 && version.key.ends_with('/');
-                let name = format!("{bucket}/{}", version.key);
-                let name = &name[..name.len() - usize::from(is_directory)];
-                let path = paths.assign(name, is_directory);
-                if path != name {
-                    self.context
-                        .log(bucket, Some(&version.key), format!("restored as {path:?}"));
-                    session.note(
-                        "Some keys are not valid paths, and were given the names that are printed on standard error.",
-                    );
-                }
-                let file = File {
-                    context: self.context.clone(),
-                    bucket: bucket.clone(),
-                    root: root.to_owned(),
-                    path: path.into(),
-                    is_directory,
-                    version,
-                };
-                Box::pin(file.restore())
-            });
+                let keys = self.sort_keys(bucket, assign).await?;
+                self.run_keys(keys, |mut versions, path| {
+                    session.progress().done += 1;
+                    let version = versions.remove(0);
+                    let file = File {
+                        context: self.context.clone(),
+                        bucket: bucket.clone(),
+                        root: root.to_owned(),
+                        path,
+                        is_directory: is_directory(&version),
+                        version,
+                    };
+                    Box::pin(file.restore())
+                })
+                .await
+            };
             self.conclude(bucket, unless_stopped(session, work).await);
             if !self.ranges::<StoredItem>(bucket).is_empty() {
                 session.note("K2V items can be restored only into a store.");
             }
         }
     }
+
+    /// The relative path of an object. Reports it if it is not `BUCKET/KEY`.
+    fn assign_path(&self, paths: &mut Paths, bucket: &str, version: &StoredVersion) -> PathBuf {
+        let is_directory = is_directory(version);
+        let name = format!("{bucket}/{}", version.key);
+        let name = &name[..name.len() - usize::from(is_directory)];
+        let path = paths.assign(name, is_directory);
+        if path != name {
+            let context = &self.context;
+            context.log(bucket, Some(&version.key), format!("restored as {path:?}"));
+            let note = "Some keys are not valid paths, and were given the names that are printed on standard error.";
+            context.session.note(note);
+        }
+        path.into()
+    }
+}
+
+fn is_directory(version: &StoredVersion) -> bool {
+    version.size == 0 && version.key.ends_with('/')
 }
 
 /// Assigns distinct relative paths to names, which must arrive in byte order.
@@ -175,6 +194,8 @@ impl File {
             };
             result.map_err(|error| self.error(&error.error))?;
         }
+        self.context
+            .preview(&self.bucket, &version.key, Change::Copy(&version.entry()));
         session.count(|counts| (counts.versions, counts.bytes) = (counts.versions + 1, counts.bytes + version.size));
         Ok(())
     }

@@ -7,7 +7,7 @@ use trellis_s3api::settings::lifecycle::{Action, Lifecycle, Position, VersionSub
 use trellis_s3api::tags::{Tag, Tags};
 
 use super::Restore;
-use crate::backup::entry::StoredVersion;
+use crate::backup::entry::{StoredVersion, ranges_with};
 use crate::error::{Error, Result};
 use crate::xml::Element;
 
@@ -38,7 +38,7 @@ impl Restore {
                 None => drop(due.insert(index)),
             }
         }
-        for range in self.ranges_with::<StoredVersion>(bucket, prefix) {
+        for range in ranges_with::<StoredVersion>(&self.segments, bucket, prefix) {
             if open.is_empty() {
                 break;
             }

@@ -5,6 +5,7 @@ mod expiry;
 mod items;
 mod journal;
 mod key_names;
+mod order;
 mod policy;
 mod selection;
 mod settings;
@@ -15,21 +16,20 @@ mod view;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
-use trellis_env::Boxed;
 use trellis_s3api::object::unhex;
 
-use super::entry::{Configuration, Details, Record, StoredBucket, StoredItem, StoredVersion, ranges};
+use super::Backup;
+use super::entry::{Configuration, Details, Record, StoredBucket, StoredItem, StoredVersion, ranges_with};
 use super::repository::{Label, Repository, RunId, Segment, Summary};
-use super::{Backup, spawn};
 use crate::error::{Error, Result};
-use crate::listing::NULL_VERSION;
-use crate::report::{Finding, Phase};
+use crate::listing::{Entry, NULL_VERSION};
+use crate::report::Finding;
 use crate::session::Session;
 use crate::xml::format_time;
 pub use journal::{Journal, Mark};
 pub use key_names::ExportedKey;
 pub use selection::Selector;
+pub(super) use selection::choose;
 pub(crate) use view::{StoredBody, View};
 
 /// The part of a snapshot to restore.
@@ -58,6 +58,14 @@ pub struct Restore {
     segments: Vec<Segment>,
 }
 
+/// A change that a restore makes to an object.
+#[derive(Clone, Copy)]
+pub(crate) enum Change<'a> {
+    /// This version or delete marker is written.
+    Copy(&'a Entry),
+    Attributes,
+}
+
 /// The state that the tasks of a restore share.
 #[derive(Clone)]
 struct Context {
@@ -65,26 +73,26 @@ struct Context {
     repository: Repository,
     snapshot: RunId,
     log: fn(&Finding),
+    /// Receives each change that a dry run would make to an object.
+    preview: fn(&Finding),
 }
 
 impl Backup {
     /// Reads a snapshot. `log` receives every missing or renamed object, whereas a report keeps only the first ones.
     pub async fn select(&self, selector: &Selector, scope: Scope, log: fn(&Finding)) -> Result<Restore> {
         let list = self.repository.snapshots().await?;
-        let (id, note) = selection::choose(&list, selector, self.session.now_ms()).map_err(Error::Other)?;
+        let (id, note) = choose(&list, selector, self.session.now_ms()).map_err(Error::Other)?;
         note.inspect(|note| self.note(note));
         let snapshot = self.repository.snapshot(id).await?;
-        let mut details: Details = serde_json::from_value(snapshot.details).map_err(|error| {
-            Error::Other(format!(
-                "cannot read snapshot {id}: {error}; use a newer version of Trellis"
-            ))
-        })?;
+        let mut details = Details::parse(&snapshot)?;
         if let Some(bucket) = &scope.bucket {
             details.buckets.retain(|name, _| name == bucket);
             if details.buckets.is_empty() {
-                return Err(Error::Other(format!(
-                    "snapshot {id} has no bucket {bucket}; check the name, or choose another snapshot with --at"
-                )));
+                let advice = match Box::pin(self.repository.last_snapshot_with(bucket, &scope.prefix)).await? {
+                    Some(last) => order::recommend(&last),
+                    None => "check the name, or choose another snapshot with --at".to_owned(),
+                };
+                return Err(Error::Other(format!("snapshot {id} has no bucket {bucket}; {advice}")));
             }
         }
         if scope.bucket.is_none() && !details.excluded.is_empty() {
@@ -102,6 +110,7 @@ impl Backup {
             repository: self.repository.clone(),
             snapshot: id,
             log,
+            preview: log,
         };
         Ok(Restore {
             summary: snapshot.summary,
@@ -120,6 +129,11 @@ impl Restore {
     /// The exported configuration of the cluster; empty if the snapshot has none.
     pub fn configuration(&self) -> &Configuration {
         &self.details.configuration
+    }
+
+    /// Sends the changes that a dry run would make to objects to `preview`, instead of the log.
+    pub fn set_preview(&mut self, preview: fn(&Finding)) {
+        self.context.preview = preview;
     }
 
     /// The names of the roles in the configuration, by their IDs. Snapshots of 0.3.0 and earlier have none.
@@ -172,19 +186,7 @@ impl Restore {
 
     /// The ranges of a bucket that may have records in the scope.
     fn ranges<R: Record>(&self, bucket: &str) -> Vec<&[Segment]> {
-        self.ranges_with::<R>(bucket, &self.scope.prefix)
-    }
-
-    fn ranges_with<R: Record>(&self, bucket: &str, prefix: &str) -> Vec<&[Segment]> {
-        let is_selected = |label: &Label| {
-            let has_prefix = *label.last >= *prefix && (*label.first < *prefix || label.first.starts_with(prefix));
-            label.bucket == bucket
-                && label.kind == R::KIND
-                && (prefix.is_empty() || (R::KIND == StoredVersion::KIND && has_prefix))
-        };
-        ranges(&self.segments)
-            .filter(|range| is_selected(&range[0].label))
-            .collect()
+        ranges_with::<R>(&self.segments, bucket, &self.scope.prefix)
     }
 
     /// Reads the records of a range, and reports its damaged segments.
@@ -203,43 +205,6 @@ impl Restore {
         }
         Ok(records)
     }
-
-    /// Calls `start` in key order with the versions of each key in the scope, and runs the results concurrently.
-    async fn for_each_key(
-        &self,
-        bucket: &str,
-        mut start: impl FnMut(Vec<StoredVersion>) -> Boxed<'static, Result<()>>,
-    ) -> Result<()> {
-        let (session, prefix) = (&self.context.session, &self.scope.prefix);
-        let ranges = self.ranges::<StoredVersion>(bucket);
-        let total = ranges
-            .iter()
-            .copied()
-            .flatten()
-            .map(|segment| segment.label.objects)
-            .sum();
-        session.start_phase(bucket, Phase::Objects, total);
-        let mut has_match = prefix.is_empty();
-        for range in ranges {
-            let mut versions = self.read::<StoredVersion>(range).await?;
-            let count = versions.len();
-            versions.retain(|version| version.key.starts_with(prefix));
-            session.progress().total -= (count - versions.len()) as u64;
-            has_match |= !versions.is_empty();
-            let keys = stream::iter(versions.chunk_by(|a, b| a.key == b.key));
-            let tasks = keys.map(|versions| spawn(&session.env, start(versions.to_vec())));
-            tasks
-                .buffer_unordered(session.options.concurrency as usize)
-                .try_collect::<()>()
-                .await?;
-        }
-        match has_match {
-            true => Ok(()),
-            false => Err(Error::Other(format!(
-                "no key in the snapshot starts with {prefix:?}; check the prefix, or choose another snapshot with --at"
-            ))),
-        }
-    }
 }
 
 impl Context {
@@ -249,6 +214,25 @@ impl Context {
             key: key.map(str::to_owned),
             detail,
         });
+    }
+
+    /// In a dry run, reports a change that the restore would make to an object.
+    fn preview(&self, bucket: &str, key: &str, change: Change<'_>) {
+        if !self.session.options.dry_run {
+            return;
+        }
+        let detail = match change {
+            Change::Copy(entry) if entry.is_marker() => "would get a delete marker".to_owned(),
+            Change::Copy(entry) => format!("would be restored as of {}", format_time(entry.modified_ms)),
+            Change::Attributes => "would get its tags, ACL, lock or annotations back".to_owned(),
+        };
+        let finding = Finding {
+            bucket: bucket.to_owned(),
+            key: Some(key.to_owned()),
+            detail,
+        };
+        (self.preview)(&finding);
+        self.session.report().add_change(finding);
     }
 
     /// Reports data that is not restored.

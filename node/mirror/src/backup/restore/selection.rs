@@ -29,7 +29,7 @@ fn are_in_order(snapshots: &[Summary], now_ms: u64) -> Vec<bool> {
 /// Returns a snapshot, and a note if a later one was skipped.
 ///
 /// It never substitutes an older snapshot for one that is unreadable, because that could overwrite newer data.
-pub(super) fn choose(list: &SnapshotList, selector: &Selector, now_ms: u64) -> Result<(RunId, Option<String>), String> {
+pub(crate) fn choose(list: &SnapshotList, selector: &Selector, now_ms: u64) -> Result<(RunId, Option<String>), String> {
     let is_match = |summary: &Summary| match selector {
         Selector::Newest => true,
         Selector::Time(time_s) => summary.time_ms / 1000 <= *time_s,

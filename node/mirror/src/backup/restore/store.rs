@@ -192,10 +192,9 @@ impl Restore {
         let job = &target.job;
         let has_all = || job.gaps.load(Ordering::Relaxed) == 0;
         let work = async {
-            self.for_each_key(&job.destination.name, |versions| {
-                Box::pin(Arc::clone(target).write_key(versions))
-            })
-            .await?;
+            let keys = self.sort_keys(&job.destination.name, |_| ()).await?;
+            self.run_keys(keys, |versions, ()| Box::pin(Arc::clone(target).write_key(versions)))
+                .await?;
             if has_all() && self.scope.prefix.is_empty() {
                 job.abort_labelled_uploads().await?;
             }

@@ -11,7 +11,7 @@ use trellis_env::Boxed;
 use trellis_locks::Mutex;
 use trellis_s3api::object::import::{HAS_ACL, HAS_ANNOTATIONS, INSPECT, NONE};
 
-use super::Context;
+use super::{Change, Context};
 use crate::backup::entry::{Annotation, Document, Headers, StoredBucket, StoredVersion, header_map};
 use crate::backup::repository::{BodyReader, Extent};
 use crate::bucket::{CONTENT_ADDRESSED, Subresource};
@@ -93,6 +93,11 @@ impl View {
             .entry(setting.query.to_owned())
             .or_default()
             .body = body;
+    }
+
+    /// In a dry run, reports a change that the mirror would make to an object.
+    pub(crate) fn preview(&self, bucket: &str, key: &str, change: Change<'_>) {
+        self.context.preview(bucket, key, change);
     }
 
     /// Serves the requests that a mirror sends to its source.
