@@ -198,3 +198,20 @@ tests:
         exp_samples:
           - { labels: '{alertname="TrellisBackupOld", backup="old"}', value: 1 }
           - { labels: '{alertname="TrellisBackupNeverCompleted", backup="failing"}', value: 1 }
+
+  - name: a weekly backup is old only after its own limit, even if one node does not report that
+    interval: 1m
+    input_series:
+      - { series: 'trellis_backup_age_seconds{instance="a", backup="weekly"}', values: "600000+60x100" }
+      - { series: 'trellis_backup_completed{instance="a", backup="weekly"}', values: "1x100" }
+      - { series: 'trellis_backup_max_age_seconds{instance="a", backup="weekly"}', values: "691200x100" }
+      - { series: 'trellis_backup_age_seconds{instance="released", backup="weekly"}', values: "600000+60x100" }
+      - { series: 'trellis_backup_completed{instance="released", backup="weekly"}', values: "1x100" }
+      - { series: 'trellis_backup_age_seconds{instance="a", backup="missed"}', values: "691200+60x100" }
+      - { series: 'trellis_backup_completed{instance="a", backup="missed"}', values: "1x100" }
+      - { series: 'trellis_backup_max_age_seconds{instance="a", backup="missed"}', values: "691200x100" }
+    promql_expr_test:
+      - expr: 'count by (alertname, backup) (ALERTS{alertstate="firing"})'
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="TrellisBackupOld", backup="missed"}', value: 1 }

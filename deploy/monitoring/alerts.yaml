@@ -229,14 +229,16 @@ groups:
           summary: "{{ $labels.instance }} cannot deliver events to webhook {{ $labels.webhook }}"
           runbook: "`trellis webhook list` on that node shows the affected buckets and the error: docs/use/event-notifications.md"
 
-      # The threshold suits a daily backup: it allows for one failed run.
+      # The threshold is the backup's --max-age. Nodes of 0.4.0 and earlier do not report it, so the default applies to them.
       - alert: TrellisBackupOld
-        expr: max by (backup) (trellis_backup_age_seconds and trellis_backup_completed == 1) > 60 * 3600
+        expr: >-
+          max by (backup) (trellis_backup_age_seconds and trellis_backup_completed == 1)
+          > (max by (backup) (trellis_backup_max_age_seconds) or group by (backup) (trellis_backup_age_seconds) * 60 * 3600)
         for: 15m
         labels: { severity: critical }
         annotations:
           summary: "The last complete run of backup {{ $labels.backup }} started {{ $value | humanizeDuration }} ago"
-          runbook: "Read the report in `journalctl -u trellis-backup` or in the log of the CronJob: docs/operate/backup.md"
+          runbook: "Read the report in `journalctl -u trellis-snapshot`, or in the log of the job that runs the backup: docs/operate/backup.md"
 
       - alert: TrellisBackupNeverCompleted
         expr: max by (backup) (trellis_backup_age_seconds and trellis_backup_completed == 0) > 24 * 3600
@@ -253,4 +255,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "No run of any backup has been recorded"
-          runbook: "Schedule `trellis mirror` with `--record`, or check why it does not start: docs/operate/backup.md"
+          runbook: "Run `trellis backup init REPOSITORY --nightly`, or check why trellis-snapshot.timer does not start: docs/operate/backup.md"

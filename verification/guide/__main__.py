@@ -2,13 +2,14 @@
 
     PYTHONPATH=verification/relays python3 verification/guide TRELLIS AWS
 
-The machines are isolated namespaces, with stand-ins for sudo, systemctl and the notification service. Requires Linux, root,
+The machines are isolated namespaces, with stand-ins for sudo, systemctl, docker and the notification service. Requires Linux, root,
 overlayfs, `ip`, `curl` and `openssl`. The exit status is 1 if a step fails.
 """
 
 import argparse
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -17,6 +18,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
+from containers import start_container
 from harness import Process, Stuck
 from hosts import Host
 from machines import Failure, find, require, wait_until
@@ -26,6 +28,7 @@ from pages import REPOSITORY, Section, fill
 CLUSTER, BACKUP = "deploy/cluster.md", "operate/backup.md"
 NAME = "s3.example.org"
 TRUST = "export CURL_CA_BUNDLE=fullchain.pem AWS_CA_BUNDLE=fullchain.pem\n"
+PICTURE, ITEM = "photos/2026/cat.jpg", "photos/album?sort_key=title"
 INVITATION = r"trellis join (\S+) --"
 
 
@@ -42,6 +45,13 @@ def labels(output: str) -> list[str]:
     return [line.split()[0] for line in output.partition("\nNODE")[0].splitlines() if line[:1].isalpha()]
 
 
+def require_sample(output: str, sample: str) -> None:
+    """Checks that the output has the lines of the manual's sample, apart from their IDs and numbers."""
+    lines, expected = (re.sub(r"TK[0-9A-F]+|[0-9a-f]{8,}|\d+| ", "", text).splitlines() for text in (output, sample))
+    missing = [line for line in expected if line not in lines and line != "..."]
+    require(not missing, f"the manual shows output that the command does not print: {missing}")
+
+
 class Journey:
     """The life of one cluster. Each step builds on the previous ones."""
 
@@ -51,7 +61,6 @@ class Journey:
         self.first_key: dict[str, str] = {}
         self.friends_key: dict[str, str] = {}
         self.archive = directory / "trellis-0-linux-test.tar.gz"
-        (directory / "usb").mkdir()
         self.pack(binary)
         self.laptop = self.add_host("laptop")
         self.home, self.office, self.garden = (self.install(name) for name in ("home", "office", "garden"))
@@ -67,8 +76,9 @@ class Journey:
             for unit in (REPOSITORY / "deploy").glob("trellis*"):
                 archive.add(unit, f"trellis/share/doc/trellis/deploy/{unit.name}")
 
-    def add_host(self, name: str) -> Host:
-        self.hosts.append(Host(self.internet, self.directory / name, self.directory / "usb", self.aws))
+    def add_host(self, name: str, disk: str = "usb") -> Host:
+        (self.directory / disk).mkdir(exist_ok=True)
+        self.hosts.append(Host(self.internet, self.directory / name, self.directory / disk, self.aws))
         return self.hosts[-1]
 
     def install(self, name: str) -> Host:
@@ -92,9 +102,35 @@ class Journey:
         actual = tolerance["without_stopping"]["nodes"], tolerance["without_data_loss"]["nodes"]
         require(actual == (without_stopping, without_data_loss), tolerance["summary"])
 
-    def send(self, host: Host, key: dict[str, str], path: str, method: str = "GET") -> str:
-        signing = f"--request {method} --aws-sigv4 aws:amz:us-east-1:s3 --header x-amz-content-sha256:UNSIGNED-PAYLOAD"
-        return host.attempt(fill(f"curl --silent --user KEY:SECRET {signing} http://127.0.0.1:3900/{path}", key)).stdout
+    def send(self, host: Host, key: dict[str, str], path: str, method: str = "GET", body: str = "") -> str:
+        service, port = ("k2v", 3905) if path == ITEM else ("s3", 3900)
+        options = f"--request {method} --aws-sigv4 aws:amz:us-east-1:{service} --header x-amz-content-sha256:UNSIGNED-PAYLOAD"
+        options += f" --data {body}" if body else " --header accept:application/octet-stream"
+        return host.attempt(fill(f"curl --silent --user KEY:SECRET {options} 'http://127.0.0.1:{port}/{path}'", key)).stdout
+
+    def add_picture_and_item(self, host: Host, key: dict[str, str]) -> None:
+        for path in PICTURE, ITEM:
+            self.send(host, key, path, "PUT", "cat")
+        self.require_picture_and_item(host, key)
+
+    def require_picture_and_item(self, host: Host, key: dict[str, str]) -> None:
+        for path in PICTURE, ITEM:
+            content = self.send(host, key, path)
+            require(content == "cat", f"{host.name} returns {content!r} for {path}")
+
+    def delete_picture(self, host: Host, key: dict[str, str]) -> None:
+        self.send(host, key, PICTURE, "DELETE")
+        require("NoSuchKey" in self.send(host, key, PICTURE), "the object was not deleted")
+
+    def enable_k2v(self, host: Host) -> None:
+        (lines,) = Section("use/k2v.md", "Enable K2V").blocks("toml")
+        host.append("/etc/trellis/trellis.toml", lines)
+        host.run("sudo systemctl restart trellis")
+        wait_until("the node serves", lambda: host.attempt("curl --fail 127.0.0.1:3905/health").returncode == 0)
+
+    def require_complete_backup(self, host: Host, trellis: str = "sudo trellis") -> None:
+        (record,) = json.loads(host.run(f"{trellis} backup list --json"))
+        require(record["complete_as_of_ms"], "the scheduled backup is incomplete")
 
     def require_objects(self, host: Host) -> None:
         require(self.send(host, self.first_key, "photos/hello.txt") == "hello\n", f"{host.name} lacks the first object")
@@ -148,25 +184,32 @@ class Journey:
         self.require_objects(self.garden)
 
     def back_up(self) -> None:
-        page = Section(BACKUP, "Create the backup key")
-        (commands,), (profile,) = page.blocks(), page.blocks("ini")
-        self.home.save("backup.conf", fill(profile, created_key(self.home.run(commands))))
-        self.home.run(page.inline("chmod"))
-        for heading in "Create a snapshot", "Back up every night":
-            for block in Section(BACKUP, heading).blocks():
-                self.home.run(block)
-        (record,) = json.loads(self.home.run("sudo trellis backup list --json"))
-        require(record["complete_as_of_ms"], "the scheduled backup is incomplete")
+        self.enable_k2v(self.home)
+        self.add_picture_and_item(self.home, self.first_key)
+        page = Section(BACKUP, "Back up every night")
+        (command,), (sample,) = page.blocks(), page.blocks("text")
+        require_sample(self.home.run(command), sample)
+        self.require_complete_backup(self.home)
+        self.home.run(page.inline("sudo install"))
+        for section in Section(BACKUP, "Check the backup"), Section("operate/backup-schedule.md", "Weekly or by hand"):
+            self.home.run(section.blocks()[0])
+
+        names = ["trellis/backup.conf", "trellis/backup.key", "systemd/system/trellis-snapshot.service.d/repository.conf"]
+        files = {path: path.read_text() for path in (self.home.path(f"/etc/{name}") for name in names)}
+        self.home.run(command)
+        require("already has" in self.home.run(command.replace("usb/trellis", "usb/other"), status=1), "no reason is given")
+        require(all(path.read_text() == text for path, text in files.items()), "a repeated setup has replaced a file")
 
     def restore_objects(self) -> None:
-        self.send(self.home, self.first_key, "photos/hello.txt", "DELETE")
-        require("NoSuchKey" in self.send(self.home, self.first_key, "photos/hello.txt"), "the object was not deleted")
+        self.delete_picture(self.home, self.first_key)
         page = Section(BACKUP, "Restore objects")
-        (profile,) = page.blocks("ini")
-        self.home.append(f"{self.home.home}/backup.conf", fill(profile, self.first_key))
-        for block in page.blocks():
-            self.home.run(block)
-        self.require_objects(self.office)
+        listing, to_node, to_directory = page.blocks()
+        listing_sample, sample = page.blocks("text")
+        require_sample(self.home.run(listing), listing_sample)
+        self.home.run(to_node, typed="n", status=1)
+        require_sample(self.home.run(to_node, typed="y"), sample)
+        self.require_picture_and_item(self.home, self.first_key)
+        self.home.run(to_directory)
         require((self.home.home / "files/photos/hello.txt").read_text() == "hello\n", "the restored file differs")
 
     def lose_a_node(self) -> None:
@@ -185,22 +228,22 @@ class Journey:
         for host in self.home, self.office, self.garden:
             host.destroy()
         old, self.home = self.home, self.install("new-home")
-        for name in "backup.conf", "backup.key":
-            shutil.copy(old.home / name, self.home.home)
-        self.home.save("credentials.env", old.path("/etc/trellis/credentials.env").read_text())
+        shutil.copy(old.home / "backup.key", self.home.home)
         page = Section(BACKUP, "Restore a cluster")
-        (create_key, *blocks), (profile,) = page.blocks(), page.blocks("ini")
+        (restore, resume), (sample,) = page.blocks(), page.blocks("text")
         self.home.run(page.inline("sudo trellis up"))
-        self.home.run(page.inline("sudo trellis key delete first"))
-        self.home.append(f"{self.home.home}/backup.conf", fill(profile, created_key(self.home.run(create_key))))
-        for block in blocks:
-            self.home.run(block)
-        self.home.run(page.inline("sudo cp"))
+        self.enable_k2v(self.home)
+        require_sample(self.home.run(restore), sample)
         self.home.run("sudo systemctl restart trellis && sudo trellis wait")
         require(self.first_key["KEY"] in self.home.run("sudo trellis key show first"), "`first` is another key")
+        credentials = self.home.path("/etc/trellis/credentials.env").read_text()
+        require(all(value in credentials for value in self.first_key.values()), "credentials.env has another key")
         self.require_objects(self.home)
-        for block in Section(BACKUP, "Back up every night").blocks():
-            self.home.run(block)
+        self.require_picture_and_item(self.home, self.first_key)
+        self.home.run(resume, typed="n", status=1)
+        self.home.run(resume, typed="y")
+        self.home.run("sudo systemctl start trellis-snapshot")
+        self.require_complete_backup(self.home)
 
     def grow_to_two_machines(self) -> None:
         self.office = self.install("new-office")
@@ -219,6 +262,27 @@ class Journey:
         wait_until("requests resume", lambda: self.send(self.office, self.first_key, "photos/hello.txt") == "hello\n")
         self.require_objects(self.office)
 
+    def back_up_and_restore_a_container(self) -> None:
+        key = {"KEY": "app", "SECRET": "secret-of-the-app"}
+        variables = {"TRELLIS_ACCESS_KEY_ID": key["KEY"], "TRELLIS_SECRET_ACCESS_KEY": key["SECRET"]}
+        variables |= {"TRELLIS_BUCKETS": "photos", "TRELLIS_K2V_LISTEN": "0.0.0.0:3905"}
+        set_up, restore = Section(BACKUP, "In a container").blocks()
+        old, new = (self.add_host(name, "nas-usb") for name in ("nas", "new-nas"))
+        start_container(old, self.directory / "binary", variables)
+        self.add_picture_and_item(old, key)
+        old.run(find(r"(?m)^0 2 \* \* \* (.*)", old.run(set_up)))
+        self.require_complete_backup(old, "docker exec trellis trellis")
+        self.delete_picture(old, key)
+        _, to_node, _ = Section(BACKUP, "Restore objects").blocks()
+        old.run(to_node.replace("sudo", "docker exec -it trellis"), typed="y")
+        self.require_picture_and_item(old, key)
+
+        old.destroy()
+        new.save("backup.key", (old.home / "backup.key").read_text())
+        start_container(new, self.directory / "binary", variables)
+        new.run(restore)
+        self.require_picture_and_item(new, key)
+
 
 STEPS = (
     Journey.start_one_machine,
@@ -232,6 +296,7 @@ STEPS = (
     Journey.restore_the_cluster,
     Journey.grow_to_two_machines,
     Journey.lose_one_of_two,
+    Journey.back_up_and_restore_a_container,
 )
 
 

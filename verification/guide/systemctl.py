@@ -52,8 +52,10 @@ def main(arguments: list[str]) -> None:
         case ["show", "--property=User", "--value"]:
             print(*settings(unit, "User"))
         case ["enable", "--now"] if unit.endswith(".timer"):
-            pass
-        case ["enable", "--now"] | ["start"]:
+            Path(f"/run/{unit}.enabled").touch()
+        case ["is-enabled"]:
+            print("enabled" if Path(f"/run/{unit}.enabled").exists() else "disabled")
+        case ["enable", "--now"] | ["start"] | ["start", "--no-block"]:
             start(unit)
         case ["restart"]:
             stop(unit)

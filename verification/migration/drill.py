@@ -136,7 +136,7 @@ class Drill:
         self.owner = fill(self.cluster)
         self.allowed = allowed = permissions_of_applications(self.owner)
         assert allowed["disabled"] < allowed["reader"] < allowed["child"], allowed
-        (create_key,) = manual_blocks("Create the backup key")
+        (create_key,) = manual_blocks("Create the backup key", "backup-schedule")
         backup = created_key(self.cluster, follow(self.cluster, create_key))
         assert status_of(lambda: backup.s3.delete_object(Bucket="objects", Key="plain")) == 403
         backup.add_profile(workspace, "cluster")
@@ -159,6 +159,8 @@ class Drill:
     def restore(self, page: str, repository: str = "") -> None:
         cluster = Cluster(self.workspace, "new")
         for block in manual_blocks("Restore a cluster", page):
+            if "--nightly" in block:  # The guide resumes the schedule.
+                continue
             output = follow(cluster, block.replace("/mnt/usb/trellis", repository))
             if "key create" in block:
                 created_key(cluster, output).add_profile(self.workspace, "new")

@@ -43,7 +43,7 @@ pub use api::access::import::{
     ImportCheck, ImportState, ImportedBucketKey, ImportedSecret, KeyExpiry, NewImportedKey, check_key_id,
     check_key_secret,
 };
-pub use api::access::key_names::matching_keys;
+pub use api::access::key_names::{KeyRename, matching_keys};
 pub use api::access::key_policies::{ADMIN_ACTION, AccessCheck, AccessDecision, AttachmentChange};
 pub use api::access::key_state::KeyDetails;
 pub use api::access::me::{Me, MyBucket, MyFolder, MyStorage, Profile};
@@ -66,7 +66,7 @@ pub use api::buckets::versioning::{
 };
 pub use api::buckets::{BucketDetails, BucketReport, ListedBucket, NamedKey};
 pub use api::check_key_name;
-pub use api::operations::backups::{Backup, CompleteRun, MaintenanceTask, check_backup_name};
+pub use api::operations::backups::{Backup, BackupReport, CompleteRun, MaintenanceTask, NewRun, check_backup_name};
 pub use api::operations::bandwidth::{BandwidthChange, BandwidthReport, NodeBandwidth};
 pub use api::operations::clock::ConfirmedDate;
 pub use api::operations::cluster_secret::{
@@ -82,6 +82,7 @@ pub use error::AdminError;
 pub use port::AdminPages;
 pub use size::binary_size;
 pub use socket::{SOCKET_FILE, SocketError};
+pub use status::context::endpoints::Endpoints;
 pub use status::context::serving::ServingReport;
 pub use status::context::simulated::{SimulatedStatus, evaluate_simulated, simulated_status};
 pub use status::context::{AdminContext, MeasuredFolders, NodeComponents};

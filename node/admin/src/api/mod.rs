@@ -83,7 +83,7 @@ pub(crate) async fn route(
         (Method::GET, ["v1", "bandwidth"]) => Ok(to_json(&bandwidth::show(context).await?)),
         (Method::POST, ["v1", "bandwidth"]) => Ok(to_json(&bandwidth::change(context, parse_body(body)?).await?)),
         (Method::GET, ["v1", "backups"]) => Ok(to_json(&backups::list(context).await?)),
-        (Method::POST, ["v1", "backups", name, "start"]) => Ok(to_json(&backups::start(context, name).await?)),
+        (Method::POST, ["v1", "backups", name, "start"]) => Ok(to_json(&backups::start(context, name, body).await?)),
         (Method::POST, ["v1", "backups", name, "complete"]) => {
             Ok(to_json(&backups::complete(context, name, parse_body(body)?).await?))
         }
@@ -106,6 +106,7 @@ pub(crate) async fn route(
             &cluster::report_versioned_losses(context.coordinator(), LOST_OBJECTS_MAX).await,
         )),
         (Method::GET, ["v1", "listeners"]) => Ok(to_json(&listeners(context))),
+        (Method::GET, ["v1", "endpoints"]) => Ok(to_json(&context.endpoints()?)),
         (Method::GET, ["v1", "nodes"]) => Ok(to_json(&context.nodes())),
         (Method::POST, ["v1", "nodes"]) => connect(context, parse_body(body)?),
         (Method::POST, ["v1", "nodes", "forget"]) => Ok(to_json(&forget(context, parse_body(body)?).await?)),
@@ -167,6 +168,7 @@ pub(crate) async fn route(
             import_secret(context, &resolve_key_id(context, id).await?, parse_body(body)?).await
         }
         (Method::POST, ["v1", "keys", id, "secret"]) => renew_key(context, &resolve_key_id(context, id).await?).await,
+        (Method::POST, ["v1", "keys", id, "name"]) => Ok(to_json(&key_names::rename(context, actor, id, body).await?)),
         (Method::POST, ["v1", "keys", id, "rights"]) => {
             let request = parse_body(body)?;
             change_key(context, &resolve_key_id(context, id).await?, &request).await

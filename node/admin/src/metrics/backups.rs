@@ -16,6 +16,7 @@ struct BackupLabels {
 pub(super) struct BackupFigures {
     name: String,
     age_s: u64,
+    max_age_s: u64,
     has_completed: bool,
 }
 
@@ -23,9 +24,10 @@ pub(super) struct BackupFigures {
 pub(super) async fn collect_figures(context: &AdminContext) -> Option<Vec<BackupFigures>> {
     let backups = backups::list(context).await.ok()?;
     let figures = backups.into_iter().map(|backup| BackupFigures {
-        age_s: backup.age_s(context.now_ms()),
-        has_completed: backup.complete_as_of_ms.is_some(),
-        name: backup.name,
+        age_s: backup.runs.age_s(context.now_ms()),
+        max_age_s: backup.max_age_s,
+        has_completed: backup.runs.complete_as_of_ms.is_some(),
+        name: backup.runs.name,
     });
     Some(figures.collect())
 }
@@ -40,6 +42,8 @@ pub(super) fn register(gauges: &mut Gauges<'_>, backups: &[BackupFigures]) {
     gauges.gauge("backups", "Number of recorded backups", backups.len() as u64);
     let help = "Time since the start of the last complete run of a backup, or of its first run if none completed";
     gauges.gauge_family("backup_age_seconds", help, samples(|figures| figures.age_s));
+    let help = "Age at which a backup is reported as old";
+    gauges.gauge_family("backup_max_age_seconds", help, samples(|figures| figures.max_age_s));
     let help = "1 if a run of the backup has ever completed";
     gauges.gauge_family(
         "backup_completed",

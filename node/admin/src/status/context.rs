@@ -3,6 +3,7 @@
 //! A *survey* queries every node for the state of its replicas. The *layout knowledge* is the set of layouts that this
 //! node knows, with the progress of the migrations between them.
 
+pub(crate) mod endpoints;
 mod replacement;
 pub(crate) mod report;
 mod revocation;
@@ -47,7 +48,7 @@ use super::storage::StorageMonitor;
 use super::uploads::{self, UploadsStatus};
 use super::verdict::problem::{Problem, ProblemCode};
 use super::{HealthState, HealthStatus, NodeStatus};
-use crate::Backup;
+use crate::{BackupReport, Endpoints};
 
 /// The components of a node that an [`AdminContext`] uses. Other crates construct it, so its fields must not change.
 pub struct NodeComponents {
@@ -116,6 +117,7 @@ struct Inner {
     identity: Identity,
     /// The URL of a website, with `{bucket}` in place of the bucket's name. `None` if the node serves no websites.
     website_url: Option<String>,
+    endpoints: Mutex<Option<Endpoints>>,
     certificates: Option<Certificates>,
     /// The cached quorums, and the layout knowledge from which they were computed.
     quorums: Mutex<Option<(Arc<LayoutSnapshot>, Arc<Quorums>)>>,
@@ -131,7 +133,7 @@ struct Inner {
     probes: serving::ProbeState,
     routes: Mutex<Routes>,
     /// The records of backups when they were last read.
-    backups: Mutex<Option<Vec<Backup>>>,
+    backups: Mutex<Option<Vec<BackupReport>>>,
     /// The layout that was last examined, and its problems.
     layout_problems: Mutex<(LayoutVersion, Vec<Problem>)>,
 }
@@ -151,6 +153,7 @@ impl AdminContext {
         let inner = Inner {
             identity: Identity::new(components.store.clone()),
             website_url,
+            endpoints: Mutex::new(None),
             certificates,
             quorums: Mutex::new(None),
             started: components.env.clock.monotonic(),

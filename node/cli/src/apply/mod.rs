@@ -12,6 +12,7 @@ mod inputs;
 mod key_state;
 mod keys;
 mod literals;
+mod new_cluster;
 mod plan;
 mod policies;
 pub(super) mod restore;

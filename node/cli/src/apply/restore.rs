@@ -5,7 +5,7 @@ use std::path::Path;
 
 use trellis_admin::{Client, NewRight};
 use trellis_identity::{Role, RoleChange};
-use trellis_mirror::backup::{Journal, Mark, Restore};
+use trellis_mirror::backup::{Backup, Journal, Mark, Restore};
 use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::exposure::PublicThrough;
 use trellis_s3api::settings::quota::Quota;
@@ -15,8 +15,11 @@ use super::deleted_keys::Omission;
 use super::federation::FederationEdit;
 use super::file::DeclaredState;
 use super::inputs::Inputs;
+use super::new_cluster::Preparation;
 use super::plan::{CurrentState, Edit, PlanError, plan};
 use super::{Executor, deleted_keys, read_current_state, read_file};
+use crate::backup::is_temporary_key;
+use crate::backup::keys::{create_owner, is_first_key};
 use crate::credentials::role;
 use crate::mirror::Failure;
 use crate::terminal::output::note;
@@ -36,6 +39,8 @@ pub(crate) enum Stage {
 /// An export with the secrets that it refers to.
 pub(crate) struct Declaration {
     stage: Stage,
+    /// The time of the snapshot.
+    snapshot_ms: u64,
     /// The export as it is.
     complete: DeclaredState,
     /// The part that applies at this stage.
@@ -87,6 +92,7 @@ impl Declaration {
         let inputs = Inputs::read(&declared, file.parent().unwrap_or(Path::new("")))?;
         Ok(Declaration {
             stage,
+            snapshot_ms: restore.summary.time_ms,
             complete,
             declared,
             inputs,
@@ -126,7 +132,14 @@ impl Declaration {
         let is_postponed = |step, name| journal.contains(Mark::Created(name)) && self.is_premature(step, current);
         let is_addition =
             |step| Edit::bucket(step).is_some_and(|name| !exists(name) || is_postponed(step, name.as_str()));
-        overlaps && !journal.contains(Mark::Configuration) && !steps.iter().all(is_addition)
+        let is_harmless = |step| is_addition(step) || self.replaces_first_secret(step, current);
+        overlaps && !journal.contains(Mark::Configuration) && !steps.iter().all(is_harmless)
+    }
+
+    /// Whether a step replaces the secret with which a new node was started. Without `--overwrite`, that secret stays.
+    fn replaces_first_secret(&self, step: &Edit, current: &CurrentState) -> bool {
+        let Edit::ImportSecret(id, _) = step else { return false };
+        (current.keys.iter()).any(|key| key.id == *id && is_first_key(key) && key.created_ms > self.snapshot_ms)
     }
 
     /// Whether a step gives access to existing objects, which a policy that is not in place yet may restrict.
@@ -159,27 +172,38 @@ impl Declaration {
     pub(crate) async fn apply(
         &self,
         node: &mut Client,
+        backup: &Backup,
         journal: &Journal,
         overwrites: bool,
     ) -> Result<Vec<(String, String)>, Failure> {
         let mut current = read_current_state(node, &self.declared, &self.inputs).await?;
         self.omission.adapt_current(&mut current);
+        let preparation = match self.stage {
+            Stage::AfterObjects => Preparation::default(),
+            Stage::BeforeObjects | Stage::DryRun => {
+                Preparation::plan(node, &self.declared, self.snapshot_ms, &mut current).await?
+            }
+        };
         let mut steps = self.plan(&current)?;
+        let needs_overwrite =
+            !overwrites && !preparation.is_new_cluster && self.needs_overwrite(&steps, &current, journal);
         let mut conflicts = Vec::new();
         match self.stage {
             Stage::BeforeObjects => {
-                if !overwrites && self.needs_overwrite(&steps, &current, journal) {
+                if needs_overwrite {
                     let advice = "review the changes with --dry-run, and add --overwrite";
                     return Err(format!("the cluster has some of them in another state; {advice}").into());
                 }
                 steps.retain(|step| !self.is_premature(step, &current));
+                // The last stage reports a secret that stays as a conflict.
+                steps.retain(|step| overwrites || !matches!(step, Edit::ImportSecret(..)));
                 journal.insert(Mark::Configuration);
             }
             Stage::AfterObjects if !overwrites => {
                 let changes = steps.extract_if(.., |step| !only_adds(step, &current, journal));
                 conflicts.extend(changes.map(|step| (step.bucket().cloned().unwrap_or_default(), step.to_string())));
             }
-            Stage::DryRun if !overwrites && self.needs_overwrite(&steps, &current, journal) => {
+            Stage::DryRun if needs_overwrite => {
                 note("note: some of these changes may undo later ones, and are made only with --overwrite");
             }
             Stage::AfterObjects | Stage::DryRun => {}
@@ -187,6 +211,7 @@ impl Declaration {
         if overwrites {
             steps.splice(..0, self.revocations(&current));
         }
+        preparation.execute(node, self.stage == Stage::DryRun).await?;
         let mut executor = Executor {
             node,
             secrets: Path::new(SECRETS_FILE),
@@ -196,7 +221,18 @@ impl Declaration {
         if has_coded_buckets && current.layout.coding.erasure_code.is_none() {
             note("warning: this cluster has no erasure code, so coded buckets are restored with full copies");
         }
-        for step in steps {
+        for mut step in steps {
+            if let Edit::CreateBucket(bucket) = &mut step
+                && is_temporary_key(&bucket.owner)
+            {
+                // The recorded owner was deleted, and the restoring key is about to be.
+                bucket.owner = match self.stage {
+                    Stage::DryRun => "a new key".to_owned(),
+                    Stage::BeforeObjects | Stage::AfterObjects => {
+                        create_owner(executor.node, &bucket.name, backup).await?
+                    }
+                };
+            }
             if self.stage != Stage::DryRun {
                 if let Edit::CreateBucket(bucket) = &step {
                     journal.insert(Mark::Created(&bucket.name));

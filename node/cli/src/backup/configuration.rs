@@ -86,6 +86,18 @@ pub(super) fn keys(files: &Configuration) -> Vec<ExportedKey> {
     keys.filter_map(|key| key.try_into().ok()).collect()
 }
 
+/// The secrets of the access keys in the configuration, by their IDs.
+pub(super) fn secrets(files: &Configuration) -> BTreeMap<String, String> {
+    let secret = |key: &toml::Value| {
+        let text = |name: &'static str| key.get(name)?.as_str();
+        Some((
+            text("id")?.to_owned(),
+            files.get(text("secret_file")?)?.trim().to_owned(),
+        ))
+    };
+    tables(files, "key").iter().filter_map(secret).collect()
+}
+
 /// The policy of each bucket in the configuration.
 pub(super) fn bucket_policies(files: &Configuration) -> BTreeMap<String, Option<String>> {
     let policy = |bucket: &toml::Value| {
@@ -130,7 +142,10 @@ impl Target<'_> {
             let declaration = Declaration::read(&file, restore, &role_ids, stage, &mut node, key).await?;
             directory.close()?;
             declaration.notes().for_each(|note| self.backup.note(&note));
-            for (bucket, step) in declaration.apply(&mut node, self.journal, self.overwrites).await? {
+            for (bucket, step) in declaration
+                .apply(&mut node, self.backup, self.journal, self.overwrites)
+                .await?
+            {
                 self.backup.conflict(&bucket, format!("not applied: {step}"));
             }
             let current_roles = roles(&mut node).await?;

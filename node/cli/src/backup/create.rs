@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use trellis_env::Env;
+use trellis_mirror::Location;
 use trellis_mirror::backup::{Configuration, Source};
-use trellis_mirror::{Location, Profile};
 
 use super::repository::RepositoryArgs;
-use super::{Outcome, RecordArgs, configuration};
+use super::{Outcome, RecordArgs, configuration, local};
 use crate::CliResult;
 use crate::mirror::{Failure, TransferArgs, block_on, format_report, require_complete};
 use crate::terminal::output::{bytes, print};
@@ -21,7 +21,8 @@ use crate::terminal::output::{bytes, print};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trellis backup create cluster /mnt/usb/trellis --key-file backup.key
+  trellis backup create cluster /mnt/usb/trellis
+  trellis backup create cluster /mnt/usb/trellis --record weekly --max-age 8d
   trellis backup create cluster offsite/backups --key-file backup.key --exclude cache --rate-limit 10Mbit/s
 
 Exit codes:
@@ -30,7 +31,7 @@ Exit codes:
   2  invalid command line
   3  nothing failed, but a loss was not accepted")]
 pub(crate) struct Create {
-    /// The profile of the source in ~/.aws/config, optionally followed by a slash and a bucket.
+    /// The profile of the source in ~/.aws/config or in the node's backup.conf, optionally followed by a slash and a bucket.
     #[arg(value_name = "SOURCE", value_parser = Location::parse)]
     source: Location,
     #[command(flatten)]
@@ -46,6 +47,8 @@ pub(crate) struct Create {
 
 impl Create {
     pub(super) fn run(self) -> CliResult {
+        // An invalid command line must exit before a run is recorded.
+        self.repository.key_file();
         let result = self.record.run(&self.source, || {
             let mut outcome = block_on(self.create())?;
             print(self.transfer.json, &outcome, || format_outcome(&outcome))?;
@@ -57,7 +60,7 @@ impl Create {
     }
 
     async fn create(&self) -> Result<Outcome, Failure> {
-        let profile = Profile::load(&self.source.profile)?;
+        let profile = local::load_profile(&self.source.profile)?;
         let mut source = Source {
             recording: self.record.recording(&profile),
             profile,

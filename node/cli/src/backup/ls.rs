@@ -17,7 +17,7 @@ use crate::terminal::output::{bytes, note, utc_time};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trellis backup ls /mnt/usb/trellis photos/2026/ --key-file backup.key
+  trellis backup ls /mnt/usb/trellis photos/2026/
   trellis backup ls /mnt/usb/trellis documents/taxes.pdf --key-file backup.key --all")]
 pub(crate) struct Ls {
     #[command(flatten)]

@@ -2,27 +2,38 @@
 
 mod configuration;
 mod create;
+mod credentials_file;
+mod init;
+pub(crate) mod keys;
+mod local;
 mod ls;
+mod nightly;
+mod private_file;
 mod record;
 mod repository;
 mod restore;
+mod temporary_key;
+mod this_node;
 
 use clap::Subcommand;
 use serde::Serialize;
 use serde_json::json;
-use trellis_admin::{Backup as Record, check_backup_name};
+use trellis_admin::{BackupReport, check_backup_name};
 use trellis_mirror::Report;
 use trellis_mirror::backup::Summary;
 
 use super::CliResult;
 use super::terminal::admin::AdminArgs;
-use super::terminal::output::{table, utc_time};
+use super::terminal::output::{format_duration, table, utc_time};
 pub(super) use record::RecordArgs;
+pub(super) use temporary_key::is_temporary_key;
 
 /// Create, restore and manage encrypted snapshots.
+///
+/// On a node, the commands fall back to the key file and the profiles that `trellis backup init --nightly` has written.
 #[derive(Debug, Subcommand)]
 pub(super) enum Backup {
-    Init(repository::Init),
+    Init(init::Init),
     Create(create::Create),
     Snapshots(repository::Snapshots),
     Ls(ls::Ls),
@@ -58,7 +69,7 @@ impl Backup {
             Backup::Prune(prune) => prune.run(),
 
             Backup::List { admin } => admin.with_node(async |mut node| {
-                let backups: Vec<Record> = node.get("/v1/backups").await?;
+                let backups: Vec<BackupReport> = node.get("/v1/backups").await?;
                 admin.print(&backups, |backups| format_list(backups))
             }),
             Backup::Forget { name, admin } => admin.with_node(async |mut node| {
@@ -71,16 +82,23 @@ impl Backup {
     }
 }
 
-fn format_list(backups: &[Record]) -> String {
+fn format_list(backups: &[BackupReport]) -> String {
     if backups.is_empty() {
         return "No backup is recorded. See docs/operate/backup.md to set one up.".to_owned();
     }
-    let row = |backup: &Record| {
+    let row = |report: &BackupReport| {
+        let backup = &report.runs;
         let absence = backup.failed_task().map_or("never", |_| "failed");
         let complete = backup.complete_as_of_ms.map_or_else(|| absence.to_owned(), utc_time);
-        [backup.name.clone(), utc_time(backup.last_started_ms), complete]
+        let max_age = backup
+            .failed_task()
+            .map_or_else(|| format_duration(report.max_age_s), |_| String::new());
+        [backup.name.clone(), utc_time(backup.last_started_ms), complete, max_age]
     };
-    table(["NAME", "LAST RUN", "LAST COMPLETE RUN"], backups.iter().map(row))
+    table(
+        ["NAME", "LAST RUN", "LAST COMPLETE RUN", "MAX AGE"],
+        backups.iter().map(row),
+    )
 }
 
 /// The JSON output of `create` and `restore`.

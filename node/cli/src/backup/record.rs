@@ -3,15 +3,15 @@
 use clap::Args;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use trellis_admin::{Backup as Record, BucketSummary, Client, CompleteRun, MaintenanceTask, check_backup_name};
+use trellis_admin::{Backup as Record, BucketSummary, Client, CompleteRun, MaintenanceTask, NewRun, check_backup_name};
 use trellis_env::Env;
 use trellis_mirror::backup::Recording;
 use trellis_mirror::{Location, Profile, Report, send_signed};
 
-use super::configuration;
+use super::{configuration, local};
 use crate::CliResult;
 use crate::mirror::{Failure, block_on};
-use crate::terminal::admin::AdminArgs;
+use crate::terminal::admin::{AdminArgs, seconds};
 use crate::terminal::output::note;
 
 /// The options that record a run.
@@ -23,16 +23,27 @@ pub(crate) struct RecordArgs {
     /// complete if the source's key cannot see one of them.
     #[arg(long, value_name = "NAME", value_parser = check_backup_name)]
     record: Option<String>,
+    /// Report the backup as old once its last complete run has this age, such as `8d` for a weekly one. The default is 60h.
+    ///
+    /// Each run sets the limit again, so pass the option every time.
+    #[arg(long, value_name = "DURATION", requires = "record", value_parser = parse_max_age)]
+    max_age: Option<u64>,
     /// Record the run through this admin port instead. The source's key must be an operator.
     #[arg(long, value_name = "URL", requires = "record")]
     admin_url: Option<String>,
+}
+
+fn parse_max_age(text: &str) -> Result<u64, String> {
+    NewRun::check_max_age(seconds(text)?)
 }
 
 /// Records the result of a prune or a check where the backup's runs are recorded, if this machine can reach that cluster.
 pub(super) async fn record_maintenance(recording: Recording, task: MaintenanceTask, succeeded: bool) -> CliResult {
     let route = format!("/v1/backups/{}/maintenance", check_backup_name(&recording.name)?);
     let is_same_cluster = match recording.admin_url {
-        Some(_) => Profile::load(&recording.profile).is_ok_and(|profile| profile.access_key == recording.access_key),
+        Some(_) => {
+            local::load_profile(&recording.profile).is_ok_and(|profile| profile.access_key == recording.access_key)
+        }
         None => configuration::connect(&recording.access_key).await?.is_ok(),
     };
     if !is_same_cluster {
@@ -44,6 +55,7 @@ pub(super) async fn record_maintenance(recording: Recording, task: MaintenanceTa
     };
     let arguments = RecordArgs {
         record: Some(recording.name),
+        max_age: None,
         admin_url: recording.admin_url,
     };
     let body = json!({ "task": task, "succeeded": succeeded });
@@ -76,8 +88,7 @@ impl RecordArgs {
             return copy().map(drop);
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let start_route = format!("/v1/backups/{name}/start");
-        let record: Result<Record, Failure> = runtime.block_on(self.call(source, &start_route, Some(Value::Null)));
+        let record = runtime.block_on(self.record_start(source, name));
         if let Err(error) = &record {
             note(format!("warning: cannot record the start of the run: {error}"));
         }
@@ -95,6 +106,19 @@ impl RecordArgs {
         );
         let _: Record = runtime.block_on(self.call(source, &route, Some(run))).map_err(error)?;
         Ok(())
+    }
+
+    async fn record_start(&self, source: &Location, name: &str) -> Result<Record, Failure> {
+        let route = format!("/v1/backups/{name}/start");
+        let run = json!(NewRun {
+            max_age_s: self.max_age
+        });
+        let record: Value = self.call(source, &route, Some(run)).await?;
+        // Nodes of 0.4.0 and earlier ignore the body of the request.
+        if self.max_age.is_some() && record["max_age_s"].is_null() {
+            note("warning: the node runs an older version, which ignores --max-age and allows 60 hours");
+        }
+        Ok(serde_json::from_value(record)?)
     }
 
     /// Records that `trellis backup create` has failed. The cause can be the loss of the whole repository, which must not
@@ -121,7 +145,7 @@ impl RecordArgs {
         }
         Err(format!(
             "the key of the profile {} cannot see these buckets, so they were not copied: {}; attach a policy that lets it \
-             read all buckets (docs/operate/backup.md)",
+             read all buckets (docs/operate/backup-schedule.md)",
             source.profile,
             missing.join(", ")
         )
@@ -144,7 +168,7 @@ impl RecordArgs {
             });
         };
         let (profile, url) = (
-            Profile::load(&source.profile)?,
+            local::load_profile(&source.profile)?,
             format!("{}{route}", url.trim_end_matches('/')),
         );
         let (method, body) = body.map_or(("GET", Vec::new()), |body| ("POST", body.to_string().into_bytes()));

@@ -1,4 +1,4 @@
-//! The commands that need only a repository: `trellis backup init`, `snapshots`, `check` and `prune`.
+//! The commands that need only a repository: `trellis backup snapshots`, `check` and `prune`.
 
 use std::path::PathBuf;
 use std::pin::pin;
@@ -11,10 +11,11 @@ use trellis_mirror::backup::{
 };
 use trellis_mirror::{Options, Profile};
 
+use super::local;
 use super::record::{record_maintenance, warn_if_unrecorded};
 use crate::CliResult;
 use crate::mirror::{Failure, block_on};
-use crate::terminal::output::{Exit, bytes, counted, note, print, quoted, table, utc_time};
+use crate::terminal::output::{Exit, bytes, counted, note, print, table, utc_time};
 use crate::terminal::progress::{POLL_INTERVAL, Progress, Step};
 
 /// The retries of the reads that precede the recording of a result, which may itself be an outage.
@@ -25,18 +26,23 @@ const RECORD_RETRIES: u32 = 4;
 pub(super) struct RepositoryArgs {
     /// A directory that starts with `/` or `./`, or `PROFILE/BUCKET[/PREFIX]` with a profile from ~/.aws/config.
     #[arg(value_name = "REPOSITORY", value_parser = Address::parse)]
-    address: Address,
-    /// The file with the key that encrypts the repository.
+    pub(super) address: Address,
+    /// The file with the key that encrypts the repository. The default is backup.key next to the node's configuration file.
     #[arg(long, value_name = "FILE", env = "TRELLIS_BACKUP_KEY_FILE")]
-    key_file: PathBuf,
+    pub(super) key_file: Option<PathBuf>,
 }
 
 impl RepositoryArgs {
-    fn profile(&self) -> Result<Option<Profile>, Failure> {
-        Ok(self.address.profile().map(Profile::load).transpose()?)
+    /// The path of the key file. Exits if there is none.
+    pub(super) fn key_file(&self) -> PathBuf {
+        self.key_file.clone().unwrap_or_else(local::require_key_file)
     }
 
-    fn destination(&self) -> Result<Destination, Failure> {
+    fn profile(&self) -> Result<Option<Profile>, Failure> {
+        Ok(self.address.profile().map(local::load_profile).transpose()?)
+    }
+
+    pub(super) fn destination(&self) -> Result<Destination, Failure> {
         Ok(Destination::new(
             &Env::real(),
             &self.address,
@@ -47,7 +53,7 @@ impl RepositoryArgs {
 
     /// Opens the repository for a transfer.
     pub(super) async fn start(&self, options: Options) -> Result<Backup, Failure> {
-        let (profile, key) = (self.profile()?, Key::read(&self.key_file)?);
+        let (profile, key) = (self.profile()?, Key::read(&self.key_file())?);
         Ok(Backup::open(Env::real(), &self.address, profile.as_ref(), key, options).await?)
     }
 
@@ -60,7 +66,7 @@ impl RepositoryArgs {
             };
             let destination = Destination::new(&Env::real(), &self.address, self.profile()?.as_ref(), options)?;
             // The next backup records a failure if the repository cannot be opened.
-            let Ok(repository) = Repository::open(destination, Key::read(&self.key_file)?).await else {
+            let Ok(repository) = Repository::open(destination, Key::read(&self.key_file())?).await else {
                 return Ok(());
             };
             match repository.recording().await? {
@@ -74,7 +80,7 @@ impl RepositoryArgs {
     }
 
     pub(super) async fn open(&self) -> Result<Repository, Failure> {
-        Ok(Repository::open(self.destination()?, Key::read(&self.key_file)?).await?)
+        Ok(Repository::open(self.destination()?, Key::read(&self.key_file())?).await?)
     }
 
     /// Opens the repository, and runs `work` while showing its progress.
@@ -94,43 +100,6 @@ impl RepositoryArgs {
                     ..Step::default()
                 });
             }
-        })
-    }
-}
-
-/// Create a repository for snapshots, and its key unless the key file exists.
-///
-/// No other command creates a repository, so a disk that is not mounted causes an error.
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  trellis backup init /mnt/usb/trellis --key-file backup.key
-  trellis backup init offsite/backups --key-file backup.key")]
-pub(crate) struct Init {
-    #[command(flatten)]
-    repository: RepositoryArgs,
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
-}
-
-impl Init {
-    pub(super) fn run(self) -> CliResult {
-        let RepositoryArgs { address, key_file } = &self.repository;
-        let report = block_on(async { Ok(Repository::init(self.repository.destination()?, key_file).await?) })?;
-        print(self.json, &report, || {
-            let state = if report.created {
-                "was created"
-            } else {
-                "already exists"
-            };
-            let key = if report.key_created { "new key" } else { "key" };
-            let notes: String = report.notes.iter().map(|note| format!("\nNote: {note}")).collect();
-            format!(
-                "The repository {address} {state}. Its {key} is in {}.\nKeep a copy of the key away from this machine: nothing \
-                 can be restored without it.{notes}",
-                quoted(key_file)
-            )
         })
     }
 }

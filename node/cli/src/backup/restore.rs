@@ -1,5 +1,6 @@
 //! `trellis backup restore`.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,9 +11,9 @@ use time::format_description::well_known::Rfc3339;
 use trellis_mirror::backup::{self, Address, Backup, Scope, Selector};
 use trellis_mirror::{Finding, Loss, Options, Profile};
 
-use super::Outcome;
-use super::configuration;
 use super::repository::RepositoryArgs;
+use super::temporary_key::TemporaryKey;
+use super::{Outcome, configuration, credentials_file, local, this_node};
 use crate::CliResult;
 use crate::apply::restore::Stage;
 use crate::mirror::{
@@ -24,7 +25,7 @@ use crate::terminal::output::{note, print, print_line, quoted, utc_time};
 /// Where a restore into a directory writes the configuration. No bucket can have this name.
 const CONFIGURATION_DIRECTORY: &str = "_configuration";
 
-/// Restore a snapshot into a store or a directory.
+/// Restore a snapshot into this node's cluster, another store or a directory.
 ///
 /// The command adds what the target is missing, so you can interrupt it and run it again. Objects that the snapshot does not
 /// have stay, and without --overwrite so do all others. If the repository is damaged, the command restores everything else, and names each missing object on
@@ -32,7 +33,8 @@ const CONFIGURATION_DIRECTORY: &str = "_configuration";
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trellis backup restore /mnt/usb/trellis new --key-file backup.key --settings
+  trellis backup restore /mnt/usb/trellis --only photos/2026/cat.jpg
+  trellis backup restore /mnt/usb/trellis --key-file backup.key --settings      on a new node
   trellis backup restore offsite/backups owner --key-file backup.key --only photos/2026/ --at 3d --overwrite
   trellis backup restore offsite/backups ./files --key-file backup.key --only photos
 
@@ -45,8 +47,10 @@ pub(crate) struct Restore {
     #[command(flatten)]
     repository: RepositoryArgs,
     /// The profile of a store, or a directory that starts with `/` or `./` and receives the current objects as files.
+    ///
+    /// The default is the node on this machine, which the command writes to with a temporary key.
     #[arg(value_name = "TARGET", value_parser = parse_target)]
-    target: Target,
+    target: Option<Target>,
     /// Restore the last snapshot up to this time, instead of the newest one.
     ///
     /// Give a duration ago such as `3d`, a day in UTC such as `2026-01-31`, a timestamp such as `2026-01-31T09:00:00+01:00`,
@@ -68,6 +72,9 @@ pub(crate) struct Restore {
     /// Name the objects that would be restored, and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Without a target, do not ask for confirmation if the cluster has objects.
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     transfer: TransferArgs,
 }
@@ -123,14 +130,26 @@ impl Restore {
             (None, false, false) => backup.note("--settings also restores the access keys, policies and permissions."),
             _ => {}
         }
+        if self.target.is_none() {
+            this_node::confirm(self.yes || self.dry_run, self.overwrite).await?;
+        }
+        let is_interrupted = Cell::new(false);
         let work = async {
             match &self.target {
-                Target::Profile(name) => self.write_store(&backup, &mut restore, name).await,
-                Target::Directory(root) => self.write_directory(&backup, &restore, root).await,
+                None => self.write_node(&backup, &mut restore, &is_interrupted).await,
+                Some(Target::Profile(name)) => {
+                    self.write_store(&backup, &mut restore, &local::load_profile(name)?)
+                        .await
+                }
+                Some(Target::Directory(root)) => self.write_directory(&backup, &restore, root).await,
             }
         };
+        let interrupt = || {
+            is_interrupted.set(true);
+            backup.interrupt();
+        };
         self.transfer
-            .supervise(Box::pin(work), &|| backup.progress(), &|| backup.interrupt())
+            .supervise(Box::pin(work), &|| backup.progress(), &interrupt)
             .await??;
         Ok(Outcome {
             snapshot: Some(restore.summary),
@@ -142,14 +161,45 @@ impl Restore {
         self.settings && self.only.is_none() && !restore.configuration().is_empty()
     }
 
-    async fn write_store(&self, backup: &Backup, restore: &mut backup::Restore, name: &str) -> CliResult {
-        let profile = Profile::load(name)?;
-        let journal = restore.journal(&profile);
+    async fn write_node(
+        &self,
+        backup: &Backup,
+        restore: &mut backup::Restore,
+        is_interrupted: &Cell<bool>,
+    ) -> CliResult {
+        let mut node = local::connect().await?;
+        let endpoints = local::endpoints(&mut node).await?;
+        // Restores of other objects have other keys, so they can run concurrently. A later snapshot keeps the key.
+        let only = self.only.as_deref().unwrap_or_default().trim_end_matches('/');
+        let scope = format!("{} {} {only}", self.dry_run, restore.summary.source);
+        let buckets = backup.report().buckets;
+        let key = TemporaryKey::acquire(&mut node, &scope, &buckets).await?;
+        let work = async {
+            let profile = local::profile("node", &endpoints, &key.id, &key.secret)?;
+            self.write_store(backup, restore, &profile).await
+        };
+        let result = tokio::select! {
+            result = Box::pin(work) => result,
+            never = key.renew() => match never {},
+        };
+        let report = backup.report();
+        if endpoints.k2v.is_none() && report.losses.iter().any(|loss| loss.name == Loss::K2v) {
+            backup.note("This node has no K2V port. Set `listen` in its section [k2v], restart it, and restore again.");
+        }
+        // A run that has failed at once, as with a mistyped prefix, is unlikely to be repeated.
+        let has_started = key.is_resumed || is_interrupted.get() || report.counts.versions > 0;
+        let has_failed = result.is_err() || report.failure_count > 0;
+        key.release(&buckets, has_started && has_failed && !self.dry_run).await;
+        result
+    }
+
+    async fn write_store(&self, backup: &Backup, restore: &mut backup::Restore, profile: &Profile) -> CliResult {
+        let journal = restore.journal(profile);
         restore.exported_policies = configuration::bucket_policies(restore.configuration());
         restore.exported_keys = configuration::keys(restore.configuration());
         let target = configuration::Target {
             backup,
-            profile: &profile,
+            profile,
             journal: &journal,
             overwrites: self.overwrite,
         };
@@ -160,8 +210,14 @@ impl Restore {
                 false => Stage::BeforeObjects,
             };
             restore.new_ids = target.apply(restore, stage).await?;
+            if !self.dry_run {
+                credentials_file::update(backup, restore.configuration()).await;
+            }
         }
-        let mut is_finished = restore.write_store(&profile, &journal).await;
+        if self.target.is_none() && !self.dry_run {
+            this_node::create_buckets(backup, restore, &journal).await?;
+        }
+        let mut is_finished = restore.write_store(profile, &journal).await;
         if includes_configuration && !self.dry_run {
             is_finished &= backup.report().losses.iter().all(|loss| loss.name != Loss::Conflicts);
             if !is_finished {

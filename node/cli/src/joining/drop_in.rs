@@ -1,4 +1,4 @@
-//! The systemd drop-in with which the service can use a data directory other than its default.
+//! The systemd drop-ins with which a service can use a directory that its unit does not name.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -10,41 +10,71 @@ const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 /// The text of the drop-in for an absolute path without symbolic links, or the reason why the service cannot use the
 /// path. `mounted` and `fstab` are the current and the configured mounts, in the format of fstab(5).
 pub(super) fn text(data_dir: &Path, mounted: &str, fstab: &str) -> Result<String, String> {
-    let is_text = data_dir.to_str().is_some_and(|text| !text.contains(char::is_control));
-    if !is_text || data_dir.components().any(|part| part == Component::ParentDir) {
+    check_path(data_dir)?;
+    let mount = mounted_disk(data_dir, mounted, fstab)?;
+    // A path below the mount point would keep the disk mounted for the service; see `deploy/trellis-disks.conf`.
+    let writable = if mount == Path::new("/") { data_dir } else { &mount };
+    // The node does not start without its data directory, so starting the service without the disk is safe.
+    Ok(format!(
+        "# Written by `trellis up` or `trellis join` for `data_dir` in /etc/trellis/trellis.toml.\n{}",
+        sections(data_dir, &mount, writable)
+    ))
+}
+
+/// Fails if a unit file cannot name a directory, or if the sandbox hides it.
+pub(crate) fn check_path(dir: &Path) -> Result<(), String> {
+    let is_text = dir.to_str().is_some_and(|text| !text.contains(char::is_control));
+    if !is_text || dir.components().any(|part| part == Component::ParentDir) {
         return Err("the path contains `..`, a control character or invalid UTF-8. Choose another path".to_owned());
     }
-    if let Some(hidden) = HIDDEN.iter().find(|hidden| data_dir.starts_with(hidden)) {
-        return Err(format!(
+    match HIDDEN.iter().find(|hidden| dir.starts_with(hidden)) {
+        Some(hidden) => Err(format!(
             "its sandbox hides {hidden}. Choose another directory, or bind-mount this one elsewhere, such as at /srv/trellis"
-        ));
+        )),
+        None => Ok(()),
     }
-    let (mount, expected) = (mount_point(mounted, data_dir), mount_point(fstab, data_dir));
+}
+
+/// The current and the configured mounts of this machine.
+pub(crate) fn mount_tables() -> [String; 2] {
+    ["/proc/self/mounts", "/etc/fstab"]
+        .map(|table| String::from_utf8_lossy(&std::fs::read(table).unwrap_or_default()).into_owned())
+}
+
+/// The mount point of a directory's disk. Fails if the directory belongs on a disk that is not mounted.
+pub(crate) fn mounted_disk(dir: &Path, mounted: &str, fstab: &str) -> Result<PathBuf, String> {
+    let (mount, expected) = (mount_point(mounted, dir), mount_point(fstab, dir));
     if !mount.starts_with(&expected) {
         return Err(format!(
             "{} is listed in /etc/fstab, but is not mounted. Mount it first",
             expected.display()
         ));
     }
-    let mut text =
-        "# Written by `trellis up` or `trellis join` for `data_dir` in /etc/trellis/trellis.toml.\n".to_owned();
-    let mut writable = data_dir;
+    Ok(mount)
+}
+
+/// The settings with which a service waits for the disk of `dir`, and can write to `writable`. They end in `[Service]`.
+pub(crate) fn sections(dir: &Path, mount: &Path, writable: &Path) -> String {
+    let mut text = String::new();
     if mount != Path::new("/") {
-        // The node does not start without its data directory, so starting the service without the disk is safe.
         text += &format!(
-            "[Unit]\n# Unlike with RequiresMountsFor=, the start is retried if the disk appears late.\nWants={0}\nAfter={0}\n\n",
-            mount_unit(&mount)
+            "[Unit]\n# Unlike with RequiresMountsFor=, the service also starts while the disk is missing.\nWants={0}\nAfter={0}\n\n",
+            mount_unit(mount)
         );
-        // A path below the mount point would keep the disk mounted for the service; see `deploy/trellis-disks.conf`.
-        writable = &mount;
     }
-    let writable = writable.to_string_lossy();
-    let writable = writable.replace('\\', r"\\").replace('"', "\\\"").replace('%', "%%");
-    text += &format!("[Service]\nReadWritePaths=\"-{writable}\"\n");
-    if is_temporary(data_dir) {
+    text += &format!(
+        "[Service]\nReadWritePaths=\"-{}\"\n",
+        escape(&writable.to_string_lossy())
+    );
+    if is_temporary(dir) {
         text += "PrivateTmp=no\n";
     }
-    Ok(text)
+    text
+}
+
+/// Escapes a text without control characters for a value in double quotes.
+pub(crate) fn escape(text: &str) -> String {
+    text.replace('\\', r"\\").replace('"', "\\\"").replace('%', "%%")
 }
 
 /// Whether the system may delete the files in a directory.

@@ -1,7 +1,7 @@
 //! `trellis up`, `join`, `invite` and `discover`, which set up a cluster with one command per machine.
 
 mod discover;
-mod drop_in;
+pub(super) mod drop_in;
 mod inheritance;
 mod invite;
 mod join;

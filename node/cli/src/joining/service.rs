@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use rustix::fs::{Access, access};
 use rustix::process::geteuid;
 use trellis_admin::Client;
 use trellis_cluster::folder::{FolderError, read_name};
@@ -40,7 +41,7 @@ pub(crate) fn is_installed() -> bool {
 }
 
 /// Whether this process can set up the service.
-pub(super) fn is_available() -> bool {
+pub(crate) fn is_available() -> bool {
     geteuid().is_root() && is_installed()
 }
 
@@ -50,7 +51,7 @@ pub(super) fn sudo() -> &'static str {
 }
 
 /// Resolves the symbolic links in an absolute path that need not exist, because the sandbox may hide them.
-pub(super) fn resolve(path: &Path) -> PathBuf {
+pub(crate) fn resolve(path: &Path) -> PathBuf {
     let resolved = path.ancestors().find_map(|existing| {
         let mut resolved = existing.canonicalize().ok()?;
         resolved.extend(path.strip_prefix(existing).ok()?);
@@ -77,10 +78,9 @@ pub(super) fn prepare(installation: &Installation) -> CliResult {
             quoted(data_dir)
         )
     };
-    let [mounted, fstab] = ["/proc/self/mounts", "/etc/fstab"]
-        .map(|table| String::from_utf8_lossy(&fs::read(table).unwrap_or_default()).into_owned());
+    let [mounted, fstab] = drop_in::mount_tables();
     let text = drop_in::text(data_dir, &mounted, &fstab).map_err(unusable)?;
-    let user = User::of_service().map_err(unusable)?;
+    let user = User::of_unit(SERVICE).map_err(unusable)?;
     user.check_parents(data_dir).map_err(unusable)?;
     match read_name(data_dir) {
         // Only an unused directory changes its owner, so a mistyped path cannot affect other files. The node's files
@@ -139,15 +139,23 @@ pub(super) async fn start(installation: &Installation) -> Result<Client, String>
     }
 }
 
-/// The user that runs the service.
-struct User {
-    id: u32,
-    group: u32,
+/// The user that runs a service, or that owns a file.
+#[derive(Clone, Copy)]
+pub(crate) struct User {
+    pub(crate) id: u32,
+    pub(crate) group: u32,
 }
 
 impl User {
-    fn of_service() -> Result<Self, String> {
-        match run("systemctl", &["show", "--property=User", "--value", SERVICE])?.as_str() {
+    pub(crate) fn owner_of(file: &fs::Metadata) -> Self {
+        User {
+            id: file.uid(),
+            group: file.gid(),
+        }
+    }
+
+    pub(crate) fn of_unit(unit: &str) -> Result<Self, String> {
+        match run("systemctl", &["show", "--property=User", "--value", unit])?.as_str() {
             // A custom unit runs as root, and may or may not switch to the usual user.
             "" => Ok(Self::named("trellis").unwrap_or(User { id: 0, group: 0 })),
             name => Self::named(name).ok_or_else(|| {
@@ -164,16 +172,25 @@ impl User {
         })
     }
 
-    /// Fails if the user cannot enter a parent of `dir`. The check runs as that user, so that groups and ACLs apply.
-    fn check_parents(&self, dir: &Path) -> Result<(), String> {
+    /// Runs test(1) as this user, so that groups and ACLs apply. It fails if that is impossible.
+    fn passes_test(&self, option: &str, path: &Path) -> bool {
         let (user, group) = (format!("--reuid={}", self.id), format!("--regid={}", self.group));
-        let can_enter = |dir: &Path| {
-            run(
-                "setpriv",
-                &[&user, &group, "--init-groups", "test", "-x", &dir.to_string_lossy()],
-            )
-            .is_ok()
-        };
+        let path = path.to_string_lossy();
+        run("setpriv", &[&user, &group, "--init-groups", "test", option, &path]).is_ok()
+    }
+
+    /// Whether the user can create files in a directory; `None` if this process cannot find that out.
+    pub(crate) fn can_write(&self, dir: &Path) -> Option<bool> {
+        if geteuid().as_raw() == self.id {
+            return Some(access(dir, Access::WRITE_OK).is_ok());
+        }
+        let can_test = self.passes_test("-x", Path::new("/"));
+        can_test.then(|| self.passes_test("-w", dir))
+    }
+
+    /// Fails if the user cannot enter a parent of `dir`.
+    pub(crate) fn check_parents(&self, dir: &Path) -> Result<(), String> {
+        let can_enter = |dir: &Path| self.passes_test("-x", dir);
         let parents = dir.ancestors().skip(1).filter(|parent| parent.is_dir());
         match parents.take_while(|parent| !can_enter(parent)).last() {
             // If the check fails even for the root directory, `setpriv` is unavailable.
@@ -196,7 +213,7 @@ impl User {
 }
 
 /// Creates the missing parents of a path so that the service can enter them, whatever the umask is.
-fn create_parents(path: &Path) -> io::Result<()> {
+pub(crate) fn create_parents(path: &Path) -> io::Result<()> {
     let Some(parent) = path.parent().filter(|parent| !parent.exists()) else {
         return Ok(());
     };
@@ -212,7 +229,7 @@ fn sync_parent(dir: &Path) -> io::Result<()> {
 }
 
 /// Runs a command, and returns its output without surrounding white space.
-fn run(command: &str, arguments: &[&str]) -> Result<String, String> {
+pub(crate) fn run(command: &str, arguments: &[&str]) -> Result<String, String> {
     let failure = |reason: &str| format!("`{command} {}` failed: {}", arguments.join(" "), reason.trim());
     let output = Command::new(command).args(arguments).stdin(Stdio::null()).output();
     let output = output.map_err(|error| failure(&error.to_string()))?;

@@ -303,7 +303,7 @@ async fn unused_key_name(store: &ClusterStore) -> Result<String, KeyError> {
     Ok(name)
 }
 
-fn is_first_key_name(name: &str) -> bool {
+pub(crate) fn is_first_key_name(name: &str) -> bool {
     let numbered = name.split_once('-').filter(|(_, number)| number.parse::<u32>().is_ok());
     numbered.map_or(name, |(stem, _)| stem) == KEY_NAME
 }

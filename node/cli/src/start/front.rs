@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use trellis_admin::metrics::Metrics;
-use trellis_admin::{AdminContext, AdminPages, Verdict};
+use trellis_admin::{AdminContext, AdminPages, Endpoints, Verdict};
 use trellis_env::Env;
 use trellis_env::audit::Via;
 use trellis_s3api::front::{Health, RequestMetrics, S3ServerConfig, WallTime};
@@ -143,7 +143,10 @@ impl AdminPort {
 
 /// The URL at which clients on this machine reach a listener.
 pub(crate) fn url(scheme: &str, listener: &TcpListener) -> String {
-    let mut address = local_address(listener);
+    local_url(scheme, local_address(listener))
+}
+
+fn local_url(scheme: &str, mut address: SocketAddr) -> String {
     if address.ip().is_unspecified() {
         address.set_ip(match address.ip() {
             IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::LOCALHOST),
@@ -151,6 +154,13 @@ pub(crate) fn url(scheme: &str, listener: &TcpListener) -> String {
         });
     }
     format!("{scheme}://{address}")
+}
+
+/// The URL of a port for plain HTTP, which this machine may use even if the port has certificates.
+fn plain_url(port: &Port) -> String {
+    let url = port.url();
+    let address = url.split_once("://").and_then(|(_, address)| address.parse().ok());
+    address.map_or(url, |address| local_url("http", address))
 }
 
 pub(crate) fn local_address(listener: &TcpListener) -> SocketAddr {
@@ -199,6 +209,11 @@ pub(crate) fn open(
     ExtraPorts { https, k2v }: ExtraPorts,
     stop: CancellationToken,
 ) -> ServerTask {
+    context.set_endpoints(Endpoints {
+        s3: plain_url(&ports.s3),
+        k2v: k2v.as_ref().map(plain_url),
+        region: config.reported_region().to_owned(),
+    });
     let clock = config.clock.clone();
     let pages = AdminPages::new(context.clone());
     let probe_context = context.clone();

@@ -124,7 +124,7 @@ impl AdminArgs {
 
 /// The data directory in a configuration file. A mistake elsewhere in the file is only a warning while the node runs,
 /// because a failed health check would restart a working node, which could then not start.
-fn data_dir_of(config: &Path) -> Result<PathBuf, ConfigError> {
+pub(crate) fn data_dir_of(config: &Path) -> Result<PathBuf, ConfigError> {
     let error = match Config::load(config) {
         Ok(config) => return Ok(config.data_folder),
         Err(error) => error,

@@ -11,6 +11,7 @@ use trellis_store::{KeyReport, KeySummary, SecretSummary};
 
 use super::description::{Description, Table};
 use super::{bucket, identity};
+use crate::backup::is_temporary_key;
 
 /// The encryption key that every cluster has.
 const DEFAULT_ENCRYPTION_KEY: &str = "default";
@@ -30,6 +31,7 @@ pub(super) async fn describe(
         true => Some(node.post("/v1/export/secrets", &()).await?),
         false => None,
     };
+    keys.retain(|report| !is_temporary_key(&report.key.id));
     keys.sort_by(|a, b| (&a.key.name, &a.key.id).cmp(&(&b.key.name, &b.key.id)));
     listed.sort_by(|a, b| a.summary.name.cmp(&b.summary.name));
     let buckets: Vec<BucketSummary> = listed.iter().map(|bucket| bucket.summary.clone()).collect();

@@ -31,10 +31,10 @@ pub use create::Source;
 pub use entry::{Configuration, Recording};
 pub use repository::{
     Address, CheckReport, Destination, InitReport, Key, Problem, PruneReport, Repository, Retention, RunId,
-    SnapshotList, Summary, fuzz,
+    SnapshotList, Summary, TOP_NAMES, fuzz,
 };
 pub(crate) use restore::{Change, StoredBody, View};
-pub use restore::{ExportedKey, Journal, Mark, Restore, Scope, Selector};
+pub use restore::{ExportedKey, Journal, Mark, RecordedBucket, Restore, Scope, Selector};
 
 /// A run of `trellis backup create` or `trellis backup restore`.
 pub struct Backup {

@@ -6,7 +6,7 @@ mod ini;
 #[cfg(test)]
 mod tests;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use hyper::Uri;
 
@@ -80,6 +80,11 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
+    fn url(&self) -> String {
+        let scheme = if self.is_https { "https" } else { "http" };
+        format!("{scheme}://{}{}", self.authority, self.path)
+    }
+
     pub(crate) fn parse(url: &str) -> Option<Endpoint> {
         let uri: Uri = url.parse().ok()?;
         let (is_https, default_port) = match uri.scheme_str()?.to_ascii_lowercase().as_str() {
@@ -102,7 +107,69 @@ impl Profile {
         Profile::load_with(name, &|variable| std::env::var(variable).ok())
     }
 
+    /// Like [`Self::load`], but reads a profile that those files do not define from the file that `fallback` returns.
+    pub fn load_or(name: &str, fallback: impl FnOnce() -> PathBuf) -> Result<Profile> {
+        Profile::find(name, &|variable| std::env::var(variable).ok())?.or_else(|undefined| {
+            let fallback = &fallback();
+            let text = read_text(fallback).map_err(|error| Error::Other(format!("{undefined}; {error}")))?;
+            Profile::parse(name, &text.unwrap_or_default(), fallback)?.ok_or(Error::Other(undefined))
+        })
+    }
+
+    /// Reads a profile from the text of one file, without regard to variables. Returns `None` if it is not defined there.
+    pub fn parse(name: &str, text: &str, path: &Path) -> Result<Option<Profile>> {
+        let sections = Vec::from_iter(ini::parse(text, path)?);
+        let profile = |settings: Section| {
+            let ca_bundle = settings.get("ca_bundle").map(PathBuf::from);
+            Profile::from_settings(name, &settings, ca_bundle)
+        };
+        settings_of(name, &sections)?.map(profile).transpose()
+    }
+
+    /// A profile with these settings, which have the names that they have in a file.
+    pub fn new<'a>(name: &str, settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Profile> {
+        let settings = settings.into_iter();
+        let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        Profile::from_settings(name, &settings.collect(), None)
+    }
+
+    /// The section of a configuration file that defines this profile. It contains the secret.
+    pub fn to_section(&self) -> String {
+        let ca_bundle = self.ca_bundle.as_ref().and_then(|path| std::path::absolute(path).ok());
+        let settings = [
+            ("endpoint_url", self.endpoint.as_ref().map(Endpoint::url)),
+            ("k2v_endpoint_url", self.k2v_endpoint.as_ref().map(Endpoint::url)),
+            ("region", Some(self.region.clone())),
+            ("ca_bundle", ca_bundle.map(|path| path.display().to_string())),
+            ("aws_access_key_id", Some(self.access_key.clone())),
+            ("aws_secret_access_key", Some(self.secret.clone())),
+            ("aws_session_token", self.session_token.clone()),
+        ];
+        let lines = settings.map(|(name, value)| value.map(|value| format!("{name} = {value}\n")));
+        let lines: String = lines.into_iter().flatten().collect();
+        let style = match self.is_virtual_hosted {
+            true => "s3 =\n  addressing_style = virtual\n",
+            false => "",
+        };
+        format!("[profile {}]\n{lines}{style}", self.name)
+    }
+
+    /// The secret access key.
+    pub fn secret(&self) -> &str {
+        &self.secret
+    }
+
+    /// Whether the profile has the address of a K2V server.
+    pub fn has_k2v(&self) -> bool {
+        self.k2v_endpoint.is_some()
+    }
+
     fn load_with(name: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Profile> {
+        Profile::find(name, environment)?.map_err(Error::Other)
+    }
+
+    /// The inner error is the message for a profile that is not defined.
+    fn find(name: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<std::result::Result<Profile, String>> {
         let variable = |name: &str| environment(name).filter(|value| !value.is_empty());
         let home = PathBuf::from(variable("HOME").unwrap_or_else(|| "/nonexistent".to_owned()));
         let expand = |path: &str| {
@@ -115,25 +182,13 @@ impl Profile {
         ]
         .map(|(name, default)| expand(variable(name).as_deref().unwrap_or(default)));
 
-        let (mut settings, mut is_defined, mut sections) = (Section::new(), false, Vec::<(String, Section)>::new());
+        let mut sections = Vec::new();
         for path in &paths {
             sections.extend(ini::parse(&read_text(path)?.unwrap_or_default(), path)?);
         }
-        // The AWS CLI requires the prefix in one file and forbids it in the other, which is easily confused.
-        let profile_name = |section: &str| section.strip_prefix("profile ").unwrap_or(section).to_owned();
-        for (_, section) in sections.iter().filter(|(section, _)| profile_name(section) == name) {
-            merge(&mut settings, section.clone());
-            is_defined = true;
-        }
-        if let Some(services) = settings.get("services").map(|name| format!("services {name}")) {
-            let section = sections.iter().find(|(section, _)| *section == services);
-            let missing = || {
-                Error::Other(format!(
-                    "the profile {name} refers to [{services}], which is not defined"
-                ))
-            };
-            settings.extend(section.ok_or_else(missing)?.1.clone());
-        }
+        let settings = settings_of(name, &sections)?;
+        let mut is_defined = settings.is_some();
+        let mut settings = settings.unwrap_or_default();
         if name == DEFAULT_PROFILE {
             let overrides = VARIABLES
                 .iter()
@@ -152,12 +207,12 @@ impl Profile {
                 false => format!("the profiles are {}", names.join(", ")),
             };
             let [config, credentials] = paths.each_ref().map(|path| path.display());
-            return Err(Error::Other(format!(
+            return Ok(Err(format!(
                 "there is no profile {name} in {config} or {credentials}; {next_step}"
             )));
         }
         let ca_bundle = settings.get("ca_bundle").cloned().or_else(|| variable("AWS_CA_BUNDLE"));
-        Profile::from_settings(name, &settings, ca_bundle.as_deref().map(expand))
+        Profile::from_settings(name, &settings, ca_bundle.as_deref().map(expand)).map(Ok)
     }
 
     fn from_settings(name: &str, settings: &Section, ca_bundle: Option<PathBuf>) -> Result<Profile> {
@@ -228,6 +283,30 @@ impl Profile {
             path: String::new(),
         })
     }
+}
+
+/// The AWS CLI requires the prefix in one file and forbids it in the other, which is easily confused.
+fn profile_name(section: &str) -> String {
+    section.strip_prefix("profile ").unwrap_or(section).to_owned()
+}
+
+/// The settings that the sections give a profile; `None` if none of them defines it.
+fn settings_of(name: &str, sections: &[(String, Section)]) -> Result<Option<Section>> {
+    let mut settings = None;
+    for (_, section) in sections.iter().filter(|(section, _)| profile_name(section) == name) {
+        merge(settings.get_or_insert_default(), section.clone());
+    }
+    let Some(mut settings) = settings else { return Ok(None) };
+    if let Some(services) = settings.get("services").map(|name| format!("services {name}")) {
+        let section = sections.iter().find(|(section, _)| *section == services);
+        let missing = || {
+            Error::Other(format!(
+                "the profile {name} refers to [{services}], which is not defined"
+            ))
+        };
+        settings.extend(section.ok_or_else(missing)?.1.clone());
+    }
+    Ok(Some(settings))
 }
 
 /// Adds settings that take precedence. An access key replaces the earlier credentials as a whole.

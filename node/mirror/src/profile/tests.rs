@@ -37,6 +37,20 @@ fn error(config: &str) -> String {
 }
 
 #[test]
+fn written_section_defines_the_same_profile() {
+    let original = load("home", CONFIG.as_bytes(), "", &[]).unwrap();
+    let section = original.to_section();
+    let parse = |name| Profile::parse(name, &section, "backup.conf".as_ref()).unwrap();
+    let copy = parse("home").unwrap();
+    assert_eq!(
+        (copy.endpoint, copy.k2v_endpoint),
+        (original.endpoint, original.k2v_endpoint)
+    );
+    assert_eq!((copy.region, copy.secret), (original.region, original.secret));
+    assert!(copy.is_virtual_hosted && parse("other").is_none());
+}
+
+#[test]
 fn settings_for_other_endpoints_are_not_taken_for_misspellings() {
     for setting in [
         "sts_regional_endpoints",

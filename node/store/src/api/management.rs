@@ -360,6 +360,12 @@ impl ClusterStore {
         self.access_keys.rotate_key(id)
     }
 
+    /// Changes the name of an access key. Policies keep the IDs of their principals, but conditions see the new name.
+    #[doc(hidden)]
+    pub fn rename_key(&self, id: &str, name: String) -> impl Future<Output = Result<KeySummary, KeyError>> {
+        self.access_keys.rename_key(id, name)
+    }
+
     /// Sets whether an access key may create buckets.
     pub fn set_creates_buckets(
         &self,

@@ -2,6 +2,7 @@
 
 mod apply;
 mod audit;
+mod backups;
 mod child_keys;
 pub(crate) mod client;
 mod consistency;

@@ -1,9 +1,43 @@
 //! Resolves references to access keys: an ID, a global name, `BUCKET/NAME`, or a name in the namespace of a bucket.
 
 use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
 use trellis_store::{KeyError, KeySummary};
 
+use crate::api::actor::Actor;
+use crate::api::{check_key_name, parse_body, percent_decode};
 use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
+
+/// A request to rename an access key.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct KeyRename {
+    /// The new name.
+    pub name: String,
+}
+
+/// Renames a key for `trellis backup restore`. Only the socket may do so, because a condition of a `Deny` can have the name.
+pub(crate) async fn rename(
+    context: &AdminContext,
+    actor: &Actor,
+    encoded_key: &str,
+    body: &[u8],
+) -> Result<KeySummary, AdminError> {
+    if *actor != Actor::Socket {
+        let message = "an access key can be renamed only through the admin socket of a node";
+        return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
+    }
+    let KeyRename { name } = parse_body(body)?;
+    check_key_name(&name)?;
+    let keys = context.store().list_key_reports().await?;
+    let keys: Vec<KeySummary> = (keys.into_iter())
+        .filter_map(|report| (!report.role).then_some(report.key))
+        .collect();
+    let key = find(&keys, &percent_decode(encoded_key), None)?;
+    Ok(context.store().rename_key(&key.id, name).await?)
+}
 
 /// The keys that `id_or_name` refers to. `bucket_id` is the bucket that the request is about, if there is one.
 ///

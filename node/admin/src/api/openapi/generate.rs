@@ -69,7 +69,8 @@ fn operation(tag: &str, route: &Route, schemas: &mut Schemas) -> Value {
         },
     });
     if let Some(request) = route.request {
-        operation["requestBody"] = json!({"required": true, "content": content(request(&mut schemas.requests))});
+        operation["requestBody"] =
+            json!({"required": route.requires_body, "content": content(request(&mut schemas.requests))});
     }
     operation
 }

@@ -21,7 +21,7 @@ use crate::api::access::me::Profile;
 use crate::api::access::permissions::{BucketAccess, KeyPermission};
 use crate::api::access::policies::{GroupChange, GroupReport, NewPolicy, PolicyReport};
 use crate::api::buckets::search::{SearchRequest, SearchResults};
-use crate::api::operations::backups::{Backup, CompleteRun, MaintenanceResult};
+use crate::api::operations::backups::{BackupReport, CompleteRun, MaintenanceResult, NewRun};
 use crate::api::operations::clock::ConfirmedDate;
 use crate::api::operations::cluster_secret::{
     ClusterSecretReport, ExportedSecret, PreviewRotation, RotateSecret, RotationPreview,
@@ -43,7 +43,8 @@ use crate::{
     TokenSummary, VersioningReport,
 };
 use crate::{
-    BucketConfiguration, DeleteItems, DeletedItems, KeyDetails, ListedBucket, NewRedundancy, RedundancyPreview,
+    BucketConfiguration, DeleteItems, DeletedItems, Endpoints, KeyDetails, KeyRename, ListedBucket, NewRedundancy,
+    RedundancyPreview,
 };
 
 type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
@@ -54,6 +55,7 @@ pub(super) struct Route {
     pub(super) summary: &'static str,
     /// `None` if the route ignores the request body.
     pub(super) request: Option<SchemaFn>,
+    pub(super) requires_body: bool,
     pub(super) response: SchemaFn,
 }
 
@@ -111,6 +113,7 @@ fn access() -> Vec<Route> {
         delete::<()>("/v1/keys/{key}", "Delete an access key that owns no bucket"),
         post::<KeySecret>("/v1/keys/{key}/secret", "Rotate the secret of an access key"),
         post::<KeySummary>("/v1/keys/{key}/rights", "Change the permissions of a key").body::<NewKeyRights>(),
+        post::<KeySummary>("/v1/keys/{key}/name", "Rename an access key; only on the admin socket").body::<KeyRename>(),
         post::<KeySummary>("/v1/keys/{key}/end", "Set the expiry of an access key").body::<NewKeyEnd>(),
         post::<KeySummary>(
             "/v1/keys/{key}/detach",
@@ -287,6 +290,10 @@ fn cluster() -> Vec<Route> {
             "/v1/lost",
             "List objects that have lost blocks, corrupt data without an intact copy, and the losses of forced layouts",
         ),
+        get::<Endpoints>(
+            "/v1/endpoints",
+            "Get the S3 and K2V addresses for clients on the machine of this node",
+        ),
         get::<Vec<NodeListeners>>("/v1/listeners", "List the last known listen addresses of the nodes"),
         get::<Vec<NodeStatus>>("/v1/nodes", "List known nodes, with or without a role"),
         post::<NewNode>("/v1/nodes", "Connect to a node at an address").body::<NewNode>(),
@@ -340,9 +347,11 @@ fn cluster() -> Vec<Route> {
             "/v1/layout/join",
             "Confirm this node's join, and apply its layout if possible",
         ),
-        get::<Vec<Backup>>("/v1/backups", "List the recorded backups"),
-        post::<Backup>("/v1/backups/{backup}/start", "Record the start of a run of a backup"),
-        post::<Backup>("/v1/backups/{backup}/complete", "Record a complete run of a backup").body::<CompleteRun>(),
+        get::<Vec<BackupReport>>("/v1/backups", "List the recorded backups"),
+        post::<BackupReport>("/v1/backups/{backup}/start", "Record the start of a run of a backup")
+            .optional_body::<NewRun>(),
+        post::<BackupReport>("/v1/backups/{backup}/complete", "Record a complete run of a backup")
+            .body::<CompleteRun>(),
         post::<()>(
             "/v1/backups/{backup}/maintenance",
             "Record the result of a command on a repository",
@@ -425,8 +434,14 @@ impl Route {
             path,
             summary,
             request: None,
+            requires_body: true,
             response: SchemaGenerator::subschema_for::<Response>,
         }
+    }
+
+    fn optional_body<Request: JsonSchema>(mut self) -> Route {
+        self.requires_body = false;
+        self.body::<Request>()
     }
 
     fn body<Request: JsonSchema>(mut self) -> Route {

@@ -1,4 +1,4 @@
-//! `/v1/backups`: the records of scheduled runs of `trellis mirror`, from which the age of each backup follows.
+//! `/v1/backups`: the records of scheduled runs of `trellis backup` and `trellis mirror`, which give each backup's age.
 //!
 //! The records are stored in the cluster, so every node reports them, wherever the command runs. A `trellis backup`
 //! command that has failed is recorded as a backup that has never completed, with a name such as `NAME.prune`, which the
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use trellis_s3api::error::StoreError;
 use trellis_spec::row::Blob;
 
-use crate::api::to_json;
+use crate::api::{parse_body, to_json};
 use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
 
@@ -18,10 +18,12 @@ const ENTRY_KIND: &str = "backup";
 const NAME_MAX_BYTES: usize = 64;
 /// Each backup is a label of a metric.
 const BACKUPS_MAX: usize = 256;
+/// The age that a daily backup reaches only after two failed runs. `deploy/monitoring/alerts.yaml` has the same default.
+const DEFAULT_MAX_AGE_S: u64 = 60 * 3600;
 
 /// The runs of one backup. All times are in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BackupRuns"))]
 pub struct Backup {
     /// The name of the backup.
     pub name: String,
@@ -31,6 +33,48 @@ pub struct Backup {
     pub last_started_ms: u64,
     /// The start of the latest complete run, which copied everything written before it. Null if no run has completed.
     pub complete_as_of_ms: Option<u64>,
+}
+
+/// The runs of one backup, and the limit on its age. All times are in milliseconds since the Unix epoch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Backup"))]
+pub struct BackupReport {
+    #[serde(flatten)]
+    pub runs: Backup,
+    /// The age in seconds at which the backup is reported as old. The latest run has set it.
+    // Nodes of 0.4.0 and earlier ignore this field, and drop it when they record a run.
+    #[serde(default = "default_max_age_s")]
+    pub max_age_s: u64,
+}
+
+fn default_max_age_s() -> u64 {
+    DEFAULT_MAX_AGE_S
+}
+
+/// A report that a run has started.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct NewRun {
+    /// The age in seconds at which the backup is reported as old, from one hour to ten years. The default is 60 hours.
+    pub max_age_s: Option<u64>,
+}
+
+impl NewRun {
+    /// Validates a value of `max_age_s`.
+    pub fn check_max_age(max_age_s: u64) -> Result<u64, String> {
+        match (3600..=3650 * 86_400).contains(&max_age_s) {
+            true => Ok(max_age_s),
+            false => Err("the maximum age of a backup must be between one hour and ten years".to_owned()),
+        }
+    }
+
+    /// Clients may send no body, or `null`.
+    fn parse(body: &[u8]) -> Result<NewRun, AdminError> {
+        match body.trim_ascii_start().starts_with(b"{") {
+            true => parse_body(body),
+            false => Ok(NewRun::default()),
+        }
+    }
 }
 
 /// A report that a run has copied everything.
@@ -101,41 +145,45 @@ pub fn check_backup_name(name: &str) -> Result<String, String> {
     }
 }
 
-pub(crate) async fn list(context: &AdminContext) -> Result<Vec<Backup>, StoreError> {
+pub(crate) async fn list(context: &AdminContext) -> Result<Vec<BackupReport>, StoreError> {
     let entries = context.store().entries(ENTRY_KIND).await?;
     let backups = entries.iter().filter_map(|(_, text)| serde_json::from_slice(text).ok());
     Ok(backups.collect())
 }
 
-pub(crate) async fn start(context: &AdminContext, name: &str) -> Result<Backup, AdminError> {
-    check_backup_name(name).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
+pub(crate) async fn start(context: &AdminContext, name: &str, body: &[u8]) -> Result<BackupReport, AdminError> {
+    let invalid = |message| admin_error(StatusCode::BAD_REQUEST, message);
+    check_backup_name(name).map_err(invalid)?;
+    let max_age_s = NewRun::parse(body)?.max_age_s.unwrap_or(DEFAULT_MAX_AGE_S);
+    NewRun::check_max_age(max_age_s).map_err(invalid)?;
     let backups = list(context).await?;
-    if backups.len() >= BACKUPS_MAX && backups.iter().all(|backup| backup.name != name) {
+    if backups.len() >= BACKUPS_MAX && backups.iter().all(|backup| backup.runs.name != name) {
         let message = format!("{BACKUPS_MAX} backups are recorded; remove one with `trellis backup forget`");
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
-    record_start(context, name).await
+    record_start(context, name, max_age_s).await
 }
 
-async fn record_start(context: &AdminContext, name: &str) -> Result<Backup, AdminError> {
+async fn record_start(context: &AdminContext, name: &str, max_age_s: u64) -> Result<BackupReport, AdminError> {
     let now_ms = context.now_ms();
-    let record_start = |previous: Option<Backup>| {
-        Ok(Backup {
+    let record_start = |previous: Option<BackupReport>| {
+        let previous = previous.map(|backup| backup.runs);
+        let runs = Backup {
             name: name.to_owned(),
-            first_started_ms: previous.as_ref().map_or(now_ms, |backup| backup.first_started_ms),
+            first_started_ms: previous.as_ref().map_or(now_ms, |runs| runs.first_started_ms),
             last_started_ms: now_ms,
-            complete_as_of_ms: previous.and_then(|backup| backup.complete_as_of_ms),
-        })
+            complete_as_of_ms: previous.and_then(|runs| runs.complete_as_of_ms),
+        };
+        Ok(BackupReport { runs, max_age_s })
     };
     update(context, name, record_start).await
 }
 
-pub(crate) async fn complete(context: &AdminContext, name: &str, run: CompleteRun) -> Result<Backup, AdminError> {
-    let record_completion = |previous: Option<Backup>| {
-        Ok(Backup {
-            complete_as_of_ms: Some(run.started_ms),
-            ..previous.ok_or_else(|| not_found_error(name))?
-        })
+pub(crate) async fn complete(context: &AdminContext, name: &str, run: CompleteRun) -> Result<BackupReport, AdminError> {
+    let record_completion = |previous: Option<BackupReport>| {
+        let mut backup = previous.ok_or_else(|| not_found_error(name))?;
+        backup.runs.complete_as_of_ms = Some(run.started_ms);
+        Ok(backup)
     };
     let backup = update(context, name, record_completion).await?;
     remove(context, &MaintenanceTask::Create.record_name(name)).await?;
@@ -149,7 +197,7 @@ pub(crate) async fn maintain(context: &AdminContext, name: &str, result: Mainten
     let record_name = result.task.record_name(name);
     match result.succeeded {
         true => remove(context, &record_name).await.map(drop),
-        false => record_start(context, &record_name).await.map(drop),
+        false => record_start(context, &record_name, DEFAULT_MAX_AGE_S).await.map(drop),
     }
 }
 
@@ -175,8 +223,8 @@ async fn remove(context: &AdminContext, name: &str) -> Result<bool, AdminError> 
 async fn update(
     context: &AdminContext,
     name: &str,
-    change: impl FnOnce(Option<Backup>) -> Result<Backup, AdminError>,
-) -> Result<Backup, AdminError> {
+    change: impl FnOnce(Option<BackupReport>) -> Result<BackupReport, AdminError>,
+) -> Result<BackupReport, AdminError> {
     let store = context.store();
     let entry = store.entry(ENTRY_KIND, name).await?;
     let backup = change(
@@ -202,6 +250,20 @@ fn conflict_error() -> AdminError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn records_and_requests_of_earlier_releases_have_the_default_limit() {
+        let released = r#"{"name":"a","first_started_ms":1,"last_started_ms":2,"complete_as_of_ms":null}"#;
+        let backup: BackupReport = serde_json::from_str(released).unwrap();
+        assert_eq!(backup.max_age_s, 60 * 3600);
+        assert_eq!(
+            serde_json::from_slice::<Backup>(&to_json(&backup)).unwrap(),
+            backup.runs
+        );
+        let limit = |body: &str| NewRun::parse(body.as_bytes()).unwrap().max_age_s;
+        assert_eq!(["", "null", "{}"].map(limit), [None; 3]);
+        assert_eq!(limit(r#"{"max_age_s": 7200}"#), Some(7200));
+    }
 
     #[test]
     fn age_is_reset_only_by_a_complete_run() {

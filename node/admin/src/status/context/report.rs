@@ -18,7 +18,7 @@ use trellis_storage::Inodes;
 
 use super::serving::missing_system_replicas;
 use super::{AdminContext, health_status, member, unavailable_among};
-use crate::api::operations::backups::{self, Backup};
+use crate::api::operations::backups::{self, BackupReport};
 use crate::layout::{avoidable_zone_risk, too_few_replicas};
 use crate::status::health::Quorums;
 use crate::status::local::exclusion::Exclusion;
@@ -146,7 +146,7 @@ impl AdminContext {
             *self.inner.backups.lock() = Some(backups);
         }
         let backups = self.inner.backups.lock();
-        let problem = |backup: &Backup| protection::backup_problem(backup, self.now_ms());
+        let problem = |backup: &BackupReport| protection::backup_problem(backup, self.now_ms());
         backups.iter().flatten().filter_map(problem).collect()
     }
 

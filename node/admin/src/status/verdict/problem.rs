@@ -148,7 +148,7 @@ codes! {
     CapacityExceeded = "capacity-exceeded", Warning, Warning, Cluster;
     /// No run of a recorded backup has completed within 24 hours of the first one.
     BackupFailing = "backup-failing", Warning, Warning, Cluster;
-    /// The last complete run of a recorded backup started more than 60 hours ago.
+    /// The last complete run of a recorded backup is older than its maximum age, by default 60 hours.
     BackupOld = "backup-old", Warning, Warning, Cluster;
     /// Deliveries to a destination of notifications keep failing.
     NotificationFailing = "notification-failing", Warning, Warning, Cluster;

@@ -8,15 +8,13 @@ use trellis_spec::layout::Knowledge;
 
 use super::problem::{Problem, ProblemCode};
 use super::replicas::UNREADABLE_OBJECTS;
-use crate::Backup;
+use crate::BackupReport;
 use crate::layout::Tolerance;
 use crate::status::Status;
 use crate::status::peers::votes::Votes;
 use crate::status::redundancy::completeness::Completeness;
 
-/// The age that a daily backup reaches only after two failed runs. `deploy/monitoring/alerts.yaml` has the same limits.
-const BACKUP_AGE_MAX_HOURS: u64 = 60;
-/// The time allowed for the first complete run of a backup.
+/// The time allowed for the first complete run of a backup. `deploy/monitoring/alerts.yaml` has the same limit.
 const FIRST_BACKUP_MAX_HOURS: u64 = 24;
 
 /// A description of the cluster's protection. It does not affect the verdict.
@@ -76,7 +74,8 @@ pub(super) fn notes(status: &Status, has_no_backup: bool) -> Vec<String> {
         .collect()
 }
 
-pub(crate) fn backup_problem(backup: &Backup, now_ms: u64) -> Option<Problem> {
+pub(crate) fn backup_problem(report: &BackupReport, now_ms: u64) -> Option<Problem> {
+    let backup = &report.runs;
     if let Some((name, task)) = backup.failed_task() {
         let noun = if task == "create" { "run" } else { task };
         let summary = format!("the last {noun} of backup {name} failed");
@@ -91,14 +90,15 @@ pub(crate) fn backup_problem(backup: &Backup, now_ms: u64) -> Option<Problem> {
             ProblemCode::BackupFailing,
             format!("no run of backup {name} has completed in {hours} hours"),
         ),
-        Some(_) if hours >= BACKUP_AGE_MAX_HOURS => (
+        Some(_) if backup.age_s(now_ms) >= report.max_age_s => (
             ProblemCode::BackupOld,
             format!("the last complete run of backup {name} started {hours} hours ago"),
         ),
         None | Some(_) => return None,
     };
     let action = format!(
-        "check its schedule and the report of its last run; if it is retired, run `trellis backup forget {name}`"
+        "check its schedule and the report of its last run; if it is not daily, give it --max-age; if it is retired, run \
+         `trellis backup forget {name}`"
     );
     Some(Problem::new(code, summary, action).about(name))
 }

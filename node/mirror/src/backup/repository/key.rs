@@ -23,7 +23,7 @@ const OVERHEAD_BYTES: usize = NONCE_LEN + 16;
 pub(super) const STORED_CHUNK_BYTES: usize = CHUNK_BYTES + OVERHEAD_BYTES;
 
 /// The key of a repository.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Key(pub(super) [u8; 32]);
 
 /// The size of a file with this much plaintext.

@@ -11,6 +11,8 @@ pub(super) const PACKS: &str = "packs";
 pub(super) const CATALOGUE: &str = "catalogue";
 /// Has a file for each pack or segment that new snapshots should not reuse. It is empty unless damage is the reason.
 pub(super) const RETIRED: &str = "retired";
+/// The names at the top of a repository.
+pub const TOP_NAMES: [&str; 5] = [HEADER, RECORDS, PACKS, CATALOGUE, RETIRED];
 /// The suffix of a file in a directory until it is complete.
 pub(super) const TEMPORARY: &str = ".tmp";
 /// exFAT searches a directory linearly.

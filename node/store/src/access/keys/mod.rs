@@ -294,6 +294,11 @@ impl AccessKeys {
         Ok((summary, if is_role { Secret(String::new()) } else { secret }))
     }
 
+    pub(crate) async fn rename_key(&self, id: &str, name: String) -> Result<KeySummary, KeyError> {
+        let change = |row: &mut KeyRow| row.key.name = name;
+        self.change_key(id, change, KeyError::Store).await
+    }
+
     /// Sets whether an access key may create buckets.
     pub(crate) async fn set_creates_buckets(&self, id: &str, creates_buckets: bool) -> Result<KeySummary, KeyError> {
         let change = |row: &mut KeyRow| row.key.rights = stored_rights(creates_buckets);

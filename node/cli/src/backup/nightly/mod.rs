@@ -1,0 +1,172 @@
+//! `trellis backup init --nightly`.
+//!
+//! The checks precede the changes as far as possible, and each change is skipped if an earlier run has made it. The schedule
+//! comes last, so it never starts with an incomplete setup.
+
+mod cron;
+mod directory;
+mod profiles;
+mod timer;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use trellis_env::{Env, secret_file};
+use trellis_mirror::Options;
+use trellis_mirror::backup::{Address, Destination, InitReport, Key, Repository};
+
+use super::init::summary;
+use super::local::{self, FILES};
+use super::private_file::{self, PrivateFile};
+use crate::CliResult;
+use crate::joining::service::{User, resolve};
+use crate::mirror::Failure;
+use crate::terminal::admin::AdminArgs;
+use crate::terminal::confirm::confirmed;
+use crate::terminal::output::{counted, quoted};
+use profiles::Profiles;
+use timer::Timer;
+
+/// The profile of the cluster, and the options of a prune, as in `deploy/trellis-snapshot.service`.
+const SOURCE: &str = "cluster";
+const PRUNE_OPTIONS: &str = "--keep-daily 30 --keep-monthly 12";
+
+/// The result of the setup. It contains no secret.
+#[derive(Serialize)]
+pub(super) struct Report {
+    #[serde(flatten)]
+    init: InitReport,
+    key_file: PathBuf,
+    /// The ID of the access key in the profile of the cluster.
+    access_key: String,
+    /// The line for a crontab; `None` if the timer is enabled.
+    cron: Option<String>,
+    /// A description of each step.
+    steps: Vec<String>,
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for step in &self.steps {
+            writeln!(f, "{step}")?;
+        }
+        if let Some(line) = &self.cron {
+            writeln!(f, "\n{line}\n")?;
+        }
+        for note in &self.init.notes {
+            writeln!(f, "Note: {note}")?;
+        }
+        write!(
+            f,
+            "Keep a copy of {} away from this machine: nothing can be restored without it.",
+            quoted(&self.key_file)
+        )
+    }
+}
+
+/// Sets up the backup. `given_key` is the value of `--key-file`, and `is_confirmed` that of `--yes`.
+pub(super) async fn set_up(address: &Address, given_key: Option<&Path>, is_confirmed: bool) -> Result<Report, Failure> {
+    let endpoints = local::endpoints(&mut local::connect().await?).await?;
+    let data_dir = AdminArgs::default().data_dir()?;
+    let user = User::owner_of(&data_dir.metadata()?);
+    let address = &match address {
+        Address::Directory(path) => Address::Directory(directory::check(path, user)?),
+        Address::Bucket { .. } => address.clone(),
+    };
+    if address.to_string().contains(char::is_control) {
+        return Err("a schedule cannot name a repository with a control character; choose another name".into());
+    }
+    let timer = Timer::find(address, user)?;
+    let profiles = Profiles::read(address).await?;
+    let key_file = FILES.key_file();
+    let installed_key = PrivateFile::open(&key_file)?;
+    let source_key = select_key(given_key, &key_file, installed_key.is_some())?;
+
+    let destination = Destination::new(&Env::real(), address, profiles.provider.as_ref(), Options::default())?;
+    let mut init = Repository::init(destination.clone(), source_key).await?;
+    let is_scheduled = match &timer {
+        Some(timer) => timer.is_scheduled,
+        // A crontab cannot be inspected, but an earlier run has printed its line.
+        None => installed_key.is_some() && profiles.has_source(),
+    };
+    let repository = Repository::open(destination, Key::read(source_key)?).await?;
+    let has_snapshots = check_snapshots(&repository, is_scheduled || is_confirmed).await?;
+
+    let mut steps = vec![summary(address, &init, &key_file)];
+    if let Address::Directory(path) = address {
+        directory::give_to(path, user)?;
+        init.notes.extend(directory::same_disk_note(path, &data_dir));
+    }
+    match PrivateFile::open(&key_file)? {
+        Some(file) => file.give_to(user)?,
+        None => private_file::create(&key_file, &(secret_file::read_provided(source_key)? + "\n"), user)?,
+    }
+    let access_key = profiles.write(&endpoints, user, &mut steps, &mut init.notes).await?;
+    let cron = match &timer {
+        Some(timer) => {
+            // Without snapshots, the first run has nothing to prune.
+            timer.enable(!has_snapshots, &mut steps)?;
+            None
+        }
+        None => Some(cron::line(address, &mut steps)?),
+    };
+    Ok(Report {
+        init,
+        key_file,
+        access_key,
+        cron,
+        steps,
+    })
+}
+
+/// The file that has or gets the repository's key. The schedule uses `installed`, which is never replaced.
+fn select_key<'p>(given: Option<&'p Path>, installed: &'p Path, is_installed: bool) -> Result<&'p Path, Failure> {
+    let Some(given) = given else { return Ok(installed) };
+    if resolve(&std::path::absolute(given)?) == resolve(installed) {
+        return Ok(installed);
+    }
+    if is_installed && Key::read(given)? != Key::read(installed)? {
+        return Err(format!(
+            "{} has another key than {}, and is not replaced, because a repository may depend on it; omit --key-file, or move \
+             that file away",
+            quoted(installed),
+            quoted(given)
+        )
+        .into());
+    }
+    Ok(given)
+}
+
+/// Fails unless the schedule can add to the existing snapshots, and may prune them. Returns whether there are any.
+async fn check_snapshots(repository: &Repository, may_prune: bool) -> Result<bool, Failure> {
+    let list = repository.snapshots().await?;
+    if let Some(newest) = list.snapshots.last().filter(|newest| newest.source != SOURCE) {
+        return Err(format!(
+            "the repository holds snapshots of {}, but a nightly backup has the source {SOURCE}; choose another repository",
+            newest.source
+        )
+        .into());
+    }
+    let count = (list.snapshots.len() + list.unreadable.len()) as u64;
+    if count > 0 && !may_prune {
+        confirm_prunes(count)?;
+    }
+    Ok(count > 0)
+}
+
+fn confirm_prunes(count: u64) -> CliResult {
+    let snapshots = counted(count, "snapshot", "snapshots");
+    let question = format!(
+        "The repository has {snapshots}. The nightly backup prunes it, by default with {PRUNE_OPTIONS}, so first restore \
+         what you need. Schedule the backup?"
+    );
+    if confirmed(&question)? {
+        return Ok(());
+    }
+    Err(format!(
+        "no backup was scheduled, because it would prune the repository, which has {snapshots}; confirm that in a terminal, \
+         or add --yes"
+    )
+    .into())
+}

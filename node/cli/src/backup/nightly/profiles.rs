@@ -1,0 +1,126 @@
+//! The profiles in the node's `backup.conf`.
+
+use trellis_admin::{Client, Endpoints, KeySecret};
+use trellis_mirror::Profile;
+use trellis_mirror::backup::Address;
+
+use super::SOURCE;
+use crate::backup::keys;
+use crate::backup::local::{self, FILES};
+use crate::backup::private_file::{self, PrivateFile};
+use crate::joining::service::User;
+use crate::mirror::Failure;
+use crate::terminal::output::quoted;
+
+/// The file, and the profiles that the schedule needs. Profiles are only ever appended to it.
+pub(super) struct Profiles {
+    file: Option<PrivateFile>,
+    /// The profile of the cluster, if the file has it.
+    source: Option<Profile>,
+    /// The profile of a repository in a bucket.
+    pub(super) provider: Option<Profile>,
+    /// Whether that profile is from the files of the AWS CLI, which the schedule does not read.
+    needs_provider: bool,
+}
+
+impl Profiles {
+    /// Reads the file, and fails if it has a profile for the cluster that does not work.
+    pub(super) async fn read(address: &Address) -> Result<Profiles, Failure> {
+        let path = FILES.profiles();
+        let file = PrivateFile::open(&path)?;
+        let parse = |name: &str| Profile::parse(name, file.as_ref().map_or("", |file| file.text.as_str()), &path);
+        let source = parse(SOURCE)?;
+        if let Some(source) = &source
+            && !keys::is_usable(&mut local::connect().await?, &source.access_key, source.secret()).await?
+        {
+            return Err(format!(
+                "the profile {SOURCE} in {} has the access key {}, which this cluster does not accept with that secret; correct \
+                 the profile, or remove it to get a new key",
+                quoted(&path),
+                source.access_key
+            )
+            .into());
+        }
+        let (provider, needs_provider) = match address.profile() {
+            None => (None, false),
+            Some(SOURCE) => {
+                return Err(format!("the profile {SOURCE} is the source; give the provider another name").into());
+            }
+            Some(name) => match parse(name)? {
+                Some(provider) => (Some(provider), false),
+                None => (Some(Profile::load(name)?), true),
+            },
+        };
+        Ok(Profiles {
+            file,
+            source,
+            provider,
+            needs_provider,
+        })
+    }
+
+    pub(super) fn has_source(&self) -> bool {
+        self.source.is_some()
+    }
+
+    /// Adds the missing profiles, and gives the file to `user`. Returns the ID of the cluster's key.
+    pub(super) async fn write(
+        &self,
+        endpoints: &Endpoints,
+        user: User,
+        steps: &mut Vec<String>,
+        notes: &mut Vec<String>,
+    ) -> Result<String, Failure> {
+        let path = quoted(&FILES.profiles());
+        let mut sections = Vec::new();
+        if let Some(provider) = self.provider.as_ref().filter(|_| self.needs_provider) {
+            sections.push(provider.to_section());
+            steps.push(format!("Copied the profile {} to {path}.", provider.name));
+        }
+        if let Some(source) = &self.source {
+            self.append(&sections, user)?;
+            steps.push(format!("The profile {SOURCE} in {path} keeps its access key."));
+            if let Some(url) = endpoints.k2v.as_ref().filter(|_| !source.has_k2v()) {
+                notes.push(format!(
+                    "To back up K2V items, add `k2v_endpoint_url = {url}` to that profile."
+                ));
+            }
+            return Ok(source.access_key.clone());
+        }
+        // A key that merely has the right name could be anyone's, and must not get access to all buckets.
+        let mut node = local::connect().await?;
+        let key = keys::create(&mut node, "backup").await?;
+        if let Err(error) = self.add_source(&mut node, &key, endpoints, sections, user).await {
+            // No file has its secret, so the key is of no use.
+            let _ = node.delete(&format!("/v1/keys/{}", key.id)).await;
+            return Err(error);
+        }
+        steps.push(format!(
+            "Created the read-only access key {}, and the profile {SOURCE} in {path}.",
+            key.name
+        ));
+        Ok(key.id)
+    }
+
+    async fn add_source(
+        &self,
+        node: &mut Client,
+        key: &KeySecret,
+        endpoints: &Endpoints,
+        mut sections: Vec<String>,
+        user: User,
+    ) -> Result<(), Failure> {
+        keys::allow(node, &key.id, "read-all", &["s3:Get*", "s3:List*"]).await?;
+        sections.push(local::profile(SOURCE, endpoints, &key.id, &key.secret)?.to_section());
+        Ok(self.append(&sections, user)?)
+    }
+
+    fn append(&self, sections: &[String], user: User) -> Result<(), String> {
+        let addition = sections.join("\n");
+        match &self.file {
+            Some(file) if sections.is_empty() => file.give_to(user),
+            Some(file) => private_file::replace(&FILES.profiles(), &format!("{}\n{addition}", file.text), user),
+            None => private_file::create(&FILES.profiles(), &addition, user),
+        }
+    }
+}

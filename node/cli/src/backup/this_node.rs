@@ -1,0 +1,72 @@
+//! The steps that a restore takes only if its target is the node on this machine.
+
+use serde_json::Value;
+use trellis_admin::{BucketSummary, ListedBucket, NewBucket, Status};
+use trellis_mirror::backup::{Backup, Journal, Mark, Restore};
+use trellis_store::KeySummary;
+
+use super::{is_temporary_key, keys, local};
+use crate::CliResult;
+use crate::terminal::confirm::confirmed;
+use crate::terminal::output::{note, short_id};
+
+/// Names the node. Unless `is_confirmed`, asks before a restore into a cluster that is not known to be empty.
+pub(super) async fn confirm(is_confirmed: bool, overwrites: bool) -> CliResult {
+    let mut node = local::connect().await?;
+    let status: Status = node.get("/v1/status/brief").await?;
+    let this_node = status.nodes.iter().find(|node| node.id == status.id);
+    let zone = this_node.filter(|node| !node.zone.is_empty());
+    let zone = zone.map(|node| format!(" in zone {}", node.zone)).unwrap_or_default();
+    note(format!(
+        "The target is this node, {}{zone}, with its data in {}.",
+        short_id(&status.id),
+        status.data_folder
+    ));
+    if is_confirmed {
+        return Ok(());
+    }
+    let buckets: Vec<ListedBucket> = node.get("/v1/buckets").await?;
+    let is_empty = |bucket: &ListedBucket| {
+        keys::is_empty(&bucket.summary) && bucket.counts.is_some_and(|counts| counts.items == 0)
+    };
+    let question = match overwrites {
+        true => "Its cluster has objects. Restore into it, and replace those that have changed?",
+        false => "Its cluster has objects. Restore the missing ones into it?",
+    };
+    if buckets.iter().all(is_empty) || confirmed(question)? {
+        return Ok(());
+    }
+    Err("nothing was restored, because the cluster has objects; confirm the restore in a terminal, or add --yes".into())
+}
+
+/// Creates the buckets that the cluster is missing, because they would otherwise belong to the temporary key.
+pub(super) async fn create_buckets(backup: &Backup, restore: &Restore, journal: &Journal) -> CliResult {
+    let mut node = local::connect().await?;
+    let existing: Vec<BucketSummary> = node.get("/v1/buckets").await?;
+    let owners: Vec<KeySummary> = node.get("/v1/keys").await?;
+    for bucket in restore.recorded_buckets() {
+        let name = bucket.name;
+        if (existing.iter()).any(|other| other.name == name || other.aliases.contains(&name)) {
+            continue;
+        }
+        // Only the ID counts, because any other key can have the owner's name.
+        let can_own =
+            |id: &String| !is_temporary_key(id) && owners.iter().any(|key| key.id == *id && key.parent.is_none());
+        let owner = match bucket.owner.filter(can_own) {
+            Some(owner) => owner,
+            None => keys::create_owner(&mut node, &name, backup).await?,
+        };
+        journal.insert(Mark::Created(&name));
+        let request = NewBucket {
+            name,
+            owner,
+            content_addressed: bucket.content_addressing.is_some(),
+            allow_delete: bucket
+                .content_addressing
+                .is_some_and(|addressing| addressing.allow_delete),
+        };
+        let created: Result<Value, _> = node.post("/v1/buckets", &request).await;
+        created.map_err(|error| format!("cannot create the bucket {}: {error}", request.name))?;
+    }
+    Ok(())
+}
