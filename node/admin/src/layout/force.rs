@@ -275,8 +275,8 @@ fn unsynced_warning(context: &AdminContext, forced: &Forced) -> Option<String> {
     let unrecoverable = UnrecoverableBlocks::of(&snapshot.peer.knowledge, forced);
     // Those that only the witness survives have a separate warning.
     let unsynced = &unsynced_partitions(&snapshot, forced, false) - &unrecoverable.only_witness;
-    let warning = "OBJECTS ARE LOST: the surviving nodes had not finished copying their data. Keep the disks of the lost \
-                   nodes: `trellis repair import-blocks` can restore blocks from their files.";
+    let warning = "OBJECTS ARE LOST: the surviving owners had not finished copying their data. Keep the disks of all \
+                   other nodes: `trellis repair import-blocks` can restore blocks from their files.";
     (!unsynced.is_empty()).then(|| warning.to_owned())
 }
 
@@ -293,8 +293,8 @@ async fn former_owners_warning(context: &AdminContext, forced: &Forced) -> Optio
     let names = Vec::from_iter(former.into_iter().filter_map(member).map(NodeName::of));
     (!names.is_empty()).then(|| {
         format!(
-            "The forced layout does not use the data of these former owners, which may still have affected objects: {}. \
-             Keep their directories. They can restore missing blocks, but not lost metadata \
+            "The forced layout does not copy from these former owners, which may still have affected objects: {}. \
+             Keep their directories. While they are running, they supply missing blocks, but no lost metadata \
              (docs/reference/failures.md).",
             join_short_ids(&names)
         )

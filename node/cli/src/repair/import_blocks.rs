@@ -91,6 +91,11 @@ impl ImportBlocks {
                      a forced layout, `trellis repair reconcile`.",
                 );
             }
+            if summary.not_needed > 0 {
+                note(
+                    "Blocks whose metadata is lost count as not needed. Keep these disks while any object is missing.",
+                );
+            }
             if summary.unrecoverable > 0 {
                 let advice = "repeat the command with the disks of more nodes, including removed ones";
                 return Err(format!("some blocks have too few intact fragments; {advice}").into());

@@ -27,7 +27,8 @@ const INCOMPLETE: &str =
 #[command(after_help = "\
 Examples:
   trellis repair lost --data /var/lib/trellis
-  trellis repair lost --json | jq -r '.objects[] | [.bucket, .key] | @tsv'")]
+  trellis repair lost --json | jq -r '.objects[] | [.bucket, .key] | @tsv'
+  trellis repair lost --json | jq -r '.versions[] | [.bucket, .key, .version_id] | @tsv'")]
 pub(crate) struct LostList {
     #[command(flatten)]
     admin: AdminArgs,
@@ -130,13 +131,13 @@ fn format_lost(report: &VersionedLossReport) -> String {
          its upload ID."
             .to_owned(),
     );
-    if !report.versions.is_empty() {
-        lines.push(
-            "If versions are listed, only those are affected. Delete them by their IDs (`aws s3api delete-object \
-             --version-id`), and do not overwrite or delete a key whose current version is not listed."
-                .to_owned(),
-        );
-    }
+    // A node of 0.4.0 or earlier lists no versions, so this advice does not depend on them.
+    lines.push(
+        "In a versioned bucket, the other versions of a key can be intact: do not overwrite or delete a key whose current \
+         version is readable. Uploading an unencrypted version's content again, under any key, repairs it even if it is \
+         locked. Otherwise, check that it is still unreadable, and delete it (`aws s3api delete-object --version-id`)."
+            .to_owned(),
+    );
     lines.join("\n")
 }
 
@@ -269,6 +270,6 @@ mod tests {
         let listed =
             "object \"cat\" in bucket \"photos\"\n  version 0123 (noncurrent)\nobject \"dog\" in bucket \"photos\"\n\n";
         assert!(text.starts_with(listed), "{text}");
-        assert!(text.contains("do not overwrite or delete a key whose current version is not listed"));
+        assert!(text.contains("do not overwrite or delete a key whose current version is readable"));
     }
 }

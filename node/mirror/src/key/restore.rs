@@ -40,7 +40,8 @@ impl KeyJob<'_> {
         let job = self.job;
         if !is_current {
             let detail = format!(
-                "the noncurrent version {} is unreadable, and S3 cannot replace it; delete that version",
+                "the noncurrent version {} is unreadable, and S3 cannot replace it; upload its content again \
+                 under any key, and delete that version only if it stays unreadable",
                 lost.entry.version
             );
             self.lose(Loss::OlderVersions, detail);

@@ -89,10 +89,9 @@ impl NoRole {
                  handed over all its data, stop it and delete its directories. Keep them while any data is lost, \
                  because they may be needed to restore it. To add it again, run: {assign}"
             ),
-            // The node must be stopped, because its garbage collector would delete the blocks whose rows were lost.
             NoRole::Kept => {
-                "is no longer in the layout, but may hold data that was lost when a layout was forced: stop it and \
-                 keep its directories; see docs/operate/disaster-recovery.md"
+                "is no longer in the layout, but may hold data that was lost when a layout was forced: keep its \
+                 directories, and keep it running while the other nodes are missing blocks; see docs/operate/disaster-recovery.md"
                     .to_owned()
             }
             NoRole::Lost => {
