@@ -18,6 +18,7 @@ mod queue;
 pub mod rate_limit;
 mod removal;
 mod sweep;
+mod undecided;
 mod unused_parts;
 mod verdict;
 
@@ -41,6 +42,7 @@ use crate::inventory::reclaimable::ReclaimableBlocks;
 use crate::inventory::workers::Worker;
 use rate_limit::Speed;
 use sweep::Sweep;
+use undecided::Undecided;
 pub use verdict::{deleted_with_bucket, is_dead};
 
 /// The number of rows in one page of a scan.
@@ -107,6 +109,7 @@ struct State {
     dead_since: BTreeMap<VersionId, Duration>,
     /// The monotonic time at which each candidate with a deadline far in the future was found replaced.
     replaced_since: BTreeMap<VersionId, Duration>,
+    undecided: Undecided,
 }
 
 impl Collector {
@@ -212,12 +215,15 @@ impl Collector {
             self.walk_marks().await?;
         }
         self.reclaimable = ReclaimableBlocks::default();
+        self.state.lock().undecided.start_round(|| self.coordinator.attempt());
         let results = [
             self.continue_sweep(sweep_time).await,
             self.admit_candidates().await,
             self.walk_candidates().await,
             self.walk_marks().await,
         ];
+        let now = self.coordinator.env.clock.monotonic();
+        self.state.lock().undecided.end_round(now);
         self.evict_unreadable();
         self.publish_reclaimable().await;
         results.into_iter().collect()

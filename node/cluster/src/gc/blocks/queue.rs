@@ -56,7 +56,7 @@ impl Candidate {
     }
 }
 
-/// Why a candidate stays in the queue. The default is a retry in the next round.
+/// Why a candidate stays in the queue. The default is a [retry](super::undecided) of a failed check.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Wait {
     pub reason: WaitReason,
@@ -104,6 +104,7 @@ impl Collector {
                     is_dropped: is_dropped || queued().is_some_and(|queued| queued.is_dropped),
                     ..Candidate::default()
                 };
+                self.state.lock().undecided.remove(version);
                 batch.push((key, Change::Put(candidate.encode())));
             }
         }
@@ -157,6 +158,7 @@ impl Collector {
             old.wait.retry_us <= self.coordinator.due_us() || self.coordinator.is_far_ahead(old.wait.retry_us);
         // While space is short, the grace period is shorter and starts earlier.
         let is_due = old.wait.reason != WaitReason::OpenUpload && (has_expired || self.speed == Speed::Urgent);
+        let is_due = is_due && !self.state.lock().undecided.is_deferred(version);
         // An early check is safe, because the verdict tests every deadline itself.
         let is_unmeasured = old.blocks.is_some() && old.bytes.is_none();
         if !(is_due || is_forced || is_unmeasured) {
@@ -167,8 +169,13 @@ impl Collector {
             let mut state = self.state.lock();
             state.dead_since.remove(&version);
             state.replaced_since.remove(&version);
+            state.undecided.remove(version);
             return Ok((None, Some((key, Change::Remove))));
         };
+        match new.wait == Wait::default() {
+            true => self.state.lock().undecided.record_failure(version),
+            false => self.state.lock().undecided.remove(version),
+        }
         // Storing the result of every early check would use up the reserve of a full disk.
         let must_store = is_unmeasured || (has_expired && new != old);
         let change = must_store.then(|| (key, Change::Put(new.encode())));
