@@ -189,7 +189,9 @@ async fn repair(coordinator: &Coordinator, physical_key: &[u8]) -> Result<Corrup
             .read(|| replica.versions().reset_current_row(epoch, key, above))
             .await?;
     }
-    if !is_restored && place.sets.members().len() > 1 {
+    // A sole replica leaves the row to a salvage, unless the operator has accepted its loss by forcing a layout.
+    let accepts_loss = || (coordinator.layouts().now().peer.knowledge).accepts_loss_in(epoch.partition);
+    if !is_restored && (place.sets.members().len() > 1 || accepts_loss()) {
         update_fence(coordinator, &place, key).await;
         let head = if let Corrupt::Body(_, _, head) = &corruption {
             Some(head.clone())
