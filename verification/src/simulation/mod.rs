@@ -12,8 +12,8 @@
 //!    same value through every node, even while any one node is down. Finally, a cluster that reports itself as healthy
 //!    must survive the failures that it states.
 //!
-//! The checkers in [`crate::history`] validate the responses from all phases, and another check covers
-//! every removal of data.
+//! Some profiles replace these phases with their own course. In all of them, one check covers every removal of data,
+//! and others compare the status with the disks. The checkers in [`crate::history`] validate the recorded responses.
 //!
 //! The nodes are those that the binary runs, from the object store down to the rules of `trellis-spec`. Only the
 //! network, disks, clocks and randomness are simulated. Every random choice is drawn from one seed, so the same seed
@@ -38,6 +38,8 @@ mod interceptor;
 mod items;
 mod lasting;
 mod lifecycle;
+mod monitors;
+mod operator;
 mod reads;
 mod records;
 mod relays;
@@ -53,7 +55,6 @@ mod versions;
 mod workloads;
 
 use std::any::Any;
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
@@ -66,7 +67,8 @@ use trellis_node::testing::simulation::Simulation;
 use crate::history::Operation;
 use crate::history::anomaly::Kind;
 use crate::k2v::nanos;
-use checks::{progress, status, tolerance};
+use checks::status::StatusPause;
+use checks::{progress, tolerance};
 use cluster::SimulatedCluster;
 use config::forced::Choice;
 use config::params::Params;
@@ -145,6 +147,7 @@ pub(crate) struct World {
     /// The acknowledged values that the disks must hold.
     ledger: Ledger,
     counters: Counters,
+    status_pause: StatusPause,
 }
 
 /// The records that remain available if a run aborts.
@@ -190,59 +193,49 @@ pub fn run_recorded(setup: Setup) -> (Run, Vec<TraceFile>) {
 
 async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run {
     let workloads = Box::pin(Workloads::create(&world, &simulation)).await;
-    if setup.profile == FaultProfile::Busy {
-        Box::pin(busy::run_workload(&world, setup.seed)).await;
-        return conclude(setup, &simulation, &world, &workloads);
-    }
-    if setup.profile == FaultProfile::Idle {
-        Box::pin(idle::run_workload(&world)).await;
-        return conclude(setup, &simulation, &world, &workloads);
-    }
-    if setup.profile == FaultProfile::HealingGuards {
-        Box::pin(healing::guards::run(&world, setup.healing_scenario())).await;
-        return conclude(setup, &simulation, &world, &workloads);
-    }
-    if let Some(plan) = world.params.lasting {
-        Box::pin(lasting::run(&world, plan)).await;
-        return conclude(setup, &simulation, &world, &workloads);
-    }
-    if world.params.has_disasters {
-        Box::pin(disasters::run(&world)).await;
-        return conclude(setup, &simulation, &world, &workloads);
-    }
-    relays::install_routers(&world);
-    if world.params.pace == Pace::Uplinks {
-        Box::pin(uplinks::transfer_before_faults(&world)).await;
-    }
-    if world.journal.failures().is_empty() {
-        let faults_ended = Cell::new(false);
-        let theft = world.params.rotates_secret.then(Theft::default);
-        let faults = async {
-            let is_intact = Box::pin(fault_phase(&world, &workloads, theft.as_ref())).await;
-            if is_intact {
-                Box::pin(progress::verify(&world, &workloads)).await;
-                inject::end(&world, theft.as_ref()).await;
-                if_any(world.params.heals.then(|| healing::turn_off(&world))).await;
-                relayout::await_transitions(&world).await;
-            }
-            faults_ended.set(true);
-            is_intact
-        };
-        let inspection = world.params.inspects_disks.then_some(async {
-            let disks = inspection::run(&world, &faults_ended);
-            tokio::join!(disks, status::poll(&world, &faults_ended))
-        });
-        let (is_intact, _) = tokio::join!(
-            workloads.with_waiting_requests(faults.boxed_local()),
-            if_any(inspection)
-        );
-        if is_intact {
-            Box::pin(workloads.verify()).await;
-            relays::count_events(&world);
-            Box::pin(tolerance::verify(&world, setup.seed)).await;
+    let course = match (setup.profile, world.params.lasting) {
+        (FaultProfile::Busy, _) => Some(busy::run_workload(&world, setup.seed).boxed_local()),
+        (FaultProfile::Idle, _) => Some(idle::run_workload(&world).boxed_local()),
+        (FaultProfile::HealingGuards, _) => {
+            let scenario = healing::guards::run(&world, setup.healing_scenario());
+            Some(scenario.map(drop).boxed_local())
         }
+        (FaultProfile::Disasters, _) => Some(disasters::run(&world).boxed_local()),
+        (_, plan) => plan.map(|plan| lasting::run(&world, plan).boxed_local()),
+    };
+    match course {
+        Some(course) => monitors::watch_during(&world, &workloads, course).await,
+        None => Box::pin(run_phases(&world, &workloads, setup.seed)).await,
     }
     conclude(setup, &simulation, &world, &workloads)
+}
+
+/// The three phases of a run with random faults.
+async fn run_phases(world: &World, workloads: &Workloads, seed: u64) {
+    relays::install_routers(world);
+    if world.params.pace == Pace::Uplinks {
+        Box::pin(uplinks::transfer_before_faults(world)).await;
+    }
+    if !world.journal.failures().is_empty() {
+        return;
+    }
+    let theft = world.params.rotates_secret.then(Theft::default);
+    let faults = async {
+        let is_intact = Box::pin(fault_phase(world, workloads, theft.as_ref())).await;
+        if is_intact {
+            Box::pin(progress::verify(world, workloads)).await;
+            inject::end(world, theft.as_ref()).await;
+            if_any(world.params.heals.then(|| healing::turn_off(world))).await;
+            relayout::await_transitions(world).await;
+        }
+        is_intact
+    };
+    let faults = monitors::watch_during(world, workloads, faults.boxed_local());
+    if workloads.with_waiting_requests(faults.boxed_local()).await {
+        Box::pin(workloads.verify()).await;
+        relays::count_events(world);
+        Box::pin(tolerance::verify(world, seed)).await;
+    }
 }
 
 /// Runs the clients while faults are injected. Two tests control the links and processes themselves: the outage that
@@ -331,6 +324,7 @@ impl World {
             journal,
             ledger: Ledger::default(),
             counters,
+            status_pause: StatusPause::default(),
         }
     }
 
@@ -345,6 +339,19 @@ impl World {
         self.cluster.advance_clocks((nanos(offset) / 1000).cast_signed());
         self.journal
             .log_fault(format!("all clocks advance to {offset:?} ahead"));
+    }
+
+    fn running_nodes(&self) -> Vec<usize> {
+        let nodes = 0..self.cluster.len();
+        nodes.filter(|node| self.cluster.is_up(*node)).collect()
+    }
+
+    /// A random node that is up, or the first node if none is.
+    fn running_node(&self) -> usize {
+        match &self.running_nodes()[..] {
+            [] => 0,
+            nodes => *self.sim.pick(nodes),
+        }
     }
 
     /// The number of the set of keys that is currently in use.

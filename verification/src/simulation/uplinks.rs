@@ -157,18 +157,18 @@ async fn transfer(client: &Session, prefix: &str) -> Result<(), String> {
     };
     let (large, small) = (path("large"), path("small"));
 
-    let (node, start) = (running_node(world), world.sim.now());
+    let (node, start) = (world.running_node(), world.sim.now());
     let outcome = client.put_body(node, &large, body(world), Condition::Always).await;
     require(outcome == Outcome::Done, "upload", node, &outcome)?;
     if world.sim.now() - start > Duration::from_millis(BLOCK_TIMEOUT_MS) {
         world.counters.count("uplinks: an upload outlasted the block timeout");
     }
 
-    let node = running_node(world);
+    let node = world.running_node();
     let outcome = client.put(node, &small, Size::Small, Condition::Always).await;
     require(outcome == Outcome::Done, "small write", node, &outcome)?;
 
-    let (node, start) = (running_node(world), world.sim.now());
+    let (node, start) = (world.running_node(), world.sim.now());
     let outcome = client.get(node, &large).await;
     require(matches!(outcome, Outcome::Found { .. }), "download", node, &outcome)?;
     if world.sim.now() - start > Duration::from_millis(BLOCK_TIMEOUT_MS) {
@@ -182,17 +182,6 @@ fn require(is_expected: bool, request: &str, node: usize, outcome: &Outcome) -> 
         Ok(())
     } else {
         Err(format!("the {request} through node {node} returned {outcome:?}"))
-    }
-}
-
-/// A random node that is up, or the first node if none is.
-fn running_node(world: &World) -> usize {
-    let nodes = 0..world.cluster.len();
-    let running: Vec<usize> = nodes.filter(|node| world.cluster.is_up(*node)).collect();
-    if running.is_empty() {
-        0
-    } else {
-        *world.sim.pick(&running)
     }
 }
 

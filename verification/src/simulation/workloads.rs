@@ -28,7 +28,7 @@ pub(super) struct Workloads {
     simulation: Simulation,
     versions: Option<versions::Workload>,
     pub(super) reads: Option<reads::Workload>,
-    shares: Option<Shares>,
+    pub(super) shares: Option<Shares>,
     items: Option<Items>,
     expiring: Option<ExpiringObjects>,
     pub(super) dates: Option<Dates>,
@@ -99,12 +99,8 @@ impl Workloads {
         join_all(tasks.into_iter().flatten()).await;
     }
 
-    /// Runs `faults` while the requests that must outlast them are waiting, and while shares are watched.
+    /// Runs `faults` while the requests that must outlast them are waiting.
     pub(super) async fn with_waiting_requests<T>(&self, faults: LocalBoxFuture<'_, T>) -> T {
-        let faults = match &self.shares {
-            Some(shares) => shares.watch_during(faults).boxed_local(),
-            None => faults,
-        };
         let faults = match &self.dates {
             Some(dates) => dates.with_slow_put(faults).boxed_local(),
             None => faults,

@@ -16,9 +16,9 @@ fn operator_replaces_forces_and_adopts() {
         &format!("{WITNESS} {ONE_DISASTER} disaster=restore"),
     ]);
     runs.assert_pass_with(&[
-        "disasters: a node was replaced",
-        "disasters: a layout was forced",
-        "disasters: restored nodes were adopted",
+        "operator: a node was replaced",
+        "operator: a layout was forced",
+        "operator: restored nodes were adopted",
         "disasters: a removed node returned",
         "disasters: a read returned data",
         "removals: a row was checked",

@@ -15,7 +15,7 @@ const EVENTS: &[&str] = &[
     "a read wrote back",
     "a copy referred to a block",
     "a former owner dropped a row",
-    "a node reported full redundancy in a storm",
+    "a node reported full redundancy during the faults",
     "a node reported reduced redundancy",
     "all older layouts were retired",
     "the disks confirmed the stated tolerance",

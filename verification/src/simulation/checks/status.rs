@@ -3,8 +3,9 @@
 //! The nodes are queried in turn. Once a node can know of a fault, a statement that the fault contradicts may be
 //! repeated for [`OVERSTATEMENT_MAX`], and no longer.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use trellis_node::admin::Verdict;
@@ -15,28 +16,45 @@ use crate::simulation::World;
 use crate::simulation::inspection::check_redundancy;
 use crate::simulation::inspection::disks::layout_state;
 
-/// The approximate interval between two queries.
+/// The shortest interval between two queries.
 const QUERY_INTERVAL: Duration = Duration::from_millis(600);
+/// The interval grows by the time since the last fault, divided by this number, because a run can wait for hours.
+const BACKOFF_DIVISOR: u32 = 20;
 /// This allows for one comparison that fails, the delay of five seconds before the next, and that comparison.
 const OVERSTATEMENT_MAX: Duration = Duration::from_secs(8);
 
 /// The overstatements of one node's last status, each with the time since which the node has repeated it.
 type Overstatements = BTreeMap<String, Duration>;
 
-/// Queries the nodes in turn, and checks their statements, until `is_finished` is set.
-pub(crate) async fn poll(world: &World, is_finished: &Cell<bool>) {
+/// Suspends the queries. Clones share their state.
+#[derive(Clone, Default)]
+pub(crate) struct StatusPause(Arc<AtomicBool>);
+
+impl StatusPause {
+    pub(crate) fn set(&self, is_paused: bool) {
+        self.0.store(is_paused, Ordering::Relaxed);
+    }
+}
+
+/// Queries the nodes in turn, until one of their statements fails the run.
+pub(crate) async fn poll(world: &World) {
     let mut overstatements = vec![Overstatements::new(); world.cluster.len()];
     for node in (0..world.cluster.len()).cycle().skip(1) {
-        if is_finished.get() {
-            return;
+        // An overstatement is followed closely, so that two brief ones do not count as one that lasts.
+        let backoff = match overstatements.iter().all(Overstatements::is_empty) {
+            true => world.journal.time_since_fault() / BACKOFF_DIVISOR,
+            false => Duration::ZERO,
+        };
+        world.sim.sleep(QUERY_INTERVAL + backoff).await;
+        if world.status_pause.0.load(Ordering::Relaxed) {
+            continue;
         }
-        world.sim.sleep(QUERY_INTERVAL).await;
         let previous = std::mem::take(&mut overstatements[node]);
         let Some(status) = world.cluster.status(node).await else {
             continue;
         };
         world.counters.count(match status.redundancy.full_until_us {
-            Some(_) => "a node reported full redundancy in a storm",
+            Some(_) => "a node reported full redundancy during the faults",
             None => "a node reported reduced redundancy",
         });
         if world.params.inspects_disks {
@@ -62,8 +80,7 @@ fn contradictions(world: &World, node: usize, status: &SimulatedStatus) -> Vec<S
     let Some(layout) = state.as_ref().and_then(|state| state.peer.knowledge.newest()) else {
         return Vec::new();
     };
-    let running = (0..cluster.len()).filter(|node| cluster.is_up(*node));
-    let running: BTreeSet<NodeId> = running.map(|node| cluster.id(node)).collect();
+    let running: BTreeSet<NodeId> = world.running_nodes().into_iter().map(|node| cluster.id(node)).collect();
     let mut contradictions = Vec::new();
     if status.assessment.state == Verdict::Healthy {
         world.counters.count("status: a healthy verdict was checked");

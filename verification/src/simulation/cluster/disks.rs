@@ -1,8 +1,8 @@
-//! The state of their disks that simulated nodes report to their peers. Only automatic re-replication depends on it.
+//! The state of their disks that simulated nodes report to their peers.
 
 use std::sync::Arc;
 
-use trellis_node::cluster::{DiskProbe, DiskReport, DiskState};
+use trellis_node::cluster::{DiskContents, DiskProbe, DiskReport, DiskState};
 
 use super::SimulatedCluster;
 use crate::simulation::healing::disk;
@@ -16,6 +16,29 @@ impl SimulatedCluster {
 
     pub(crate) fn report_empty_disk(&self, index: usize) {
         self.report_disk(index, disk(DiskState::InUse, 100));
+    }
+
+    /// Mounts or unmounts the block disk, and notifies the node as its monitor of the block directories would.
+    pub(crate) fn set_mounted(&self, index: usize, is_mounted: bool) {
+        self.block_disk(index).set_offline(!is_mounted);
+        let report = DiskReport {
+            folder: "blocks".to_owned(),
+            holds: DiskContents::Blocks,
+            size_bytes: None,
+            free_bytes: None,
+            state: if is_mounted { DiskState::InUse } else { DiskState::Away },
+            why: None,
+        };
+        self.report_disk(index, report);
+        if let Some((_, coordinator)) = self.coordinator(index) {
+            coordinator.recheck_blocks();
+        }
+    }
+
+    /// Gives a node unlimited space for rows and blocks.
+    pub(crate) fn add_disk(&self, index: usize) {
+        self.row_disk(index).set_free(u64::MAX);
+        self.block_disk(index).set_capacity(u64::MAX);
     }
 
     pub(super) fn disk_probe(&self, index: usize) -> DiskProbe {

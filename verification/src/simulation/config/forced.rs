@@ -15,7 +15,7 @@ use trellis_spec::share::Code;
 
 use super::params::ClockSkew;
 use super::profile::{Damage, Pace};
-use crate::simulation::disasters::{Destruction, Disaster, Fate, Phase};
+use crate::simulation::disasters::{Destruction, Disaster, Fate, Phase, Request};
 use crate::simulation::faults::decay::Target;
 use crate::simulation::faults::inject::{DiskFault, LinkFault};
 use crate::simulation::faults::moment::Moment;
@@ -87,7 +87,7 @@ pub(crate) enum Choice {
     LayoutMoment,
     /// Whether a rival layout is proposed concurrently.
     RivalLayout,
-    /// Whether an operator requests repairs before a layout change.
+    /// Whether an operator requests repairs before a layout change, or before dead nodes return.
     OperatorRepairs,
     /// Whether the run has a progress phase.
     ProgressPhase,
@@ -180,7 +180,7 @@ pub(crate) enum Choice {
     LastingCourse,
     /// Whether the traffic is measured while the cluster waits for its operator.
     LastingTraffic,
-    /// The time allowed for each step of the recovery from lasting faults.
+    /// The time allowed for each step of a recovery by the operator.
     LastingTimeoutMs,
     /// The erasure code of a layout, if the cluster is large enough: 2+1, 2+2, 3+2 or 4+2.
     Code,
@@ -190,8 +190,20 @@ pub(crate) enum Choice {
     BucketCoded,
     /// The number of disasters in a run.
     Disasters,
-    /// A disaster: death, retirement, majority, restore, rebuild or unmount.
+    /// A disaster: death, retirement, majority, interruption, restore, rebuild or unmount.
     Disaster,
+    /// A client's request in a run with disasters: write, read, copy, rename, delete or delete-version.
+    DisasterRequest,
+    /// The approximate number of requests between a disaster and the operator's response.
+    DisasterRequests,
+    /// Whether garbage is collected within a few seconds in a run with disasters.
+    PromptCollection,
+    /// For how long a new node copies data before an interruption kills its sources.
+    CopyTimeMs,
+    /// Whether dead nodes return only after the deadlines of earlier uploads have passed.
+    LateReturn,
+    /// Whether a dead node that has returned gets a role again.
+    Readmission,
     /// What becomes of a node that dies in a disaster: returns-early, returns, stopped or destroyed.
     Fate,
     /// How many times a disaster destroys data.
@@ -235,10 +247,13 @@ impl Choice {
                 parse::<u8>(text).map(drop)
             }
             Choice::Disaster => parse::<Disaster>(text).map(drop),
+            Choice::DisasterRequest => parse::<Request>(text).map(drop),
             Choice::Fate => parse::<Fate>(text).map(drop),
             Choice::Destruction => parse::<Destruction>(text).map(drop),
             Choice::DestructionPhase => parse::<Phase>(text).map(drop),
-            Choice::Disasters | Choice::Destructions | Choice::SparedPercent => parse::<u8>(text).map(drop),
+            Choice::Disasters | Choice::DisasterRequests | Choice::Destructions | Choice::SparedPercent => {
+                parse::<u8>(text).map(drop)
+            }
             Choice::DateErrorYears => parse::<i8>(text).map(drop),
             Choice::Keys | Choice::LastingWrites | Choice::OlderVersion => parse::<NonZeroU16>(text).map(drop),
             Choice::Replicas
@@ -261,6 +276,7 @@ impl Choice {
             | Choice::BurstDelayMs
             | Choice::LayoutGapMs
             | Choice::LastingTimeoutMs
+            | Choice::CopyTimeMs
             | Choice::Uplink => parse::<NonZeroU32>(text).map(drop),
             Choice::CrashAll
             | Choice::CrashAtPoll
@@ -289,6 +305,9 @@ impl Choice {
             | Choice::EarlyThief
             | Choice::ThiefKeepsKey
             | Choice::DeadNode
+            | Choice::PromptCollection
+            | Choice::LateReturn
+            | Choice::Readmission
             | Choice::BucketCoded
             | Choice::LaggingNode
             | Choice::LastingRestart

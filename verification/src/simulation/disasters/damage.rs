@@ -53,7 +53,8 @@ impl Targets<'_> {
 pub(super) fn destroy(world: &World, exempt: &[usize]) {
     use Destruction::{BlockDisk, Blocks, Bodies, Metadata, Values};
     let (sim, cluster) = (&world.sim, &world.cluster);
-    let nodes = Vec::from_iter((0..cluster.len()).filter(|node| cluster.is_up(*node) && !exempt.contains(node)));
+    let mut nodes = world.running_nodes();
+    nodes.retain(|node| !exempt.contains(node));
     for _ in 0..sim.choose(Choice::Destructions, sim.below(4)) {
         let destruction = *sim.pick(&[Blocks, BlockDisk, Bodies, Metadata, Values]);
         let destruction = sim.choose(Choice::Destruction, destruction);

@@ -1,16 +1,13 @@
 //! Disasters: faults beyond the tolerance, from which an operator recovers as the manual says.
 //!
-//! Data may be lost, and a recovery may stall. No node may panic, return bytes that no client wrote, or
-//! [remove](super::removals) the last copy of what is left. The [status](super::checks::status) must stay true, and its
-//! [advice] must destroy nothing that could be recovered.
+//! Data may be lost. No node may panic, return bytes that no client wrote, or [remove](super::removals) the last copy
+//! of what is left. The [status](super::checks::status) must stay true. If the [operator](super::operator) follows its
+//! advice, every migration must finish, and nothing may be destroyed that could be recovered.
 
-mod advice;
 mod damage;
 mod disks;
-mod operator;
 mod workload;
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -18,15 +15,16 @@ use trellis_node::cluster::Limits;
 use trellis_spec::quorum::majority;
 
 use super::World;
-use super::checks::status;
 use super::config::forced::Choice;
 use super::config::params::{ClockSkew, Params};
 use super::config::sim::SimHandle;
+use super::faults::inject::cut_off;
 use super::faults::relayout::newest_layout;
-use operator::Operator;
+use super::operator::Operator;
 use workload::Workload;
 
 pub(crate) use damage::Destruction;
+pub(crate) use workload::Request;
 
 /// The number of nodes without a role in the first layout. They replace others.
 pub(crate) const SPARE_NODES: usize = 2;
@@ -34,6 +32,11 @@ pub(crate) const SPARE_NODES: usize = 2;
 const CLEANUP_TIME: Duration = Duration::from_secs(15);
 /// The longest time from an election to a fault during its migration.
 const MIGRATION_DELAY_MAX: Duration = Duration::from_millis(300);
+/// The possible times for which a new node copies data before its sources die. It then has no rows, some rows, or all
+/// rows and some blocks.
+const COPY_TIMES: [Duration; 3] = [Duration::ZERO, Duration::from_millis(20), Duration::from_secs(5)];
+/// The time in which the nodes that stay retire a layout, if they need no new node for that.
+const RETIREMENT_TIME: Duration = Duration::from_secs(3);
 /// The longest delay of a slow link. It makes a migration last.
 const LAG_MAX: Duration = Duration::from_millis(100);
 
@@ -47,6 +50,9 @@ pub(crate) enum Disaster {
     Retirement,
     /// Half of the nodes or more die, and a layout is forced.
     Majority,
+    /// A node dies, and is replaced. Half of the nodes or more then die before the new one has all its data, and a
+    /// layout is forced.
+    Interruption,
     /// Most nodes are restored from backups of different moments, and are adopted.
     Restore,
     /// The block disk of a node is replaced, and is rebuilt under a bandwidth limit.
@@ -91,6 +97,8 @@ pub(crate) fn adjust(sim: &SimHandle, params: &mut Params) {
     params.partitions = params.partitions.min(4);
     params.clocks = ClockSkew::None;
     params.flush = params.flush.min(Duration::from_millis(10));
+    // A former owner can then prove a version dead before the owners have fetched its blocks.
+    let is_prompt = sim.decide(Choice::PromptCollection, 60);
     params.limits = Limits {
         inline_max_bytes: workload::BLOCK_BYTES,
         block_bytes: workload::BLOCK_BYTES,
@@ -103,10 +111,10 @@ pub(crate) fn adjust(sim: &SimHandle, params: &mut Params) {
         tombstone_age_s: *sim.pick(&[10, Limits::default().tombstone_age_s]),
         repair_pause_ms: *sim.pick(&[10_000, 60_000]),
         scrub_pause_s: *sim.pick(&[10, 600]),
-        upload_least_s: 10,
-        upload_valid_s: 20,
-        collect_pause_ms: 4_000,
-        collect_grace_ms: 3_000,
+        upload_least_s: if is_prompt { 1 } else { 10 },
+        upload_valid_s: if is_prompt { 2 } else { 20 },
+        collect_pause_ms: if is_prompt { 500 } else { 4_000 },
+        collect_grace_ms: if is_prompt { 1 } else { 3_000 },
         collect_steps_per_s: 10_000,
         ..Limits::default()
     };
@@ -120,28 +128,35 @@ pub(super) async fn run(world: &World) {
     let mut run = Disasters {
         world,
         workload,
-        operator: Operator::new(world),
+        operator: world.operator(),
     };
-    let is_finished = Cell::new(false);
-    let strikes = async {
-        for _ in 0..world.sim.choose(Choice::Disasters, 1 + world.sim.below(3)) {
-            if !Box::pin(run.strike()).await || !world.journal.failures().is_empty() {
-                break;
-            }
+    for _ in 0..world.sim.choose(Choice::Disasters, 1 + world.sim.below(3)) {
+        if let Err(problem) = Box::pin(run.strike()).await {
+            world.journal.fail(problem);
         }
-        is_finished.set(true);
-    };
-    tokio::join!(strikes, status::poll(world, &is_finished));
+        if !world.journal.failures().is_empty() {
+            break;
+        }
+    }
 }
 
 impl Disasters<'_> {
-    /// Runs one disaster and its recovery. Returns whether the cluster has recovered enough for another.
-    async fn strike(&mut self) -> bool {
-        use Disaster::{Death, Majority, Rebuild, Restore, Retirement, Unmount};
+    /// Runs one disaster and its recovery.
+    async fn strike(&mut self) -> Result<(), String> {
+        use Disaster::{Death, Interruption, Majority, Rebuild, Restore, Retirement, Unmount};
         let (world, sim) = (self.world, &self.world.sim);
         let disaster = sim.choose(
             Choice::Disaster,
-            *sim.pick(&[Death, Death, Retirement, Majority, Restore, Rebuild, Unmount]),
+            *sim.pick(&[
+                Death,
+                Death,
+                Retirement,
+                Majority,
+                Interruption,
+                Restore,
+                Rebuild,
+                Unmount,
+            ]),
         );
         let phase = *sim.pick(&[Phase::Before, Phase::During, Phase::After]);
         let phase = sim.choose(Choice::DestructionPhase, phase);
@@ -150,6 +165,7 @@ impl Disasters<'_> {
         victims.truncate(match disaster {
             Death | Retirement | Rebuild | Unmount => 1,
             Majority => victims.len().div_ceil(2),
+            Interruption => 1 + victims.len().div_ceil(2),
             Restore => majority(victims.len()),
         });
         let log = format!("disaster {disaster:?} of the nodes {victims:?}; data is destroyed: {phase:?}");
@@ -158,6 +174,7 @@ impl Disasters<'_> {
         self.write_while_a_node_lags().await;
         let dead = match disaster {
             Death | Majority => self.kill(&victims),
+            Interruption => self.interrupt_replacement(&victims).await?,
             Retirement => Vec::new(),
             Restore => {
                 self.restore(&victims).await;
@@ -172,7 +189,9 @@ impl Disasters<'_> {
                 Vec::new()
             }
         };
-        self.workload.run(sim.below(8)).await;
+        self.workload
+            .run(sim.choose(Choice::DisasterRequests, sim.below(12)))
+            .await;
         let destroy_in = |now| {
             if now == phase {
                 damage::destroy(world, &victims[..usize::from(disaster == Retirement)]);
@@ -182,30 +201,82 @@ impl Disasters<'_> {
         destroy_in(Phase::Before);
         self.slow_down_links();
         match disaster {
-            Death => self.operator.follow_node_advice().await,
-            Retirement => self.operator.replace(&victims).await,
-            Majority => self.operator.force(&victims).await,
-            Restore => self.operator.adopt().await,
+            Death => self.operator.follow_node_advice().await?,
+            Retirement => self.operator.replace(&victims).await?,
+            Majority => self.operator.force(&victims).await?,
+            Interruption => self.operator.force(&victims[..1]).await?,
+            Restore => self.operator.adopt().await?,
             Rebuild | Unmount => sim.sleep(2 * CLEANUP_TIME).await,
         }
         sim.sleep_up_to(MIGRATION_DELAY_MAX).await;
         destroy_in(Phase::During);
         self.start(&dead, Fate::ReturnsEarly);
-        let (is_recovered, ()) = tokio::join!(self.operator.finish(), self.workload.run(sim.below(8)));
+        let migration = async {
+            if !self.operator.await_migration().await {
+                self.operator.declare_stopped_nodes_lost().await?;
+                self.operator.await_migration().await;
+            }
+            Ok::<_, String>(())
+        };
+        tokio::join!(Box::pin(migration), self.workload.run(sim.below(8))).0?;
         world.cluster.network().heal();
         disks::lift_bandwidth_limits(world);
+        if sim.decide(Choice::LateReturn, 50) {
+            sim.sleep(Duration::from_secs(world.params.limits.upload_valid_s) + CLEANUP_TIME / 2)
+                .await;
+        }
         destroy_in(Phase::After);
 
         // The owners may notice their losses before a node returns.
-        if sim.percent(50) {
+        if sim.decide(Choice::OperatorRepairs, 50) {
             self.operator.request_repairs();
             sim.sleep_up_to(CLEANUP_TIME).await;
         }
         self.start(&dead, Fate::Returns);
+        if let Some(&(node, _)) = dead.first()
+            && sim.decide(Choice::Readmission, 30)
+            && self.operator.is_migrated()
+        {
+            self.operator.readmit(node).await?;
+        }
         sim.sleep(CLEANUP_TIME).await;
         self.workload.read_all().await;
-        Box::pin(self.operator.follow_data_advice(&self.workload)).await;
-        is_recovered
+        Box::pin(self.operator.follow_data_advice()).await;
+        Box::pin(self.operator.finish_migration()).await?;
+        self.operator.restore_size(&[]).await?;
+        Box::pin(self.operator.finish_migration()).await
+    }
+
+    /// Kills the first victim, replaces it, and kills the others during the migration. Returns their fates.
+    async fn interrupt_replacement(&mut self, victims: &[usize]) -> Result<Vec<(usize, Fate)>, String> {
+        let (replaced, sources) = victims.split_at(1);
+        let mut dead = self.kill(replaced);
+        self.workload.run(self.world.sim.below(8)).await;
+        let (sim, cluster) = (&self.world.sim, &self.world.cluster);
+        let members = self.operator.members();
+        for outsider in (0..cluster.len()).filter(|node| !members.contains(node)) {
+            cut_off(self.world, outsider);
+        }
+        disks::slow_down_transfers(self.world);
+        self.operator.replace(replaced).await?;
+        sim.sleep(RETIREMENT_TIME).await;
+        cluster.heal_links();
+        let version = newest_layout(self.world).0.version;
+        let is_unaware = |node: &usize| {
+            cluster
+                .layouts(*node)
+                .is_some_and(|layouts| layouts.now().newest() < version)
+        };
+        let (members, deadline) = (self.operator.members(), sim.now() + CLEANUP_TIME);
+        while members.iter().any(is_unaware) && sim.now() < deadline {
+            sim.sleep(Duration::from_millis(1)).await;
+        }
+        sim.sleep(sim.choose_duration(Choice::CopyTimeMs, *sim.pick(&COPY_TIMES)))
+            .await;
+        dead.extend(self.kill(sources));
+        disks::lift_bandwidth_limits(self.world);
+        self.world.counters.count("disasters: a replacement was interrupted");
+        Ok(dead)
     }
 
     /// Writes while one node may be down, so that the replicas differ.

@@ -1,22 +1,26 @@
 //! The clients of a run with disasters. Any request may fail, and a read may return any earlier value of its key.
+//!
+//! A copy shares the blocks of its source, so a block can outlive the version that first used it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use serde::Deserialize;
 use trellis_node::store::ClusterStore;
 use trellis_s3api::body::Body;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::Timestamp;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::version::VersionId;
+use trellis_s3api::object::{Metadata, Timestamp};
+use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
-use trellis_s3api::store::{NewUpload, ObjectStore, PartTarget};
+use trellis_s3api::store::{CopyObject, NewUpload, ObjectReader, ObjectStore, PartTarget};
 
+use crate::simulation::config::forced::Choice;
 use crate::simulation::faults::relayout::newest_layout;
 use crate::simulation::lasting::keys::{Key, Kind, Write, origin, send};
-use crate::simulation::lasting::running_node;
 use crate::simulation::lasting::workload::{create_bucket, split};
 use crate::simulation::{Feature, World, shares};
 
@@ -27,6 +31,32 @@ const PAGED_BLOCKS: usize = 65;
 /// The time in which the first blocks are converted to shares.
 const CONVERSION_TIME: Duration = Duration::from_secs(10);
 const CLIENTS: usize = 8;
+
+/// A client's request about a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Request {
+    Write,
+    Read,
+    /// Copies another object to the key.
+    Copy,
+    /// Copies another object to the key, and deletes the version that was copied.
+    Rename,
+    /// Deletes the key with all its versions.
+    Delete,
+    /// Deletes one version by its ID, or adds a delete marker.
+    DeleteVersion,
+}
+
+/// The requests, each with its weight.
+const REQUESTS: [(Request, usize); 6] = [
+    (Request::Write, 4),
+    (Request::Read, 1),
+    (Request::Copy, 2),
+    (Request::Rename, 2),
+    (Request::Delete, 1),
+    (Request::DeleteVersion, 2),
+];
 
 /// How a value is stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -94,21 +124,15 @@ impl<'a> Workload<'a> {
     pub(super) async fn run(&mut self, requests: usize) {
         let (world, sim) = (self.world, &self.world.sim);
         let selected = BTreeSet::from_iter((0..requests).map(|_| sim.below(self.keys.len())));
+        let is_source = |tracked: &&TrackedKey| tracked.shape != Shape::Inline || sim.percent(20);
+        let sources = Vec::from_iter(self.keys.iter().filter(is_source).map(|tracked| tracked.key.clone()));
+        let requests = REQUESTS.map(|(request, weight)| vec![request; weight]).concat();
         let keys = (self.keys.iter_mut().enumerate()).filter(|(index, _)| selected.contains(index));
-        let request = async |(_, key): (usize, &mut TrackedKey)| match sim.below(10) {
-            0..6 => _ = key.write(world).await,
-            6..8 => _ = send(world, running_node(world), |store| key.key.clone().remove(store)).await,
-            _ => key.read(world).await,
+        let request = async |(_, key): (usize, &mut TrackedKey)| {
+            let request = sim.choose(Choice::DisasterRequest, *sim.pick(&requests));
+            _ = Box::pin(key.request(world, request, sim.pick(&sources))).await;
         };
         stream::iter(keys).for_each_concurrent(CLIENTS, request).await;
-    }
-
-    /// Deletes the object with this key, unless it has versions, of which the others may be intact.
-    pub(super) async fn delete(&self, name: &str) {
-        let mut keys = self.keys.iter().map(|tracked| &tracked.key);
-        if let Some(key) = keys.find(|key| key.name == name && !key.kind.has_versions()) {
-            _ = send(self.world, running_node(self.world), |store| key.clone().remove(store)).await;
-        }
     }
 
     pub(super) async fn read_all(&self) {
@@ -117,6 +141,58 @@ impl<'a> Workload<'a> {
 }
 
 impl TrackedKey {
+    /// Sends a request. An item is written or deleted instead of a request that only objects support.
+    async fn request(&mut self, world: &World, request: Request, source: &Key) -> Result<(), String> {
+        let is_item = self.key.kind == Kind::Item;
+        match request {
+            Request::Read => self.read(world).await,
+            Request::Copy | Request::Rename if !is_item && source.kind != Kind::Item => {
+                let version = self.copy(world, source).await?;
+                world.counters.count("disasters: an object was copied");
+                if request == Request::Rename && source.name != self.key.name {
+                    delete_version(world, source.clone(), version).await?;
+                    world.counters.count("disasters: an object was renamed");
+                }
+            }
+            Request::Write | Request::Copy | Request::Rename => self.write(world).await?,
+            Request::DeleteVersion if self.key.kind.has_versions() => {
+                let version = world.sim.pick(&self.key.writes).version.clone();
+                delete_version(world, self.key.clone(), version.filter(|_| world.sim.percent(60))).await?;
+            }
+            Request::Delete | Request::DeleteVersion => {
+                send(world, world.running_node(), |store| self.key.clone().remove(store)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the current version of `source` to this key, and returns the ID of that version.
+    async fn copy(&mut self, world: &World, source: &Key) -> Result<Option<VersionId>, String> {
+        let node = world.running_node();
+        let (bucket, key) = (source.bucket.name.clone(), source.object_key());
+        let open = |store: ClusterStore| async move { store.get_object(&store.bucket(&bucket).await?, &key).await };
+        let opened = send(world, node, open).await?;
+        let version = VersionId::from_metadata(&opened.info().metadata);
+        let mut writes = source.writes.iter();
+        let original = writes.find(|write| write.etag == opened.info().etag.as_str());
+        let body = original.ok_or("the source is not an acknowledged write")?.body.clone();
+        let (bucket, key) = (self.key.bucket.name.clone(), self.key.object_key());
+        let request = CopyObject {
+            metadata: Metadata::default(),
+            condition: WriteCondition::default(),
+            checksum: None,
+            key: None,
+            annotations: AnnotationDirective::Copy,
+        };
+        let copy = |store: ClusterStore| async move {
+            let bucket = store.bucket(&bucket).await?;
+            store.copy_object(&origin(), opened, &bucket, &key, request).await
+        };
+        let result = send(world, node, copy).await;
+        self.record(result.map(|info| Write::of(body.clone(), &info)), body)?;
+        Ok(version)
+    }
+
     /// Writes a body that shares no block with any other.
     async fn write(&mut self, world: &World) -> Result<(), String> {
         let full_blocks = match self.shape {
@@ -126,13 +202,17 @@ impl TrackedKey {
         };
         let mut body = vec![0; full_blocks * BLOCK_BYTES + BLOCK_BYTES / 2];
         fastrand::Rng::with_seed(world.journal.next_body_number()).fill(&mut body);
-        let (key, body, node) = (self.key.clone(), Bytes::from(body), running_node(world));
+        let (key, body, node) = (self.key.clone(), Bytes::from(body), world.running_node());
         let result = match self.shape {
             Shape::Multipart => send(world, node, |store| upload(store, key, body.clone())).await,
             Shape::Inline | Shape::Blocks | Shape::Paged => {
                 send(world, node, |store| key.put(store, body.clone(), Timestamp::from_ms(0))).await
             }
         };
+        self.record(result, body)
+    }
+
+    fn record(&mut self, result: Result<Write, String>, body: Bytes) -> Result<(), String> {
         match result {
             Ok(write) => self.key.writes.push(write),
             Err(error) => {
@@ -154,7 +234,7 @@ impl TrackedKey {
                     .filter(|write| version.is_none() || write.version == version);
                 writes.any(|write| write.body == found) || version.is_none() && failed.contains(found)
             };
-            let node = running_node(world);
+            let node = world.running_node();
             match send(world, node, |store| self.key.clone().get(store, version.clone())).await {
                 Ok(Some(found)) if !is_written(&found) => world.journal.fail(format!(
                     "node {node} returns {} bytes that no client wrote to {}, version {version:?}",
@@ -167,6 +247,19 @@ impl TrackedKey {
             }
         }
     }
+}
+
+/// Sends `DeleteObject`, with a version ID if one is given.
+async fn delete_version(world: &World, key: Key, version: Option<VersionId>) -> Result<(), String> {
+    let event = match (&version, key.kind.has_versions()) {
+        (Some(_), _) => "disasters: a version was deleted",
+        (None, true) => "disasters: a delete marker was added",
+        (None, false) => "disasters: an unversioned object was deleted",
+    };
+    let request = |store: ClusterStore| async move { key.remove_version(&store, version).await };
+    send(world, world.running_node(), request).await?;
+    world.counters.count(event);
+    Ok(())
 }
 
 /// Uploads a body in two parts, of which the second is inline.
@@ -192,6 +285,5 @@ async fn upload(store: ClusterStore, key: Key, body: Bytes) -> Result<Write, Sto
         });
     }
     let info = (store.complete_upload(&origin, &bucket, &key, &upload, completion, WriteCondition::default())).await?;
-    let (etag, version) = (info.etag.as_str().to_owned(), VersionId::from_metadata(&info.metadata));
-    Ok(Write { body, etag, version })
+    Ok(Write::of(body, &info))
 }

@@ -8,16 +8,17 @@ pub(super) mod guards;
 
 use std::time::Duration;
 
-use trellis_node::cluster::{DiskContents, DiskReport, DiskState, ElectionResult};
+use trellis_node::cluster::{DiskContents, DiskReport, DiskState};
 use trellis_node::store::ClusterStore;
 use trellis_spec::healing::Pending;
 use trellis_spec::layout::assign::Role;
-use trellis_spec::layout::{Layout, Member, barred, successor};
+use trellis_spec::layout::{Knowledge, Member};
 
 use super::cluster::Response;
 use super::config::forced::Choice;
 use super::config::params::{ClockSkew, Params};
 use super::faults::relayout;
+use super::operator::{draft, newest};
 use super::{FaultClass, World};
 
 /// The approximate duration of [`run`].
@@ -242,19 +243,12 @@ async fn set_period(world: &World, period: Option<Duration>) -> Option<()> {
 /// Proposes the optimal layout after `edit` has changed the member of each node index, as an operator would. Returns
 /// whether it was elected.
 async fn rearrange(world: &World, edit: impl Fn(usize, &mut Member)) -> bool {
-    let cluster = &world.cluster;
-    let candidate = || -> Option<(usize, Layout)> {
-        let node = (0..cluster.len()).find(|node| cluster.is_up(*node))?;
-        let knowledge = cluster.layouts(node)?.knowledge();
-        let (newest, mut requirements) = (knowledge.newest()?, knowledge.newest()?.requirements());
+    let next = |knowledge: &Knowledge| {
+        let mut requirements = newest(knowledge).requirements();
         for member in &mut requirements.members {
-            edit(cluster.index_of(member.id)?, member);
+            edit(world.cluster.index_of(member.id).ok_or("a machine is lost")?, member);
         }
-        let barred = barred(&knowledge, |partition| knowledge.view(partition).lo);
-        Some((node, successor(newest, requirements, barred).ok()?))
+        draft(knowledge, requirements, None)
     };
-    let Some((node, next)) = candidate() else { return false };
-    let fault = format!("an operator proposes layout {} through node {node}", next.version.0);
-    world.journal.log_fault(fault);
-    matches!(cluster.elect(node, next).await, Some(Ok(ElectionResult::Won)))
+    world.operator().propose(next).await.is_ok()
 }

@@ -25,7 +25,6 @@ pub(crate) mod location;
 pub(crate) mod pieces;
 pub(crate) mod readable;
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,10 +92,10 @@ pub(crate) fn partition_of(world: &World, layout: &Layout) -> Option<Partition> 
     Some(Placement::Index(BucketId(bucket.id.0), 0).partition(layout))
 }
 
-/// Inspects the disks repeatedly until `faults_ended` is set.
-pub(crate) async fn run(world: &World, faults_ended: &Cell<bool>) {
+/// Inspects the disks repeatedly, until that has failed too often.
+pub(crate) async fn run(world: &World) {
     let mut inspection = Inspection::default();
-    while !faults_ended.get() && inspection.failures < FAILURES_MAX {
+    while inspection.failures < FAILURES_MAX {
         world.sim.sleep(POLL_INTERVAL).await;
         inspection.inspect_if_changed(world);
     }

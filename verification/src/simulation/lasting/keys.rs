@@ -13,7 +13,7 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::lock::{Bypass, Lock, Mode, Retention};
 use trellis_s3api::object::version::VersionId;
-use trellis_s3api::object::{ObjectKey, Timestamp};
+use trellis_s3api::object::{ObjectInfo, ObjectKey, Timestamp};
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
 use trellis_s3api::store::listing::{Entry, PAGE_MAX_ENTRIES, Query, list_objects};
 use trellis_s3api::store::scan::UploadBound;
@@ -65,6 +65,16 @@ pub(crate) struct Write {
     /// Empty for an item.
     pub(crate) etag: String,
     pub(crate) version: Option<VersionId>,
+}
+
+impl Write {
+    pub(crate) fn of(body: Bytes, info: &ObjectInfo) -> Self {
+        Write {
+            body,
+            etag: info.etag.as_str().to_owned(),
+            version: VersionId::from_metadata(&info.metadata),
+        }
+    }
 }
 
 impl Kind {
@@ -226,8 +236,7 @@ impl Key {
         lock.write_to(&mut put.metadata);
         let (key, content) = (self.object_key(), Body::from_bytes(body.clone()));
         let info = store.put_object(&origin(), &bucket, &key, put, content).await?;
-        let (etag, version) = (info.etag.as_str().to_owned(), VersionId::from_metadata(&info.metadata));
-        Ok(Write { body, etag, version })
+        Ok(Write::of(body, &info))
     }
 
     pub(crate) async fn get(
@@ -272,7 +281,11 @@ impl Key {
         Ok(())
     }
 
-    async fn remove_version(&self, store: &ClusterStore, version: Option<VersionId>) -> Result<(), StoreError> {
+    pub(crate) async fn remove_version(
+        &self,
+        store: &ClusterStore,
+        version: Option<VersionId>,
+    ) -> Result<(), StoreError> {
         let delete = DeleteObject {
             version,
             bypass: Bypass::Governance,

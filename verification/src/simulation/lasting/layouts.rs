@@ -2,28 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use trellis_node::cluster::ElectionResult;
-use trellis_spec::layout::{Epoch, Forced, Layout, LayoutRequirements, Member, next_layout};
-use trellis_spec::quorum::NodeId;
+use trellis_spec::layout::{Knowledge, Layout, LayoutRequirements, Member};
 
-use super::{Lasting, eventually};
+use super::Lasting;
 use crate::simulation::World;
 use crate::simulation::faults::relayout::{self, newest_layout};
 use crate::simulation::inspection::disks::nodes_of;
+use crate::simulation::operator::{declare_lost, draft, eventually};
 use crate::simulation::shares::scheme;
 
 /// The capacity that the operator gives a full node in the layout. It is too low for any partition.
 const SMALL_CAPACITY_BYTES: u64 = 1 << 20;
-
-/// The layout that the operator's command would apply. It is forced if nodes are declared `lost`.
-fn preview(world: &World, requirements: LayoutRequirements, lost: &BTreeSet<NodeId>) -> Result<Layout, String> {
-    let (newest, node) = newest_layout(world);
-    let knowledge = world.cluster.layouts(node).expect("the node is up").knowledge();
-    let next = next_layout(&knowledge, &newest, requirements).map_err(|error| format!("{error:?}"))?;
-    let epoch = Epoch(knowledge.epoch().0 + 1);
-    let forced = (!lost.is_empty()).then(|| Forced::assess(&knowledge, epoch, lost.clone()));
-    Ok(Layout { forced, ..next })
-}
 
 /// The owners of each partition.
 fn owners(world: &World, layout: &Layout) -> Vec<BTreeSet<usize>> {
@@ -36,19 +25,13 @@ impl Lasting<'_> {
     pub(super) async fn replace(&self, node: usize) -> Result<(), String> {
         let (world, previous) = (self.world, newest_layout(self.world).0);
         let previous_owners = owners(world, &previous);
-        self.start_new_machine(node);
+        world.operator().start_new_machine(node);
         self.elect(world.params.first_members(), &[]).await?;
         let next = newest_layout(world).0;
         match next.code() != previous.code() || owners(world, &next) == previous_owners {
             true => Ok(()),
             false => Err(format!("the replacement of node {node} moves data between other nodes")),
         }
-    }
-
-    pub(super) fn start_new_machine(&self, node: usize) {
-        self.log(format!("node {node} gets a new machine"));
-        self.world.cluster.replace_machine(node);
-        self.world.cluster.start(node);
     }
 
     /// Elects the optimal layout for the current machines of the first `nodes` nodes. Those in `small` get little
@@ -65,7 +48,8 @@ impl Lasting<'_> {
             node => (node < nodes).then_some(member),
         };
         let members: Vec<Member> = cluster.members().into_iter().filter_map(with_role).collect();
-        let previous = newest_layout(world).0;
+        let (previous, console) = newest_layout(world);
+        let knowledge = cluster.layouts(console).expect("the node is up").knowledge();
         let mut requirements = previous.requirements();
         requirements.members = scheme::inherit(&previous, members);
         if let Some(old) = previous.code().filter(|_| !self.plan.starts_with_copies()) {
@@ -77,7 +61,7 @@ impl Lasting<'_> {
                 let mut owners = next.partitions().flat_map(|partition| nodes_of(world, next, partition));
                 owners.any(|node| small.contains(&node))
             };
-            if code != old && preview(world, recoded.clone(), &BTreeSet::new()).is_ok_and(|next| !uses_small(&next)) {
+            if code != old && draft(&knowledge, recoded.clone(), None).is_ok_and(|next| !uses_small(&next)) {
                 self.log(format!("the operator changes the code from {old} to {code}"));
                 world.counters.count("lasting: the code changed with the nodes");
                 requirements = recoded;
@@ -90,25 +74,11 @@ impl Lasting<'_> {
     pub(super) async fn apply(&self, requirements: LayoutRequirements, lost: &[usize]) -> Result<(), String> {
         let (world, cluster) = (self.world, &self.world.cluster);
         let lost = BTreeSet::from_iter(lost.iter().map(|node| cluster.id(*node)));
-        let previous = newest_layout(world).0.version;
-        let propose = async || {
-            let (newest, node) = newest_layout(world);
-            // An election with an unknown outcome has succeeded.
-            if newest.version > previous {
-                return Ok(());
-            }
-            let next = preview(world, requirements.clone(), &lost)?;
-            let verb = if lost.is_empty() { "proposes" } else { "forces" };
-            self.log(format!(
-                "the operator {verb} layout {} through node {node}",
-                next.version.0
-            ));
-            match cluster.elect(node, next).await {
-                Some(Ok(ElectionResult::Won)) => Ok(()),
-                outcome => Err(format!("{outcome:?}")),
-            }
+        let next = |knowledge: &Knowledge| {
+            let forced = (!lost.is_empty()).then(|| declare_lost(knowledge, &lost));
+            draft(knowledge, requirements.clone(), forced)
         };
-        eventually(world, "a layout cannot be elected", propose).await
+        world.operator().apply(next).await
     }
 
     pub(super) async fn await_single_layout(&self) -> Result<(), String> {

@@ -22,6 +22,7 @@ use super::checks::redundancy;
 use super::config::forced::Choice;
 use super::faults::relayout::{self, newest_layout};
 use super::inspection::disks::nodes_of;
+use super::operator::eventually;
 use super::shares::{self, convergence};
 use keys::Key;
 use plan::BLOCK_BYTES;
@@ -38,8 +39,6 @@ pub const SEEDED_LASTING_BUGS: [&str; 4] = [
     "loss-never-declared",
 ];
 
-/// The time allowed for each step of the recovery. It covers several rounds of every background worker.
-const TIMEOUT: Duration = Duration::from_secs(150);
 /// The range of the space for new rows on a small disk, and also for new blocks.
 const HEADROOM_BYTES: (u64, u64) = (160 << 10, 320 << 10);
 
@@ -72,34 +71,6 @@ pub(super) async fn run(world: &World, plan: Plan) {
         let context = format!("{plan:?}\nbytes above the reserve, by node: {small:?}");
         world.journal.fail(format!("lasting: {problem}\n{context}"));
     }
-}
-
-/// Repeats an attempt until it succeeds. After [`TIMEOUT`], returns `problem` with the last error.
-async fn eventually(
-    world: &World,
-    problem: &str,
-    mut attempt: impl AsyncFnMut() -> Result<(), String>,
-) -> Result<(), String> {
-    let started = world.sim.now();
-    let timeout = world.sim.choose_duration(Choice::LastingTimeoutMs, TIMEOUT);
-    while let Err(error) = attempt().await {
-        let waited = world.sim.now() - started;
-        if waited > timeout {
-            return Err(format!("{problem}: {error}"));
-        }
-        world.sim.sleep(Duration::from_secs(1) + waited / 4).await;
-    }
-    Ok(())
-}
-
-fn running_nodes(world: &World) -> Vec<usize> {
-    (0..world.cluster.len())
-        .filter(|node| world.cluster.is_up(*node))
-        .collect()
-}
-
-pub(super) fn running_node(world: &World) -> usize {
-    *world.sim.pick(&running_nodes(world))
 }
 
 impl<'a> Lasting<'a> {
@@ -159,7 +130,7 @@ impl<'a> Lasting<'a> {
     /// Makes all buckets coded.
     async fn code_buckets(&self) -> Result<(), String> {
         for bucket in &self.workload.buckets {
-            let set = async || match shares::set_coded(self.world, running_node(self.world), bucket, true).await {
+            let set = async || match shares::set_coded(self.world, self.world.running_node(), bucket, true).await {
                 true => Ok(()),
                 false => Err(bucket.name.to_string()),
             };
@@ -228,7 +199,8 @@ impl<'a> Lasting<'a> {
             self.await_replicas("while a node is dead", &[dead]).await?;
         }
         if self.plan.has_restart {
-            running_nodes(world)
+            world
+                .running_nodes()
                 .into_iter()
                 .try_for_each(|node| self.restart(node))?;
         }
@@ -320,10 +292,7 @@ impl<'a> Lasting<'a> {
                 "lasting: the operator deleted data"
             }
             Remedy::Grow => {
-                for &node in &self.small {
-                    cluster.row_disk(node).set_free(u64::MAX);
-                    cluster.block_disk(node).set_capacity(u64::MAX);
-                }
+                self.small.iter().for_each(|node| cluster.add_disk(*node));
                 "lasting: the operator enlarged disks"
             }
             Remedy::AddNodes => {

@@ -2,7 +2,7 @@
 
 use trellis_spec::share::Code;
 
-use super::{Lasting, running_nodes};
+use super::Lasting;
 use crate::simulation::faults::relayout::newest_layout;
 use crate::simulation::shares::scheme::draw_code;
 
@@ -19,7 +19,7 @@ impl Lasting<'_> {
         self.limit_disk(smallest, 100);
         self.workload.write_large(MISSED_OBJECTS).await?;
         self.await_replicas("on the nodes with free space", &[smallest]).await?;
-        for node in running_nodes(self.world) {
+        for node in self.world.running_nodes() {
             self.limit_disk(node, 100);
         }
         self.wait_for_operator().await?;
@@ -46,7 +46,7 @@ impl Lasting<'_> {
         let (world, code) = (self.world, Code::TwoTwo);
         self.apply_code(code).await?;
         self.store_objects().await?;
-        for node in running_nodes(world) {
+        for node in world.running_nodes() {
             self.limit_disk(node, 60);
         }
         let lost = [self.small[0], self.dead.expect("the course has a dead node")];
@@ -58,7 +58,8 @@ impl Lasting<'_> {
         self.apply(requirements, &lost).await?;
         self.await_reads(|_| true).await?;
         self.wait_for_operator().await?;
-        lost.into_iter().for_each(|node| self.start_new_machine(node));
+        lost.into_iter()
+            .for_each(|node| world.operator().start_new_machine(node));
         self.apply_code(code).await?;
         self.await_recovery("lasting: a code returned after a forced layout")
             .await
@@ -98,7 +99,7 @@ impl Lasting<'_> {
         self.await_conversion().await?;
         self.workload.await_writes().await?;
         self.world.counters.count(event);
-        for node in running_nodes(self.world) {
+        for node in self.world.running_nodes() {
             self.world.cluster.block_disk(node).set_capacity(u64::MAX);
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Lasting, running_nodes};
+use super::Lasting;
 use crate::simulation::records::traffic::TRAFFIC_BYTES;
 
 /// The idle traffic is measured for two repair intervals.
@@ -19,8 +19,11 @@ const FACTOR_MAX: u64 = 10;
 impl Lasting<'_> {
     /// The mean number of bytes per minute.
     async fn measure_traffic(&self, minutes: u32) -> u64 {
+        // The queries of the simulation's own monitor are not part of a cluster's traffic.
+        self.world.status_pause.set(true);
         let before = self.world.counters.get(TRAFFIC_BYTES);
         self.world.sim.sleep(MINUTE * minutes).await;
+        self.world.status_pause.set(false);
         (self.world.counters.get(TRAFFIC_BYTES) - before) / u64::from(minutes)
     }
 
@@ -36,7 +39,7 @@ impl Lasting<'_> {
     /// A run that checks the traffic has no routine scrubs, which would find corrupt rows and verify the disks.
     pub(super) fn request_scrubs(&self) {
         if self.plan.checks_traffic {
-            for node in running_nodes(self.world) {
+            for node in self.world.running_nodes() {
                 self.world.cluster.request_repairs(node);
             }
         }

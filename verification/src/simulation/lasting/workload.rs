@@ -10,10 +10,10 @@ use trellis_s3api::store::ObjectStore;
 
 use super::keys::{Key, Kind, list, origin, send};
 use super::plan::BLOCK_BYTES;
-use super::{eventually, running_node};
 use crate::simulation::config::forced::Choice;
 use crate::simulation::faults::relayout::newest_layout;
 use crate::simulation::inspection::location::current_map;
+use crate::simulation::operator::eventually;
 use crate::simulation::{Feature, World};
 
 /// The number of keys of each kind that are written before the faults.
@@ -84,9 +84,9 @@ impl<'a> Workload<'a> {
                 1 | 2 if key.kind != Kind::Item => sim.between(BLOCK_BYTES + TINY_BYTES, 3 * BLOCK_BYTES),
                 _ => sim.between(BLOCK_BYTES / 2, BLOCK_BYTES),
             };
-            _ = key.write(world, running_node(world), bytes).await;
+            _ = key.write(world, world.running_node(), bytes).await;
             if sim.percent(20) {
-                _ = key.read(world, running_node(world)).await;
+                _ = key.read(world, world.running_node()).await;
             }
         };
         stream::iter(keys).map(write).buffer_unordered(WRITERS).count().await;
@@ -98,7 +98,7 @@ impl<'a> Workload<'a> {
         for _ in 0..objects {
             let kind = *sim.pick(&[Kind::Plain, Kind::Versioned, Kind::Locked, Kind::Sharded]);
             let bytes = sim.between(2 * BLOCK_BYTES, 3 * BLOCK_BYTES);
-            self.add_key(kind).write(world, running_node(world), bytes).await?;
+            self.add_key(kind).write(world, world.running_node(), bytes).await?;
         }
         Ok(())
     }
@@ -106,7 +106,7 @@ impl<'a> Workload<'a> {
     /// Reads the selected keys, through random nodes unless one is given. Returns an error if intact data is unavailable.
     pub(super) async fn read(&self, node: Option<usize>, is_selected: impl Fn(&Key) -> bool) -> Result<(), String> {
         let keys = stream::iter(self.keys.iter().filter(|key| is_selected(key)));
-        let reads = keys.map(|key| key.read(self.world, node.unwrap_or_else(|| running_node(self.world))));
+        let reads = keys.map(|key| key.read(self.world, node.unwrap_or_else(|| self.world.running_node())));
         let results: Vec<_> = reads.buffer_unordered(READERS).collect().await;
         results.into_iter().collect()
     }
@@ -120,7 +120,7 @@ impl<'a> Workload<'a> {
             .into_iter()
             .chain([(Kind::Versioned, true), (Kind::Locked, true)])
         {
-            let (bucket, node) = (self.buckets[kind as usize].clone(), running_node(world));
+            let (bucket, node) = (self.buckets[kind as usize].clone(), world.running_node());
             let listing = format!(
                 "the {} of {}",
                 if of_versions { "versions" } else { "objects" },
@@ -151,7 +151,7 @@ impl<'a> Workload<'a> {
         let mut remaining: Vec<&mut Key> = self.keys.iter_mut().filter(|key| is_selected(key)).collect();
         let delete_remaining = async || {
             let keys = stream::iter(std::mem::take(&mut remaining));
-            let deletions = keys.map(|key| async move { (key.delete(world, running_node(world)).await, key) });
+            let deletions = keys.map(|key| async move { (key.delete(world, world.running_node()).await, key) });
             let (mut deletions, mut result) = (deletions.buffer_unordered(READERS), Ok(()));
             while let Some((deletion, key)) = deletions.next().await {
                 remaining.extend(deletion.is_err().then_some(key));
@@ -166,7 +166,7 @@ impl<'a> Workload<'a> {
     pub(super) async fn await_writes(&mut self) -> Result<(), String> {
         let (world, small) = (self.world, Kind::ALL.map(|kind| (kind, TINY_BYTES)));
         for (kind, bytes) in small.into_iter().chain([(Kind::Plain, BLOCK_BYTES + TINY_BYTES)]) {
-            let write = async || self.add_key(kind).write(world, running_node(world), bytes).await;
+            let write = async || self.add_key(kind).write(world, world.running_node(), bytes).await;
             eventually(world, "writes do not resume", write).await?;
         }
         Ok(())

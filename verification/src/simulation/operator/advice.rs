@@ -2,23 +2,31 @@
 //! None of them may destroy anything that all disks together could still supply.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_node::folder::NodeName;
 use trellis_node::storage::{BlockName, Blocks, MemoryBlocks};
+use trellis_node::store::ClusterStore;
 use trellis_node::testing::health::{Diagnosis, LossReport, NextStep, handover_of, import_block, report_losses};
 use trellis_node::testing::shares::fragment;
+use trellis_s3api::bucket::BucketName;
+use trellis_s3api::object::ObjectKey;
+use trellis_s3api::object::version::VersionId;
+use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::versions::DeleteObject;
 
-use super::operator::Operator;
-use super::workload::Workload;
-use super::{CLEANUP_TIME, disks};
+use super::Operator;
+use crate::simulation::lasting::keys::{origin, send};
 
 /// More objects than a run has.
 const LISTED_MAX: usize = 1_000;
+/// The time for a round of anti-entropy repair and a scrub.
+const REPAIR_TIME: Duration = Duration::from_secs(15);
 
 impl Operator<'_> {
     /// Follows the steps for nodes. An unreachable node has failed permanently, as far as the operator can tell.
-    pub(super) async fn follow_node_advice(&self) {
+    pub(in crate::simulation) async fn follow_node_advice(self) -> Result<(), String> {
         let mut failed = Vec::new();
         for (step, node) in self.next_steps().await {
             if step == NextStep::Adopt {
@@ -30,19 +38,24 @@ impl Operator<'_> {
         }
         if !failed.is_empty() {
             self.world.counters.count("advice: a node was replaced");
-            self.replace(&failed).await;
+            self.replace(&failed).await?;
         }
+        Ok(())
     }
 
     /// Follows the steps for disks and lost data, and erases the removed nodes that the status reports as empty.
-    pub(super) async fn follow_data_advice(&self, workload: &Workload<'_>) {
+    pub(in crate::simulation) async fn follow_data_advice(self) {
         let world = self.world;
         let steps = self.next_steps().await;
         let is_advised = |wanted| steps.iter().any(|(step, _)| *step == wanted);
         // The status does not ask the operator to wait with this until the other steps are done.
         self.erase_empty_nodes().await;
-        for (_, node) in steps.iter().filter(|(step, _)| *step == NextStep::MountDisk) {
-            disks::mount(world, node.expect("a disk has a node"));
+        for &(step, node) in &steps {
+            if let (NextStep::MountDisk, Some(node)) = (step, node) {
+                self.log(format!("the operator mounts the block disk of node {node}"));
+                world.counters.count("advice: a disk was mounted");
+                world.cluster.set_mounted(node, true);
+            }
         }
         if is_advised(NextStep::RestoreHolders) {
             world.counters.count("advice: unreadable objects were reported");
@@ -52,7 +65,7 @@ impl Operator<'_> {
         }
         self.import_blocks().await;
         self.request_repairs();
-        world.sim.sleep(CLEANUP_TIME).await;
+        world.sim.sleep(REPAIR_TIME).await;
         let Some(report) = self.losses().await else { return };
         for object in report.blocks.objects.iter().filter(|object| object.upload_id.is_none()) {
             let key = &object.key;
@@ -61,33 +74,80 @@ impl Operator<'_> {
                 return world.journal.fail(failure);
             }
             world.counters.count("advice: a lost object was deleted");
-            workload.delete(key).await;
+            self.delete(object.bucket.as_deref(), key, None).await;
         }
     }
 
-    /// The steps in the status, each with the index of the node that it applies to.
-    async fn next_steps(&self) -> Vec<(NextStep, Option<usize>)> {
-        let cluster = &self.world.cluster;
-        let status = cluster.status(self.console().0).await;
-        let step = |Diagnosis { problem, step, .. }| {
-            let name = problem.node.and_then(|id| id.parse::<NodeName>().ok());
-            (self.world.journal).log_fault(format!("the status reports: {}", problem.summary));
-            Some((step?, name.and_then(|name| cluster.index_of(name.id()))))
-        };
-        let diagnoses = status.into_iter().flat_map(|status| status.diagnoses);
-        diagnoses.filter_map(step).collect()
+    /// Deletes the objects and versions that `trellis repair lost` lists as corrupt on every node.
+    pub(super) async fn delete_corrupt_objects(self) -> Option<()> {
+        for row in self.losses().await?.corrupt.iter().filter(|row| row.is_confirmed) {
+            if let Some(key) = &row.key {
+                self.world.counters.count("advice: a corrupt object was deleted");
+                self.delete(row.bucket.as_deref(), key, row.version_id.as_deref()).await;
+            }
+        }
+        Some(())
     }
 
-    async fn losses(&self) -> Option<LossReport> {
+    /// If no node is dead, stops one with a corrupt row, so that it can be declared lost (docs/operate/corrupt-files.md).
+    pub(super) fn stop_node_with_corrupt_rows(self) {
+        let cluster = &self.world.cluster;
+        let node = self
+            .members()
+            .into_iter()
+            .find(|node| cluster.lists_corrupt_rows(*node));
+        if let Some(node) = node.filter(|_| self.stopped_nodes().is_empty()) {
+            self.log(format!("the operator stops node {node}, which has corrupt rows"));
+            self.world
+                .counters
+                .count("advice: a node with corrupt rows was stopped");
+            cluster.node(node).crash();
+        }
+    }
+
+    async fn delete(self, bucket: Option<&str>, key: &str, version: Option<&str>) -> Option<()> {
+        let bucket = BucketName::parse(bucket?).ok()?;
+        let object = ObjectKey::parse(key).ok()?;
+        let delete = DeleteObject {
+            version: version.and_then(VersionId::parse),
+            ..DeleteObject::default()
+        };
+        let request = |store: ClusterStore| async move {
+            let bucket = store.bucket(&bucket).await?;
+            store.delete(&origin(), &bucket, &object, delete).await.map(drop)
+        };
+        let outcome = send(self.world, self.console().0, request).await;
+        self.log(format!(
+            "the operator deletes {key:?}, version {version:?}: {outcome:?}"
+        ));
+        outcome.ok()
+    }
+
+    pub(super) async fn diagnoses(self) -> Vec<Diagnosis> {
+        let status = self.world.cluster.status(self.console().0).await;
+        status.map(|status| status.diagnoses).unwrap_or_default()
+    }
+
+    /// The steps in the status, each with the index of the node that it applies to.
+    async fn next_steps(self) -> Vec<(NextStep, Option<usize>)> {
+        let step = |Diagnosis { problem, step, .. }| {
+            let name = problem.node.and_then(|id| id.parse::<NodeName>().ok());
+            self.log(format!("the status reports: {}", problem.summary));
+            Some((step?, name.and_then(|name| self.world.cluster.index_of(name.id()))))
+        };
+        self.diagnoses().await.into_iter().filter_map(step).collect()
+    }
+
+    async fn losses(self) -> Option<LossReport> {
         let (node, coordinator) = self.world.cluster.coordinator(self.console().0)?;
         let report = node.run(async move { report_losses(&coordinator, LISTED_MAX).await });
         report.await.ok()
     }
 
-    async fn erase_empty_nodes(&self) -> Option<()> {
+    async fn erase_empty_nodes(self) -> Option<()> {
         let cluster = &self.world.cluster;
         let (console, knowledge) = self.console();
-        for index in (0..cluster.len()).filter(|index| cluster.is_up(*index)) {
+        for index in self.world.running_nodes() {
             let id = cluster.id(index);
             let was_member = knowledge.newest_first().any(|layout| layout.member(id).is_some());
             if !was_member || knowledge.newest()?.member(id).is_some() || index == console {
@@ -96,7 +156,7 @@ impl Operator<'_> {
             let (node, coordinator) = cluster.coordinator(console)?;
             let report = node.run(async move { handover_of(&coordinator, id).await }).await;
             if report.ok()?.is_some_and(|report| report.is_complete()) {
-                (self.world.journal).log_fault(format!("the operator erases node {index}"));
+                self.log(format!("the operator erases node {index}"));
                 self.world.counters.count("advice: a removed node was erased");
                 cluster.node(index).crash();
                 cluster.removals().erase(id, &cluster.block_disk(index));
@@ -106,7 +166,7 @@ impl Operator<'_> {
     }
 
     /// Runs `trellis repair import-blocks` with the disks of all failed and removed nodes.
-    async fn import_blocks(&self) -> Option<()> {
+    async fn import_blocks(self) -> Option<()> {
         let cluster = &self.world.cluster;
         let members = BTreeSet::from_iter(self.members().into_iter().map(|node| cluster.id(node)));
         let disks = cluster.removals().block_disks_except(&members);
@@ -125,7 +185,7 @@ impl Operator<'_> {
                 _ = import_block(&coordinator, name, files).await;
             }
         };
-        self.world.journal.log_fault("the operator imports blocks".to_owned());
+        self.log("the operator imports blocks".to_owned());
         node.run(import).await.ok()?;
         for (_, coordinator) in self.members().into_iter().filter_map(|node| cluster.coordinator(node)) {
             coordinator.recovery.request();

@@ -1,178 +1,197 @@
-//! The operator, who replaces nodes, forces layouts and adopts restored nodes (docs/operate/recovery.md).
+//! The operator's commands that change the layout: replacing nodes, forcing a layout and adopting restored nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trellis_node::cluster::ElectionResult;
 use trellis_node::testing::adoption::{adopt, are_irreplaceable, find_restored_nodes};
-use trellis_spec::layout::{Epoch, Forced, Knowledge, Layout, LayoutVersion, next_layout};
+use trellis_spec::layout::{Epoch, Forced, Knowledge, Layout, LayoutRequirements, LayoutVersion, next_layout};
 use trellis_spec::quorum::NodeId;
 
-use crate::simulation::World;
+use super::{Operator, eventually, newest};
+use crate::simulation::faults::relayout::describe;
 use crate::simulation::shares::scheme::inherit;
 
-/// For how long the operator repeats a command, or waits for a migration.
-const TIMEOUT: Duration = Duration::from_secs(30);
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The time in which restored nodes are rejected by their peers.
+const REJECTION_TIME: Duration = Duration::from_secs(5);
 
-pub(super) struct Operator<'a> {
-    pub(super) world: &'a World,
+/// The layout that `trellis layout apply` or `trellis layout force` would commit.
+pub(in crate::simulation) fn draft(
+    knowledge: &Knowledge,
+    requirements: LayoutRequirements,
+    forced: Option<Forced>,
+) -> Result<Layout, String> {
+    let next = next_layout(knowledge, newest(knowledge), requirements).map_err(|error| format!("{error:?}"))?;
+    Ok(Layout { forced, ..next })
 }
 
-impl<'a> Operator<'a> {
-    pub(super) fn new(world: &'a World) -> Self {
-        Operator { world }
+/// The losses that `trellis layout force` would declare. It accepts those of a stalled transition only if there are no
+/// others.
+pub(in crate::simulation) fn declare_lost(knowledge: &Knowledge, lost: &BTreeSet<NodeId>) -> Forced {
+    let forced = Forced::assess(knowledge, Epoch(knowledge.epoch().0 + 1), lost.clone());
+    match forced.doubtful.is_empty() && forced.gone.is_empty() {
+        true => forced.with_stalled_transitions(knowledge),
+        false => forced,
     }
+}
 
-    /// The running node with the newest layout, preferably a member, and its knowledge.
-    pub(super) fn console(&self) -> (usize, Knowledge) {
+impl Operator<'_> {
+    /// Drafts a layout, and tries once to elect or force it.
+    pub(in crate::simulation) async fn propose(
+        self,
+        draft: impl Fn(&Knowledge) -> Result<Layout, String>,
+    ) -> Result<(), String> {
+        let (console, knowledge) = self.try_console().ok_or("all nodes are down")?;
+        let next = draft(&knowledge)?;
         let cluster = &self.world.cluster;
-        let states = (0..cluster.len()).filter_map(|node| Some((node, cluster.layouts(node)?.now())));
-        let best = states.max_by_key(|(node, state)| {
-            let knowledge = &state.peer.knowledge;
-            let is_member = (knowledge.newest()).is_some_and(|newest| newest.member(state.peer.me).is_some());
-            (
-                knowledge.epoch(),
-                state.newest(),
-                is_member,
-                !cluster.is_rejected(*node),
-            )
-        });
-        let (node, state) = best.expect("a node is up");
-        (node, state.peer.knowledge.clone())
+        let verb = if next.forced.is_some() { "forces" } else { "proposes" };
+        let nodes = BTreeSet::from_iter(next.members.iter().filter_map(|member| cluster.index_of(member.id)));
+        let layout = describe(self.world, &next);
+        self.log(format!(
+            "the operator {verb} {layout} on the nodes {nodes:?}, through node {console}"
+        ));
+        match cluster.elect(console, next).await {
+            Some(Ok(ElectionResult::Won)) => Ok(()),
+            outcome => Err(format!("{outcome:?}")),
+        }
     }
 
-    /// The running members of the newest layout.
-    pub(super) fn members(&self) -> Vec<usize> {
-        let (cluster, (_, knowledge)) = (&self.world.cluster, self.console());
-        let members = newest(&knowledge).members.iter();
-        let nodes = members.filter_map(|member| cluster.index_of(member.id));
-        nodes.filter(|node| cluster.is_up(*node)).collect()
+    /// Repeats a [proposal](Self::propose) until it succeeds.
+    pub(in crate::simulation) async fn apply(
+        self,
+        draft: impl Fn(&Knowledge) -> Result<Layout, String>,
+    ) -> Result<(), String> {
+        let version = || newest(&self.console().1).version;
+        let previous = version();
+        // An election with an unknown outcome can have succeeded.
+        let attempt = async || match version() > previous {
+            true => Ok(()),
+            false => self.propose(&draft).await,
+        };
+        eventually(self.world, "a layout cannot be elected", attempt).await
     }
 
     /// Replaces nodes in an ordinary layout.
-    pub(super) async fn replace(&self, old: &[usize]) {
+    pub(in crate::simulation) async fn replace(self, old: &[usize]) -> Result<(), String> {
         let nodes = self.with_new_nodes(old);
-        if self.commit(&nodes, |_| None).await {
-            self.world.counters.count("disasters: a node was replaced");
-        }
+        self.apply(|knowledge| self.draft_for(knowledge, &nodes, None)).await?;
+        self.world.counters.count("operator: a node was replaced");
+        Ok(())
     }
 
-    /// Declares dead nodes lost. New nodes join in that layout or, without shares, in the next one.
-    pub(super) async fn force(&self, dead: &[usize]) {
-        let lost = BTreeSet::from_iter(dead.iter().map(|node| self.world.cluster.id(*node)));
-        let assess = |knowledge: &Knowledge| Some(Forced::assess(knowledge, next_epoch(knowledge), lost.clone()));
+    /// Gives a former member a role again, unless it is down or has been declared lost.
+    pub(in crate::simulation) async fn readmit(self, node: usize) -> Result<(), String> {
+        let cluster = &self.world.cluster;
+        let mut nodes = self.members();
+        if nodes.contains(&node) || !cluster.is_up(node) || self.console().1.lost().contains(&cluster.id(node)) {
+            return Ok(());
+        }
+        nodes.push(node);
+        self.apply(|knowledge| self.draft_for(knowledge, &nodes, None)).await?;
+        self.world.counters.count("operator: a former member was readmitted");
+        Ok(())
+    }
+
+    /// Adds nodes until the cluster has its original size.
+    pub(in crate::simulation) async fn restore_size(self, kept: &[usize]) -> Result<(), String> {
+        if self.members().len() >= self.world.params.first_members() {
+            return Ok(());
+        }
+        let nodes = self.with_new_nodes(kept);
+        self.apply(|knowledge| self.draft_for(knowledge, &nodes, None)).await
+    }
+
+    /// Declares the stopped nodes lost. New nodes join in that layout or, without shares, in a later one. The machines
+    /// of the `kept` nodes are the last to make way for them.
+    pub(in crate::simulation) async fn force(self, kept: &[usize]) -> Result<(), String> {
         let is_gradual = !newest(&self.console().1).has_shares() && self.world.sim.percent(50);
-        let nodes = if is_gradual {
+        if !is_gradual {
+            return self.force_onto(&self.with_new_nodes(kept)).await;
+        }
+        self.force_onto(&self.members()).await?;
+        if self.await_migration().await {
+            self.restore_size(kept).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the wait of a stalled migration for stopped nodes, if there are any.
+    pub(in crate::simulation) async fn declare_stopped_nodes_lost(self) -> Result<(), String> {
+        if self.stopped_nodes().is_empty() {
+            return Ok(());
+        }
+        let is_complete = self.members().len() == newest(&self.console().1).members.len();
+        let nodes = if is_complete {
             self.members()
         } else {
-            self.with_new_nodes(dead)
+            self.with_new_nodes(&[])
         };
-        if !self.commit(&nodes, assess).await {
-            return;
-        }
-        self.world.counters.count("disasters: a layout was forced");
-        if is_gradual {
-            self.await_migration().await;
-            self.commit(&self.with_new_nodes(dead), |_| None).await;
-        }
+        self.force_onto(&nodes).await?;
+        self.world.counters.count("operator: a stalled migration was forced");
+        Ok(())
+    }
+
+    /// The members of the active layouts that are not running, or that have been declared lost before.
+    pub(super) fn stopped_nodes(self) -> BTreeSet<NodeId> {
+        let cluster = &self.world.cluster;
+        let (_, knowledge) = self.console();
+        let views = newest(&knowledge)
+            .partitions()
+            .map(|partition| knowledge.view(partition));
+        let oldest = views.map(|view| view.lo).min().unwrap_or_default();
+        let members = knowledge.since(oldest).flat_map(|layout| &layout.members);
+        let is_running = |id: &NodeId| cluster.index_of(*id).is_some_and(|node| cluster.is_up(node));
+        let is_stopped = |id: &NodeId| !is_running(id) || knowledge.lost().contains(id);
+        members.map(|member| member.id).filter(is_stopped).collect()
     }
 
     /// Adopts the nodes that are rejected as older copies, or replaces them if the others have every quorum.
-    pub(super) async fn adopt(&self) {
+    pub(in crate::simulation) async fn adopt(self) -> Result<(), String> {
         let (world, cluster) = (self.world, &self.world.cluster);
-        world.sim.sleep(Duration::from_secs(5)).await;
+        world.sim.sleep(REJECTION_TIME).await;
         let (console, knowledge) = self.console();
         let (node, coordinator) = cluster.coordinator(console).expect("the node is up");
         let finder = coordinator.clone();
         let restored = node.run(async move { find_restored_nodes(&finder).await }).await;
         let restored = restored.expect("the node is up");
         if restored.rejected.is_empty() {
-            return;
+            return Ok(());
         }
         if !are_irreplaceable(&knowledge, &restored.rejected) {
             let rejected = restored.rejected.iter().filter_map(|id| cluster.index_of(*id));
             return self.replace(&Vec::from_iter(rejected)).await;
         }
-        let Ok(next) = self.draft(&knowledge, &self.members(), Some(Forced::adoption(&knowledge))) else {
-            return;
-        };
+        let next = self.draft_for(&knowledge, &self.members(), Some(Forced::adoption(&knowledge)))?;
         let version = next.version.0;
-        let outcome = node
-            .run(async move { adopt(&coordinator, &next, &restored).await })
-            .await;
+        let adoption = node.run(async move { adopt(&coordinator, &next, &restored).await });
+        let outcome = adoption.await;
         let is_adopted = matches!(outcome, Ok(Ok(ElectionResult::Won)));
-        world
-            .counters
-            .add("disasters: restored nodes were adopted", is_adopted.into());
-        (world.journal).log_fault(format!("layout {version} adopts the restored nodes: {outcome:?}"));
+        (world.counters).add("operator: restored nodes were adopted", is_adopted.into());
+        self.log(format!("layout {version} adopts the restored nodes: {outcome:?}"));
+        Ok(())
     }
 
-    /// Waits for the migration. If it stalls, declares the stopped nodes of the active layouts lost. Returns whether
-    /// the migration has finished.
-    pub(super) async fn finish(&self) -> bool {
-        let (world, cluster) = (self.world, &self.world.cluster);
-        if self.await_migration().await {
-            return true;
-        }
-        let (_, knowledge) = self.console();
-        let oldest = newest(&knowledge)
-            .partitions()
-            .map(|partition| knowledge.view(partition).lo)
-            .min();
-        let members = knowledge
-            .since(oldest.unwrap_or_default())
-            .flat_map(|layout| &layout.members);
-        let is_stopped = |id: &NodeId| cluster.index_of(*id).is_none_or(|node| !cluster.is_up(node));
-        let stopped = BTreeSet::from_iter(members.map(|member| member.id).filter(is_stopped));
-        let lost = &stopped - knowledge.lost();
-        let assess = |knowledge: &Knowledge| {
-            let forced = Forced::assess(knowledge, next_epoch(knowledge), lost.clone());
-            Some(forced.with_stalled_transitions(knowledge))
-        };
-        let is_forced = !lost.is_empty() && self.commit(&self.members(), assess).await;
-        (world.counters).add("disasters: a stalled migration was forced", is_forced.into());
-        let is_finished = is_forced && self.await_migration().await;
-        (world.counters).add("disasters: a migration did not finish", (!is_finished).into());
-        is_finished
+    /// Gives a node a new identity and empty disks, and starts it.
+    pub(in crate::simulation) fn start_new_machine(self, node: usize) {
+        self.log(format!("node {node} gets a new machine"));
+        self.world.cluster.replace_machine(node);
+        self.world.cluster.start(node);
     }
 
-    /// Starts anti-entropy repair and a scrub on every member.
-    pub(super) fn request_repairs(&self) {
-        self.world.journal.log_fault("the operator requests repairs".to_owned());
-        for node in self.members() {
-            self.world.cluster.request_repairs(node);
-        }
-    }
-
-    /// Waits until every member is synced for the newest layout. Returns whether that happened in time.
-    async fn await_migration(&self) -> bool {
-        let (sim, deadline) = (&self.world.sim, self.world.sim.now() + TIMEOUT);
-        while sim.now() < deadline {
-            let state = self
-                .world
-                .cluster
-                .layouts(self.console().0)
-                .expect("the node is up")
-                .now();
-            let layout = newest(&state.peer.knowledge);
-            let is_synced = |partition| {
-                let mut owners = layout.replicas(partition).into_iter();
-                owners.all(|owner| state.synced(partition, owner) == layout.version)
-            };
-            if layout.partitions().all(is_synced) {
-                return true;
-            }
-            sim.sleep(RETRY_DELAY).await;
-        }
-        false
+    async fn force_onto(self, nodes: &[usize]) -> Result<(), String> {
+        let lost = &self.stopped_nodes();
+        let draft = |knowledge: &Knowledge| self.draft_for(knowledge, nodes, Some(declare_lost(knowledge, lost)));
+        self.apply(draft).await?;
+        self.world.counters.count("operator: a layout was forced");
+        Ok(())
     }
 
     /// The members without the `old` ones, and as many new nodes as restore the original size. If no unused machine is
     /// left, a new one takes the index of a former member, preferably not of an `old` one.
-    fn with_new_nodes(&self, old: &[usize]) -> Vec<usize> {
-        let (world, cluster) = (self.world, &self.world.cluster);
-        let (mut nodes, (_, knowledge)) = (self.members(), self.console());
+    fn with_new_nodes(self, old: &[usize]) -> Vec<usize> {
+        let cluster = &self.world.cluster;
+        let (_, knowledge) = self.console();
+        let mut nodes = self.members();
         nodes.retain(|node| !old.contains(node));
         let is_used = |node: usize| {
             let mut layouts = knowledge.since(LayoutVersion::default());
@@ -180,47 +199,15 @@ impl<'a> Operator<'a> {
         };
         let mut others = Vec::from_iter((0..cluster.len()).filter(|node| !nodes.contains(node)));
         others.sort_by_key(|node| (is_used(*node), old.contains(node)));
-        others.truncate(world.params.first_members() - nodes.len());
+        others.truncate(self.world.params.first_members().saturating_sub(nodes.len()));
         for &node in others.iter().filter(|node| is_used(**node)) {
-            world.journal.log_fault(format!("node {node} gets a new machine"));
-            cluster.replace_machine(node);
-            cluster.start(node);
+            self.start_new_machine(node);
         }
         [nodes, others].concat()
     }
 
-    /// Elects or forces a layout of these nodes. Returns whether that succeeded in time.
-    async fn commit(&self, nodes: &[usize], forced: impl Fn(&Knowledge) -> Option<Forced>) -> bool {
-        let (world, deadline) = (self.world, self.world.sim.now() + TIMEOUT);
-        let first_version = newest(&self.console().1).version;
-        while world.sim.now() < deadline {
-            let (console, knowledge) = self.console();
-            // An election with an unknown outcome has succeeded.
-            if newest(&knowledge).version > first_version {
-                return true;
-            }
-            let forced = forced(&knowledge);
-            let kind = if forced.is_some() { "forces" } else { "proposes" };
-            let outcome = match self.draft(&knowledge, nodes, forced) {
-                Ok(next) => match world.cluster.elect(console, next).await {
-                    Some(Ok(ElectionResult::Won)) => Ok(()),
-                    outcome => Err(format!("{outcome:?}")),
-                },
-                Err(error) => Err(error),
-            };
-            let version = first_version.next().0;
-            let log = format!("node {console} {kind} layout {version} with the nodes {nodes:?}: {outcome:?}");
-            world.journal.log_fault(log);
-            if outcome.is_ok() {
-                return true;
-            }
-            world.sim.sleep(RETRY_DELAY).await;
-        }
-        false
-    }
-
     /// The optimal next layout of these nodes, with the code or the witness of the newest one.
-    fn draft(&self, knowledge: &Knowledge, nodes: &[usize], forced: Option<Forced>) -> Result<Layout, String> {
+    fn draft_for(self, knowledge: &Knowledge, nodes: &[usize], forced: Option<Forced>) -> Result<Layout, String> {
         let (cluster, newest) = (&self.world.cluster, newest(knowledge));
         let mut members = cluster.members();
         members.retain(|member| nodes.iter().any(|node| cluster.id(*node) == member.id));
@@ -230,15 +217,6 @@ impl<'a> Operator<'a> {
             requirements.replication_factor = replicas.min(u8::try_from(nodes.len()).unwrap_or(replicas));
         }
         requirements.members = inherit(newest, members);
-        let next = next_layout(knowledge, newest, requirements).map_err(|error| format!("{error:?}"))?;
-        Ok(Layout { forced, ..next })
+        draft(knowledge, requirements, forced)
     }
-}
-
-fn newest(knowledge: &Knowledge) -> &Layout {
-    knowledge.newest().expect("every node has a layout")
-}
-
-fn next_epoch(knowledge: &Knowledge) -> Epoch {
-    Epoch(knowledge.epoch().0 + 1)
 }

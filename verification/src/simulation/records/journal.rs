@@ -221,6 +221,12 @@ impl Journal {
         keys
     }
 
+    /// The time since the last injected fault or other change to the cluster.
+    pub(crate) fn time_since_fault(&self) -> Duration {
+        let last_fault = self.state.lock().faults.last().map(|fault| fault.time);
+        self.simulation.now() - last_fault.unwrap_or_default()
+    }
+
     /// The time of the latest entry, which is the best estimate of when an aborted run ended.
     pub(crate) fn latest(&self) -> Duration {
         let state = self.state.lock();

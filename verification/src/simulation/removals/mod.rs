@@ -8,6 +8,7 @@ mod blocks;
 mod contents;
 mod items;
 mod owners;
+mod retained;
 mod rows;
 mod stores;
 mod versions;
@@ -60,6 +61,8 @@ struct State {
     rows: RowCopies,
     items: Items,
     blocks: BlockDisks,
+    /// The versions for which each former owner must [retain](retained) a block.
+    retained: BTreeMap<(NodeId, BlockName), Vec<Version>>,
     /// Whether the current writes are an injected fault.
     is_injecting: bool,
     /// The number of losses of each kind.
@@ -188,9 +191,12 @@ impl Removals {
         }
         self.counters.count("removals: the last copy of a block was checked");
         let versions = state.versions();
-        let mut named = versions.named_users(&Piece::Block(block)).into_iter();
-        if let Some(version) = named.find(|version| versions.is_readable(version, Some(block))) {
-            let subject = format!("{block} of {}", state.describe(&version));
+        let named = versions.named_users(&Piece::Block(block));
+        let mut needed = named
+            .iter()
+            .chain(state.retained.get(&(node, block)).into_iter().flatten());
+        if let Some(version) = needed.find(|version| versions.is_readable(version, Some(block))) {
+            let subject = format!("{block} of {}", state.describe(version));
             self.report(state, node, "a block", &subject);
         }
     }
@@ -226,6 +232,7 @@ impl State {
             rows: &self.rows,
             blocks: &self.blocks,
             needs_owners: false,
+            includes_former_owners: false,
         }
     }
 
@@ -256,6 +263,9 @@ impl State {
         let (mut rows, mut values) = (rows::Changes::new(), items::Changes::new());
         for (physical, value) in writes {
             if physical[0] == LAYOUTS {
+                if let Some(layout) = self.owners.new_forced_layout(physical, value.as_deref()) {
+                    self.record_retained(&layout);
+                }
                 self.owners.observe(physical, value.as_deref());
                 continue;
             }

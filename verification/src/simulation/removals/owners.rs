@@ -46,6 +46,12 @@ impl Owners {
         }
     }
 
+    /// The layout in a record that a node writes, if it is forced and no node has written it before.
+    pub(super) fn new_forced_layout(&self, key: &[u8], value: Option<&[u8]>) -> Option<Layout> {
+        let layout: Layout = decode(value.filter(|_| key.starts_with(stored::LAYOUT_CONTENTS))?).ok()?;
+        (layout.forced.as_ref()?.epoch > self.epoch()).then_some(layout)
+    }
+
     /// Adds a layout. If it conflicts with a known one, the higher epoch survives.
     fn learn(&mut self, layout: Layout) {
         let overrules = (layout.forced.as_ref()).is_some_and(|forced| forced.epoch > self.epoch());

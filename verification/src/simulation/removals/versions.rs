@@ -20,8 +20,18 @@ pub(super) struct Version {
     /// The key of its row.
     pub(super) key: RowKey,
     pieces: Vec<Piece>,
-    /// Whether the owners have lost the metadata of the row, so that an operator needs this older value.
-    is_behind_loss: bool,
+    pub(super) ground: Ground,
+}
+
+/// The reason why a version must stay readable.
+#[derive(Clone, Copy)]
+pub(super) enum Ground {
+    /// A row of an owner names it.
+    Named,
+    /// The owners have lost the metadata of the row, so an operator needs this older value.
+    BehindLoss,
+    /// A [forced layout](super::retained) may have lost its row, which is no deletion.
+    Retained,
 }
 
 pub(super) struct Versions<'a> {
@@ -30,6 +40,8 @@ pub(super) struct Versions<'a> {
     pub(super) blocks: &'a BlockDisks,
     /// Whether only the owners supply the rows of parts and pages.
     pub(super) needs_owners: bool,
+    /// Whether the rows of former owners name versions too.
+    pub(super) includes_former_owners: bool,
 }
 
 fn newest<'a>(values: impl Iterator<Item = &'a Arc<Accepted<Row>>>) -> Option<&'a Arc<Accepted<Row>>> {
@@ -98,10 +110,10 @@ impl Versions<'_> {
 
     /// The versions that one row of an object key names. There are several while a write has reached only a minority.
     fn named_in(&self, key: &[u8], object: &VersionedKey) -> Vec<Version> {
-        let version = |pieces, is_behind_loss| Version {
+        let version = |pieces, ground| Version {
             key: key.to_vec(),
             pieces,
-            is_behind_loss,
+            ground,
         };
         let is_chosen = |row: &&Row| {
             let is_current = |current: &Row| current.version().map(|it| it.stamp) == row.version().map(|it| it.stamp);
@@ -112,12 +124,12 @@ impl Versions<'_> {
                     .any(is_current)
         };
         let candidates = self.candidates(key).into_iter().filter(is_chosen);
-        let mut versions = Vec::from_iter(candidates.map(|row| version(needs(row), false)));
+        let mut versions = Vec::from_iter(candidates.map(|row| version(needs(row), Ground::Named)));
         if self.has_lost_metadata(key) {
             let old = newest(self.rows.of(key).filter_map(|(_, copy)| copy.value()));
             versions.extend(
                 old.and_then(|old| id_of_object(old))
-                    .map(|old| version(vec![old], true)),
+                    .map(|old| version(vec![old], Ground::BehindLoss)),
             );
         }
         versions.retain(|_| self.is_served(object));
@@ -155,7 +167,8 @@ impl Versions<'_> {
     }
 
     fn at_owners<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = &'a RowCopy> + use<'a> {
-        let copies = self.rows.of(key).filter(|(place, _)| self.owners.includes(place));
+        let copies = self.rows.of(key);
+        let copies = copies.filter(|(place, _)| self.includes_former_owners || self.owners.includes(place));
         copies.map(|(_, copy)| copy)
     }
 
@@ -195,9 +208,10 @@ impl Display for Version {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let (object, row) = VersionedKey::of_row(&self.key, 0).expect("the row is that of a version");
         write!(f, "the key \"{}\", {row:?}", object.key.escape_ascii())?;
-        f.write_str(match self.is_behind_loss {
-            true => ", whose metadata the owners have lost",
-            false => ", which the owners' rows name",
+        f.write_str(match self.ground {
+            Ground::Named => ", which the owners' rows name",
+            Ground::BehindLoss => ", whose metadata the owners have lost",
+            Ground::Retained => ", which was live when a layout was forced without this former owner",
         })
     }
 }

@@ -9,23 +9,22 @@ pub(super) mod scheme;
 mod watch;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 use md5::{Digest, Md5};
-use trellis_node::cluster::ElectionResult;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::object::Etag;
-use trellis_spec::layout::successor;
+use trellis_spec::layout::Knowledge;
 
 use super::clients::session::{ObjectPath, Session, WaitMode};
 use super::clients::transient::BucketLookup;
 use super::cluster::Response;
 use super::config::forced::Choice;
-use super::faults::relayout::{self, newest_layout};
+use super::faults::relayout;
+use super::operator::{draft, newest};
 use super::{Feature, World};
 use crate::history::{Condition, Outcome};
 use scheme::Scheme;
@@ -116,22 +115,12 @@ fn unique_body(world: &World) -> (Bytes, String) {
 
 /// Changes to the optimal layout with this scheme.
 async fn adopt(world: &World, scheme: Scheme) -> Option<()> {
-    let elect = async || {
-        let (newest, node) = newest_layout(world);
-        if Scheme::of(&newest) == scheme {
-            return Ok(());
-        }
-        let requirements = scheme.requirements(&newest, world.sim.pick(&newest.members).id);
-        let next = successor(&newest, requirements, BTreeMap::new()).map_err(|error| format!("{error:?}"))?;
-        world
-            .journal
-            .log_fault(format!("{} is proposed", relayout::describe(world, &next)));
-        match world.cluster.elect(node, next).await {
-            Some(Ok(ElectionResult::Won)) => Ok(()),
-            outcome => Err(format!("{outcome:?}")),
-        }
+    let next = |knowledge: &Knowledge| {
+        let witness = world.sim.pick(&newest(knowledge).members).id;
+        draft(knowledge, scheme.requirements(newest(knowledge), witness), None)
     };
-    require(world, "a layout with shares cannot be elected", elect).await?;
+    let outcome = world.operator().apply(next).await;
+    outcome.map_err(|problem| world.journal.fail(problem)).ok()?;
     relayout::await_transitions(world).await;
     Some(())
 }
