@@ -24,7 +24,9 @@ pub mod disk {
 pub mod health {
     pub use trellis_admin::layout::Tolerance;
     pub use trellis_admin::{Diagnosis, NextStep, SimulatedStatus, evaluate_simulated, simulated_status};
-    pub use trellis_cluster::{LossReport, handover_of, import_block, report_losses};
+    pub use trellis_cluster::{
+        LossReport, VersionedLossReport, handover_of, import_block, report_losses, report_versioned_losses,
+    };
 }
 
 /// The generations of a simulated node's cluster secret.

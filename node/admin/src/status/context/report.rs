@@ -305,7 +305,7 @@ pub(super) fn surveyed_facts(
 ) -> Facts {
     let redundancy = &survey.redundancy;
     let name = |node| member(snapshot, node).map(NodeName::of);
-    let mut problems = votes.problems(&status.nodes);
+    let mut problems = Vec::from_iter(votes.problems(&status.nodes).into_iter().map(Diagnosis::from));
     let shares = ShareSurvey {
         snapshot,
         redundancy,
@@ -316,7 +316,7 @@ pub(super) fn surveyed_facts(
     let witness = snapshot.peer.knowledge.newest().and_then(Layout::witness);
     for node in &status.nodes {
         if let Some(condition) = node_id(node).and_then(|id| redundancy.conditions.get(&id)?.condition()) {
-            problems.extend(disks::space(status, node, condition));
+            problems.extend(disks::space(status, node, condition).into_iter().map(Diagnosis::from));
         }
     }
     let unusable: BTreeSet<_> = (redundancy.lacks.iter())
@@ -329,7 +329,7 @@ pub(super) fn surveyed_facts(
         names.map(|name| name.to_string()).collect()
     };
     Facts {
-        problems: problems.into_iter().map(Diagnosis::from).collect(),
+        problems,
         needed_nodes: ids(survey
             .holders
             .iter()

@@ -18,6 +18,7 @@ use super::completeness::Completeness;
 use super::writes::free_for_blocks;
 use crate::size::binary_size;
 use crate::status::NodeStatus;
+use crate::status::verdict::next_step::{Diagnosis, NextStep};
 use crate::status::verdict::node_label;
 use crate::status::verdict::problem::{Problem, ProblemCode};
 
@@ -105,7 +106,7 @@ impl ShareSurvey<'_> {
     }
 
     /// The owners that cannot sync. A layout with shares replaces its predecessor only when all its owners have synced.
-    pub(crate) fn stalls(&self) -> Vec<Problem> {
+    pub(crate) fn stalls(&self) -> Vec<Diagnosis> {
         let knowledge = &self.snapshot.peer.knowledge;
         let Some(newest) = knowledge.newest().filter(|newest| newest.has_shares()) else {
             return Vec::new();
@@ -119,15 +120,15 @@ impl ShareSurvey<'_> {
             for node in newest.replicas(partition).into_iter().filter(is_unsynced) {
                 // A node that is running may hold the last fragments of the previous layout, and cannot be replaced then.
                 let remedy = match self.reason(node, partition) {
-                    Some(Reason::DiskFull) => "add a disk to that node (docs/operate/disks.md)",
-                    Some(Reason::DiskStalled) => "repair or replace that node's disk (docs/operate/disks.md)",
-                    _ if !self.is_available(node) => "restore or replace that node",
+                    Some(Reason::DiskFull) => (NextStep::AddDisk.text(), Some(NextStep::AddDisk)),
+                    Some(Reason::DiskStalled) => ("repair or replace that node's disk (docs/operate/disks.md)", None),
+                    _ if !self.is_available(node) => ("restore or replace that node", None),
                     Some(_) | None => continue,
                 };
                 stalled.insert(node, remedy);
             }
         }
-        let problem = |(node, remedy)| {
+        let problem = |(node, (remedy, step))| {
             let (label, version) = (self.label(node), newest.version.0);
             let summary = format!(
                 "{label} stalls the migration to layout {version}, which needs every replica because of its {}",
@@ -138,9 +139,8 @@ impl ShareSurvey<'_> {
                 }
             );
             let action = format!("{remedy}, and keep the nodes of the previous layout running");
-            Problem::new(ProblemCode::Migrating, summary, action)
-                .on(self.id(node))
-                .about("layout")
+            let problem = Problem::new(ProblemCode::Migrating, summary, action);
+            Diagnosis { problem, step }.on(self.id(node)).about("layout")
         };
         stalled.into_iter().map(problem).collect()
     }

@@ -39,6 +39,8 @@ pub enum NextStep {
     RestoreHolders,
     /// Some blocks are on no node of the layout.
     ReviewLosses,
+    /// The node is full, and stalls a migration.
+    AddDisk,
 }
 
 impl NextStep {
@@ -63,6 +65,7 @@ impl NextStep {
                 "erase nothing, start all nodes, and run `trellis layout adopt`, which first shows what may be lost"
             }
             NextStep::MountDisk => "mount the disk; if it has failed permanently, replace it (docs/operate/disks.md)",
+            NextStep::AddDisk => "add a disk to that node (docs/operate/disks.md)",
             NextStep::AwaitRepair => {
                 "keep all nodes running during the automatic repair; if it makes no progress, run `trellis worker list` \
                  on that node"
