@@ -3,7 +3,7 @@
 use crate::runs::Runs;
 
 /// One disaster, whose dead nodes return after the migration. Later assignments replace these.
-const ONE_DISASTER: &str = "--force disasters=1 fate=returns lagging-node=false destructions=0";
+const ONE_DISASTER: &str = "--force disasters=1 fate=returns lagging-node=false destructions=0 readmission=false";
 const COPIES: &str = "--profile disasters --nodes 3 --without coding,witness,shards";
 const WITNESS: &str = "--profile disasters --nodes 3 --with witness --without coding,shards";
 const CODED: &str = "--profile disasters --nodes 4 --with coding --without witness,shards";
@@ -60,6 +60,48 @@ fn blocks_that_are_dropped_on_an_announcement_are_detected() {
     runs.assert_bug_detected("blocks-dropped-on-announcement", &["the last intact copy of a block"]);
 }
 
+/// The returning node knows only the dead versions from before the renames, and the owners have lost their blocks.
+#[test]
+fn dead_version_does_not_release_the_block_of_a_renamed_object() {
+    let options = format!(
+        "{} disaster-request=rename disaster-requests=12 prompt-collection=true late-return=true \
+         operator-repairs=false limits.gc_interval_ms=100",
+        replaced_node_returns("blocks")
+    );
+    Runs::forced([&options])
+        .assert_pass_with(&["disasters: an object was renamed", "disasters: a version was deleted"]);
+    Runs::forced([&options]).assert_bug_detected("dead-version-releases-block", &["which the owners' rows name"]);
+}
+
+/// The new node has no rows when its sources die. The node that it has replaced then returns, and gets a role again.
+#[test]
+fn lost_row_does_not_release_the_block_of_a_former_owner() {
+    let options = format!(
+        "{COPIES} {ONE_DISASTER} disaster=interruption fate=returns,destroyed,destroyed copy-time-ms=1 \
+         prompt-collection=true readmission=true"
+    );
+    Runs::forced([&options]).assert_pass_with(&["operator: a former member was readmitted"]);
+    Runs::forced([&options]).assert_bug_detected("dead-version-releases-block", &["when a layout was forced"]);
+}
+
+#[test]
+fn migration_that_stalls_despite_the_advice_is_detected() {
+    let options = format!(
+        "{COPIES} {ONE_DISASTER} disaster=death fate=destroyed destructions=1 destruction=bodies \
+         destruction-phase=before spared-percent=0"
+    );
+    Runs::forced([&options]).assert_bug_detected("loss-never-declared", &["a migration stalls"]);
+}
+
+#[test]
+fn only_survivor_gives_up_its_corrupt_rows() {
+    let options = format!(
+        "{COPIES} {ONE_DISASTER} disaster=majority fate=destroyed gradual-force=true destructions=3 \
+         destruction=metadata destruction-phase=before spared-percent=0"
+    );
+    Runs::forced([&options]).assert_pass_with(&["disasters: the metadata of a row was destroyed"]);
+}
+
 #[test]
 fn rows_that_are_dropped_on_an_announcement_are_detected() {
     for (destruction, violation) in [
@@ -104,5 +146,6 @@ fn operator_follows_the_advice_and_destroys_nothing_recoverable() {
         "advice: a node was replaced",
         "advice: a removed node was erased",
         "advice: a lost object was deleted",
+        "advice: a lost version was deleted",
     ]);
 }

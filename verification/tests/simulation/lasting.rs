@@ -51,6 +51,22 @@ fn codes_free_space_and_hopeless_repairs_cause_little_traffic() {
 }
 
 #[test]
+fn operator_adds_a_disk_to_the_full_node_that_stalls_a_migration() {
+    let options = "--profile lasting --nodes 3 --with coding --without witness --force lasting-course=faults \
+        small-disks=1 dead-node=true remedy=grow lost-rows=0 lasting-restart=false lasting-writes=300 \
+        lasting-target=plain lasting-traffic=false";
+    Runs::forced([options]).assert_pass_with(&["advice: a disk was added", "advice: a stalled migration finished"]);
+}
+
+/// The collector cannot decide about the many objects that a full node has missed, while another replica is dead.
+#[test]
+fn undecided_versions_cause_little_traffic() {
+    let options = "--profile lasting --nodes 4 --without coding,witness --force small-disks=1 dead-node=true remedy=grow \
+        lagging-node=false lost-rows=0 lasting-restart=false lasting-writes=300 lasting-traffic=true";
+    Runs::regression(1, options).assert_pass_with(&["lasting: a cluster waited for its operator"]);
+}
+
+#[test]
 fn lost_rows_do_not_stop_the_others() {
     let runs = Runs::forced([
         &format!("{BASE} {LAST_COPY}"),

@@ -204,6 +204,8 @@ pub(crate) enum Choice {
     LateReturn,
     /// Whether a dead node that has returned gets a role again.
     Readmission,
+    /// Whether a layout without shares is forced onto the survivors, and new nodes join only afterwards.
+    GradualForce,
     /// What becomes of a node that dies in a disaster: returns-early, returns, stopped or destroyed.
     Fate,
     /// How many times a disaster destroys data.
@@ -307,6 +309,7 @@ impl Choice {
             | Choice::DeadNode
             | Choice::PromptCollection
             | Choice::LateReturn
+            | Choice::GradualForce
             | Choice::Readmission
             | Choice::BucketCoded
             | Choice::LaggingNode

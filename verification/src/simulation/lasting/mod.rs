@@ -257,9 +257,7 @@ impl<'a> Lasting<'a> {
         }
         _ = self.workload.read(None, |key| key.loss.is_some()).await;
         self.workload.delete(Key::needs_operator).await?;
-        // A layout with shares waits for a full owner. Until then, blocks need a majority of the older layout too.
-        let is_stalled = self.world.params.has_shares() && self.dead.is_some() && !self.small.is_empty();
-        if has_space && !is_stalled {
+        if has_space && !self.is_stalled() {
             self.workload.await_writes().await?;
             if self.dead.and(self.full_node()).is_some() {
                 self.world
@@ -268,6 +266,12 @@ impl<'a> Lasting<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the replacement of the dead node can stall, because a layout with shares waits for a full owner. Until
+    /// then, blocks need a majority of the older layout too.
+    fn is_stalled(&self) -> bool {
+        self.world.params.has_shares() && self.dead.is_some() && !self.small.is_empty()
     }
 
     /// Applies the remedy for full disks.
@@ -292,6 +296,10 @@ impl<'a> Lasting<'a> {
                 "lasting: the operator deleted data"
             }
             Remedy::Grow => {
+                // If a full node stalls the replacement of the dead one, the status must say so.
+                if self.is_stalled() {
+                    Box::pin(world.operator().finish_migration()).await?;
+                }
                 self.small.iter().for_each(|node| cluster.add_disk(*node));
                 "lasting: the operator enlarged disks"
             }

@@ -5,10 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_node::cluster::Reason;
 use trellis_node::folder::NodeName;
 use trellis_node::storage::{BlockName, Blocks, MemoryBlocks};
 use trellis_node::store::ClusterStore;
-use trellis_node::testing::health::{Diagnosis, LossReport, NextStep, handover_of, import_block, report_losses};
+use trellis_node::testing::health::{
+    Diagnosis, NextStep, VersionedLossReport, handover_of, import_block, report_versioned_losses,
+};
 use trellis_node::testing::shares::fragment;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::object::ObjectKey;
@@ -16,7 +19,7 @@ use trellis_s3api::object::version::VersionId;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::versions::DeleteObject;
 
-use super::Operator;
+use super::{Operator, newest};
 use crate::simulation::lasting::keys::{origin, send};
 
 /// More objects than a run has.
@@ -51,12 +54,18 @@ impl Operator<'_> {
         // The status does not ask the operator to wait with this until the other steps are done.
         self.erase_empty_nodes().await;
         for &(step, node) in &steps {
+            if let (NextStep::AddDisk, Some(node)) = (step, node) {
+                self.log(format!("the operator adds a disk to node {node}"));
+                world.counters.count("advice: a disk was added");
+                world.cluster.add_disk(node);
+            }
             if let (NextStep::MountDisk, Some(node)) = (step, node) {
                 self.log(format!("the operator mounts the block disk of node {node}"));
                 world.counters.count("advice: a disk was mounted");
                 world.cluster.set_mounted(node, true);
             }
         }
+        self.relieve_full_nodes().await;
         if is_advised(NextStep::RestoreHolders) {
             world.counters.count("advice: unreadable objects were reported");
         }
@@ -67,20 +76,52 @@ impl Operator<'_> {
         self.request_repairs();
         world.sim.sleep(REPAIR_TIME).await;
         let Some(report) = self.losses().await else { return };
-        for object in report.blocks.objects.iter().filter(|object| object.upload_id.is_none()) {
+        // All entries are checked before the first deletion, after which the other versions of its key may be intact.
+        let objects = report.losses.blocks.objects.iter();
+        let objects = Vec::from_iter(objects.filter(|object| object.upload_id.is_none()));
+        let removals = world.cluster.removals();
+        if let Some(object) = objects.iter().find(|object| removals.is_recoverable(&object.key)) {
             let key = &object.key;
-            if world.cluster.removals().is_recoverable(key) {
-                let failure = format!("the operator is advised to delete {key:?}, which the disks can still supply");
-                return world.journal.fail(failure);
-            }
-            world.counters.count("advice: a lost object was deleted");
-            self.delete(object.bucket.as_deref(), key, None).await;
+            let failure = format!("the operator is advised to delete {key:?}, which the disks can still supply");
+            return world.journal.fail(failure);
         }
+        for object in objects {
+            let mut versions = report.versions.iter();
+            if !versions.any(|version| version.key == object.key && version.bucket == object.bucket) {
+                world.counters.count("advice: a lost object was deleted");
+                self.delete(object.bucket.as_deref(), &object.key, None).await;
+            }
+        }
+        for version in &report.versions {
+            world.counters.count("advice: a lost version was deleted");
+            self.delete(version.bucket.as_deref(), &version.key, Some(&version.version_id))
+                .await;
+        }
+    }
+
+    /// Adds capacity to the nodes that cannot sync for lack of space. Their own status advises that, but a simulated one
+    /// does not measure disks.
+    async fn relieve_full_nodes(self) -> Option<()> {
+        let cluster = &self.world.cluster;
+        let redundancy = cluster.redundancy(self.console().0).await?;
+        let full = redundancy.lacks.iter().filter(|lack| lack.why == Reason::DiskFull);
+        for node in full.filter_map(|lack| cluster.index_of(lack.node)) {
+            self.log(format!("the operator adds capacity to node {node}"));
+            cluster.add_disk(node);
+        }
+        Some(())
     }
 
     /// Deletes the objects and versions that `trellis repair lost` lists as corrupt on every node.
     pub(super) async fn delete_corrupt_objects(self) -> Option<()> {
-        for row in self.losses().await?.corrupt.iter().filter(|row| row.is_confirmed) {
+        for row in self
+            .losses()
+            .await?
+            .losses
+            .corrupt
+            .iter()
+            .filter(|row| row.is_confirmed)
+        {
             if let Some(key) = &row.key {
                 self.world.counters.count("advice: a corrupt object was deleted");
                 self.delete(row.bucket.as_deref(), key, row.version_id.as_deref()).await;
@@ -89,14 +130,21 @@ impl Operator<'_> {
         Some(())
     }
 
-    /// If no node is dead, stops one with a corrupt row, so that it can be declared lost (docs/operate/corrupt-files.md).
+    /// If no replica of a stalled partition is dead, stops one with corrupt rows, so that it can be declared lost
+    /// (docs/operate/corrupt-files.md).
     pub(super) fn stop_node_with_corrupt_rows(self) {
         let cluster = &self.world.cluster;
-        let node = self
-            .members()
-            .into_iter()
-            .find(|node| cluster.lists_corrupt_rows(*node));
-        if let Some(node) = node.filter(|_| self.stopped_nodes().is_empty()) {
+        let (_, knowledge) = self.console();
+        let stopped = self.stopped_nodes();
+        let corrupt_replica = |partition| {
+            let replicas = knowledge.layout(knowledge.view(partition).lo)?.replicas(partition);
+            let mut nodes = replicas.iter().filter_map(|id| cluster.index_of(*id));
+            let node = nodes.find(|node| cluster.lists_corrupt_rows(*node));
+            node.filter(|_| !replicas.iter().any(|id| stopped.contains(id)))
+        };
+        let mut stalled = self.unsynced_partitions();
+        stalled.retain(|partition| !newest(&knowledge).is_block_partition(*partition));
+        if let Some(node) = stalled.into_iter().find_map(corrupt_replica) {
             self.log(format!("the operator stops node {node}, which has corrupt rows"));
             self.world
                 .counters
@@ -138,9 +186,9 @@ impl Operator<'_> {
         self.diagnoses().await.into_iter().filter_map(step).collect()
     }
 
-    async fn losses(self) -> Option<LossReport> {
+    async fn losses(self) -> Option<VersionedLossReport> {
         let (node, coordinator) = self.world.cluster.coordinator(self.console().0)?;
-        let report = node.run(async move { report_losses(&coordinator, LISTED_MAX).await });
+        let report = node.run(async move { report_versioned_losses(&coordinator, LISTED_MAX).await });
         report.await.ok()
     }
 

@@ -9,6 +9,7 @@ use trellis_spec::layout::{Epoch, Forced, Knowledge, Layout, LayoutRequirements,
 use trellis_spec::quorum::NodeId;
 
 use super::{Operator, eventually, newest};
+use crate::simulation::config::forced::Choice;
 use crate::simulation::faults::relayout::describe;
 use crate::simulation::shares::scheme::inherit;
 
@@ -104,7 +105,7 @@ impl Operator<'_> {
     /// Declares the stopped nodes lost. New nodes join in that layout or, without shares, in a later one. The machines
     /// of the `kept` nodes are the last to make way for them.
     pub(in crate::simulation) async fn force(self, kept: &[usize]) -> Result<(), String> {
-        let is_gradual = !newest(&self.console().1).has_shares() && self.world.sim.percent(50);
+        let is_gradual = !newest(&self.console().1).has_shares() && self.world.sim.decide(Choice::GradualForce, 50);
         if !is_gradual {
             return self.force_onto(&self.with_new_nodes(kept)).await;
         }

@@ -6,7 +6,7 @@ mod layouts;
 
 use std::time::Duration;
 
-use trellis_spec::layout::{Knowledge, Layout};
+use trellis_spec::layout::{Knowledge, Layout, Partition};
 
 use super::World;
 use super::config::forced::Choice;
@@ -107,13 +107,18 @@ impl Operator<'_> {
     }
 
     pub(super) fn is_migrated(self) -> bool {
+        self.unsynced_partitions().is_empty()
+    }
+
+    fn unsynced_partitions(self) -> Vec<Partition> {
         let layouts = self.world.cluster.layouts(self.console().0);
         let state = layouts.expect("the node is up").now();
         let layout = newest(&state.peer.knowledge);
-        layout.partitions().all(|partition| {
-            let mut owners = layout.replicas(partition).into_iter();
-            owners.all(|owner| state.synced(partition, owner) == layout.version)
-        })
+        let is_unsynced = |partition: &Partition| {
+            let mut owners = layout.replicas(*partition).into_iter();
+            owners.any(|owner| state.synced(*partition, owner) != layout.version)
+        };
+        layout.partitions().filter(is_unsynced).collect()
     }
 
     /// The node on which the operator runs commands, and its knowledge.
