@@ -108,7 +108,7 @@ fn holders(group: &UnreadableObjects, names: &Names<'_>) -> String {
 
 fn format_lost(report: &VersionedLossReport) -> String {
     let lost = &report.losses.blocks;
-    if lost.objects.is_empty() {
+    if lost.objects.is_empty() && lost.more == 0 {
         return "no objects with lost blocks are known".to_owned();
     }
     let mut lines = Vec::new();

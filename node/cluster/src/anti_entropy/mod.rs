@@ -308,7 +308,11 @@ impl Repairer {
         }
         let started = self.coordinator.replica.rows().start_comparison(partition).await;
         let mut difference = compare(&self.coordinator, &place).await?;
-        if self.catch_up(partition, difference.doubtful).await {
+        let has_resumed = match self.migrator.resume_repair(partition, difference.doubtful).await {
+            Ok(has_resumed) => has_resumed,
+            Err(interrupted) => return Some(Err(interrupted)),
+        };
+        if has_resumed || self.catch_up(partition, difference.doubtful).await {
             difference = compare(&self.coordinator, &place).await?;
         }
         let mut differing_leaves = self.retained.unexplained(partition, &difference);

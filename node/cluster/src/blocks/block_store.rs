@@ -195,6 +195,11 @@ impl BlockStore {
         self.inner.suspects.not_found(block)
     }
 
+    /// The set that [`Self::suspect`] adds to.
+    pub(crate) fn suspect_blocks(&self) -> &SuspectBlocks {
+        &self.inner.suspects
+    }
+
     /// Moves a block to its assigned disk, if the node has several disks and the block is on another one.
     pub(crate) async fn rebalance(&self, name: BlockName) -> Result<(), BlockStoreError> {
         if !self.inner.blocks.is_spread() {

@@ -6,9 +6,12 @@ use std::collections::BTreeMap;
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::row::BlockName;
 
+/// The number of suspects from which they are replaced by new scans. They need about 15 MiB.
+const SUSPECTS_MAX: usize = 1 << 18;
+
 /// The suspect blocks of this node.
 #[derive(Debug, Default)]
-pub(super) struct SuspectBlocks(Mutex<BTreeMap<BlockName, Suspicion>>);
+pub(crate) struct SuspectBlocks(Mutex<BTreeMap<BlockName, Suspicion>>);
 
 /// The reason why a block is suspect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +53,15 @@ impl SuspectBlocks {
         if table.get(&block) == Some(&Suspicion::NotFound) {
             table.remove(&block);
         }
+    }
+
+    pub(crate) fn are_too_many(&self) -> bool {
+        self.table().len() > SUSPECTS_MAX
+    }
+
+    /// Removes the blocks that a scan would find missing too. The caller must discard the results of all scans.
+    pub(crate) fn clear_missing(&self) {
+        self.table().retain(|_, suspicion| *suspicion == Suspicion::Storing);
     }
 
     /// The suspect blocks that match a predicate.

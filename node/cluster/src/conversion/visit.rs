@@ -18,10 +18,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Place;
 use crate::coordinator::shares::Storage;
 use crate::inventory::conversion::ConversionPause;
-use crate::replica::shares::ShareRequest;
-
-/// An owner may wait this many block timeouts for its share of disk time.
-const REQUEST_TIMEOUTS: u32 = 4;
+use crate::replica::shares::{CHANGE_TIMEOUTS, ShareRequest};
 
 /// Visits the blocks of one partition under one view.
 pub(super) struct Visitor<'a> {
@@ -201,7 +198,7 @@ impl Visitor<'_> {
         name: BlockName,
         request: ShareRequest,
     ) -> Vec<(NodeId, Result<Bytes, ConversionPause>)> {
-        let (coordinator, timeout) = (self.coordinator, self.coordinator.block_timeout() * REQUEST_TIMEOUTS);
+        let (coordinator, timeout) = (self.coordinator, self.coordinator.block_timeout() * CHANGE_TIMEOUTS);
         let requests = self.place.sets.members().into_iter().map(|node| {
             let call = coordinator.call_share(node, &self.place, name, request.clone(), Bytes::new());
             async move {

@@ -189,10 +189,17 @@ impl Handover<'_> {
             if open.is_empty() {
                 return;
             }
-            let subjects: Vec<Subject> = open.iter().map(|candidate| candidate.subject.clone()).collect();
-            let request = self.request_reports(place, owner, subjects);
-            let reports = self.query(owner, (ReadKind::Row, 0), request).await;
-            for (candidate, report) in open.into_iter().zip(reports.unwrap_or_default()) {
+            let mut reports = Vec::new();
+            while reports.len() < open.len() {
+                let remaining = open[reports.len()..].iter();
+                let subjects: Vec<Subject> = remaining.map(|candidate| candidate.subject.clone()).collect();
+                let request = self.request_reports(place, owner, subjects);
+                match self.query(owner, (ReadKind::Row, 0), request).await {
+                    Some(page) if !page.is_empty() => reports.extend(page),
+                    Some(_) | None => break,
+                }
+            }
+            for (candidate, report) in open.into_iter().zip(reports) {
                 report.into_iter().for_each(|report| candidate.record(owner, report));
             }
         }

@@ -5,17 +5,20 @@
 //! block. Each node records the references whose data its last repair found on no node. A report collects these
 //! references from all nodes, and reads their owner rows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use trellis_env::{Boxed, boxed};
 use trellis_link::Message;
+use trellis_locks::Mutex;
 use trellis_s3api::object::hex;
 use trellis_spec::block::RefersToBlocks;
+use trellis_spec::layout::Member;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, BlockReference, NeededBy, Part, Placement, Row, UploadId, UploadState, VersionId};
@@ -27,12 +30,16 @@ use crate::coordinator::quorum::calls::Calls;
 use crate::coordinator::routing::place::Target;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::inventory::lost::{LostBlocks, PossibleHolders};
-use crate::wire::{decode, encode};
+use crate::wire::{decode, encode, encoded_bytes};
 
 /// The size limit of the references in one message. The last reference may exceed it.
 const PAGE_BYTES: usize = 256 << 10;
-/// The timeout for reading all references from one node.
+/// The time for reading the references of one node. The remaining ones are only counted.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time after which a report examines no further object, because its client waits for only a minute.
+pub(super) const REPORT_TIME: Duration = Duration::from_secs(35);
+/// The number of owner rows that a report collects, in about 25 MiB.
+const ROWS_MAX: usize = 100_000;
 /// The number of rows that are read concurrently.
 const CONCURRENT_READS: usize = 16;
 
@@ -88,7 +95,48 @@ enum Owner {
 }
 
 /// The owner rows and versions of references.
-type AffectedRows = BTreeSet<(Address, VersionId)>;
+type AffectedRows = Vec<(Address, VersionId)>;
+
+/// The references that the nodes have reported.
+#[derive(Default)]
+struct Reported {
+    rows: BTreeSet<(Address, VersionId)>,
+    /// The number of references that `rows` covers, and the number of the others.
+    listed: u64,
+    unlisted: u64,
+}
+
+impl Reported {
+    fn add(&mut self, references: Vec<BlockReference>) {
+        if self.rows.len() >= ROWS_MAX {
+            self.unlisted += references.len() as u64;
+            return;
+        }
+        self.listed += references.len() as u64;
+        for reference in references {
+            self.rows.insert((reference.owner, reference.version));
+        }
+    }
+
+    /// The rows of each owner, and an estimate of the owners of the unlisted references.
+    fn into_owners(self) -> (Vec<(Owner, AffectedRows)>, u64) {
+        let mut owners: Vec<(Owner, AffectedRows)> = Vec::new();
+        // Addresses are sorted by their placement, so the rows of an upload are adjacent.
+        for (address, version) in self.rows {
+            let owner = if let Placement::Upload(upload) = address.placement {
+                Owner::Upload(upload)
+            } else {
+                Owner::Object(address.clone())
+            };
+            match owners.last_mut() {
+                Some((last, rows)) if *last == owner => rows.push((address, version)),
+                Some(_) | None => owners.push((owner, vec![(address, version)])),
+            }
+        }
+        let others = (owners.len() as u64).saturating_mul(self.unlisted);
+        (owners, others.div_ceil(self.listed.max(1)))
+    }
+}
 
 /// The JSON header of a page. The references follow in the body of the message.
 #[derive(Debug, Serialize, Deserialize)]
@@ -97,59 +145,89 @@ struct PageHead {
     lost_references: u64,
     /// The index at which the next page starts, if there is one.
     next: Option<u64>,
+    /// The number of references after this page, including those that the node has only counted.
+    #[serde(default)]
+    remaining: u64,
 }
 
 impl StatusServer<'_> {
     /// A page of the references to the blocks that only `holders` may have, starting at the index `from`.
     pub(super) fn lost_page(&self, holders: &PossibleHolders, from: u64) -> Message {
         let copies = &self.replica.repairs().copies;
-        let references = match holders.is_empty() {
-            true => copies.lost_references(),
-            false => {
-                let unavailable = copies.unavailable();
-                let blocks = unavailable.values().filter_map(|blocks| blocks.get(holders));
-                blocks.flat_map(LostBlocks::references).cloned().collect()
-            }
-        };
-        let (mut page, mut bytes, mut next) = (Vec::new(), 0, None);
-        for (number, reference) in (0..).zip(references).skip(usize::try_from(from).unwrap_or(usize::MAX)) {
-            if bytes > PAGE_BYTES {
-                next = Some(number);
-                break;
-            }
-            bytes += encode(&reference).len();
-            page.push(reference);
-        }
-        let head = PageHead {
-            lost_references: page.len() as u64,
-            next,
-        };
-        Message {
-            body: encode(&page),
-            ..encode_status(&head)
-        }
+        copies.read_missing(holders, |records| page_of(&records, from))
+    }
+}
+
+fn page_of(records: &[&LostBlocks], from: u64) -> Message {
+    let references = records.iter().flat_map(|record| record.references());
+    let mut references = references.skip(usize::try_from(from).unwrap_or(usize::MAX));
+    let (mut page, mut bytes) = (Vec::new(), 0);
+    while bytes <= PAGE_BYTES
+        && let Some(reference) = references.next()
+    {
+        bytes += encoded_bytes(reference);
+        page.push(reference);
+    }
+    let later = references.count() as u64;
+    let omitted: u64 = records.iter().map(|record| record.omitted_references()).sum();
+    let head = PageHead {
+        lost_references: page.len() as u64,
+        next: (later > 0).then(|| from + page.len() as u64),
+        remaining: later + omitted,
+    };
+    Message {
+        body: encode(&page),
+        ..encode_status(&head)
     }
 }
 
 impl Calls {
-    /// A node's references to the blocks that only `holders` may have. Empty if it does not reply, or does not support
-    /// the query.
-    async fn lost_at(&self, node: NodeId, holders: &PossibleHolders) -> Vec<BlockReference> {
-        let (mut references, mut from) = (Vec::new(), Some(0));
-        while let Some(start) = from.take() {
-            let inquiry = match holders.is_empty() {
-                true => Inquiry::Lost(start),
-                false => Inquiry::Unavailable(holders.clone(), start),
-            };
-            let reply = self.status_reply(node, &inquiry).await;
-            let Some((head, body)) = reply.and_then(|reply| Some((decode_status::<PageHead>(&reply)?, reply.body)))
-            else {
-                break;
-            };
-            references.extend(decode_references(&body));
-            from = head.next.filter(|next| *next > start);
+    /// Adds a node's references to the blocks that only `holders` may have, as far as it supplies them in time.
+    async fn collect_lost(&self, node: NodeId, holders: &PossibleHolders, reported: &Mutex<Reported>) {
+        let mut remaining = 0;
+        let read_pages = async {
+            let mut from = Some(0);
+            while let Some(start) = from.take() {
+                let inquiry = match holders.is_empty() {
+                    true => Inquiry::Lost(start),
+                    false => Inquiry::Unavailable(holders.clone(), start),
+                };
+                let reply = self.status_reply(node, &inquiry).await;
+                let Some((head, body)) = reply.and_then(|reply| Some((decode_status::<PageHead>(&reply)?, reply.body)))
+                else {
+                    break;
+                };
+                reported.lock().add(decode_references(&body));
+                remaining = head.remaining;
+                from = head.next.filter(|next| *next > start);
+            }
+        };
+        _ = self.env.timeout(QUERY_TIMEOUT, read_pages).await;
+        reported.lock().unlisted += remaining;
+    }
+}
+
+/// Runs checks concurrently, and starts no further one after the monotonic time `deadline`. Returns their results.
+pub(super) async fn check_until<'a, T>(
+    coordinator: &Coordinator,
+    deadline: Duration,
+    concurrency: usize,
+    checks: &mut (dyn Iterator<Item = Boxed<'a, T>> + Send + 'a),
+) -> Vec<T> {
+    let (mut running, mut results) = (FuturesUnordered::new(), Vec::new());
+    loop {
+        // The first checks start regardless, so that no report is empty.
+        let may_start = results.is_empty() || coordinator.env.clock.monotonic() < deadline;
+        while may_start
+            && running.len() < concurrency
+            && let Some(check) = checks.next()
+        {
+            running.push(check);
         }
-        references
+        match running.next().await {
+            Some(result) => results.push(result),
+            None => return results,
+        }
     }
 }
 
@@ -159,44 +237,34 @@ fn decode_references(body: &Bytes) -> Vec<BlockReference> {
 
 /// Lists the objects and uploads that need a block which repairs found on no node. Examines at most `max` of them.
 pub async fn lost_objects(coordinator: &Coordinator, max: usize) -> LostObjects {
-    objects_needing(coordinator, &PossibleHolders::default(), max).await.0
+    let deadline = coordinator.env.clock.monotonic() + REPORT_TIME;
+    let (objects, _) = objects_needing(coordinator, &PossibleHolders::default(), max, deadline).await;
+    objects
 }
 
 /// Lists the objects and uploads that need a block which only `holders` may have, and their affected versions.
-/// Examines at most `max` of them.
+/// Examines at most `max` of them, until the monotonic time `deadline`.
 #[boxed]
 pub(super) async fn objects_needing(
     coordinator: &Coordinator,
     holders: &PossibleHolders,
     max: usize,
+    deadline: Duration,
 ) -> (LostObjects, Vec<LostVersion>) {
     let snapshot = coordinator.layouts().now();
     let members = snapshot.peer.knowledge.newest().map(|newest| newest.members.clone());
-    let queries = members.into_iter().flatten().map(|member| async move {
-        let reply = coordinator
-            .env
-            .timeout(QUERY_TIMEOUT, coordinator.calls.lost_at(member.id, holders))
-            .await;
-        reply.unwrap_or_default()
-    });
-    let mut affected: BTreeMap<Owner, AffectedRows> = BTreeMap::new();
-    for reference in join_all(queries).await.into_iter().flatten() {
-        let owner = if let Placement::Upload(upload) = reference.owner.placement {
-            Owner::Upload(upload)
-        } else {
-            Owner::Object(reference.owner.clone())
-        };
-        let rows = affected.entry(owner).or_default();
-        rows.insert((reference.owner, reference.version));
-    }
-    let more = affected.len().saturating_sub(max) as u64;
-    let examine = |(owner, rows)| -> Boxed<'_, Option<Loss>> { Box::pin(lost_object(coordinator, owner, rows)) };
-    let checks: Vec<_> = affected.into_iter().take(max).map(examine).collect();
-    let checks = futures_util::stream::iter(checks).buffer_unordered(CONCURRENT_READS);
-    let losses: Vec<Loss> = checks.filter_map(std::future::ready).collect().await;
+    let reported = Mutex::new(Reported::default());
+    let query = |member: Member| coordinator.calls.collect_lost(member.id, holders, &reported);
+    join_all(members.into_iter().flatten().map(query)).await;
+    let (owners, unlisted) = std::mem::take(&mut *reported.lock()).into_owners();
+    let listed = owners.len();
+    let examine = |(owner, rows)| -> Boxed<'_, Option<Loss>> { lost_object(coordinator, owner, rows, deadline) };
+    let mut checks = owners.into_iter().take(max).map(examine);
+    let losses = check_until(coordinator, deadline, CONCURRENT_READS, &mut checks).await;
+    let more = unlisted + (listed - losses.len()) as u64;
     // Several versions of a key can be affected.
     let (mut objects, mut versions) = (BTreeSet::new(), BTreeSet::new());
-    for (object, its_versions) in losses {
+    for (object, its_versions) in losses.into_iter().flatten() {
         objects.insert(object);
         versions.extend(its_versions);
     }
@@ -206,7 +274,7 @@ pub(super) async fn objects_needing(
 
 /// Describes an affected object or upload. Returns `None` if it no longer exists.
 #[boxed]
-async fn lost_object(coordinator: &Coordinator, owner: Owner, rows: AffectedRows) -> Option<Loss> {
+async fn lost_object(coordinator: &Coordinator, owner: Owner, rows: AffectedRows, deadline: Duration) -> Option<Loss> {
     match owner {
         Owner::Object(address) => {
             let (mut ids, mut is_unchecked) = (Vec::new(), false);
@@ -224,10 +292,9 @@ async fn lost_object(coordinator: &Coordinator, owner: Owner, rows: AffectedRows
         }
         Owner::Upload(upload) => {
             let read = |(part, version)| -> Boxed<'_, Option<Part>> { Box::pin(read_part(coordinator, part, version)) };
-            let reads: Vec<_> = rows.into_iter().map(read).collect();
-            let reads = futures_util::stream::iter(reads).buffer_unordered(CONCURRENT_READS);
+            let reads = check_until(coordinator, deadline, CONCURRENT_READS, &mut rows.into_iter().map(read)).await;
             // A part that has been uploaded again no longer counts.
-            let parts: Vec<Part> = reads.filter_map(std::future::ready).collect().await;
+            let parts: Vec<Part> = reads.into_iter().flatten().collect();
             let upload_row = parts.first()?.upload.clone();
             let numbers: BTreeSet<u16> = parts.iter().map(|part| part.number).collect();
             let ids = completed_versions(coordinator, &upload_row).await?;

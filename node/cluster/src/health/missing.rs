@@ -16,7 +16,7 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{BucketId, VersionedKey};
 
 use super::condition::{Inquiry, StatusServer, decode_status, encode_status};
-use super::lost::{LostObjects, LostVersion, objects_needing};
+use super::lost::{LostObjects, LostVersion, REPORT_TIME, check_until, objects_needing};
 use super::lost_rows::{LostRow, describe_rows, recorded_rows};
 use super::unreadable::{UnreadableObjects, unreadable_objects};
 use crate::coordinator::Coordinator;
@@ -32,6 +32,8 @@ const PAGE_KEYS: usize = 256;
 const KEYS_MAX: usize = 10_000;
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 const CONCURRENT_CHECKS: usize = 64;
+/// The time for the missing keys, in addition to what the objects with lost blocks leave of [`REPORT_TIME`].
+const KEYS_TIME: Duration = Duration::from_secs(10);
 
 /// The known losses of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -162,9 +164,10 @@ pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport 
 pub async fn report_versioned_losses(coordinator: &Coordinator, max: usize) -> VersionedLossReport {
     let is_incomplete =
         coordinator.recovery.now().is_pending() || coordinator.replica.repairs().recovery.report().is_some();
+    let deadline = coordinator.env.clock.monotonic() + REPORT_TIME;
     let ((blocks, versions), unreadable, rows) = join3(
-        objects_needing(coordinator, &PossibleHolders::default(), max),
-        unreadable_objects(coordinator, max),
+        objects_needing(coordinator, &PossibleHolders::default(), max, deadline),
+        unreadable_objects(coordinator, max, deadline),
         recorded_rows(coordinator),
     )
     .await;
@@ -189,7 +192,7 @@ pub async fn report_versioned_losses(coordinator: &Coordinator, max: usize) -> V
     let mut affected_buckets: Vec<AffectedBucket> = damage.into_iter().filter_map(affected).collect();
     affected_buckets.sort();
 
-    let missing_is_truncated = keys.len() > KEYS_MAX;
+    let has_more_keys = keys.len() > KEYS_MAX;
     let mut checks: Vec<Boxed<'_, Option<MissingObject>>> = Vec::new();
     for key in keys.into_iter().take(KEYS_MAX) {
         let Some(bucket) = names.get(&key.bucket).cloned() else {
@@ -202,7 +205,9 @@ pub async fn report_versioned_losses(coordinator: &Coordinator, max: usize) -> V
             is_reported.then_some(MissingObject { bucket, key })
         }));
     }
-    let checked: Vec<_> = stream::iter(checks).buffer_unordered(CONCURRENT_CHECKS).collect().await;
+    let mut checks = checks.into_iter();
+    let checked = check_until(coordinator, deadline + KEYS_TIME, CONCURRENT_CHECKS, &mut checks).await;
+    let missing_is_truncated = has_more_keys || checks.next().is_some();
     let mut missing: Vec<MissingObject> = checked.into_iter().flatten().collect();
     missing.sort();
     let losses = LossReport {

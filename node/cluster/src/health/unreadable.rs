@@ -88,9 +88,13 @@ async fn holders_known_to(coordinator: &Coordinator, nodes: BTreeSet<NodeId>) ->
     all
 }
 
-/// Lists the unreadable objects. Examines at most `max` of them.
+/// Lists the unreadable objects. Examines at most `max` of them, until the monotonic time `deadline`.
 #[boxed]
-pub(super) async fn unreadable_objects(coordinator: &Coordinator, max: usize) -> Vec<UnreadableObjects> {
+pub(super) async fn unreadable_objects(
+    coordinator: &Coordinator,
+    max: usize,
+    deadline: Duration,
+) -> Vec<UnreadableObjects> {
     let snapshot = coordinator.layouts().now();
     let knowledge = &snapshot.peer.knowledge;
     let name = |node: NodeId| {
@@ -102,7 +106,7 @@ pub(super) async fn unreadable_objects(coordinator: &Coordinator, max: usize) ->
     let mut groups = Vec::new();
     let mut remaining = max;
     for holders in holders_known_to(coordinator, members).await {
-        let (objects, _) = objects_needing(coordinator, &holders, remaining).await;
+        let (objects, _) = objects_needing(coordinator, &holders, remaining, deadline).await;
         remaining = remaining.saturating_sub(objects.objects.len());
         if objects == LostObjects::default() {
             continue;

@@ -9,9 +9,9 @@ use trellis_env::CollectTree;
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::digest::leaves::LeafSet;
 use trellis_spec::layout::{LayoutVersion, Partition};
-use trellis_spec::row::{BlockReference, VersionId};
+use trellis_spec::row::VersionId;
 
-use super::lost::{LostBlocks, UnavailableBlocks};
+use super::lost::{LostBlocks, PossibleHolders, UnavailableBlocks};
 use crate::common::amount::{Amount, Count};
 use crate::layouts::LayoutSnapshot;
 
@@ -188,11 +188,15 @@ impl Copies {
             .collect_tree()
     }
 
-    /// The references to lost blocks, in a stable order.
-    pub(crate) fn lost_references(&self) -> Vec<BlockReference> {
-        let (lost, unreadable) = (self.lost(), self.unreadable.lock());
-        let entries = lost.values().chain(unreadable.values());
-        entries.flat_map(LostBlocks::references).cloned().collect()
+    /// Passes the records of the blocks that only `holders` may have to `read`, in a stable order. Without holders, those
+    /// are the lost blocks.
+    pub(crate) fn read_missing<T>(&self, holders: &PossibleHolders, read: impl FnOnce(Vec<&LostBlocks>) -> T) -> T {
+        if holders.is_empty() {
+            let (lost, unreadable) = (self.lost(), self.unreadable.lock());
+            return read(lost.values().chain(unreadable.values()).collect());
+        }
+        let unavailable = self.unavailable();
+        read(unavailable.values().filter_map(|blocks| blocks.get(holders)).collect())
     }
 
     /// Whether one of these versions has a block that is lost or unavailable.

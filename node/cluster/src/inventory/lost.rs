@@ -8,6 +8,8 @@ use trellis_spec::row::{BlockName, BlockReference};
 
 /// The maximum number of references that are recorded per partition.
 const REFERENCES_MAX: usize = 10_000;
+/// The number that the block partitions of a node record together, in about 25 MiB.
+const NODE_REFERENCES_MAX: usize = 100_000;
 
 /// The blocks of one partition that are not lost, but cannot be read now.
 pub(crate) type UnavailableBlocks = BTreeMap<PossibleHolders, LostBlocks>;
@@ -30,35 +32,67 @@ impl PossibleHolders {
     }
 }
 
-/// Blocks of one partition that a repair found on no node.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// Blocks of one partition that a repair found on no node. Beyond a limit, they are only counted.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LostBlocks {
-    blocks: BTreeSet<BlockName>,
-    /// The references to these blocks, up to `REFERENCES_MAX`.
+    limit: usize,
+    /// The first `limit` references that were added.
     references: BTreeSet<BlockReference>,
+    omitted_references: u64,
+    omitted_blocks: u64,
+    /// The block of the reference that was added last.
+    last_block: Option<BlockName>,
+}
+
+impl Default for LostBlocks {
+    fn default() -> Self {
+        LostBlocks::for_one_of(1)
+    }
 }
 
 impl LostBlocks {
+    /// An empty record for a node with this many partitions, over which its lost blocks are spread evenly.
+    pub fn for_one_of(partitions: usize) -> Self {
+        LostBlocks {
+            limit: REFERENCES_MAX.min(NODE_REFERENCES_MAX.div_ceil(partitions.max(1))),
+            references: BTreeSet::new(),
+            omitted_references: 0,
+            omitted_blocks: 0,
+            last_block: None,
+        }
+    }
+
     /// Records a reference whose data no node has.
     pub fn add(&mut self, reference: &BlockReference) {
-        self.blocks.insert(reference.block);
-        if self.references.len() < REFERENCES_MAX {
+        let is_next_block = self.last_block.replace(reference.block) != Some(reference.block);
+        if self.references.len() < self.limit {
             self.references.insert(reference.clone());
+        } else {
+            self.omitted_references += 1;
+            self.omitted_blocks += u64::from(is_next_block);
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.blocks.is_empty()
+        self.references.is_empty()
     }
 
-    /// Whether some references may have been omitted.
+    /// Whether some references have been omitted.
     pub fn is_truncated(&self) -> bool {
-        self.references.len() >= REFERENCES_MAX
+        self.omitted_references > 0
     }
 
-    /// The number of lost blocks.
+    /// The number of references that were only counted.
+    pub fn omitted_references(&self) -> u64 {
+        self.omitted_references
+    }
+
+    /// The number of lost blocks. Beyond the limit, it is exact only if the references of each block were added together.
     pub fn blocks(&self) -> u64 {
-        self.blocks.len() as u64
+        // The references are sorted by block.
+        let mut previous = None;
+        let first_references = (self.references()).filter(|next| previous.replace(next.block) != Some(next.block));
+        first_references.count() as u64 + self.omitted_blocks
     }
 
     pub fn references(&self) -> impl Iterator<Item = &BlockReference> {

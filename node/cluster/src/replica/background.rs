@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_env::Clock;
+use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_spec::row::BlockName;
 use trellis_storage::{BlocksError, Position};
 
@@ -11,7 +13,38 @@ use crate::bandwidth::ReadKind;
 use crate::inventory::disk_share::DiskPermit;
 use crate::peers::trust::PeerTrust;
 
+/// A reply to background work reads the disk for this fraction of its requester's timeout: a second by default.
+const REPLY_TIME_FRACTION: u64 = 5;
+
+/// The time after which a reply to background work reads nothing further. The requester continues where the reply ends,
+/// so a slow disk only shortens the replies.
+pub(crate) struct ReplyDeadline<'a> {
+    clock: &'a dyn Clock,
+    at: Duration,
+}
+
+impl ReplyDeadline<'_> {
+    pub(crate) fn has_passed(&self) -> bool {
+        self.clock.monotonic() >= self.at && !lacks(NodeFlaw::FixedBlockDeadline)
+    }
+}
+
 impl Replica {
+    /// The deadline of a reply whose reads start now.
+    pub(crate) fn reply_deadline(&self) -> ReplyDeadline<'_> {
+        let timeout_ms = self.limits.request_deadline_ms.min(self.limits.block_deadline_ms);
+        let clock = self.env.clock.as_ref();
+        let at = clock.monotonic() + Duration::from_millis(timeout_ms / REPLY_TIME_FRACTION);
+        ReplyDeadline { clock, at }
+    }
+
+    /// Like [`Self::disk_permit`], for a request that fails after `timeout`. A small share of disk time can require a
+    /// longer rest than that, so the request waits for at most a third of it.
+    pub(super) async fn disk_permit_within(&self, timeout: Duration) -> DiskPermit<'_> {
+        let permit = self.env.timeout(timeout / 3, self.disk_permit()).await;
+        permit.unwrap_or_else(|_| self.repairs.disk_share.immediate_permit(&self.env))
+    }
+
     /// Waits until background work may use the disks for one short step, which lasts until the permit is dropped. The
     /// step must not wait for another node or for another permit.
     pub async fn disk_permit(&self) -> DiskPermit<'_> {

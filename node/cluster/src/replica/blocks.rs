@@ -120,6 +120,20 @@ impl Replica {
         }
     }
 
+    /// Bounds the memory for suspect blocks, which would otherwise hold every block of a disk that has no other replica.
+    pub(crate) fn limit_suspects(&self) {
+        let suspects = self.block_store.suspect_blocks();
+        if !suspects.are_too_many() {
+            return;
+        }
+        // The result of a scan is valid only together with the suspects. The second call discards the scans that have
+        // started in between.
+        let partitions = self.partitions_of_blocks();
+        self.discard_block_scans(&partitions);
+        suspects.clear_missing();
+        self.discard_block_scans(&partitions);
+    }
+
     /// Converts the result of reading a block to a reply, and schedules a repair if the block should have been
     /// readable.
     pub(super) async fn block_reply(
@@ -137,6 +151,7 @@ impl Replica {
                 if state.is_ok_and(|state| state.value == ReferenceState::Referenced) && self.block_store.suspect(name)
                 {
                     self.report_block_loss(&[partition]);
+                    self.limit_suspects();
                 }
             }
             Err(error @ BlocksError::Damaged { .. }) => {

@@ -42,7 +42,7 @@ pub(crate) struct HandoverCall {
 pub(crate) enum HandoverRequest {
     /// Returns the [`VerifiedBlock`](crate::blocks::block_store::VerifiedBlock) for these references.
     Verify(BlockName, Vec<BlockReference>),
-    /// Returns a [`Report`] about each subject.
+    /// Returns a [`Report`] about each subject, or only about the first ones if the disk is slow.
     Report(Vec<Subject>),
     /// Returns content from any epoch. The view is ignored, because the request identifies the content.
     Fetch(ContentId),
@@ -154,6 +154,7 @@ impl Replica {
         let _permit = self.repairs.disk_share.immediate_permit(&self.env);
         let mut reports = Vec::with_capacity(subjects.len());
         let mut written_at = Position::default();
+        let deadline = self.reply_deadline();
         for subject in subjects {
             let (report, position) = match subject {
                 Subject::Row(key) => self.read(|| self.report_on_row(epoch, key)).await?,
@@ -164,6 +165,9 @@ impl Replica {
             };
             reports.push(report);
             written_at = written_at.max(position);
+            if deadline.has_passed() {
+                break;
+            }
             tokio::task::coop::consume_budget().await;
         }
         // Under a newer view, this node may have removed rows that it would now report as absent.

@@ -1,6 +1,7 @@
 //! Requests that convert a block between copies and [shares](trellis_spec::share), and that read its fragments.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,9 @@ use crate::wire::encode;
 
 /// The body of [`CallReply::NeedData`] from a replica that has no copy, but has verified its share.
 pub(crate) const HAS_SHARE: &[u8] = b"share";
+
+/// The timeout of a request that changes files, in block timeouts. The owner may wait for its share of disk time.
+pub(crate) const CHANGE_TIMEOUTS: u32 = 4;
 
 /// A [`ShareRequest`] about one block, with the fields that epoch fencing checks.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -105,7 +109,8 @@ impl Replica {
         let admit_change = async {
             admit()?;
             self.durable(Position::default()).await?;
-            Ok::<_, ReplicaError>(self.disk_permit().await)
+            let timeout = Duration::from_millis(self.limits.block_deadline_ms) * CHANGE_TIMEOUTS;
+            Ok::<_, ReplicaError>(self.disk_permit_within(timeout).await)
         };
         let result = match call.request {
             ShareRequest::FetchFile(fragment) => {

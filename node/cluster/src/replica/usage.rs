@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -17,7 +18,7 @@ use super::rows::lost::stands_for_lost_metadata;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::wire::encode;
 
-/// The number of rows that one request examines.
+/// The number of rows that one request examines, unless the disk is slow.
 const PAGE_ROWS: usize = 1000;
 /// A key after all tables of rows.
 const END: &[u8] = &[u8::MAX];
@@ -47,8 +48,10 @@ impl Replica {
         wanted: &'a BTreeSet<Partition>,
     ) -> Result<Bytes, ReplicaError> {
         let epoch = PartitionEpoch::of(&self.admit(context)?);
-        let _permit = self.disk_permit().await;
-        let mut page = self.read(|| self.read_uses(epoch, from)).await?;
+        let timeout = Duration::from_millis(self.limits.block_deadline_ms);
+        let _permit = self.disk_permit_within(timeout).await;
+        let read_page = |limit| Ok(self.read_uses(epoch, from, limit)?);
+        let mut page = self.serve_page(PAGE_ROWS, read_page).await?;
         // Under a newer view, this node may have removed rows of the page.
         self.admit(context)?;
         let snapshot = self.layouts.now();
@@ -60,12 +63,12 @@ impl Replica {
         Ok(encode(&page))
     }
 
-    fn read_uses(&self, epoch: PartitionEpoch, from: &[u8]) -> Result<UsagePage, CellsError> {
+    fn read_uses(&self, epoch: PartitionEpoch, from: &[u8], limit: usize) -> Result<UsagePage, CellsError> {
         let (mut page, max_bytes) = (UsagePage::default(), self.limits.scan_max_bytes);
-        let range = match self.cells.scan(epoch, from, Some(END), PAGE_ROWS, max_bytes) {
+        let range = match self.cells.scan(epoch, from, Some(END), limit, max_bytes) {
             Err(error) if error.is_corrupt() => {
                 page.has_unreadable_row = true;
-                self.cells.scan_intact(epoch, from, END, PAGE_ROWS, max_bytes)?
+                self.cells.scan_intact(epoch, from, END, limit, max_bytes)?
             }
             scanned => scanned?.value,
         };

@@ -41,3 +41,20 @@ fn blocks_are_counted_once_however_many_objects_share_them() {
     }
     assert_eq!((lost.blocks(), lost.references().count()), (2, 4));
 }
+
+#[test]
+fn node_records_a_limited_number_of_lost_references_and_counts_the_others() {
+    let mut lost = LostBlocks::for_one_of(256);
+    for number in 0..2000_u16 {
+        let reference = BlockReference {
+            block: BlockName::of(&(number / 2).to_be_bytes()),
+            owner: Address::bucket(BucketId([0; 16])),
+            version: VersionId(u128::from(number).to_be_bytes()),
+            until: 0,
+        };
+        lost.add(&reference);
+    }
+    let recorded = lost.references().count() as u64;
+    assert_eq!((recorded, lost.blocks()), (391, 1000));
+    assert_eq!(recorded + lost.omitted_references(), 2000);
+}

@@ -46,7 +46,7 @@ pub(super) type Lookup = (VersionId, Partition, RowKey);
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
     Notice(Notice),
-    /// Requests [`is_named`] for each element.
+    /// Requests [`is_named`] for each element. A slow disk replies only for the first ones.
     Lookups(Vec<Lookup>),
 }
 
@@ -63,9 +63,7 @@ pub(crate) async fn serve(replica: &Replica, message: &Message) -> Option<Messag
         }
         Request::Lookups(lookups) => {
             let _permit = replica.repairs().disk_share.immediate_permit(&replica.env);
-            for lookup in &lookups {
-                found.push(replica.read(|| is_named(replica, lookup)).await);
-            }
+            found = look_up(replica, &lookups).await;
         }
     }
     Some(tagged(GARBAGE, &found))
@@ -76,6 +74,18 @@ fn retry_if_missed(replica: &Replica, notice: &Notice) {
     if replica.repairs().copies.misses_any(&notice.versions) {
         replica.repairs().retry_events.record_remote_change();
     }
+}
+
+/// The result of [`is_named`] for as many lookups as fit into one reply, and for at least one.
+pub(super) async fn look_up(replica: &Replica, lookups: &[Lookup]) -> Vec<bool> {
+    let (mut found, deadline) = (Vec::new(), replica.reply_deadline());
+    for lookup in lookups {
+        found.push(replica.read(|| is_named(replica, lookup)).await);
+        if deadline.has_passed() {
+            break;
+        }
+    }
+    found
 }
 
 /// Whether this node's copy of the row refers to the version. The copy may be stale, but its replacement then causes a

@@ -18,7 +18,7 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::row::RowKey;
 use trellis_storage::{Batch, Change, SpaceClass, WriteAdmission};
 
-use super::notices::{self, Lookup, Request, is_named, storage_nodes};
+use super::notices::{self, Lookup, Request, storage_nodes};
 use super::rate_limit::Speed;
 use super::removal::Stored;
 use super::verdict::{Subject, Verdict};
@@ -37,7 +37,7 @@ const TABLES: [u8; 4] = *b"almp";
 const URGENT_INTERVAL_S: u64 = 24 * 3600;
 /// The number of dependents that count as one step of the rate limit.
 const DEPENDENTS_PER_STEP: usize = 16;
-/// The number of lookups in one request. A hard disk serves them within about a second.
+/// The maximum number of lookups in one request.
 const REQUEST_LOOKUPS: usize = 64;
 /// The timeout for the change count of an earlier release.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -311,30 +311,33 @@ impl Collector {
         }
         let mut named = BTreeSet::new();
         for (node, lookups) in by_node {
-            for chunk in lookups.chunks(REQUEST_LOOKUPS) {
-                let (indices, lookups): (Vec<usize>, Vec<Lookup>) = chunk.iter().cloned().unzip();
-                let found: Vec<bool> = if node == coordinator.me() {
-                    let _permit = self.disk_permit().await;
-                    lookups
-                        .iter()
-                        .map(|lookup| is_named(&coordinator.replica, lookup))
-                        .collect()
-                } else {
-                    coordinator
-                        .pace_background_to(node, encoded_bytes(&lookups) as u64)
-                        .await;
-                    notices::send(coordinator, node, Request::Lookups(lookups))
-                        .await
-                        .unwrap_or_default()
-                };
-                named.extend(
-                    indices
-                        .into_iter()
-                        .zip(found)
-                        .filter_map(|(index, is_found)| is_found.then_some(index)),
-                );
-            }
+            let (indices, lookups): (Vec<usize>, Vec<Lookup>) = lookups.into_iter().unzip();
+            let found = self.look_up_at(node, &lookups).await;
+            let results = indices.into_iter().zip(found);
+            named.extend(results.filter_map(|(index, is_found)| is_found.then_some(index)));
         }
         named
+    }
+
+    /// The results of lookups on one node, in order. They end at the first request that fails.
+    async fn look_up_at(&self, node: NodeId, lookups: &[Lookup]) -> Vec<bool> {
+        let (coordinator, mut found) = (&*self.coordinator, Vec::new());
+        while found.len() < lookups.len() {
+            let end = lookups.len().min(found.len() + REQUEST_LOOKUPS);
+            let chunk = &lookups[found.len()..end];
+            let results = if node == coordinator.me() {
+                let _permit = self.disk_permit().await;
+                notices::look_up(&coordinator.replica, chunk).await
+            } else {
+                let request = Request::Lookups(chunk.to_vec());
+                (coordinator.pace_background_to(node, encoded_bytes(&request) as u64)).await;
+                notices::send(coordinator, node, request).await.unwrap_or_default()
+            };
+            if results.is_empty() {
+                break;
+            }
+            found.extend(results);
+        }
+        found
     }
 }

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use trellis_env::seeded::NodeRules;
 use trellis_env::{CollectTree, boxed};
+use trellis_locks::Mutex;
 use trellis_spec::block::usage::{BlockUse, UsageScan};
 use trellis_spec::derived;
 use trellis_spec::layout::{Layout, Partition};
@@ -16,6 +18,7 @@ use trellis_spec::row::{Block, BlockName, Placement, RowKey, VersionId};
 use trellis_storage::SpaceClass;
 use trellis_storage::fragment::common_prefix;
 
+use crate::bandwidth::ReadKind;
 use crate::blocks::block_store::BlockStoreError;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
@@ -24,6 +27,8 @@ use crate::replica::usage::{RelocationCount, UsagePage};
 use crate::wire::decode;
 
 const CONCURRENT_PARTITIONS: usize = 4;
+/// The delays before the repetitions of a failed request. Without its page, the entire scan may have to be repeated.
+const RETRY_DELAYS_S: [u64; 6] = [1, 2, 4, 8, 16, 32];
 
 pub(super) struct Scan<'a> {
     coordinator: &'a Coordinator,
@@ -31,6 +36,8 @@ pub(super) struct Scan<'a> {
     wanted: BTreeSet<Partition>,
     /// The local files without references, in order.
     files: &'a [BlockName],
+    /// The nodes whose failed requests are repeated: those that replied at the start, until all repetitions of one fail.
+    responsive: Mutex<BTreeSet<NodeId>>,
     has_unreadable_row: AtomicBool,
     /// Whether one of `files` is used, but its reference could not be stored.
     has_unrestored_file: AtomicBool,
@@ -54,6 +61,7 @@ impl<'a> Scan<'a> {
             coordinator,
             wanted,
             files,
+            responsive: Mutex::default(),
             has_unreadable_row: AtomicBool::new(false),
             has_unrestored_file: AtomicBool::new(false),
         }
@@ -62,7 +70,9 @@ impl<'a> Scan<'a> {
     /// Returns the evidence, and whether every used file has its reference.
     #[boxed]
     pub(super) async fn run(&self) -> (UsageScan<RelocationCount>, bool) {
-        let mut evidence = UsageScan::new(self.relocation_counts().await);
+        let counts = self.relocation_counts().await;
+        self.responsive.lock().extend(counts.keys());
+        let mut evidence = UsageScan::new(counts);
         let partitions = stream::iter(row_partitions(self.coordinator));
         let mut scans =
             (partitions.map(|partition| self.scan_partition(partition))).buffer_unordered(CONCURRENT_PARTITIONS);
@@ -109,12 +119,7 @@ impl<'a> Scan<'a> {
     async fn scan_replica(&self, place: &Place, node: NodeId) -> Option<()> {
         let mut next = Some(RowKey::new());
         while let Some(from) = next {
-            let request = HandoverRequest::Usage(from, self.wanted.clone());
-            let reply = self
-                .coordinator
-                .call_handover(node, place, request, Bytes::new())
-                .await?;
-            let page: UsagePage = decode(&reply).ok()?;
+            let page = self.request_page(place, node, from).await?;
             self.has_unreadable_row
                 .fetch_or(page.has_unreadable_row, Ordering::Relaxed);
             for usage in &page.uses {
@@ -129,8 +134,30 @@ impl<'a> Scan<'a> {
             if next.is_some() {
                 self.coordinator.throttle_steps(1).await;
             }
+            if self.coordinator.throttle.is_busy() {
+                let rest = self.coordinator.report_reads(node, ReadKind::Row, 0).await;
+                self.coordinator.env.clock.sleep(rest).await;
+            }
         }
         Some(())
+    }
+
+    async fn request_page(&self, place: &Place, node: NodeId, from: RowKey) -> Option<UsagePage> {
+        let (coordinator, mut delays_s) = (self.coordinator, RETRY_DELAYS_S.into_iter());
+        loop {
+            let request = HandoverRequest::Usage(from.clone(), self.wanted.clone());
+            if let Some(reply) = coordinator.call_handover(node, place, request, Bytes::new()).await {
+                return decode(&reply).ok();
+            }
+            if coordinator.changed_place(place).is_some() || !self.responsive.lock().contains(&node) {
+                return None;
+            }
+            let Some(delay_s) = delays_s.next() else {
+                self.responsive.lock().remove(&node);
+                return None;
+            };
+            coordinator.env.clock.sleep(Duration::from_secs(delay_s)).await;
+        }
     }
 
     /// Restores the reference for one use, if this node is missing it and could delete a file of the block.

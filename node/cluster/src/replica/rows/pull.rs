@@ -35,7 +35,7 @@ pub(in crate::replica) const STEP: usize = 500;
 pub(in crate::replica) const BETWEEN_STEPS: Duration = Duration::from_millis(1);
 /// The maximum number of steps for one reply, which must arrive within the requester's straggler timeout
 /// (`limits.patience_ms`).
-pub(in crate::replica) const STEPS_MAX: usize = 8;
+const STEPS_MAX: usize = 8;
 
 impl RowReplica<'_> {
     /// Returns a page of rows to another owner. Its view is adopted first, so every change under an older view is
@@ -111,6 +111,7 @@ impl RowReplica<'_> {
     ) -> Result<Versioned<Range>, ReplicaError> {
         let (mut cells, mut bytes) = (Vec::new(), 0_usize);
         let (mut bound, mut written_at) = (Some(from), Position::default());
+        let deadline = self.replica.reply_deadline();
         'steps: for _ in 0..STEPS_MAX {
             let Some(from) = bound.take() else { break };
             let scan = |limit| self.scan_for_pull(epoch, &from, limit, usize::MAX);
@@ -126,6 +127,9 @@ impl RowReplica<'_> {
                     break 'steps;
                 }
                 cells.push((key, cell));
+            }
+            if deadline.has_passed() {
+                break;
             }
             self.replica.sleep(BETWEEN_STEPS).await;
         }

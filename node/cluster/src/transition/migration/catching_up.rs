@@ -160,10 +160,8 @@ impl PartitionSync<'_, SuspectLeaves> {
         }
         // This node's own reply comes first, so the read finds a difference, and writes the newest value back.
         let fetch = if row.inline_bytes > 0 { Fetch::Full } else { Fetch::Head };
-        coordinator
-            .read_stored(self.place.partition, &row.key, fetch)
-            .await
-            .ok()?;
+        let read = Box::pin(coordinator.read_stored(self.place.partition, &row.key, fetch));
+        self.within_window(read, Result::is_ok).await.ok()?;
         let Some(value) = self
             .local_value(&row.key)
             .await

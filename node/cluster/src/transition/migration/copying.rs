@@ -70,7 +70,8 @@ impl<S: Scope> PartitionSync<'_, S> {
             if is_full {
                 return Err(Interrupted::Full);
             }
-            if let Some(with_body) = self.fetch_body(key, accepted).await {
+            let fetch = Box::pin(self.fetch_body(key, accepted));
+            if let Some(with_body) = self.within_window(fetch, Option::is_some).await {
                 (outcome, amount) = (self.store_locally(key, &with_body).await?, Amount::row(key, &with_body));
             }
         }

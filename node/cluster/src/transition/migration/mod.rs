@@ -2,8 +2,8 @@
 //! their previous owners, and finally deletes those it has left. `docs/design/layouts.md` defines the terms.
 //!
 //! The only persistent state is in [`Layouts`](crate::layouts::Layouts): a partition is due until this node is synced
-//! for the newest layout that assigns it. A sync that is interrupted by a view change or by unreachable nodes restarts,
-//! and does not copy the same data again.
+//! for the newest layout that assigns it. A sync that is interrupted by unreachable nodes [continues](checkpoints) later.
+//! After a view change it restarts, and does not copy the same data again.
 //!
 //! A node that already has data of a partition compares its digests with those of its sources ([`Sources::compare`]),
 //! and pulls only the leaves that differ. Usually there are none.
@@ -14,6 +14,8 @@
 
 pub(crate) mod blocks;
 mod catching_up;
+mod checkpoints;
+mod comparing;
 mod copying;
 mod due;
 mod entering;
@@ -22,6 +24,7 @@ pub(crate) mod items;
 mod leave;
 mod own_page;
 pub(crate) mod rate_limiter;
+mod row_window;
 mod rows;
 mod scope;
 mod set_aside;
@@ -37,21 +40,21 @@ use futures_util::StreamExt;
 use trellis_env::seeded::NodeRules;
 use trellis_env::{Boxed, boxed};
 use trellis_locks::Mutex;
-use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::LeafSet;
-use trellis_spec::layout::{Announcement, DigestComparison, GatedRow, Health, Partition, Sources};
+use trellis_spec::layout::{Announcement, GatedRow, Health, Partition, Sources};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::row::BucketId;
 use trellis_spec::share::{may_compare_digests, may_skip_sync};
 
 use crate::common::amount::Amount;
-use crate::comparison::{compare_now, compare_to_sync};
+use crate::comparison::compare_now;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
 use crate::inventory::copy_counter::CopyCounter;
 use crate::inventory::retries::{Cause, RetrySchedule};
 use crate::inventory::workers::{Worker, Workers};
 pub(crate) use catching_up::LastComplete;
+use checkpoints::Checkpoints;
 use due::{due, is_due};
 pub(crate) use error::Interrupted;
 use rate_limiter::RateLimiter;
@@ -74,6 +77,7 @@ pub struct Migrator {
     rate_limiter: Arc<RateLimiter>,
     /// The explanation of each failed sync, and whether this node's disk was full.
     failed_syncs: RetrySchedule<(String, bool)>,
+    checkpoints: Checkpoints,
     rechecks: leave::Rechecks,
     /// Keeps a sync and a repair of one partition apart, because both would fetch the same data.
     partition_locks: Arc<Mutex<BTreeMap<Partition, Arc<tokio::sync::Mutex<()>>>>>,
@@ -86,6 +90,7 @@ struct PartitionSync<'a, S> {
     coordinator: &'a Coordinator,
     gatekeeper: &'a dyn Gatekeeper,
     rate_limiter: &'a RateLimiter,
+    checkpoints: &'a Checkpoints,
     counter: &'a CopyCounter,
     worker: Worker,
     sources: Sources,
@@ -101,6 +106,7 @@ impl Migrator {
             gatekeeper,
             rate_limiter: Arc::default(),
             failed_syncs: RetrySchedule::default(),
+            checkpoints: Checkpoints::default(),
             rechecks: leave::Rechecks::default(),
             partition_locks: Arc::default(),
             counter: Arc::default(),
@@ -115,6 +121,7 @@ impl Migrator {
             gatekeeper: self.gatekeeper.clone(),
             rate_limiter: self.rate_limiter.clone(),
             failed_syncs: RetrySchedule::default(),
+            checkpoints: Checkpoints::default(),
             rechecks: leave::Rechecks::default(),
             partition_locks: self.partition_locks.clone(),
             counter,
@@ -127,7 +134,7 @@ impl Migrator {
         let _lock = self.lock(partition).await;
         let sync = self.prepare_sync(partition, SuspectLeaves(leaves))?;
         sync.measure().await;
-        sync.run().await
+        sync.run(None).await
     }
 
     /// Imports the K2V items that this node is missing from the other replicas of a partition.
@@ -288,14 +295,15 @@ impl Migrator {
             false => sync.take_over_items().await,
         };
         sync.check_view()?;
+        let checkpoint = sync.checkpoint();
         // The rows are copied even if some items are not, but the announcement needs both.
         let announcement = match sync.compare().await? {
-            None => sync.run().await?,
+            None => sync.run(checkpoint).await?,
             Some(compared) => match compared.on_raised() {
                 Some(synced) => synced.announcement(),
                 None => {
                     sync.with_scope(RemainingLeaves(*compared.remaining_leaves()))
-                        .run()
+                        .run(checkpoint)
                         .await?
                 }
             },
@@ -320,6 +328,7 @@ impl Migrator {
             coordinator: &self.coordinator,
             gatekeeper: &*self.gatekeeper,
             rate_limiter: &self.rate_limiter,
+            checkpoints: &self.checkpoints,
             counter: &self.counter,
             worker: self.worker,
             sources,
@@ -336,6 +345,7 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
             coordinator: self.coordinator,
             gatekeeper: self.gatekeeper,
             rate_limiter: self.rate_limiter,
+            checkpoints: self.checkpoints,
             counter: self.counter,
             worker: self.worker,
             sources: self.sources,
@@ -359,17 +369,6 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
         S::PURPOSE == Purpose::Repair && self.coordinator.replica.is_full()
     }
 
-    /// Runs the sync to completion.
-    async fn run(&self) -> Result<S::Outcome, Interrupted> {
-        let (replica, partition) = (&self.coordinator.replica, self.place.partition);
-        if replica.is_block_partition(partition) {
-            return self.sync_blocks().await;
-        }
-        // No tombstone may be purged while older pulled values can still be copied.
-        let _pull_guard = replica.active_pulls.begin(partition);
-        self.sync_rows().await
-    }
-
     /// The announcement, if this node needs no data for the newest layout.
     fn skip(&self) -> Option<Announcement> {
         let (partition, snapshot) = (self.place.partition, self.coordinator.layouts().now());
@@ -383,33 +382,6 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
             self.coordinator.replica.discard_block_scans(&[partition]);
         }
         Some(self.sources.announcement())
-    }
-
-    /// Compares digests with the sources, and adopts their purge watermarks. Returns the leaves to pull, or `None` if
-    /// the comparison fails or this node has no data yet.
-    async fn compare(&self) -> Result<Option<DigestComparison>, Interrupted> {
-        let (coordinator, place) = (self.coordinator, &self.place);
-        let (snapshot, me) = (coordinator.layouts().now(), coordinator.me());
-        let (knowledge, synced) = (&snapshot.peer.knowledge, snapshot.synced(place.partition, me));
-        if coordinator.replica.is_block_partition(place.partition)
-            && !may_compare_digests::<NodeRules>(knowledge, me, place.partition, synced)
-        {
-            // The last scan has looked for the previous share, so later comparisons must not rely on it either.
-            coordinator.replica.discard_block_scans(&[place.partition]);
-            return Ok(None);
-        }
-        let size = coordinator.replica.repairs().copies.size_of(place.partition);
-        if size.is_none_or(|size| size.amount == Amount::default()) {
-            return Ok(None);
-        }
-        let compared = compare_to_sync(coordinator, place, &self.sources).await;
-        self.check_view()?;
-        if let Some(compared) = &compared
-            && !coordinator.replica.is_block_partition(place.partition)
-        {
-            self.raise(compared.floor()).await?;
-        }
-        Ok(compared)
     }
 
     /// Fails if this node's view has changed since the sync started.
@@ -447,19 +419,6 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
                 && coordinator.calls.supports(*node, SINCE_FORMER_OWNERS)
         });
         owners
-    }
-
-    /// Counts the local data of the partition, from which the status estimates how much is missing.
-    async fn measure(&self) {
-        let (replica, place) = (&self.coordinator.replica, &self.place);
-        let size = replica.repairs().copies.size_of(place.partition);
-        if size.is_none_or(|size| size.layout != place.view.hi) {
-            // Any error also fails the sync, which reports it.
-            _ = replica
-                .digests()
-                .tree(place.sync_context(), DigestScope::ALL_ROWS)
-                .await;
-        }
     }
 
     /// Adds a copy to the progress reports.

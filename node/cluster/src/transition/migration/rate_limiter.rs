@@ -13,6 +13,7 @@ use std::time::Duration;
 use trellis_locks::Mutex;
 use trellis_spec::quorum::NodeId;
 
+use super::row_window::RowWindow;
 use crate::bandwidth::ReadKind;
 use crate::common::amount::Amount;
 use crate::coordinator::Coordinator;
@@ -21,6 +22,7 @@ use crate::coordinator::Coordinator;
 #[derive(Debug, Default)]
 pub(crate) struct RateLimiter {
     next: Mutex<NextSlots>,
+    pub(super) row_window: RowWindow,
     /// The reads at each source that have not been reported to it.
     unreported_reads: Mutex<BTreeMap<(NodeId, ReadKind), u32>>,
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_env::{Boxed, CollectTree};
 use trellis_link::{Lane, SINCE_ABRIDGED_PAGES};
 use trellis_locks::Mutex;
@@ -23,6 +23,7 @@ use trellis_spec::row::{BucketId, Row, RowKey};
 use trellis_spec::shard::RepairRouter;
 use trellis_spec::stamp::Stamp;
 
+use super::checkpoints::Checkpoint;
 use super::own_page::OwnPage;
 use super::set_aside::{Obstacle, Obstacles, SetAside, explain};
 use super::sharded::redirects;
@@ -115,10 +116,17 @@ impl Pass {
 }
 
 impl<S: Scope> PartitionSync<'_, S> {
-    /// Pulls, settles and copies the rows, page by page.
-    pub(super) async fn sync_rows(&self) -> Result<S::Outcome, Interrupted> {
-        let (recorder, extent) = (self.coordinator.replica.recorder(), self.scope.extent());
-        let mut protocol = recorded::sync(recorder, Sync::new(self.sources.clone()), extent);
+    /// Pulls, settles and copies the rows, page by page. `resumed` is the protocol of an interrupted attempt.
+    pub(super) async fn sync_rows(
+        &self,
+        resumed: Option<Sync<RowKey, Row, NodeRules>>,
+    ) -> Result<S::Outcome, Interrupted> {
+        let extent = self.scope.extent();
+        // A replay starts at the first page.
+        let recorder = self.coordinator.replica.recorder().filter(|_| resumed.is_none());
+        let sync = resumed.unwrap_or_else(|| Sync::new(self.sources.clone()));
+        let mut protocol = recorded::sync(recorder, sync, extent);
+        let mut has_pulled = false;
         let mut pass = Pass::default();
         let mut step = protocol.on(SyncInput::Start);
         loop {
@@ -137,6 +145,9 @@ impl<S: Scope> PartitionSync<'_, S> {
                     // After rows were set aside, the protocol starts again. That is left to the next run.
                     if from.is_none() {
                         pass.set_aside.check(self.coordinator, &self.place).await?;
+                    }
+                    if std::mem::replace(&mut has_pulled, true) && pass.set_aside.is_empty() {
+                        self.save_checkpoint(Checkpoint::Rows(Box::new(Sync::clone(&protocol))));
                     }
                     let pull = Call::Pull {
                         extent,

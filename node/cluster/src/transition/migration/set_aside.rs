@@ -97,6 +97,10 @@ impl SetAside {
         self.first.get_or_insert((key, obstacles));
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
     fn cause(&self, coordinator: &Coordinator) -> Cause {
         // Discarding failed writes can take several passes. They must finish before there is space again, or those writes
         // would fill it.

@@ -53,7 +53,8 @@ impl<S: Scope> PartitionSync<'_, S> {
                 let mut row_pass = pass.for_row(&key);
                 running_bytes += bytes;
                 running.push(async move {
-                    let result = self.settle_row(&key, sync, &mut row_pass).await;
+                    let settling = Box::pin(self.settle_row(&key, sync, &mut row_pass));
+                    let result = self.within_window(settling, Result::is_ok).await;
                     (key, bytes, row_pass, result)
                 });
                 continue;
