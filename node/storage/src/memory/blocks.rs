@@ -74,7 +74,8 @@ impl MemoryBlockDisk {
         self.contents().offline = offline;
     }
 
-    /// Makes every access to a block take this long. Accesses are served one at a time, as by a hard disk.
+    /// Makes every lookup, read, write and removal of a block take this long. They are served one at a time, as by a hard
+    /// disk that caches nothing.
     pub fn set_seek_time(&self, seek_time: Duration) {
         self.contents().seek_time = seek_time;
     }
@@ -280,9 +281,7 @@ impl Blocks for MemoryBlocks {
     }
 
     fn has(&self, name: BlockName) -> Boxed<'_, Result<bool, BlocksError>> {
-        let contents = self.disk.contents();
-        let has = contents.check_online().map(|()| contents.blocks.contains_key(&name));
-        Box::pin(std::future::ready(has))
+        Box::pin(async move { Ok(self.size(name).await?.is_some()) })
     }
 
     fn size(&self, name: BlockName) -> Boxed<'_, Result<Option<u64>, BlocksError>> {

@@ -41,6 +41,7 @@ mod repairs;
 mod secret_rotation;
 mod sessions;
 mod shards;
+mod slow_disks;
 mod slow_fetches;
 mod slow_uploads;
 mod spin_down;

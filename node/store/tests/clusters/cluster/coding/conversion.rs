@@ -169,7 +169,7 @@ fn code_and_nodes_change_together_and_the_code_can_be_removed() {
 
 #[test]
 fn upload_to_six_sites_uses_most_of_a_slow_uplink_and_a_download_uses_the_local_fragment() {
-    Simulation::run(3, |simulation| async move {
+    Simulation::run(5, |simulation| async move {
         let limits = Limits {
             block_bytes: MIB,
             ..Limits::default()

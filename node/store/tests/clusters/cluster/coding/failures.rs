@@ -216,6 +216,8 @@ fn short_ranges_wait_for_the_memory_to_reconstruct_their_blocks() {
         };
         let (ranges, busy_time) = join(reads, count_accesses).await;
         assert!(Vec::from_iter(ranges.into_iter().flat_map(Result::unwrap)) == body[..READS as usize]);
+        // Every read first looks for a local copy.
+        let busy_time = busy_time.saturating_sub(ACCESS_TIME * READS);
         assert!(
             (ACCESS_TIME..ACCESS_TIME * READS / 2).contains(&busy_time),
             "{busy_time:?}"

@@ -76,7 +76,7 @@ impl Cluster {
     }
 
     /// The next layout, in which each of `owners` has every partition.
-    fn layout_on(&self, owners: &[usize], change: impl FnOnce(&mut LayoutRequirements)) -> Layout {
+    pub(super) fn layout_on(&self, owners: &[usize], change: impl FnOnce(&mut LayoutRequirements)) -> Layout {
         let knowledge = self.nodes[self.running()].coordinator.layouts().knowledge();
         let newest = knowledge.newest().unwrap();
         let mut requirements = LayoutRequirements {
@@ -98,7 +98,7 @@ impl Cluster {
         self.await_transition(simulation, self.running()).await;
     }
 
-    async fn decide_layout(&self, layout: Layout) {
+    pub(super) async fn decide_layout(&self, layout: Layout) {
         let coordinator = &self.nodes[self.running()].coordinator;
         let known = (0..self.nodes.len()).map(|node| (self.nodes[node].member.id, self.peer_id(node)));
         self.nodes

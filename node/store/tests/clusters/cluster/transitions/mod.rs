@@ -122,7 +122,7 @@ impl Cluster {
 
     /// The number of partition *epochs* of which this node still has rows. A new epoch begins whenever a layout assigns
     /// the partition to the node anew.
-    fn stored_epoch_count(&self, node: usize) -> usize {
+    pub(super) fn stored_epoch_count(&self, node: usize) -> usize {
         let cells = self.nodes[node].coordinator.replica.cells();
         let (mut count, mut from) = (0, (0, 0));
         while let Some(epoch) = cells
