@@ -27,7 +27,8 @@ pub struct PulledReference {
     pub data: Data,
 }
 
-/// Pulling the references of one block partition, under one view.
+/// Pulling the references of one block partition, or of a range of its blocks, under one view. The rule concerns each
+/// reference separately, so an owner is synced once it is synced for ranges that cover the partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pulling<R> {
     sources: ReplicaSets,
