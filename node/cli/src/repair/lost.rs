@@ -118,7 +118,7 @@ fn format_lost(report: &VersionedLossReport) -> String {
     }
     if lost.more > 0 {
         lines.push(format!(
-            "and about {} more, which will be listed once these are restored or deleted",
+            "and about {} more, which could not be examined now; repeat the command after you have handled the others",
             lost.more
         ));
     }

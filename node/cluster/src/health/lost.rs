@@ -258,9 +258,19 @@ pub(super) async fn objects_needing(
     join_all(members.into_iter().flatten().map(query)).await;
     let (owners, unlisted) = std::mem::take(&mut *reported.lock()).into_owners();
     let listed = owners.len();
-    let examine = |(owner, rows)| -> Boxed<'_, Option<Loss>> { lost_object(coordinator, owner, rows, deadline) };
+    let examine = |(owner, rows)| -> Boxed<'_, Result<Option<Loss>, ClusterError>> {
+        match owner {
+            Owner::Object(address) => lost_object(coordinator, address, rows),
+            Owner::Upload(upload) => {
+                Box::pin(async move { Ok(lost_upload(coordinator, upload, rows, deadline).await) })
+            }
+        }
+    };
     let mut checks = owners.into_iter().take(max).map(examine);
-    let losses = check_until(coordinator, deadline, CONCURRENT_READS, &mut checks).await;
+    let results = check_until(coordinator, deadline, CONCURRENT_READS, &mut checks).await;
+    // An object whose row cannot be read is only counted. An operator would delete it if it were named, although the lost
+    // block may belong to a version that it has replaced.
+    let losses = Vec::from_iter(results.into_iter().filter_map(Result::ok));
     let more = unlisted + (listed - losses.len()) as u64;
     // Several versions of a key can be affected.
     let (mut objects, mut versions) = (BTreeSet::new(), BTreeSet::new());
@@ -272,42 +282,50 @@ pub(super) async fn objects_needing(
     (LostObjects { objects, more }, Vec::from_iter(versions))
 }
 
-/// Describes an affected object or upload. Returns `None` if it no longer exists.
+/// Describes the affected object of the row `owner`. Returns `None` if it no longer exists.
 #[boxed]
-async fn lost_object(coordinator: &Coordinator, owner: Owner, rows: AffectedRows, deadline: Duration) -> Option<Loss> {
-    match owner {
-        Owner::Object(address) => {
-            let (mut ids, mut is_unchecked) = (Vec::new(), false);
-            for (_, object) in rows {
-                match storing_versions(coordinator, &address, object).await {
-                    Ok(more) => ids.extend(more),
-                    Err(_) => is_unchecked = true,
-                }
-            }
-            // An object that cannot be checked is reported.
-            (is_unchecked || !ids.is_empty()).then_some(())?;
-            let object = identify_object(coordinator, &address).await?;
-            let versions = describe_versions(coordinator, &address, &object, ids).await;
-            Some((object, versions))
-        }
-        Owner::Upload(upload) => {
-            let read = |(part, version)| -> Boxed<'_, Option<Part>> { Box::pin(read_part(coordinator, part, version)) };
-            let reads = check_until(coordinator, deadline, CONCURRENT_READS, &mut rows.into_iter().map(read)).await;
-            // A part that has been uploaded again no longer counts.
-            let parts: Vec<Part> = reads.into_iter().flatten().collect();
-            let upload_row = parts.first()?.upload.clone();
-            let numbers: BTreeSet<u16> = parts.iter().map(|part| part.number).collect();
-            let ids = completed_versions(coordinator, &upload_row).await?;
-            let (address, _) = upload_row.uploaded_object()?;
-            let object = LostObject {
-                upload_id: ids.is_empty().then(|| hex(&upload.0)),
-                parts: numbers.into_iter().collect(),
-                ..identify_object(coordinator, &address).await?
-            };
-            let versions = describe_versions(coordinator, &address, &object, ids).await;
-            Some((object, versions))
-        }
+async fn lost_object(
+    coordinator: &Coordinator,
+    owner: Address,
+    rows: AffectedRows,
+) -> Result<Option<Loss>, ClusterError> {
+    let mut ids = Vec::new();
+    for (_, object) in rows {
+        ids.extend(storing_versions(coordinator, &owner, object).await?);
     }
+    if ids.is_empty() {
+        return Ok(None);
+    }
+    let Some(object) = identify_object(coordinator, &owner).await else {
+        return Ok(None);
+    };
+    let versions = describe_versions(coordinator, &owner, &object, ids).await;
+    Ok(Some((object, versions)))
+}
+
+/// Describes an affected upload, or its object. Returns `None` if neither exists.
+#[boxed]
+async fn lost_upload(
+    coordinator: &Coordinator,
+    upload: UploadId,
+    rows: AffectedRows,
+    deadline: Duration,
+) -> Option<Loss> {
+    let read = |(part, version)| -> Boxed<'_, Option<Part>> { Box::pin(read_part(coordinator, part, version)) };
+    let reads = check_until(coordinator, deadline, CONCURRENT_READS, &mut rows.into_iter().map(read)).await;
+    // A part that has been uploaded again no longer counts.
+    let parts: Vec<Part> = reads.into_iter().flatten().collect();
+    let upload_row = parts.first()?.upload.clone();
+    let numbers: BTreeSet<u16> = parts.iter().map(|part| part.number).collect();
+    let ids = completed_versions(coordinator, &upload_row).await?;
+    let (address, _) = upload_row.uploaded_object()?;
+    let object = LostObject {
+        upload_id: ids.is_empty().then(|| hex(&upload.0)),
+        parts: numbers.into_iter().collect(),
+        ..identify_object(coordinator, &address).await?
+    };
+    let versions = describe_versions(coordinator, &address, &object, ids).await;
+    Some((object, versions))
 }
 
 /// Describes these versions of the key of the row `owner`. The result is empty for a key that has never had versions.
