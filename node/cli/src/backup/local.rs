@@ -72,8 +72,8 @@ pub(super) fn require_key_file() -> PathBuf {
     let path = FILES.key_file();
     if matches!(path.try_exists(), Ok(false)) {
         exit_with_usage_error(&format!(
-            "specify the repository's key with --key-file FILE, because {} does not exist; on a node, `trellis backup init \
-             REPOSITORY --nightly` creates that file",
+            "specify the repository's key with --key-file FILE, because {} does not exist; for an existing repository, \
+             that is your saved copy of its key file",
             quoted(&path)
         ));
     }

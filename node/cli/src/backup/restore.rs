@@ -72,7 +72,7 @@ pub(crate) struct Restore {
     /// Name the objects that would be restored, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Without a target, do not ask for confirmation if the cluster has objects.
+    /// Without a target, do not ask for confirmation if the cluster has objects, or buckets of the snapshot.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -131,7 +131,12 @@ impl Restore {
             _ => {}
         }
         if self.target.is_none() {
-            this_node::confirm(self.yes || self.dry_run, self.overwrite).await?;
+            // With --only, --settings restores neither the owner of a bucket nor its public access.
+            let without_settings = match self.settings && self.only.is_none() {
+                true => Vec::new(),
+                false => restore.recorded_buckets(),
+            };
+            this_node::confirm(self.yes || self.dry_run, self.overwrite, &without_settings).await?;
         }
         let is_interrupted = Cell::new(false);
         let work = async {

@@ -152,7 +152,8 @@ impl TemporaryKey {
         }
         self.expire_after(&mut node, 0).await?;
         note(format!(
-            "The temporary key {} has expired. It is deleted when the interrupted restore is run again and completes.",
+            "The temporary key {} has expired. It is deleted when the restore is run again and completes. Add --yes to skip the \
+             confirmation, because the restored objects count as existing ones.",
             self.id
         ));
         Ok(())

@@ -2,16 +2,17 @@
 
 use serde_json::Value;
 use trellis_admin::{BucketSummary, ListedBucket, NewBucket, Status};
-use trellis_mirror::backup::{Backup, Journal, Mark, Restore};
+use trellis_mirror::backup::{Backup, Journal, Mark, RecordedBucket, Restore};
 use trellis_store::KeySummary;
 
 use super::{is_temporary_key, keys, local};
 use crate::CliResult;
-use crate::terminal::confirm::confirmed;
+use crate::terminal::confirm::require_confirmation;
 use crate::terminal::output::{note, short_id};
 
-/// Names the node. Unless `is_confirmed`, asks before a restore into a cluster that is not known to be empty.
-pub(super) async fn confirm(is_confirmed: bool, overwrites: bool) -> CliResult {
+/// Names the node. Unless `is_confirmed`, asks before a restore into a cluster that is not known to be empty, or into existing
+/// buckets among `without_settings`, which are those whose permissions the restore leaves as they are.
+pub(super) async fn confirm(is_confirmed: bool, overwrites: bool, without_settings: &[RecordedBucket]) -> CliResult {
     let mut node = local::connect().await?;
     let status: Status = node.get("/v1/status/brief").await?;
     let this_node = status.nodes.iter().find(|node| node.id == status.id);
@@ -33,10 +34,29 @@ pub(super) async fn confirm(is_confirmed: bool, overwrites: bool) -> CliResult {
         true => "Its cluster has objects. Restore into it, and replace those that have changed?",
         false => "Its cluster has objects. Restore the missing ones into it?",
     };
-    if buckets.iter().all(is_empty) || confirmed(question)? {
+    if !buckets.iter().all(is_empty) {
+        return require_confirmation(question, "nothing was restored, because the cluster has objects");
+    }
+    // A first start can have made a bucket public, or given it to another key than the snapshot does.
+    let names = without_settings.iter().map(|bucket| bucket.name.as_str());
+    let exists = |name: &&str| buckets.iter().any(|bucket| has_name(&bucket.summary, name));
+    let existing: Vec<&str> = names.filter(exists).collect();
+    if existing.is_empty() {
         return Ok(());
     }
-    Err("nothing was restored, because the cluster has objects; confirm the restore in a terminal, or add --yes".into())
+    note(format!(
+        "These buckets already exist, and keep their current owners and any public access: {}. On a new node, restore with \
+         --settings and without --only, so that the buckets get the permissions of the snapshot.",
+        existing.join(", ")
+    ));
+    require_confirmation(
+        "Restore into them with their current permissions?",
+        "nothing was restored, because the existing buckets could expose private objects",
+    )
+}
+
+fn has_name(bucket: &BucketSummary, name: &str) -> bool {
+    bucket.name == name || bucket.aliases.iter().any(|alias| alias == name)
 }
 
 /// Creates the buckets that the cluster is missing, because they would otherwise belong to the temporary key.
@@ -46,7 +66,7 @@ pub(super) async fn create_buckets(backup: &Backup, restore: &Restore, journal: 
     let owners: Vec<KeySummary> = node.get("/v1/keys").await?;
     for bucket in restore.recorded_buckets() {
         let name = bucket.name;
-        if (existing.iter()).any(|other| other.name == name || other.aliases.contains(&name)) {
+        if existing.iter().any(|other| has_name(other, &name)) {
             continue;
         }
         // Only the ID counts, because any other key can have the owner's name.

@@ -32,6 +32,8 @@ pub struct Contents {
     pub problems: Vec<String>,
     repository: Repository,
     prefix: String,
+    /// Whether only the key that equals the prefix is listed.
+    is_exact: bool,
     /// The names of the first segments of the ranges that a cursor has.
     known_ranges: BTreeSet<String>,
     cursors: Vec<Cursor>,
@@ -77,14 +79,22 @@ impl Repository {
 
     /// The latest snapshot that has an object with this prefix. Damaged files are skipped.
     pub(super) async fn last_snapshot_with(&self, bucket: &str, prefix: &str) -> Result<Option<Summary>> {
-        let mut contents = Contents::new(self, prefix);
-        for summary in self.snapshots().await?.snapshots.into_iter().rev() {
-            contents.add(summary, Some(bucket)).await?;
-            if !contents.heads.is_empty() {
-                return Ok(contents.snapshots.pop());
-            }
-        }
-        Ok(None)
+        let snapshots = self.snapshots().await?.snapshots;
+        Contents::new(self, prefix).last_match(snapshots, bucket).await
+    }
+
+    /// The latest snapshot before `later` that has an object with exactly this key. It reads at most one range of each.
+    pub(super) async fn last_snapshot_with_key(
+        &self,
+        bucket: &str,
+        key: &str,
+        later: RunId,
+    ) -> Result<Option<Summary>> {
+        let mut snapshots = self.snapshots().await?.snapshots;
+        snapshots.retain(|summary| summary.id < later);
+        let mut contents = Contents::new(self, key);
+        contents.is_exact = true;
+        contents.last_match(snapshots, bucket).await
     }
 }
 
@@ -96,6 +106,7 @@ impl Contents {
             problems: Vec::new(),
             repository: repository.clone(),
             prefix: prefix.to_owned(),
+            is_exact: false,
             known_ranges: BTreeSet::new(),
             cursors: Vec::new(),
             heads: BinaryHeap::new(),
@@ -116,6 +127,24 @@ impl Contents {
         Ok(latest)
     }
 
+    /// The last of these snapshots that has an object to list.
+    async fn last_match(mut self, snapshots: Vec<Summary>, bucket: &str) -> Result<Option<Summary>> {
+        for summary in snapshots.into_iter().rev() {
+            self.add(summary, Some(bucket)).await?;
+            if !self.heads.is_empty() {
+                return Ok(self.snapshots.pop());
+            }
+        }
+        Ok(None)
+    }
+
+    fn matches(&self, key: &str) -> bool {
+        match self.is_exact {
+            true => key == self.prefix,
+            false => key.starts_with(&self.prefix),
+        }
+    }
+
     /// Adds a snapshot. It must be older than the earlier ones, because the ranges that it shares with them are skipped.
     async fn add(&mut self, summary: Summary, bucket: Option<&str>) -> Result<()> {
         let snapshot = match self.repository.snapshot(summary.id).await {
@@ -128,7 +157,8 @@ impl Contents {
                 continue;
             }
             for range in ranges_with::<StoredVersion>(&snapshot.segments, &name, &self.prefix) {
-                if self.known_ranges.insert(range[0].name()) {
+                let is_after_key = self.is_exact && *range[0].label.first > *self.prefix;
+                if !is_after_key && self.known_ranges.insert(range[0].name()) {
                     ranges.push_back(range.iter().map(Segment::without_packs).collect());
                 }
             }
@@ -168,7 +198,7 @@ impl Contents {
         let current_object = |history: &[StoredVersion]| {
             let current = history.last()?;
             let etag = current.etag.as_ref()?;
-            (current.error.is_none() && current.key.starts_with(&self.prefix)).then(|| ListedObject {
+            (current.error.is_none() && self.matches(&current.key)).then(|| ListedObject {
                 bucket: range[0].label.bucket.clone(),
                 key: current.key.clone(),
                 modified_ms: current.modified_ms,

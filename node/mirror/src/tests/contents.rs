@@ -103,6 +103,36 @@ async fn restore_of_only_deleted_objects_fails_and_names_the_latest_snapshot_wit
 }
 
 #[tokio::test]
+async fn restore_of_a_deleted_key_fails_although_it_is_the_prefix_of_another() {
+    for is_versioned in [false, true] {
+        let (disk, source) = fill(is_versioned, 3).await;
+        source.put("01.bak", &[], "copy").await;
+        source.put("dir/", &[], "").await;
+        source.put("dir/file", &[], "content").await;
+        disk.create(&source, 1).await;
+        let last = disk.create(&source, 2).await.0.id;
+        source.send("DELETE", "01", &[], &[], "").await;
+        source.send("DELETE", "dir/", &[], &[], "").await;
+        disk.create(&source, 3).await;
+        disk.create(&source, 4).await;
+
+        for report in [
+            disk.restore(4, only("01"), &source, options()).await,
+            restore_files(&disk, only("01"), false).await,
+        ] {
+            assert!(
+                !report.complete && report.failures[0].detail.ends_with(&format!("--at {last}")),
+                "{report:#?}"
+            );
+        }
+        assert!(disk.path("files/photos/01.bak").exists());
+        for prefix in ["01.", "02", "dir", "dir/"] {
+            assert!(restore_files(&disk, only(prefix), false).await.complete, "{prefix}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn restore_of_an_emptied_bucket_fails_unless_it_has_another_purpose() {
     for is_versioned in [false, true] {
         let (disk, source) = fill(is_versioned, 0).await;

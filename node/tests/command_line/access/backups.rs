@@ -125,6 +125,10 @@ fn nightly_setup_creates_a_read_only_key_and_replaces_nothing() {
     let Caller::Key { secret, .. } = &key else { panic!() };
     assert!(!output.contains(secret) && !output.contains(node.read("backup.key").trim()));
     assert!(output.lines().last().unwrap().starts_with("Keep a copy of"), "{output}");
+    let deletion = format!("trellis key delete {}", namesake.id());
+    for part in ["No snapshot was taken", "prunes old ones", &deletion, key.id()] {
+        assert!(output.contains(part), "{part}: {output}");
+    }
     assert!(node.read("backup.conf").contains(node.read("k2v-endpoints.txt").trim()));
     for name in ["backup.conf", "backup.key"] {
         assert_eq!(node.path(name).metadata().unwrap().mode() & 0o777, 0o600);
@@ -158,7 +162,10 @@ fn nightly_setup_creates_a_read_only_key_and_replaces_nothing() {
 
     let files = || ["backup.conf", "backup.key"].map(|name| node.read(name));
     let before = files();
-    node.backup(0, &init);
+    // The key file and the profile exist, but do not show that this repository has been pruned before.
+    let error = node.backup(1, &init);
+    assert!(error.contains("would prune") && !error.contains("0 2 * * *"), "{error}");
+    node.backup(0, &format!("{init} --yes"));
     node.backup(0, "init ./other --key-file other.key");
     let error = node.backup(1, "init ./other --key-file other.key --nightly");
     assert!(error.contains("is not replaced"), "{error}");
@@ -247,6 +254,44 @@ fn restore_without_a_target_keeps_its_key_until_it_is_complete() {
 }
 
 #[test]
+fn denied_restore_advises_a_remedy_that_keeps_newer_objects() {
+    let disk = tempfile::tempdir().unwrap();
+    let [id, secret] = OLD_FIRST_KEY;
+    let node = Machine::start(&disk, &[id, secret, ("TRELLIS_BUCKETS", "photos")]);
+    let app = node.key_in("credentials.env");
+    node.send(&app, "PUT /photos/missing", "old");
+    node.send(&app, "PUT /photos/changed", "old");
+    node.back_up();
+    node.send(&app, "DELETE /photos/missing", "");
+    node.send(&app, "PUT /photos/changed", "newer");
+    let denial = json!({
+        "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": ["arn:aws:s3:::photos", "arn:aws:s3:::photos/*"],
+        "Condition": {"Bool": {"aws:SecureTransport": "false"}, "StringNotEquals": {"aws:userid": app.id()}},
+    });
+    node.send(
+        &app,
+        "PUT /photos?policy",
+        &json!({ "Statement": [denial] }).to_string(),
+    );
+
+    let error = node.backup(1, "restore ./repository --only photos --yes");
+    assert!(
+        error.contains("https://") && error.contains("aws:userid") && !error.contains("--overwrite"),
+        "{error}"
+    );
+    let profile = format!(
+        "[profile admitted]\nendpoint_url = {}\nregion = us-east-1\naws_access_key_id = {}\naws_secret_access_key = {}\n",
+        node.read("endpoints.txt").trim(),
+        id.1,
+        secret.1
+    );
+    fs::write(node.path("backup.conf"), profile).unwrap();
+    node.backup(3, "restore ./repository admitted --only photos");
+    assert_eq!(node.send(&app, "GET /photos/missing", ""), "old");
+    assert_eq!(node.send(&app, "GET /photos/changed", ""), "newer");
+}
+
+#[test]
 fn new_node_gets_the_old_first_key_whichever_key_it_was_started_with() {
     const RESTORE: &str = "restore ./repository --key-file saved.key --settings";
     let disk = tempfile::tempdir().unwrap();
@@ -270,6 +315,15 @@ fn new_node_gets_the_old_first_key_whichever_key_it_was_started_with() {
     old.back_up();
 
     let same_key = Machine::start(&disk, &variables);
+    // Neither form would make the bucket private again.
+    for options in ["", " --only uploads --settings"] {
+        let error = same_key.backup(1, &format!("restore ./repository --key-file saved.key{options}"));
+        assert!(
+            error.contains("public access: uploads.") && error.contains("--settings"),
+            "{error}"
+        );
+        assert_eq!(same_key.s3.send(&app, "GET /uploads/a", "").status, 404);
+    }
     same_key.backup(0, RESTORE);
     assert_eq!(same_key.send(&app, "GET /uploads/a", ""), "a");
     assert_eq!(same_key.s3.send(&Caller::Anonymous, "GET /uploads/a", "").status, 403);

@@ -28,7 +28,10 @@ pub(super) fn line(address: &Address, steps: &mut Vec<String>) -> io::Result<Str
         let setup = format!("export {node} AWS_CONFIG_FILE={profiles} AWS_SHARED_CREDENTIALS_FILE=/dev/null; ");
         ("the crontab of the user that runs the node", setup, "")
     };
-    steps.push(format!("No backup is scheduled yet. Add this line to {instruction}:"));
+    steps.push(format!(
+        "No snapshot was taken, and nothing was scheduled. The line below adds a snapshot every night, and prunes old \
+         ones. Add it to {instruction}:"
+    ));
     let binary = quoted(&binary);
     let repository = quoted(Path::new(&address.to_string()));
     let arguments = format!("{repository} --key-file {}", quoted(&FILES.key_file()));

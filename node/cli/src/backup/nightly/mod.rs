@@ -23,7 +23,7 @@ use crate::CliResult;
 use crate::joining::service::{User, resolve};
 use crate::mirror::Failure;
 use crate::terminal::admin::AdminArgs;
-use crate::terminal::confirm::confirmed;
+use crate::terminal::confirm::require_confirmation;
 use crate::terminal::output::{counted, quoted};
 use profiles::Profiles;
 use timer::Timer;
@@ -85,11 +85,8 @@ pub(super) async fn set_up(address: &Address, given_key: Option<&Path>, is_confi
 
     let destination = Destination::new(&Env::real(), address, profiles.provider.as_ref(), Options::default())?;
     let mut init = Repository::init(destination.clone(), source_key).await?;
-    let is_scheduled = match &timer {
-        Some(timer) => timer.is_scheduled,
-        // A crontab cannot be inspected, but an earlier run has printed its line.
-        None => installed_key.is_some() && profiles.has_source(),
-    };
+    // A crontab cannot be inspected, and the node's files do not show which repository it prunes.
+    let is_scheduled = timer.as_ref().is_some_and(|timer| timer.is_scheduled);
     let repository = Repository::open(destination, Key::read(source_key)?).await?;
     let has_snapshots = check_snapshots(&repository, is_scheduled || is_confirmed).await?;
 
@@ -161,12 +158,6 @@ fn confirm_prunes(count: u64) -> CliResult {
         "The repository has {snapshots}. The nightly backup prunes it, by default with {PRUNE_OPTIONS}, so first restore \
          what you need. Schedule the backup?"
     );
-    if confirmed(&question)? {
-        return Ok(());
-    }
-    Err(format!(
-        "no backup was scheduled, because it would prune the repository, which has {snapshots}; confirm that in a terminal, \
-         or add --yes"
-    )
-    .into())
+    let refusal = format!("no backup was scheduled, because it would prune the repository, which has {snapshots}");
+    require_confirmation(&question, &refusal)
 }

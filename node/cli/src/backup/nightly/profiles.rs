@@ -3,6 +3,7 @@
 use trellis_admin::{Client, Endpoints, KeySecret};
 use trellis_mirror::Profile;
 use trellis_mirror::backup::Address;
+use trellis_store::KeySummary;
 
 use super::SOURCE;
 use crate::backup::keys;
@@ -11,6 +12,9 @@ use crate::backup::private_file::{self, PrivateFile};
 use crate::joining::service::User;
 use crate::mirror::Failure;
 use crate::terminal::output::quoted;
+
+/// The name of the first access key that the setup creates. Later ones get a number.
+const KEY_NAME: &str = "backup";
 
 /// The file, and the profiles that the schedule needs. Profiles are only ever appended to it.
 pub(super) struct Profiles {
@@ -34,10 +38,10 @@ impl Profiles {
             && !keys::is_usable(&mut local::connect().await?, &source.access_key, source.secret()).await?
         {
             return Err(format!(
-                "the profile {SOURCE} in {} has the access key {}, which this cluster does not accept with that secret; correct \
-                 the profile, or remove it to get a new key",
+                "the profile {SOURCE} in {} has the access key {id}, which this cluster does not accept with that secret; if \
+                 the key is disabled, run `trellis key enable {id}`; otherwise correct the profile, or remove it to get a new key",
                 quoted(&path),
-                source.access_key
+                id = source.access_key
             )
             .into());
         }
@@ -57,10 +61,6 @@ impl Profiles {
             provider,
             needs_provider,
         })
-    }
-
-    pub(super) fn has_source(&self) -> bool {
-        self.source.is_some()
     }
 
     /// Adds the missing profiles, and gives the file to `user`. Returns the ID of the cluster's key.
@@ -89,7 +89,8 @@ impl Profiles {
         }
         // A key that merely has the right name could be anyone's, and must not get access to all buckets.
         let mut node = local::connect().await?;
-        let key = keys::create(&mut node, "backup").await?;
+        let existing: Vec<KeySummary> = node.get("/v1/keys").await?;
+        let key = keys::create(&mut node, KEY_NAME).await?;
         if let Err(error) = self.add_source(&mut node, &key, endpoints, sections, user).await {
             // No file has its secret, so the key is of no use.
             let _ = node.delete(&format!("/v1/keys/{}", key.id)).await;
@@ -99,6 +100,16 @@ impl Profiles {
             "Created the read-only access key {}, and the profile {SOURCE} in {path}.",
             key.name
         ));
+        for old in existing.iter().filter(|old| is_backup_name(&old.name)) {
+            notes.push(format!(
+                "A key named {} already exists, but this backup does not use it. Any bucket policy that exempts its ID {id} needs \
+                 the new key's ID {}, or the backup of that bucket fails. If nothing else uses the old key, delete it with \
+                 `trellis key delete {id}`.",
+                old.name,
+                key.id,
+                id = old.id
+            ));
+        }
         Ok(key.id)
     }
 
@@ -122,5 +133,13 @@ impl Profiles {
             Some(file) => private_file::replace(&FILES.profiles(), &format!("{}\n{addition}", file.text), user),
             None => private_file::create(&FILES.profiles(), &addition, user),
         }
+    }
+}
+
+/// Whether an earlier setup could have given a key this name.
+fn is_backup_name(name: &str) -> bool {
+    match name.split_once('-') {
+        Some((stem, number)) => stem == KEY_NAME && number.parse::<u32>().is_ok(),
+        None => name == KEY_NAME,
     }
 }

@@ -86,6 +86,8 @@ impl Timer {
                 Ok(_) => "Started the first run. `sudo trellis backup list` shows when it is complete.".to_owned(),
                 Err(error) => format!("The first run is left to the timer, because {error}"),
             });
+        } else {
+            steps.push("No snapshot was taken now; the timer takes the next one.".to_owned());
         }
         Ok(())
     }

@@ -26,12 +26,9 @@ impl Restore {
             .sum();
         let Some(client) = client else {
             if total > 0 {
-                let profile = &job.destination.client.profile.name;
-                job.lose(
-                    Loss::K2v,
-                    None,
-                    format!("the bucket has items, but the profile {profile} has no k2v_endpoint_url"),
-                );
+                let detail =
+                    "the bucket has items, but the target has no K2V endpoint (k2v_endpoint_url, if it is a profile)";
+                job.lose(Loss::K2v, None, detail.to_owned());
             }
             return Ok(());
         };

@@ -39,13 +39,16 @@ impl Restore {
         let mut total = 0;
         let mut has_key = false;
         let mut has_object = false;
+        let mut has_exact_object = false;
         for range in self.ranges::<StoredVersion>(bucket) {
             let mut records = self.read::<StoredVersion>(range).await?;
             records.retain(|version| version.key.starts_with(prefix));
             session.progress().done += records.len() as u64;
             for history in records.chunk_by(|a, b| a.key == b.key) {
                 has_key = true;
-                has_object |= history.last().is_some_and(|current| current.etag.is_some());
+                let is_object = history.last().is_some_and(|current| current.etag.is_some());
+                has_object |= is_object;
+                has_exact_object |= is_object && history[0].key == *prefix;
                 let mut versions = history.to_vec();
                 let value = prepare(&mut versions);
                 if versions.is_empty() {
@@ -63,6 +66,8 @@ impl Restore {
         }
         if !has_object && self.requests_only_objects(bucket) {
             Box::pin(self.report_absence(bucket, has_key)).await?;
+        } else if !has_exact_object && !prefix.is_empty() && !prefix.ends_with('/') {
+            Box::pin(self.report_deleted_key(bucket)).await;
         }
         self.context.repository.plan_reads(plan);
         session.start_phase(bucket, Phase::Objects, total);
@@ -102,6 +107,24 @@ impl Restore {
         let scope = &self.scope;
         let has_other_purpose = scope.with_settings || !self.ranges::<StoredItem>(bucket).is_empty();
         !scope.prefix.is_empty() || (scope.bucket.is_some() && !has_other_purpose)
+    }
+
+    /// Reports if the prefix is the key of an object in an earlier snapshot, because longer keys would hide its absence.
+    async fn report_deleted_key(&self, bucket: &str) {
+        let key = &self.scope.prefix;
+        let repository = &self.context.repository;
+        let detail = match repository.last_snapshot_with_key(bucket, key, self.summary.id).await {
+            Ok(None) => return,
+            Ok(Some(last)) => format!(
+                "this object was deleted before this snapshot, which has only longer keys with that prefix; {}",
+                recommend(&last)
+            ),
+            // The other objects do not depend on earlier snapshots, so their restore continues.
+            Err(error) => {
+                format!("the snapshot has only longer keys with that prefix, and earlier ones are unreadable: {error}")
+            }
+        };
+        self.context.session.fail(bucket, Some(key), detail);
     }
 
     /// Reports that the scope has no current object, and where to find one. `has_key` means that it has delete markers.

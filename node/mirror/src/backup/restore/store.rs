@@ -97,9 +97,11 @@ impl Restore {
                 return Ok(None);
             }
             Err(error) if error.has_code(&["AccessDenied"]) => {
+                // The advice omits --overwrite, which would also replace the objects that have changed since the snapshot.
                 return Err(Error::Other(format!(
-                    "{error}; if the bucket's policy denies this key, restore the bucket with its owner's profile, and with \
-                     --only, --settings and --overwrite, but without --dry-run"
+                    "{error}; if the bucket's policy requires TLS, name a profile with https:// endpoints as the target; for \
+                     another Deny, name the profile of a key that the policy admits, or have the bucket's owner exempt a \
+                     profile's key by adding \"StringNotEquals\": {{\"aws:userid\": \"KEY\"}} to the Condition of that statement"
                 )));
             }
             destination => destination?,
