@@ -130,6 +130,18 @@ impl Operator<'_> {
         Some(())
     }
 
+    /// Stops the replaced nodes that are rejected as older copies, as their own status advises. They can then be declared
+    /// lost.
+    pub(super) fn stop_rejected_nodes(self) {
+        let (cluster, members) = (&self.world.cluster, self.members());
+        for node in (0..cluster.len()).filter(|node| !members.contains(node)) {
+            if cluster.is_up(node) && cluster.is_rejected(node) {
+                self.log(format!("the operator stops node {node}, which is rejected"));
+                cluster.node(node).crash();
+            }
+        }
+    }
+
     /// If no replica of a stalled partition is dead, stops one with corrupt rows, so that it can be declared lost
     /// (docs/operate/corrupt-files.md).
     pub(super) fn stop_node_with_corrupt_rows(self) {

@@ -89,6 +89,7 @@ impl Operator<'_> {
             Box::pin(self.follow_data_advice()).await;
             Box::pin(self.delete_corrupt_objects()).await;
             if !self.await_migration().await {
+                self.stop_rejected_nodes();
                 self.stop_node_with_corrupt_rows();
                 self.declare_stopped_nodes_lost().await?;
             }
