@@ -5,7 +5,9 @@
 //! block. Each node records the references whose data its last repair found on no node. A report collects these
 //! references from all nodes, and reads their owner rows.
 
-use std::collections::BTreeSet;
+mod objects;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,21 +18,20 @@ use serde::{Deserialize, Serialize};
 use trellis_env::{Boxed, boxed};
 use trellis_link::Message;
 use trellis_locks::Mutex;
-use trellis_s3api::object::hex;
-use trellis_spec::block::RefersToBlocks;
 use trellis_spec::layout::Member;
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::Fetch;
-use trellis_spec::row::{Address, BlockReference, NeededBy, Part, Placement, Row, UploadId, UploadState, VersionId};
-use trellis_spec::version::{self, RowId};
+use trellis_spec::row::{Address, BlockName, BlockReference, Placement, UploadId, VersionId};
 
 use super::condition::{Inquiry, StatusServer, decode_status, encode_status};
+use super::missing_blocks::is_on_owners;
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
-use crate::coordinator::routing::place::Target;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::inventory::lost::{LostBlocks, PossibleHolders};
 use crate::wire::{decode, encode, encoded_bytes};
+pub(crate) use objects::describe_owner;
+pub(super) use objects::version_text;
+use objects::{lost_object, lost_upload};
 
 /// The size limit of the references in one message. The last reference may exceed it.
 const PAGE_BYTES: usize = 256 << 10;
@@ -38,7 +39,7 @@ const PAGE_BYTES: usize = 256 << 10;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time after which a report examines no further object, because its client waits for only a minute.
 pub(super) const REPORT_TIME: Duration = Duration::from_secs(35);
-/// The number of owner rows that a report collects, in about 25 MiB.
+/// The number of owner rows that a report collects, in about 40 MiB.
 const ROWS_MAX: usize = 100_000;
 /// The number of rows that are read concurrently.
 const CONCURRENT_READS: usize = 16;
@@ -94,13 +95,13 @@ enum Owner {
     Upload(UploadId),
 }
 
-/// The owner rows and versions of references.
-type AffectedRows = Vec<(Address, VersionId)>;
+/// The owner rows and versions of references, each with its blocks.
+type AffectedRows = Vec<((Address, VersionId), Vec<BlockName>)>;
 
 /// The references that the nodes have reported.
 #[derive(Default)]
 struct Reported {
-    rows: BTreeSet<(Address, VersionId)>,
+    rows: BTreeMap<(Address, VersionId), Vec<BlockName>>,
     /// The number of references that `rows` covers, and the number of the others.
     listed: u64,
     unlisted: u64,
@@ -114,7 +115,8 @@ impl Reported {
         }
         self.listed += references.len() as u64;
         for reference in references {
-            self.rows.insert((reference.owner, reference.version));
+            let blocks = self.rows.entry((reference.owner, reference.version)).or_default();
+            blocks.push(reference.block);
         }
     }
 
@@ -122,15 +124,18 @@ impl Reported {
     fn into_owners(self) -> (Vec<(Owner, AffectedRows)>, u64) {
         let mut owners: Vec<(Owner, AffectedRows)> = Vec::new();
         // Addresses are sorted by their placement, so the rows of an upload are adjacent.
-        for (address, version) in self.rows {
+        for ((address, version), mut blocks) in self.rows {
+            // Every owner of a block reports it.
+            blocks.sort();
+            blocks.dedup();
             let owner = if let Placement::Upload(upload) = address.placement {
                 Owner::Upload(upload)
             } else {
                 Owner::Object(address.clone())
             };
             match owners.last_mut() {
-                Some((last, rows)) if *last == owner => rows.push((address, version)),
-                Some(_) | None => owners.push((owner, vec![(address, version)])),
+                Some((last, rows)) if *last == owner => rows.push(((address, version), blocks)),
+                Some(_) | None => owners.push((owner, vec![((address, version), blocks)])),
             }
         }
         let others = (owners.len() as u64).saturating_mul(self.unlisted);
@@ -259,12 +264,14 @@ pub(super) async fn objects_needing(
     let (owners, unlisted) = std::mem::take(&mut *reported.lock()).into_owners();
     let listed = owners.len();
     let examine = |(owner, rows)| -> Boxed<'_, Result<Option<Loss>, ClusterError>> {
-        match owner {
-            Owner::Object(address) => lost_object(coordinator, address, rows),
-            Owner::Upload(upload) => {
-                Box::pin(async move { Ok(lost_upload(coordinator, upload, rows, deadline).await) })
+        Box::pin(async move {
+            // A failing disk can have the file of a block that is unreadable.
+            let rows = still_missing(coordinator, rows, holders.is_empty().then_some(deadline)).await;
+            match owner {
+                Owner::Object(address) => lost_object(coordinator, address, rows).await,
+                Owner::Upload(upload) => Ok(lost_upload(coordinator, upload, rows, deadline).await),
             }
-        }
+        })
     };
     let mut checks = owners.into_iter().take(max).map(examine);
     let results = check_until(coordinator, deadline, CONCURRENT_READS, &mut checks).await;
@@ -282,176 +289,26 @@ pub(super) async fn objects_needing(
     (LostObjects { objects, more }, Vec::from_iter(versions))
 }
 
-/// Describes the affected object of the row `owner`. Returns `None` if it no longer exists.
+/// The rows and versions with a block that the owners still lack. A node updates its record only at the end of its next
+/// repair, which can be hours after the block was restored. No block is looked up after the monotonic time `deadline`, or
+/// without one.
 #[boxed]
-async fn lost_object(
+async fn still_missing(
     coordinator: &Coordinator,
-    owner: Address,
     rows: AffectedRows,
-) -> Result<Option<Loss>, ClusterError> {
-    let mut ids = Vec::new();
-    for (_, object) in rows {
-        ids.extend(storing_versions(coordinator, &owner, object).await?);
-    }
-    if ids.is_empty() {
-        return Ok(None);
-    }
-    let Some(object) = identify_object(coordinator, &owner).await else {
-        return Ok(None);
-    };
-    let versions = describe_versions(coordinator, &owner, &object, ids).await;
-    Ok(Some((object, versions)))
-}
-
-/// Describes an affected upload, or its object. Returns `None` if neither exists.
-#[boxed]
-async fn lost_upload(
-    coordinator: &Coordinator,
-    upload: UploadId,
-    rows: AffectedRows,
-    deadline: Duration,
-) -> Option<Loss> {
-    let read = |(part, version)| -> Boxed<'_, Option<Part>> { Box::pin(read_part(coordinator, part, version)) };
-    let reads = check_until(coordinator, deadline, CONCURRENT_READS, &mut rows.into_iter().map(read)).await;
-    // A part that has been uploaded again no longer counts.
-    let parts: Vec<Part> = reads.into_iter().flatten().collect();
-    let upload_row = parts.first()?.upload.clone();
-    let numbers: BTreeSet<u16> = parts.iter().map(|part| part.number).collect();
-    let ids = completed_versions(coordinator, &upload_row).await?;
-    let (address, _) = upload_row.uploaded_object()?;
-    let object = LostObject {
-        upload_id: ids.is_empty().then(|| hex(&upload.0)),
-        parts: numbers.into_iter().collect(),
-        ..identify_object(coordinator, &address).await?
-    };
-    let versions = describe_versions(coordinator, &address, &object, ids).await;
-    Some((object, versions))
-}
-
-/// Describes these versions of the key of the row `owner`. The result is empty for a key that has never had versions.
-async fn describe_versions(
-    coordinator: &Coordinator,
-    owner: &Address,
-    object: &LostObject,
-    ids: Vec<version::VersionId>,
-) -> Vec<LostVersion> {
-    let Some(key) = owner.versioned_key().filter(|_| !ids.is_empty()) else {
-        return Vec::new();
-    };
-    let current = coordinator
-        .read_row(&Target::of(key.row(RowId::Current)), Fetch::Head)
-        .await;
-    let current = current.map(|found| found.live().and_then(Row::version).map(|version| version.id));
-    if ids == [version::VersionId::Null] && !matches!(current, Ok(Some(_))) {
-        return Vec::new();
-    }
-    let describe = |id| LostVersion {
-        bucket: object.bucket.clone(),
-        key: object.key.clone(),
-        version_id: version_text(id),
-        is_current: current.as_ref().ok().copied().flatten().map(|current| current == id),
-    };
-    ids.into_iter().map(describe).collect()
-}
-
-/// The ID of a version in S3 requests.
-pub(super) fn version_text(id: version::VersionId) -> String {
-    match id {
-        version::VersionId::Null => "null".to_owned(),
-        version::VersionId::Stamped(id) => format!("{:016x}{:016x}", id.time, id.by.0),
-    }
-}
-
-/// Identifies the object or upload that the row `owner` belongs to, whether or not its blocks are still needed.
-pub(crate) async fn describe_owner(coordinator: &Coordinator, owner: &Address) -> Option<LostObject> {
-    if let Placement::Index(..) = owner.placement {
-        return identify_object(coordinator, owner).await;
-    }
-    let row = read_row(coordinator, owner.clone()).await?;
-    let part = row.part()?;
-    let (object, upload) = part.upload.uploaded_object()?;
-    let is_finished = (completed_versions(coordinator, &part.upload).await).is_none_or(|ids| !ids.is_empty());
-    Some(LostObject {
-        upload_id: (!is_finished).then(|| hex(&upload.0)),
-        parts: vec![part.number],
-        ..identify_object(coordinator, &object).await?
-    })
-}
-
-/// The versions that store the object of an upload, which are none while it is open. `None` if neither the upload nor its
-/// object still exists.
-async fn completed_versions(coordinator: &Coordinator, upload: &Address) -> Option<Vec<version::VersionId>> {
-    match &read_row(coordinator, upload.clone()).await?.upload()?.state {
-        UploadState::Open | UploadState::Completing(_) => Some(Vec::new()),
-        UploadState::Aborted => None,
-        UploadState::Completed(completion) => {
-            let (object, _) = upload.uploaded_object()?;
-            let ids = storing_versions(coordinator, &object, completion.object.version).await;
-            ids.ok().filter(|ids| !ids.is_empty())
-        }
-    }
-}
-
-/// The versions that store the object which a reference attributes to the row `owner`. In a versioned bucket, it can be in
-/// any version that its attempt log lists, including a restored version that shares its blocks. An unversioned object is
-/// the null version.
-async fn storing_versions(
-    coordinator: &Coordinator,
-    owner: &Address,
-    object: VersionId,
-) -> Result<Vec<version::VersionId>, ClusterError> {
-    let read = |address| async move {
-        let found = coordinator.read_row(&Target::of(address), Fetch::Head).await?;
-        Ok::<_, ClusterError>(found.into_live())
-    };
-    let stores = |row: &Row| row.attempt_log().is_none() && row.names(object);
-    let mut ids = BTreeSet::new();
-    if let Some(row) = read(owner.clone()).await?.filter(stores) {
-        ids.insert(row.version().map_or(version::VersionId::Null, |version| version.id));
-    }
-    if let Some(key) = owner.versioned_key() {
-        let log = read(key.attempt_log(object)).await?;
-        let attempts = log.as_ref().and_then(Row::attempt_log).map(|log| log.attempts.clone());
-        for attempt in attempts.unwrap_or_default() {
-            if read(key.version(attempt.id)).await?.as_ref().is_some_and(stores) {
-                ids.insert(attempt.id);
+    deadline: Option<Duration>,
+) -> Vec<(Address, VersionId)> {
+    let mut missing = Vec::new();
+    for (row, blocks) in rows {
+        for block in blocks {
+            let has_time = deadline.is_some_and(|deadline| coordinator.env.clock.monotonic() < deadline);
+            if !has_time || !is_on_owners(coordinator, block).await {
+                missing.push(row);
+                break;
             }
         }
     }
-    Ok(Vec::from_iter(ids))
-}
-
-async fn read_part(coordinator: &Coordinator, address: Address, version: VersionId) -> Option<Part> {
-    let row = read_row(coordinator, address).await?;
-    row.part().filter(|part| part.version == version).cloned()
-}
-
-/// The bucket name and key of the object that a row belongs to. For an annotation, that is the annotated object.
-async fn identify_object(coordinator: &Coordinator, row: &Address) -> Option<LostObject> {
-    let Placement::Index(bucket, _) = row.placement else {
-        return None;
-    };
-    let key = match row.versioned_key() {
-        Some(versioned) => versioned.key,
-        None => match read_row(coordinator, row.clone()).await?.needed_by()? {
-            NeededBy::Version { row, .. } => row.versioned_key()?.key,
-            NeededBy::Upload(_) => return None,
-        },
-    };
-    let key = String::from_utf8_lossy(&key).into_owned();
-    let bucket = read_row(coordinator, Address::bucket(bucket)).await;
-    let bucket = bucket.as_ref().and_then(Row::bucket);
-    Some(LostObject {
-        bucket: bucket.map(|bucket| bucket.name.clone()),
-        key,
-        upload_id: None,
-        parts: Vec::new(),
-    })
-}
-
-async fn read_row(coordinator: &Coordinator, address: Address) -> Option<Row> {
-    let found = coordinator.read_row(&Target::of(address), Fetch::Head).await.ok()?;
-    found.accepted?.content.live().cloned()
+    missing
 }
 
 impl LostObject {

@@ -9,12 +9,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::block::RefersToBlocks;
 use trellis_spec::digest::leaves::{Extent, Leaf, LeafSet};
 use trellis_spec::layout::Partition;
 use trellis_spec::register::Fetch;
-use trellis_spec::row::{Address, BlockReference, BucketState, Placement, Row};
+use trellis_spec::row::{Address, BlockName, BlockReference, BucketState, Placement, Row};
+use trellis_spec::share::Pieces;
 use trellis_spec::version::attempts::must_read_log;
 
 use crate::blocks::block_store::BlockStoreError;
@@ -154,6 +156,19 @@ pub(crate) async fn is_live_reference(coordinator: &Coordinator, reference: &Blo
         // If the row cannot be read, the partition must not be reported as in sync.
         Err(_) => true,
     }
+}
+
+/// Whether the connected owners of a block have a copy of it, or enough fragments.
+pub(super) async fn is_on_owners(coordinator: &Coordinator, block: BlockName) -> bool {
+    let place = coordinator.place(&Placement::Block(block));
+    let owners = place
+        .sets
+        .members()
+        .into_iter()
+        .filter(|node| coordinator.is_connected(*node));
+    let states = join_all(owners.map(|node| coordinator.inspect_block(node, &place, block))).await;
+    let pieces = states.into_iter().flatten().map(|state| state.pieces);
+    pieces.fold(Pieces::NONE, |all, pieces| all | pieces).decodes()
 }
 
 /// Whether a restored version may share the blocks of an object from before versioning, whose own row is gone.

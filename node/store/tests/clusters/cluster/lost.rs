@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_admin::{NextStep, Verdict, simulated_status};
-use trellis_cluster::{Imported, LostObject, LostObjects, import_block, report_losses, report_versioned_losses};
+use trellis_cluster::{
+    Imported, LostBlocks, LostObject, LostObjects, import_block, report_losses, report_versioned_losses,
+};
 use trellis_s3api::body::Body;
 use trellis_s3api::object::Metadata;
 use trellis_s3api::object::condition::WriteCondition;
@@ -320,5 +322,34 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
         }
         assert!(lost().await.is_empty());
         assert_eq!(cluster.get(1, "noncurrent").await, Ok(body(4)));
+    });
+}
+
+#[test]
+fn outdated_record_of_a_loss_does_not_name_an_intact_object() {
+    Simulation::run(45, |simulation| async move {
+        let cluster = Cluster::three_nodes(&simulation).await;
+        cluster.put(0, "restored", &body(1)).await.unwrap();
+        simulation.sleep(SETTLE_TIME).await;
+        // The check after a forced layout keeps its record for as long as a migration stalls.
+        let replica = &cluster.nodes[0].coordinator.replica;
+        let (_, reference) = replica
+            .block_store()
+            .references()
+            .walk(None, 1)
+            .unwrap()
+            .found
+            .remove(0);
+        let mut record = LostBlocks::default();
+        record.add(&reference);
+        let partition = replica.partitions_of_rows()[0];
+        replica.repairs().copies.record_unreadable(partition, &record);
+        let listed = async || cluster.nodes[1].coordinator.lost_objects(9).await.objects.len();
+        assert_eq!(listed().await, 0);
+
+        for node in &cluster.nodes {
+            assert!(node.durable.blocks.lose(reference.block));
+        }
+        assert_eq!(listed().await, 1);
     });
 }
