@@ -28,7 +28,7 @@ def run_full_node(sites: Sites) -> None:
     small_disk.mkdir()
     new_disk.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={SMALL_DISK_MIB}m", "tmpfs", small_disk], check=True)
-    sites.resources.callback(subprocess.run, ["umount", "--lazy", small_disk], check=True)
+    sites.resources.callback(lambda: subprocess.run(["umount", "--lazy", small_disk], check=True))
     use_block_directories(sites, full, {full.data / "blocks": "0", small_disk: "1TB"})
 
     contents = Contents(sites)
