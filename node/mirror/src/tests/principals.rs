@@ -153,7 +153,10 @@ async fn owner_restores_again_after_importing_the_only_key_that_the_policy_admit
     let (target, report) = disk.restore_all(1).await;
     assert!(has_note(&report, "has no grant or exemption for it"), "{report:#?}");
     let report = disk.restore(1, with_settings(), &target, options()).await;
-    assert!(report.failures[0].detail.contains("--overwrite"), "{report:#?}");
+    assert!(
+        report.failures[0].detail.contains("a key that the policy admits"),
+        "{report:#?}"
+    );
 
     add_key(&target, "old", "anna");
     add_key(&target, "source", "backup");
