@@ -27,6 +27,9 @@ const LISTED_MAX: usize = 1_000;
 /// The time for a round of anti-entropy repair and a scrub.
 const REPAIR_TIME: Duration = Duration::from_secs(15);
 
+/// The counter of the disks that the operator has added on the advice of the status.
+pub(super) const ADDED_DISK: &str = "advice: a disk was added";
+
 impl Operator<'_> {
     /// Follows the steps for nodes. An unreachable node has failed permanently, as far as the operator can tell.
     pub(in crate::simulation) async fn follow_node_advice(self) -> Result<(), String> {
@@ -56,7 +59,7 @@ impl Operator<'_> {
         for &(step, node) in &steps {
             if let (NextStep::AddDisk, Some(node)) = (step, node) {
                 self.log(format!("the operator adds a disk to node {node}"));
-                world.counters.count("advice: a disk was added");
+                world.counters.count(ADDED_DISK);
                 world.cluster.add_disk(node);
             }
             if let (NextStep::MountDisk, Some(node)) = (step, node) {

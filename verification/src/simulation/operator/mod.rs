@@ -85,9 +85,14 @@ impl Operator<'_> {
         }
         for _ in 0..ADVICE_ROUNDS {
             self.log("the migration stalls".to_owned());
+            let added_before = self.added_disks();
             self.follow_node_advice().await?;
             Box::pin(self.follow_data_advice()).await;
-            Box::pin(self.delete_corrupt_objects()).await;
+            // A new disk needs time to take effect, and can make deletions unnecessary.
+            let has_new_disk = self.added_disks() > added_before;
+            if !has_new_disk || !self.await_migration().await {
+                Box::pin(self.delete_corrupt_objects()).await;
+            }
             if !self.await_migration().await {
                 self.stop_rejected_nodes();
                 self.stop_node_with_corrupt_rows();
@@ -105,6 +110,11 @@ impl Operator<'_> {
         Err(format!(
             "a migration stalls although the operator has followed the advice{problems}"
         ))
+    }
+
+    fn added_disks(self) -> u64 {
+        let counts = self.world.counters.counts();
+        counts.get(advice::ADDED_DISK).copied().unwrap_or_default()
     }
 
     pub(super) fn is_migrated(self) -> bool {
