@@ -131,7 +131,7 @@ impl RecoveryState {
     }
 
     /// Whether a write with this deadline may have started before a reconciled force.
-    pub(crate) fn predates_force(&self, until_us: u64) -> bool {
+    pub fn predates_force(&self, until_us: u64) -> bool {
         self.state().is_some_and(|state| until_us <= state.record.deadline_us)
     }
 
