@@ -27,8 +27,9 @@ const LISTED_MAX: usize = 1_000;
 /// The time for a round of anti-entropy repair and a scrub.
 const REPAIR_TIME: Duration = Duration::from_secs(15);
 
-/// The counter of the disks that the operator has added on the advice of the status.
+/// The counters of the disks that the operator has added to a node that stalls a migration, and to other full nodes.
 pub(super) const ADDED_DISK: &str = "advice: a disk was added";
+pub(super) const ADDED_CAPACITY: &str = "advice: a full node got more capacity";
 
 impl Operator<'_> {
     /// Follows the steps for nodes. An unreachable node has failed permanently, as far as the operator can tell.
@@ -110,6 +111,7 @@ impl Operator<'_> {
         let full = redundancy.lacks.iter().filter(|lack| lack.why == Reason::DiskFull);
         for node in full.filter_map(|lack| cluster.index_of(lack.node)) {
             self.log(format!("the operator adds capacity to node {node}"));
+            self.world.counters.count(ADDED_CAPACITY);
             cluster.add_disk(node);
         }
         Some(())

@@ -114,7 +114,8 @@ impl Operator<'_> {
 
     fn added_disks(self) -> u64 {
         let counts = self.world.counters.counts();
-        counts.get(advice::ADDED_DISK).copied().unwrap_or_default()
+        let events = [advice::ADDED_DISK, advice::ADDED_CAPACITY];
+        events.iter().filter_map(|event| counts.get(event)).sum()
     }
 
     pub(super) fn is_migrated(self) -> bool {
