@@ -33,7 +33,7 @@ use trellis_node::cluster::{LayoutSnapshot, Redundancy};
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::{NodeId, majority};
 use trellis_spec::row::{Address, Block, BucketId, Placement, RowKey, VersionId};
-use trellis_spec::share::Pieces;
+use trellis_spec::share::{Pieces, Share};
 use trellis_spec::stamp::Stamp;
 
 use super::World;
@@ -381,7 +381,8 @@ impl Inspection {
                 );
             }
             for (node, version) in self.synced_nodes(world, partition) {
-                let is_due = current.acked.newest_layout < version && world.cluster.is_up(node);
+                let last_synced = self.last_layout_with_sync(partition, version);
+                let is_due = current.acked.newest_layout < last_synced && world.cluster.is_up(node);
                 let layout = (self.newest.as_ref()).and_then(|state| state.peer.knowledge.layout(version));
                 if is_due && !has_share(world, layout.unwrap_or(newest), node, block.name) {
                     self.fail(
@@ -429,6 +430,22 @@ impl Inspection {
                 }
             }
         }
+    }
+
+    /// The newest layout, up to `version`, that has required the owners of a block partition to copy data. They
+    /// [skip the sync](trellis_spec::share::may_skip_sync) of a layout with shares that moves nothing, and repair a
+    /// missed block afterwards, which [`Self::find_missing`] checks.
+    fn last_layout_with_sync(&self, partition: Partition, version: LayoutVersion) -> LayoutVersion {
+        let Some(state) = &self.newest else { return version };
+        let moves_nothing = |later: &Layout, earlier: &Layout| {
+            later.forced.is_none()
+                && later.shares(partition).any(|(_, share)| share != Share::Copy)
+                && later.shares(partition).eq(earlier.shares(partition))
+        };
+        let known = state.peer.knowledge.newest_first();
+        let layouts = Vec::from_iter(known.skip_while(|layout| layout.version > version));
+        let skipped = layouts.windows(2).take_while(|pair| moves_nothing(pair[0], pair[1]));
+        skipped.last().map_or(version, |pair| pair[1].version)
     }
 
     /// The layout since which a node has owned the partition continuously, up to layout `version`.
