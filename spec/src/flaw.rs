@@ -970,6 +970,8 @@ flaws! {
     RetainedReferenceCollected,
     /// A file without a reference is removed only after a forced layout, which an operator has confirmed.
     ScrubRemovesFiles,
+    /// After a forward jump, a single node collects blocks by its clock only once it has run for a grace period.
+    JumpEndsGrace,
 }
 
 /// Selects the guards that are removed from the protocols.

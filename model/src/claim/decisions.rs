@@ -146,12 +146,14 @@ pub(super) fn grace() -> Claim {
     let mutant = |flaw, script| mutant(flaw, Topic::Grace, script);
     Claim {
         name: "grace",
-        sentence: "Blocks and manifest pages outlive the last version that uses them by the grace period, and a local \
-                   read returns no object whose blocks can have been deleted.",
+        sentence: "Blocks and manifest pages outlive the last version that uses them by the grace period, even if the \
+                   clock of a single node jumps by years. A local read returns no object whose blocks can have been \
+                   deleted.",
         source: "own",
         sizes: vec![
             size(Topic::Grace, "1:VSTR", 15_605),
             size(Topic::Grace, "2:SSTR", 4_285),
+            size(Topic::Grace, "j:TJRG", 1),
         ],
         mutants: vec![
             mutant(Flaw::DependentRowWithoutGrace, "1:VST"),
@@ -159,6 +161,7 @@ pub(super) fn grace() -> Claim {
             mutant(Flaw::SharedBlockGraceIgnored, "1:SST"),
             mutant(Flaw::EvictedGraceIgnored, "2:SST"),
             mutant(Flaw::StaleReadIgnoresShortGrace, "1:SST"),
+            mutant(Flaw::JumpEndsGrace, "j:JG"),
         ],
     }
 }

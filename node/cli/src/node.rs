@@ -112,7 +112,7 @@ pub(super) struct Forget {
 
 /// Confirm the date of a single node after its clock has jumped.
 ///
-/// A single node pauses lifecycle rules, the end of retention periods, upload expiry and garbage collection when its clock
+/// A single node pauses lifecycle rules, the end of retention periods, upload expiry and the purge of tombstones when its clock
 /// jumps by more than a day, or after it was off for that long. This command resumes them if the clock shows the given date.
 /// A cluster needs no confirmation, because its nodes compare their clocks.
 #[derive(Debug, Args)]

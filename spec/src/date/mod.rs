@@ -112,6 +112,8 @@ pub struct Calendar<P> {
     readings: BTreeMap<P, Bounds>,
     /// This node's clock at the last call.
     own_origin: Origin,
+    /// The monotonic time at which the process started.
+    started_us: u64,
     /// The monotonic time at which the last jump was noticed.
     jumped_us: Option<u64>,
     /// This node's clock when it was last confirmed.
@@ -147,6 +149,12 @@ impl Trust {
     /// Whether the node may run the workers that delete by date. They are still limited by [`Dates::due_us`].
     pub fn allows_expiry(self) -> bool {
         matches!(self, Trust::Confirmed | Trust::Retained)
+    }
+
+    /// Whether the node may run the block collector, which is limited by [`Calendar::collection_us`]. It removes only
+    /// what no row refers to, so it continues while a single node waits to accept a forward jump.
+    pub fn allows_collection(self) -> bool {
+        self.allows_expiry() || matches!(self, Trust::Jumped { remaining_us, .. } if remaining_us.is_some())
     }
 }
 
@@ -189,6 +197,7 @@ impl<P: Copy + Ord> Calendar<P> {
             voters,
             readings: BTreeMap::new(),
             own_origin: now.origin(),
+            started_us: now.monotonic_us,
             jumped_us: None,
             confirmed: None,
             trust: Trust::Unknown,
@@ -277,6 +286,24 @@ impl<P: Copy + Ord> Calendar<P> {
             dates.creation_us = peers.fold(dates.admission_us, u64::max);
         }
         dates
+    }
+
+    /// The time with which the block collector compares the end of a grace period of `grace_us` (model-checked as claim
+    /// `grace`). It is the due date, unless a single node waits to accept a forward jump.
+    ///
+    /// Such a node dates its deletion marks by its clock, which the due date may not reach for years. It therefore uses
+    /// that clock once it has run for a grace period without a jump. An older mark has then waited for that long, and the
+    /// age of a newer one is running time.
+    pub fn collection_us<R: Rules>(&mut self, now: Now, grace_us: u64) -> u64 {
+        let dates = self.dates::<R>(now);
+        let steady_us = now
+            .monotonic_us
+            .saturating_sub(self.jumped_us.unwrap_or(self.started_us));
+        let is_steady = steady_us >= grace_us || R::lacks(Flaw::JumpEndsGrace);
+        match dates.trust.allows_collection() && !dates.trust.allows_expiry() && is_steady {
+            true => dates.creation_us,
+            false => dates.due_us,
+        }
     }
 
     /// Discards the readings if this node's clock has jumped. Otherwise, a peer that was wrong a moment ago could

@@ -18,6 +18,7 @@ mod handover;
 mod healing_guards;
 mod healing_timers;
 mod idle;
+mod jumped_clock;
 mod key;
 mod lifecycle;
 mod lost_rows;
@@ -198,6 +199,7 @@ topics! {
     SharedBlock: shared_block::Cluster = (Tenures, 'b'),
     UnusedParts: unused_parts::Rows = (Completion, 'u'),
     Unreferenced: unreferenced::Cluster = (Grace, 'u'),
+    JumpedClock: jumped_clock::Node = (Grace, 'j'),
     PageSettling: page_settling::Transition = (Tenures, 's'),
     FullItems: full_items::Pair = (LostValues, 'f'),
     Adoptions: adoptions::Pair = (Resumed, 'a'),

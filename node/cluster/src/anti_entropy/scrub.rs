@@ -34,12 +34,15 @@ use crate::health::missing_blocks::detect_lost_blocks;
 use crate::inventory::disk_share::DiskPermit;
 use crate::inventory::repair_state::RepairState;
 use crate::inventory::workers::{Estimate, Worker};
+use crate::peers::trust::as_us;
 use crate::replica::digest::BETWEEN_STEPS;
 
 /// The maximum interval between two scrubs of the rows. Up to this limit, rows are scrubbed as often as blocks.
 const ROWS_INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The delay before a retry if the blocks could not be listed.
 const RETRY_DELAY: Duration = Duration::from_secs(3600);
+/// The interval at which a waiting scrub reads the wall clock.
+const CALENDAR_INTERVAL: Duration = Duration::from_secs(30);
 /// The number of block hashes that are listed in one page.
 const PAGE_BLOCKS: usize = 64;
 /// The minimum interval between two records of the progress.
@@ -91,7 +94,19 @@ impl Scrubber {
         let delay = Duration::from_secs(self.coordinator.limits.scrub_pause_s).min(ROWS_INTERVAL_MAX);
         loop {
             self.verify_rows(Speed::Throttled).await;
-            self.coordinator.env.clock.sleep(delay).await;
+            self.wait(delay).await;
+        }
+    }
+
+    /// Waits until either clock has advanced by `delay`. The monotonic clock stops while the machine is suspended.
+    async fn wait(&self, delay: Duration) {
+        let clock = &self.coordinator.env.clock;
+        let end = clock.monotonic() + delay;
+        let end_us = clock.wall_us().saturating_add(as_us(delay));
+        while clock.monotonic() < end && clock.wall_us() < end_us {
+            clock
+                .sleep(end.saturating_sub(clock.monotonic()).min(CALENDAR_INTERVAL))
+                .await;
         }
     }
 
@@ -102,9 +117,10 @@ impl Scrubber {
         let mut due_in = self.first_pass_delay(delay);
         loop {
             let requested = self.repairs().scrub.notified();
-            let mut speed = match self.coordinator.env.timeout(due_in, requested).await {
-                Ok(()) => Speed::Full,
-                Err(_) => Speed::Throttled,
+            let mut speed = tokio::select! {
+                biased;
+                () = requested => Speed::Full,
+                () = self.wait(due_in) => Speed::Throttled,
             };
             loop {
                 let requested = self.repairs().scrub.notified();

@@ -131,6 +131,7 @@ impl Coordinator {
         }
         let reason = match trust {
             Trust::Confirmed | Trust::Retained => return true,
+            _ if worker == Worker::Collector && trust.allows_collection() => return true,
             Trust::Unknown => "too few nodes are reachable to confirm this node's clock",
             Trust::Disputed | Trust::Outvoted(_) => "this node's clock is out of sync with its peers",
             Trust::Jumped { .. } | Trust::StartedBehind { .. } => {

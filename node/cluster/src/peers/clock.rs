@@ -74,6 +74,14 @@ impl CheckedClock {
         }
     }
 
+    /// See [`Calendar::collection_us`].
+    pub(crate) fn collection_us(&self, grace_us: u64) -> u64 {
+        match self.is_exempt.load(Ordering::Relaxed) {
+            true => self.env.clock.wall_us(),
+            false => self.with_calendar(|calendar, now| calendar.collection_us::<NodeRules>(now, grace_us)),
+        }
+    }
+
     /// Disables the check, in simulations only.
     pub fn exempt(&self) {
         self.is_exempt.store(true, Ordering::Relaxed);

@@ -39,20 +39,21 @@ pub(crate) fn warning(trust: Trust, wall_us: u64) -> Option<Problem> {
             remaining_us,
         } => {
             let (shown, expected) = (utc_date(wall_us), utc_date(expected_us));
-            let (cause, wait_advice) = match remaining_us {
+            let (cause, paused, wait_advice) = match remaining_us {
                 Some(remaining_us) => (
                     "jumped forward, or the node was off for more than a day",
+                    "lifecycle rules and the expiry of uploads and locks",
                     format!(
                         ", or wait: the pause lasts for {} hours of running time, of which {} remain",
                         hours(GRACE_US),
                         hours(remaining_us)
                     ),
                 ),
-                None => ("jumped back", String::new()),
+                None => ("jumped back", "expiry and garbage collection", String::new()),
             };
             let summary = format!(
-                "the clock of this node has {cause}: it shows {shown} (UTC), but {expected} was expected, so expiry and \
-                 garbage collection are paused"
+                "the clock of this node has {cause}: it shows {shown} (UTC), but {expected} was expected, so {paused} \
+                 are paused"
             );
             problem(&summary, &format!("{CORRECT_OR_CONFIRM}{wait_advice}"))
         }

@@ -28,7 +28,7 @@ impl Collector {
             if !are_future_due && page.found.iter().any(is_future) {
                 self.future_marks_found_at = first_found_at.or(Some(started));
             }
-            let now_us = self.coordinator.due_us();
+            let now_us = self.collection_us();
             let suspended = self.coordinator.partitions_awaiting_references();
             let is_due = |marked: &MarkedBlock| {
                 !suspended.contains(&marked.partition)

@@ -274,6 +274,23 @@ impl Collector {
         u64::try_from(self.grace().as_micros()).unwrap_or(u64::MAX)
     }
 
+    /// The time with which the end of a grace period is compared.
+    fn collection_us(&self) -> u64 {
+        match self.coordinator.replica.peer_trust() {
+            Some(peer_trust) => peer_trust.clock().collection_us(self.grace_us()),
+            None => self.coordinator.due_us(),
+        }
+    }
+
+    /// The time with which the deadline of a version is compared. A version that a row has dropped has no upload in
+    /// progress. Any other may have one, which a clock that has jumped must not end.
+    fn deadline_clock_us(&self, is_dropped: bool) -> u64 {
+        match is_dropped {
+            true => self.collection_us(),
+            false => self.coordinator.due_us(),
+        }
+    }
+
     fn block_store(&self) -> BlockStore {
         self.coordinator.replica.block_store().clone()
     }

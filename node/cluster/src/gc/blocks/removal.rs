@@ -264,8 +264,8 @@ impl Collector {
         }
         let [dead_ms, grace_ms] = [dead_for, grace].map(|time| time.as_millis() as u64);
         if !is_dependent_due::<NodeRules>(row, dead_ms, grace_ms) {
-            let retry_us = coordinator
-                .due_us()
+            let retry_us = self
+                .deadline_clock_us(check.is_dropped)
                 .saturating_add(as_us(grace.saturating_sub(dead_for)));
             check.wait_for(Wait {
                 reason: WaitReason::Grace,

@@ -133,21 +133,22 @@ impl Collector {
         if !is_dropped && subject.owners().iter().any(is_named_locally) {
             return Verdict::Alive;
         }
+        let now_us = self.deadline_clock_us(is_dropped);
         match subject {
-            Subject::Version(version, until) => self.version_verdict(version, *until).await,
-            Subject::Upload(upload) => self.upload_verdict(upload).await,
-            Subject::Log(address, row) => self.log_verdict(address, row).await,
+            Subject::Version(version, until) => self.version_verdict(version, *until, now_us).await,
+            Subject::Upload(upload) => self.upload_verdict(upload, now_us).await,
+            Subject::Log(address, row) => self.log_verdict(address, row, now_us).await,
         }
     }
 
     #[boxed]
-    async fn version_verdict(&self, version: &Version, until: u64) -> Verdict {
+    async fn version_verdict(&self, version: &Version, until: u64, now_us: u64) -> Verdict {
         let coordinator = &*self.coordinator;
         if coordinator.is_far_ahead(until) {
             if let Some(verdict) = self.await_write_time(version, until).await {
                 return verdict;
             }
-        } else if !has_passed(coordinator, until) {
+        } else if now_us <= passed_us(coordinator, until) {
             return self.await_deadline(version, until).await;
         }
         self.state.lock().steps += 1;
@@ -224,7 +225,7 @@ impl Collector {
         (waited < Duration::from_micros(until.saturating_sub(row.ballot.time))).then_some(waiting)
     }
 
-    async fn upload_verdict(&self, upload: &Address) -> Verdict {
+    async fn upload_verdict(&self, upload: &Address, now_us: u64) -> Verdict {
         let Some((object, id)) = upload.uploaded_object() else {
             return Verdict::Alive;
         };
@@ -233,7 +234,7 @@ impl Collector {
             Ok(Some((row, until))) => {
                 let mut proofs = Vec::new();
                 for owner in row.written_rows::<NodeRules>(upload) {
-                    match self.version_verdict(&(owner, version.1), until).await {
+                    match self.version_verdict(&(owner, version.1), until, now_us).await {
                         Verdict::Dead(more) => proofs.extend(more),
                         verdict @ (Verdict::Alive | Verdict::DeadUpload(_) | Verdict::Undecided(_)) => return verdict,
                     }
@@ -280,7 +281,7 @@ impl Collector {
 
     /// A log is dead if none of its attempts stores the object or ever can. It is examined only after its writer has
     /// finished, because the examination rejects attempts in flight.
-    async fn log_verdict(&self, address: &Address, row: &Accepted<Row>) -> Verdict {
+    async fn log_verdict(&self, address: &Address, row: &Accepted<Row>, now_us: u64) -> Verdict {
         let (coordinator, Some(log)) = (&*self.coordinator, row.content.live().and_then(Row::attempt_log)) else {
             return Verdict::Alive;
         };
@@ -293,7 +294,7 @@ impl Collector {
         };
         let last_start_us = inquiries.iter().filter_map(|inquiry| start_us(inquiry.until)).max();
         let end_us = last_start_us.map(|time| time.saturating_add(coordinator.limits.request_deadline_ms * 1000));
-        if let Some(end_us) = end_us.filter(|end_us| !has_passed(coordinator, *end_us)) {
+        if let Some(end_us) = end_us.filter(|end_us| now_us <= passed_us(coordinator, *end_us)) {
             return Verdict::waiting(WaitReason::UploadTimeout, passed_us(coordinator, end_us));
         }
         self.state.lock().steps += 1;
@@ -328,11 +329,6 @@ fn passed_us(coordinator: &Coordinator, until_us: u64) -> u64 {
     until_us.saturating_add(coordinator.limits.clock_skew_max_ms.saturating_mul(1000))
 }
 
-/// Whether `until_us` is in the past on a majority, allowing for clock skew.
-fn has_passed(coordinator: &Coordinator, until_us: u64) -> bool {
-    coordinator.due_us() > passed_us(coordinator, until_us)
-}
-
 /// The operation that has replaced a version, according to a quorum. No new read of the version starts unless it is
 /// written again.
 #[boxed]
@@ -347,7 +343,7 @@ pub async fn is_dead(coordinator: &Coordinator, reference: &BlockReference) -> b
     let BlockReference {
         owner, version, until, ..
     } = reference;
-    has_passed(coordinator, *until)
+    coordinator.due_us() > passed_us(coordinator, *until)
         && match coordinator.inquire_in_background(owner, *version, *until).await {
             Finding::Dead(_) => !may_be_lost_part(coordinator, owner, *until).await,
             Finding::Alive(_) => false,

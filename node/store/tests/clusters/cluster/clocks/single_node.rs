@@ -1,5 +1,8 @@
 //! A node without peers compares its clock with the date that it recorded.
 
+use std::time::Duration;
+
+use trellis_cluster::{Scrubber, Worker};
 use trellis_env::simulation::Simulation;
 use trellis_s3api::error::StoreError;
 use trellis_spec::date::Trust;
@@ -30,6 +33,56 @@ fn single_node_pauses_expiry_after_a_jump_until_the_date_is_confirmed() {
         assert!(cluster.get(0, "locked").await.is_err());
         cluster.delete_through(0, "locked", request).await.unwrap();
         assert_eq!(cluster.get(0, "upload").await, Ok(large(1)));
+    });
+}
+
+const WEEK_US: i64 = YEAR_US / 52;
+
+#[test]
+fn single_node_that_is_often_off_frees_deleted_objects_but_expires_none() {
+    for is_suspended in [false, true] {
+        Simulation::run(13, |simulation| async move {
+            let mut cluster = start(&simulation, 1).await;
+            cluster.expire_after_days(1).await;
+            cluster.put(0, "kept", &large(0)).await.unwrap();
+            let kept = cluster.stored_blocks();
+            cluster.put(0, "week 0", &large(1)).await.unwrap();
+            for week in 1..3_u8 {
+                match is_suspended {
+                    true => cluster.nodes[0].process.jump_clock(WEEK_US),
+                    false => cluster.restart_with_clock(0, WEEK_US),
+                }
+                let upload = cluster.initiate_upload("parts").await;
+                cluster.finish_upload("parts", upload, &large(10 + week)).await;
+                cluster.delete(0, "parts").await.unwrap();
+                cluster.delete(0, &format!("week {}", week - 1)).await.unwrap();
+                simulation.sleep(COLLECTION_TIME).await;
+                assert!(matches!(cluster.clock_trust(0), Trust::Jumped { .. }));
+                assert_eq!(cluster.stored_blocks(), kept);
+                cluster.put(0, &format!("week {week}"), &large(1 + week)).await.unwrap();
+            }
+            assert_eq!(cluster.get(0, "kept").await, Ok(large(0)));
+        });
+    }
+}
+
+#[test]
+fn scrub_that_is_due_starts_within_a_minute_of_waking() {
+    Simulation::run(14, |simulation| async move {
+        let cluster = start(&simulation, 1).await;
+        let node = &cluster.nodes[0];
+        let scrub = Scrubber::new(node.coordinator.clone()).run();
+        node.process.env().spawner.spawn("scrub", Box::pin(scrub));
+        for (suspended_us, passes) in [(0, 1), (WEEK_US, 1), (4 * WEEK_US, 2)] {
+            node.process.jump_clock(suspended_us);
+            simulation.sleep(Duration::from_secs(60)).await;
+            let report = node
+                .coordinator
+                .repairs()
+                .workers
+                .of(&node.process.env(), Worker::Scrub);
+            assert_eq!(report.unwrap().runs, passes);
+        }
     });
 }
 
