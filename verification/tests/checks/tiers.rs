@@ -67,7 +67,7 @@ fn continuous_integration_runs_the_omitted_test_binaries() {
         .iter()
         .flat_map(|(_, text)| text.split("[[test]]\nname = \"").skip(1));
     let names: Vec<&str> = targets.filter_map(|target| target.split('"').next()).collect();
-    assert!(names.contains(&"clusters"), "{names:?}");
+    assert!(names.contains(&"simulation"), "{names:?}");
     for name in names {
         assert!(steps.contains(&format!("--test {name}")), "no step runs {name}");
     }
