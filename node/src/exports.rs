@@ -5,28 +5,6 @@
 
 /// The admin API and its client, the console, and status reports.
 pub mod admin {
-    #[doc(hidden)]
-    pub use trellis_admin::AdminContext as Observer;
-    #[doc(hidden)]
-    pub use trellis_admin::AdminError as Refused;
-    #[doc(hidden)]
-    pub use trellis_admin::ClusterSetting as Shared;
-    #[doc(hidden)]
-    pub use trellis_admin::DiskReportState as DisksTold;
-    #[doc(hidden)]
-    pub use trellis_admin::InvitationResponse as Printed;
-    #[doc(hidden)]
-    pub use trellis_admin::LegacyVerdict as Overall;
-    #[doc(hidden)]
-    pub use trellis_admin::NodeComponents as Seen;
-    #[doc(hidden)]
-    pub use trellis_admin::SettingMismatch as Odd;
-    #[doc(hidden)]
-    pub use trellis_admin::describe_address_conflict as elsewhere;
-    #[doc(hidden)]
-    pub use trellis_admin::log_removal as tell_removal;
-    #[doc(hidden)]
-    pub use trellis_admin::log_warnings as tell_warnings;
     pub use trellis_admin::{
         AdminContext, AdminError, AdminServer, Assessment, BlockFolderStatus, BucketDetails, BucketSummary, Cause,
         Client, ClientError, ClusterSetting, DiskMonitor, DiskReportState, Disks, Exposure, ForgetNode, ForgottenNode,
@@ -37,24 +15,18 @@ pub mod admin {
         RightSummary, SOCKET_FILE, Scope, SettingMismatch, Severity, SocketError, Status, StorageStatus, TokenSecret,
         TokenSummary, UploadsStatus, Verdict, describe_address_conflict, log_removal, log_warnings, serve,
     };
+    #[doc(hidden)]
+    pub use trellis_admin::{
+        AdminContext as Observer, AdminError as Refused, ClusterSetting as Shared, DiskReportState as DisksTold,
+        InvitationResponse as Printed, LegacyVerdict as Overall, NodeComponents as Seen, SettingMismatch as Odd,
+        describe_address_conflict as elsewhere, log_removal as tell_removal, log_warnings as tell_warnings,
+    };
 
     pub mod console {
         pub use trellis_admin::console::serve;
     }
 
     pub mod layout {
-        #[doc(hidden)]
-        pub use trellis_admin::layout::CapacityCheck as Room;
-        #[doc(hidden)]
-        pub use trellis_admin::layout::CapacityShortfall as TooSmall;
-        #[doc(hidden)]
-        pub use trellis_admin::layout::LossOutcome as Fate;
-        #[doc(hidden)]
-        pub use trellis_admin::layout::MigrationSize as Copies;
-        #[doc(hidden)]
-        pub use trellis_admin::layout::NodeMigration as NodeMoving;
-        #[doc(hidden)]
-        pub use trellis_admin::layout::OfflinePolicy as Away;
         pub use trellis_admin::layout::{
             Applied, Apply, BucketLoss, CapacityCheck, CapacityShortfall, Change, DiskCheck, Force, ForceReport,
             ForcedReport, History, LayoutReport, LayoutState, LossOutcome, Losses, LowDisk, MigrationSize, NewRole,
@@ -62,31 +34,33 @@ pub mod admin {
             StagedError, StagedNode, StagedReport, Stuck, Transition, VersionReport, apply, check, draft, force,
             history, history_of, preview, preview_force, revert, show, stage,
         };
+        #[doc(hidden)]
+        pub use trellis_admin::layout::{
+            CapacityCheck as Room, CapacityShortfall as TooSmall, LossOutcome as Fate, MigrationSize as Copies,
+            NodeMigration as NodeMoving, OfflinePolicy as Away,
+        };
     }
 
     pub mod status {
-        #[doc(hidden)]
-        pub use trellis_admin::status::DiskReportState as DisksTold;
-        #[doc(hidden)]
-        pub use trellis_admin::status::InvitationResponse as Printed;
-        #[doc(hidden)]
-        pub use trellis_admin::status::LegacyVerdict as Overall;
-        #[doc(hidden)]
-        pub use trellis_admin::status::ReclaimableSpace as ReturningSpace;
         pub use trellis_admin::status::{
             BlockFolderStatus, BucketSummary, DiskReportState, HealthState, HealthStatus, InvitationResponse,
             KeySecret, LayoutStatus, LegacyVerdict, LinkState, NewAlias, NewBucket, NewBucketKey, NewInvitation,
             NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NodeDisks, NodeRole, NodeStatus, NodeWork,
             ReclaimableSpace, RightSummary, Status, StorageStatus,
         };
+        #[doc(hidden)]
+        pub use trellis_admin::status::{
+            DiskReportState as DisksTold, InvitationResponse as Printed, LegacyVerdict as Overall,
+            ReclaimableSpace as ReturningSpace,
+        };
 
         pub mod copies {
-            #[doc(hidden)]
-            pub use trellis_admin::status::redundancy::copies::NodeMissingData as LackStatus;
-            #[doc(hidden)]
-            pub use trellis_admin::status::redundancy::copies::PartitionKind as Holds;
             pub use trellis_admin::status::redundancy::copies::{
                 CopiesState, CopiesStatus, NodeCopies, NodeMissingData, PartitionCopies, PartitionKind, ReplicaCopies,
+            };
+            #[doc(hidden)]
+            pub use trellis_admin::status::redundancy::copies::{
+                NodeMissingData as LackStatus, PartitionKind as Holds,
             };
         }
     }
@@ -99,79 +73,41 @@ pub mod cli {
 
 /// Replicas, coordinators and background workers.
 pub mod cluster {
-    #[doc(hidden)]
-    pub use trellis_cluster::CollectionCounts as Collected;
-    #[doc(hidden)]
-    pub use trellis_cluster::ConditionReply as Told;
-    #[doc(hidden)]
-    pub use trellis_cluster::CopyCounter as Moves;
-    #[doc(hidden)]
-    pub use trellis_cluster::DiskContents as DiskHolds;
-    #[doc(hidden)]
-    pub use trellis_cluster::DiskProbe as LookAtDisks;
-    #[doc(hidden)]
-    pub use trellis_cluster::DiskReport as DiskSeen;
-    #[doc(hidden)]
-    pub use trellis_cluster::ElectionResult as Elected;
-    #[doc(hidden)]
-    pub use trellis_cluster::IncarnationState as Life;
-    #[doc(hidden)]
-    pub use trellis_cluster::LayoutSnapshot as Known;
-    #[doc(hidden)]
-    pub use trellis_cluster::Migrator as Movers;
-    #[doc(hidden)]
-    pub use trellis_cluster::PeerTrust as Standing;
-    #[doc(hidden)]
-    pub use trellis_cluster::PurgeCounts as Forgot;
     pub use trellis_cluster::ReleasedError as ClusterError;
-    #[doc(hidden)]
-    pub use trellis_cluster::RepairState as Repairs;
-    #[doc(hidden)]
-    pub use trellis_cluster::ReplicaReport as Evidence;
-    #[doc(hidden)]
-    pub use trellis_cluster::SurvivingRows as Remains;
-    #[doc(hidden)]
-    pub use trellis_cluster::UnreadyNode as Unready;
-    #[doc(hidden)]
-    pub use trellis_cluster::WorkProgress as WorkSeen;
-    #[doc(hidden)]
-    pub use trellis_cluster::elector_reply as said_by_elector;
-    #[doc(hidden)]
-    pub use trellis_cluster::elector_request as asked_of_elector;
     pub use trellis_cluster::{
-        Absence, Amount, BlockError, Changes, CollectionCounts, Collector, Condition, ConditionReply, Coordinator,
-        CopyCounter, CorruptRows, Count, Dates, DecodeError, DiskContents, DiskProbe, DiskReport, DiskState,
-        ElectError, ElectionResult, Fenced, Found, Gatekeeper, IncarnationState, LayoutSnapshot, Layouts, LayoutsError,
-        LimitError, Limits, Listed, LostObject, LostObjects, Migrator, Missing, MissingCopies, Overruled,
-        PartitionWork, PeerLogs, PeerTrust, PurgeCounts, Reason, Redundancy, RepairState, Repairer, Replica,
-        ReplicaReport, ReplicaService, SINCE_ANNOTATIONS, SINCE_AUTHENTICATED_ENCRYPTION, SINCE_CONTENT_ADDRESSING,
-        SINCE_ENTRIES, SINCE_EXTENDED_ROWS, SINCE_ITEMS, SINCE_SHARDS, SINCE_SHARES, SINCE_VERSIONING, Scrubber, Span,
-        SurvivingRows, Swapped, Target, TombstoneGc, UnderReplicated, UnreadyNode, Usage, WorkProgress, Worker,
-        WorkerError, WorkerReport, WorkerState, Workers, decode, elector_reply, elector_request, encode,
-        forget_first_layout, is_untouched, shard_map_in,
+        Absence, Amount, BlockError, Changes, CollectionCounts, Collector, Comparison as Repairer, Condition,
+        ConditionReply, Coordinator, CopyCounter, CorruptRows, Count, Dates, DecodeError, DiskContents, DiskProbe,
+        DiskReport, DiskState, ElectError, ElectionResult, Fenced, Found, Gatekeeper, IncarnationState, LayoutSnapshot,
+        Layouts, LayoutsError, LimitError, Limits, Listed, LostObject, LostObjects, Migration as Migrator, Missing,
+        MissingCopies, Overruled, PartitionWork, PeerLogs, PeerTrust, PurgeCounts, Reason, Redundancy, RepairState,
+        Replica, ReplicaReport, ReplicaService, SINCE_ANNOTATIONS, SINCE_AUTHENTICATED_ENCRYPTION,
+        SINCE_CONTENT_ADDRESSING, SINCE_ENTRIES, SINCE_EXTENDED_ROWS, SINCE_ITEMS, SINCE_SHARDS, SINCE_SHARES,
+        SINCE_VERSIONING, Scrub as Scrubber, Span, SurvivingRows, Swapped, Target, TombstoneGc, UnderReplicated,
+        UnreadyNode, Usage, WorkProgress, Worker, WorkerError, WorkerReport, WorkerState, Workers, decode,
+        elector_reply, elector_request, encode, forget_first_layout, is_untouched, shard_map_in,
+    };
+    #[doc(hidden)]
+    pub use trellis_cluster::{
+        CollectionCounts as Collected, ConditionReply as Told, CopyCounter as Moves, DiskContents as DiskHolds,
+        DiskProbe as LookAtDisks, DiskReport as DiskSeen, ElectionResult as Elected, IncarnationState as Life,
+        LayoutSnapshot as Known, Migration as Movers, PeerTrust as Standing, PurgeCounts as Forgot,
+    };
+    #[doc(hidden)]
+    pub use trellis_cluster::{
+        RepairState as Repairs, ReplicaReport as Evidence, SurvivingRows as Remains, UnreadyNode as Unready,
+        WorkProgress as WorkSeen, elector_reply as said_by_elector, elector_request as asked_of_elector,
     };
 
     pub mod plan {
-        #[doc(hidden)]
-        pub use trellis_admin::plan::CapacityCheck as Room;
-        #[doc(hidden)]
-        pub use trellis_admin::plan::CapacityError as NoRoom;
-        #[doc(hidden)]
-        pub use trellis_admin::plan::CapacityShortfall as TooSmall;
-        #[doc(hidden)]
-        pub use trellis_admin::plan::LossOutcome as Fate;
-        #[doc(hidden)]
-        pub use trellis_admin::plan::MigrationSize as Copies;
-        #[doc(hidden)]
-        pub use trellis_admin::plan::PartitionSizes as Stock;
-        #[doc(hidden)]
-        pub use trellis_admin::plan::RetainedNode as Stays;
-        #[doc(hidden)]
-        pub use trellis_admin::plan::RetainedNodeReason as WhyStays;
         pub use trellis_admin::plan::{
             BucketLoss, CapacityCheck, CapacityError, CapacityShortfall, Draft, DraftError, LossOutcome, Losses,
             MigrationSize, PartitionSizes, Planned, Planner, RetainedNode, RetainedNodeReason, draft, draft_forced,
             losses,
+        };
+        #[doc(hidden)]
+        pub use trellis_admin::plan::{
+            CapacityCheck as Room, CapacityError as NoRoom, CapacityShortfall as TooSmall, LossOutcome as Fate,
+            MigrationSize as Copies, PartitionSizes as Stock, RetainedNode as Stays, RetainedNodeReason as WhyStays,
         };
     }
 }
@@ -271,18 +207,6 @@ pub mod membership {
 
 /// Rows and blocks on disk and in memory.
 pub mod storage {
-    #[doc(hidden)]
-    pub use trellis_storage::AllowedLoss as Losing;
-    #[doc(hidden)]
-    pub use trellis_storage::BlockDirectoryInfo as FolderSeen;
-    #[doc(hidden)]
-    pub use trellis_storage::OpenReport as Opened;
-    #[doc(hidden)]
-    pub use trellis_storage::SpaceClass as Room;
-    #[doc(hidden)]
-    pub use trellis_storage::WriteAdmission as Taking;
-    #[doc(hidden)]
-    pub use trellis_storage::declare_block_directory_lost as give_up;
     pub use trellis_storage::{
         AllowedLoss, BATCH_MAX_BYTES, BLOCK_MAX_BYTES, Batch, Block, BlockDirectoryInfo, BlockFiles, BlockFolderConfig,
         BlockFolderError, BlockName, BlockNames, BlockSetup, Blocks, BlocksConfig, BlocksError, COMPRESSION_LEVEL_MAX,
@@ -291,19 +215,22 @@ pub mod storage {
         Position, Rows, RowsConfig, RowsError, SpaceClass, StorageFault, StoreFile, Urgency, Verification, Versioned,
         WriteAdmission, declare_block_directory_lost,
     };
+    #[doc(hidden)]
+    pub use trellis_storage::{
+        AllowedLoss as Losing, BlockDirectoryInfo as FolderSeen, OpenReport as Opened, SpaceClass as Room,
+        WriteAdmission as Taking, declare_block_directory_lost as give_up,
+    };
 }
 
 /// The object store on top of a cluster.
 pub mod store {
-    #[doc(hidden)]
-    pub use trellis_store::ImportOutcome as Imported;
-    #[doc(hidden)]
-    pub use trellis_store::StoredEntry as Stored;
     pub use trellis_store::{
         BucketMove, ClusterStore, ImportOutcome, KeyError, KeyRights, KeySummary, LockedVersion, MoveStage, NewKey,
         OpenObject, RightChange, RightsError, SecretError, SecretSummary, SecretWrapping, ShardError, ShardMove,
         StoredEntry, UnfinishedUploads,
     };
+    #[doc(hidden)]
+    pub use trellis_store::{ImportOutcome as Imported, StoredEntry as Stored};
 
     #[doc(hidden)]
     pub mod assembly {
@@ -323,9 +250,7 @@ pub mod trace {
 
 /// Sizes as operators write them.
 pub mod size {
-    #[doc(hidden)]
-    pub use trellis_env::size::SizeTooSmall as NotMeant;
-    #[doc(hidden)]
-    pub use trellis_env::size::format_bytes as written;
     pub use trellis_env::size::{CAPACITY_MIN_BYTES, Capacity, NotASize, SizeTooSmall, format_bytes, parse_bytes};
+    #[doc(hidden)]
+    pub use trellis_env::size::{SizeTooSmall as NotMeant, format_bytes as written};
 }

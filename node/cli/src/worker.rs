@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use trellis_admin::ClientError;
-use trellis_cluster::{PartitionWork, Worker as WorkerKind, WorkerReport, WorkerState};
+use trellis_cluster::{ListedWorker, PartitionWork, Worker as WorkerKind, WorkerReport, WorkerState};
 
 use super::CliResult;
 use super::terminal::admin::AdminArgs;
@@ -29,7 +29,7 @@ impl Worker {
     pub(super) fn run(self) -> CliResult {
         let Worker::List(List { admin }) = self;
         admin.with_node(async |mut node| {
-            let workers: Vec<WorkerReport> = match node.get("/v1/workers/all").await {
+            let workers: Vec<ListedWorker> = match node.get("/v1/workers/all").await {
                 // The node still runs version 0.1.
                 Err(ClientError::Refused(error)) if error.status == 404 => node.get("/v1/workers").await?,
                 result => result?,
@@ -39,7 +39,12 @@ impl Worker {
     }
 }
 
-fn to_text(workers: &[WorkerReport]) -> String {
+fn to_text(workers: &[ListedWorker]) -> String {
+    let mut jobs = Vec::new();
+    for worker in workers {
+        jobs.push((worker.report.worker.name(), &worker.report));
+        jobs.extend(worker.jobs.iter().map(|(name, report)| (name.as_str(), report)));
+    }
     let rows = table(
         [
             "WORKER",
@@ -50,24 +55,30 @@ fn to_text(workers: &[WorkerReport]) -> String {
             "TIME LEFT",
             "LAST FINISHED",
         ],
-        workers.iter().map(row),
+        jobs.iter().map(|(name, report)| row(name, report)),
     );
-    let problems: String = workers.iter().flat_map(problems).collect();
-    let partitions: String = workers.iter().filter_map(partitions).collect();
+    let problems: String = jobs.iter().flat_map(|(name, report)| problems(name, report)).collect();
+    let partitions: String = jobs.iter().filter_map(|(_, report)| partitions(report)).collect();
     format!("{rows}{partitions}{problems}")
 }
 
-fn row(report: &WorkerReport) -> [String; 7] {
+fn row(name: &str, report: &WorkerReport) -> [String; 7] {
     let dash = || "-".to_owned();
+    // A conversion has one step for each partition, and shares the worker of the migration, which has two.
+    let steps = if name == "conversion" {
+        (report.steps_done, report.steps)
+    } else {
+        steps_of(report)
+    };
     [
-        report.worker.name().to_owned(),
+        name.to_owned(),
         match report.state {
             WorkerState::Idle => "idle",
             WorkerState::Working => "working",
             WorkerState::Paused => "PAUSED",
         }
         .to_owned(),
-        match (steps_of(report), report.worker.unit()) {
+        match (steps, report.worker.unit()) {
             ((0, 0), _) => dash(),
             ((done, 0), unit) => format!("{done} {unit}"),
             ((done, total), unit) => format!("{done} of {total} {unit}"),
@@ -117,8 +128,8 @@ fn partitions(report: &WorkerReport) -> Option<String> {
     (!rows.is_empty()).then(|| format!("\n\n{} is working on:{rows}", report.worker.name()))
 }
 
-fn problems(report: &WorkerReport) -> Vec<String> {
-    let (name, mut problems) = (report.worker.name(), Vec::new());
+fn problems(name: &str, report: &WorkerReport) -> Vec<String> {
+    let mut problems = Vec::new();
     if let Some(reason) = &report.paused {
         problems.push(format!("\n\n{name} is paused: {reason}"));
     }
@@ -138,13 +149,13 @@ mod tests {
 
     #[test]
     fn partitions_are_counted_as_in_the_layout() {
-        let progress = |worker, steps_done, steps| {
+        let progress = |worker: WorkerKind, steps_done, steps| {
             let report = WorkerReport {
                 steps,
                 steps_done,
                 ..WorkerReport::idle(worker)
             };
-            row(&report)[2].clone()
+            row(worker.name(), &report)[2].clone()
         };
         assert_eq!(progress(WorkerKind::Comparison, 511, 512), "255 of 256 partitions");
         assert_eq!(progress(WorkerKind::Migration, 512, 512), "256 of 256 partitions");

@@ -355,9 +355,7 @@ impl LayoutServer<'_> {
             None => true,
         };
         let is_elector = snapshot
-            .peer
-            .knowledge
-            .newest()
+            .newest_layout()
             .is_some_and(|newest| newest.member(snapshot.peer.me).is_some());
         // This node must not vote again in a decided election, because its earlier vote may have been removed.
         let is_decided = version <= layouts.now().newest();

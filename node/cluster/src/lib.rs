@@ -9,26 +9,24 @@
 //!
 //! `docs/concepts/glossary.md` defines the terms of this crate, such as view, stamp and gate.
 
-pub mod anti_entropy;
 pub mod bandwidth;
 pub mod blocks;
 mod changes;
 pub mod common;
-mod comparison;
-mod conversion;
 pub mod coordinator;
+mod differences;
 pub(crate) mod event_peers;
 pub mod events;
 pub mod first_layout;
 pub mod folder;
 mod former_names;
-pub mod gc;
 pub mod gossip;
-mod handover;
 pub mod health;
 pub mod inventory;
+pub mod jobs;
 pub mod layouts;
 pub mod peers;
+pub mod permit;
 pub mod replica;
 pub mod salvage;
 pub mod secrets;
@@ -40,15 +38,12 @@ pub mod wire;
 // The loom tests include some files of this crate, and supply their own `crate::sync`.
 use trellis_env::sync;
 
-pub use anti_entropy::Repairer;
-pub use anti_entropy::scrub::Scrubber;
 pub use changes::Changes;
 pub use common::amount::{Amount, Count};
 pub use common::item_keys;
+pub use common::job::{Job, Worker};
 pub use common::key_locks::KeyLocks;
 pub use common::limits::{LimitError, Limits};
-pub use comparison::{compare_now, recheck_blocks};
-pub use conversion::{Converter, Imported, announce_redundancy_change, import_block};
 pub use coordinator::blocks::{BlockError, BlockFailure};
 pub use coordinator::fetching::{Download, Verifier};
 pub use coordinator::items::{ChangeCursor, ChangedItems, ChangesEnd, ItemClient, ItemError, ItemPage, PendingWrite};
@@ -65,10 +60,8 @@ pub use coordinator::rows::operations::{ClusterError, Found};
 pub use coordinator::versions::attempt_log::{AttemptLogs, LogUse, LogVerdict};
 pub use coordinator::versions::{KeyCommand, KeyOptions, KeyOutcome, KeyResult, KeyTarget};
 pub use coordinator::{Contention, Coordinator, ReleasedError};
+pub use differences::{compare_now, recheck_blocks};
 pub use event_peers::EventPeers;
-pub use gc::blocks::{CollectionCounts, Collector, deleted_with_bucket};
-pub use gc::missing::{find_missing_keys, recheck_missing_keys};
-pub use gc::tombstones::{PurgeCounts, TombstoneGc};
 pub use gossip::{elector_reply, elector_request, gossip_layouts};
 pub use health::absence::absent_nodes;
 pub use health::audits::poll_audits;
@@ -77,11 +70,12 @@ pub use health::format::{
     OlderNode, UnreadyNode, in_use, is_format_harmless, may_store_format, nodes_too_old_for_layout,
     nodes_unready_for_format, nodes_unready_for_version, older_nodes,
 };
-pub use health::handover::handover_of;
 pub use health::local::{read_stale, stale_system_table};
-pub use health::lost::{LostObject, LostObjects, LostVersion, lost_objects};
-pub use health::lost_rows::LostRow;
-pub use health::missing::{
+pub use health::losses::keys::{find_missing_keys, recheck_missing_keys};
+pub use health::losses::objects::{LostObject, LostObjects, LostVersion, lost_objects};
+pub use health::losses::rows::LostRow;
+pub use health::losses::unreadable::{NeededDisk, UnreadableObjects, possible_holders};
+pub use health::losses::{
     AffectedBucket, AffectedRange, LossReport, VersionedLossReport, report_losses, report_versioned_losses,
 };
 pub use health::reason::Reason;
@@ -89,19 +83,25 @@ pub use health::redundancy::{
     Missing, MissingCopies, Redundancy, UnderReplicated, assess_redundancy, survey_redundancy,
 };
 pub use health::traffic::{NodeHistory, TrafficReply, traffic_of_peers};
-pub use health::unreadable::{NeededDisk, UnreadableObjects, possible_holders};
-pub use health::workers::worker_reports;
+pub use health::workers::{ListedWorker, worker_reports};
 pub use inventory::contact::Absence;
 pub use inventory::conversion::{ConversionPause, ConversionReport};
 pub use inventory::copy_counter::CopyCounter;
 pub use inventory::corrupt::CorruptRows;
 pub use inventory::disks::{DiskContents, DiskProbe, DiskReport, DiskState};
-pub use inventory::handover::HandoverReport;
 pub use inventory::lost::{LostBlocks, PossibleHolders};
 pub use inventory::recovery::RecoveryStage;
 pub use inventory::repair_state::{RepairState, ReplicaReport};
 pub use inventory::traffic::{INTERVAL_MS, INTERVALS, Sample};
-pub use inventory::workers::{PartitionWork, WorkProgress, Worker, WorkerError, WorkerReport, WorkerState, Workers};
+pub use inventory::workers::{PartitionWork, WorkProgress, WorkerError, WorkerReport, WorkerState, Workers};
+pub use jobs::collector::{CollectionCounts, Collector, deleted_with_bucket};
+pub use jobs::comparison::Comparison;
+pub use jobs::conversion::{Conversion, Imported, announce_redundancy_change, import_block};
+pub use jobs::handover::{HandoverReport, handover_of, remove_departed_rows};
+pub use jobs::migration::{Gatekeeper, Migration};
+pub use jobs::runner::Runner;
+pub use jobs::scrub::Scrub;
+pub use jobs::tombstone_gc::{PurgeCounts, TombstoneGc};
 pub use layouts::dates::Dates;
 pub use layouts::epochs::{Fenced, Overruled};
 pub use layouts::losses::{BucketDamage, DamagedKeys, LossRecords};
@@ -109,6 +109,7 @@ pub use layouts::recovery::{RecoveryRun, RecoveryState};
 pub use layouts::{LayoutSnapshot, Layouts, LayoutsError};
 pub use peers::logs::PeerLogs;
 pub use peers::trust::{IncarnationState, PeerTrust};
+pub use permit::{Permit, Removal};
 pub use replica::cells::object_counts::ObjectCounts;
 pub use replica::cells::summary::{Listable, Span, checksum_of};
 pub use replica::relay::StoreFrom;
@@ -118,7 +119,6 @@ pub use replica::versions::convert::version_of;
 pub use replica::{Replica, ReplicaService};
 pub use transition::elect::{ElectError, ElectionResult, elect, force};
 pub use transition::first_layout::{forget_first_layout, is_untouched};
-pub use transition::migration::{Gatekeeper, Migrator};
 pub use transition::surviving_rows::SurvivingRows;
 pub use wire::{
     CONTENT_ADDRESSING_FIELD, DecodeError, ITEMS_FIELD, LIFECYCLE_FIELD, SHARDS_FIELD, SINCE_ANNOTATIONS,

@@ -7,8 +7,7 @@
 //! versioned key, attempt logs and bucket names. Gates, fences, block references and marks stay corrupt until the node
 //! restores them. Other lost rows are dropped, because no request can replace them.
 //!
-//! A *salvage* copies what is still readable into a new store, while the node is stopped. A row's *head* is the row
-//! without its inline body.
+//! A *salvage* copies what is still readable into a new store, while the node is stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 

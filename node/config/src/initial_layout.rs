@@ -1,6 +1,4 @@
 //! The `[initial_layout]` section, from which every node computes the cluster's first layout.
-//!
-//! A *layout* is the versioned table that assigns partitions to nodes; see `docs/design/layouts.md`.
 
 use serde::{Deserialize, Deserializer};
 

@@ -1,6 +1,4 @@
 //! The number of partitions, which is fixed when a cluster is created.
-//!
-//! A *partition* is the unit in which data is assigned to nodes; see `docs/design/placement.md`.
 
 use trellis_spec::layout::Layout;
 use trellis_spec::layout::assign::PARTITIONS_MAX;

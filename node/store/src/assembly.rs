@@ -14,8 +14,9 @@ use trellis_cluster::peers::active_layouts::depend_on_active_layouts;
 use trellis_cluster::peers::logs::PeerLogsLock;
 use trellis_cluster::trace::Recorder;
 use trellis_cluster::{
-    CollectionCounts, Collector, Converter, Coordinator, DiskProbe, EventPeers, IncarnationState, LayoutsError, Limits,
-    Migrator, PeerTrust, PurgeCounts, Repairer, Replica, ReplicaService, Scrubber, TombstoneGc, gossip_layouts,
+    CollectionCounts, Collector, Comparison, Conversion, Coordinator, DiskProbe, EventPeers, IncarnationState,
+    LayoutsError, Limits, Migration, PeerTrust, PurgeCounts, Replica, ReplicaService, Scrub, TombstoneGc,
+    gossip_layouts,
 };
 use trellis_env::{Boxed, Env};
 use trellis_link::{Network, PeerId};
@@ -222,21 +223,21 @@ impl AssembledNode {
         let event_peers = Arc::new(EventPeers::new(&self.coordinator));
         let progress = Arc::new(WebhookProgress::new(coordinator()));
         let sender = events::Sender::new(self.events.clone(), self.region.clone(), event_peers, progress);
-        let migrator = Migrator::new(coordinator(), Arc::new(store()));
-        let repairer = Repairer::new(coordinator(), &migrator);
+        let migration = Migration::new(coordinator(), Arc::new(store()));
+        let comparison = Comparison::new(coordinator(), &migration);
         vec![
             worker("standing", track_layouts),
             worker("gossip", gossip_layouts(coordinator())),
             worker("bandwidth", watch_bandwidth(coordinator())),
-            worker("movers", migrator.run()),
-            worker("repairer", repairer.run()),
-            worker("scrubber", Scrubber::new(coordinator()).run()),
-            worker("converter", Converter::new(coordinator()).run()),
+            worker("migration", migration.run()),
+            worker("comparison", comparison.run()),
+            worker("scrub", Scrub::new(coordinator()).run()),
+            worker("conversion", Conversion::new(coordinator()).run()),
             worker("collector", block_gc),
             worker("forgetter", tombstone_gc),
             worker("webhooks", sender.run()),
             worker("events", store().resolve_events()),
-            worker("uploads", store().run_upload_expiry()),
+            worker("upload-expiry", store().run_upload_expiry()),
             worker("lifecycle", store().run_lifecycle_worker()),
             worker("sharding", store().balance_shards()),
             worker("healing", self.store.healer.clone().run()),

@@ -316,7 +316,12 @@ fn background_work_is_listed_and_can_be_awaited() {
     );
     assert!(worker("scrub")["runs"].as_u64() >= Some(1));
     assert_eq!(worker("membership")["steps"], 2);
+    assert_eq!(worker("migration")["jobs"]["handover"]["state"], "idle");
     let table = ok(&["worker", "list", "--data", &dir]);
+    assert_contains_all(
+        &table,
+        &["\nhandover ", "\nconversion ", "\nusage-scan ", "\nsharding "],
+    );
     assert_contains_all(
         &table,
         &["WORKER", "comparison", " partitions", "2 of 2 nodes connected"],

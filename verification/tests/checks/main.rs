@@ -7,6 +7,7 @@ mod dependencies;
 mod fuzz;
 mod histories;
 mod pages;
+mod permits;
 mod properties;
 mod tidy;
 mod tiers;

@@ -29,7 +29,7 @@ use crate::error::{AdminError, admin_error};
 use crate::layout;
 use crate::notify::destinations;
 use crate::status::context::AdminContext;
-use crate::status::local::workers::{cluster_workers, workers};
+use crate::status::local::workers::{all_workers, cluster_workers};
 use crate::status::peers::settings::listeners;
 use crate::status::{InvitationResponse, KeySecret, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode};
 use access::federation::reply;
@@ -101,7 +101,7 @@ pub(crate) async fn route(
         (Method::POST, ["v1", "export", "secrets"]) => Ok(to_json(&export::secrets(context, actor).await?)),
         (Method::GET, ["v1", "traffic"]) => Ok(to_json(&traffic::show(context).await)),
         (Method::GET, ["v1", "workers"]) => Ok(to_json(&cluster_workers(context))),
-        (Method::GET, ["v1", "workers", "all"]) => Ok(to_json(&workers(context))),
+        (Method::GET, ["v1", "workers", "all"]) => Ok(to_json(&all_workers(context))),
         (Method::GET, ["v1", "lost"]) => Ok(to_json(
             &cluster::report_versioned_losses(context.coordinator(), LOST_OBJECTS_MAX).await,
         )),
@@ -357,7 +357,7 @@ fn reconcile(context: &AdminContext) -> Result<Bytes, AdminError> {
 fn storage_coordinator(context: &AdminContext) -> Result<&Arc<Coordinator>, AdminError> {
     let coordinator = context.coordinator();
     let snapshot = coordinator.layouts().now();
-    let newest = snapshot.peer.knowledge.newest();
+    let newest = snapshot.newest_layout();
     let stores_replicas = |layout: &Layout| {
         layout
             .partitions()

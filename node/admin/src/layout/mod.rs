@@ -411,7 +411,7 @@ fn known_nodes(context: &AdminContext, knowledge: &Knowledge) -> BTreeSet<NodeNa
 
 fn newest(snapshot: &LayoutSnapshot) -> Result<&Layout, AdminError> {
     let no_layout_error = || admin_error(StatusCode::INTERNAL_SERVER_ERROR, "this node has no layout".to_owned());
-    snapshot.peer.knowledge.newest().ok_or_else(no_layout_error)
+    snapshot.newest_layout().ok_or_else(no_layout_error)
 }
 
 fn staged_file(context: &AdminContext) -> PathBuf {

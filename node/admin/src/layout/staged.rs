@@ -1,7 +1,5 @@
 //! Staged layout changes: those that an operator has requested but not yet applied. They are stored in a file on this
 //! node only.
-//!
-//! A node's *role* is its zone and capacity in the layout, or its designation as a gateway, which stores no data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

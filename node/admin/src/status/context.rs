@@ -375,9 +375,7 @@ impl AdminContext {
         Some(Stuck {
             partitions: unavailable.partitions as u64,
             of: snapshot
-                .peer
-                .knowledge
-                .newest()
+                .newest_layout()
                 .map_or(0, |newest| newest.assignment.len() as u64),
             away: offline_nodes.map(NodeName::of).collect(),
         })

@@ -38,6 +38,7 @@ use crate::common::key_locks::KeyLocks;
 use crate::common::keyspace::CellsError;
 use crate::common::reader::read;
 use crate::layouts::Layouts;
+use crate::permit::{Permit, Removal};
 use crate::trace::Recorder;
 use free_space::SpaceTracker;
 
@@ -47,7 +48,7 @@ pub(crate) use shares::BlockState;
 
 /// The result of an attempt to delete a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DeleteOutcome {
+pub(crate) enum DeleteOutcome {
     /// The data and the deletion mark were removed.
     Done,
     /// The data stays: it is referenced again, its grace period has not ended, or its disk is unavailable.
@@ -245,11 +246,13 @@ impl BlockStore {
     /// Drops a reference whose version is proven dead. No read of that version has started since `since_us`.
     pub(crate) async fn drop_reference(
         &self,
+        permit: &Permit,
         partition: Partition,
         reference: BlockReference,
         proof: Dead,
         since_us: u64,
     ) -> Result<DropOutcome, BlockStoreError> {
+        permit.assert_for(Removal::DeadReference(partition, reference.until));
         let inner = self.inner.clone();
         self.run_to_completion("drop a reference", async move {
             inner.drop_reference(partition, &reference, &proof, since_us).await
@@ -258,12 +261,14 @@ impl BlockStore {
     }
 
     /// Deletes a marked block's data if its grace period has ended and it has no references.
-    pub async fn delete(
+    pub(crate) async fn delete(
         &self,
+        permit: &Permit,
         marked: MarkedBlock,
         now_us: u64,
         grace_us: u64,
     ) -> Result<DeleteOutcome, BlockStoreError> {
+        permit.assert_for(Removal::Files(marked.partition));
         let inner = self.inner.clone();
         self.run_to_completion("delete a block", async move {
             inner.delete(marked.partition, marked.block, now_us, grace_us).await

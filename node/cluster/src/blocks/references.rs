@@ -67,6 +67,7 @@ impl ReferenceTotals {
 }
 
 /// A block with a deletion mark.
+#[derive(Clone, Copy)]
 pub struct MarkedBlock {
     pub partition: Partition,
     pub block: BlockName,

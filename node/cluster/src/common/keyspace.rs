@@ -1,7 +1,6 @@
 //! Physical keys of rows and block references in the row store: the table, the partition epoch, then the logical key.
 //!
-//! The *logical key* is the key that requests use. A partition's *epoch* is the layout in which this node last became
-//! its replica.
+//! The *logical key* is the key that requests use.
 
 use bytes::Bytes;
 use trellis_spec::layout::{Admitted, LayoutVersion, Partition};

@@ -3,9 +3,11 @@
 pub mod amount;
 pub(crate) mod disk_queue;
 pub mod item_keys;
+pub mod job;
 pub(crate) mod key_locks;
 pub mod keyspace;
 pub mod limits;
+pub(crate) mod private_states;
 pub mod reader;
 pub mod recorded;
 pub mod row_names;

@@ -14,11 +14,11 @@ use trellis_spec::row::{Row, RowKey, Swap};
 use trellis_spec::stamp::Stamp;
 
 use super::Coordinator;
-use crate::health::{absence, census, format, lost, redundancy, workers};
+use crate::health::{absence, census, format, losses, redundancy, workers};
 use crate::transition::{elect, surviving_rows};
 use crate::{
     Absence, ClusterError, Count, ElectError, ElectionResult, Found, Listed, LostObjects, Redundancy, RepairState,
-    Span, SurvivingRows, Swapped, Target, UnreadyNode, WorkerReport, comparison, gossip,
+    Span, SurvivingRows, Swapped, Target, UnreadyNode, WorkerReport, differences, gossip,
 };
 
 /// Why an operation on rows failed.
@@ -134,12 +134,12 @@ impl Coordinator {
 
     /// Schedules an immediate comparison of every partition on this node.
     pub fn compare_now(&self) {
-        comparison::compare_now(&self.replica);
+        differences::compare_now(&self.replica);
     }
 
     /// Marks this node's block partitions as unverified and schedules their comparison.
     pub fn recheck_blocks(&self) {
-        comparison::recheck_blocks(&self.replica);
+        differences::recheck_blocks(&self.replica);
     }
 
     /// The nodes that did not reply to the latest request.
@@ -169,7 +169,7 @@ impl Coordinator {
 
     /// Lists at most `max` objects and uploads that need a block which no node has.
     pub fn lost_objects(&self, max: usize) -> impl Future<Output = LostObjects> {
-        lost::lost_objects(self, max)
+        losses::objects::lost_objects(self, max)
     }
 
     /// The members that cannot read rows of this format or do not respond.

@@ -1,8 +1,6 @@
 //! The coordinator's use of the [date](trellis_spec::date): stamps, due dates, and rows with ballots from the future.
 //!
-//! A *stamp* is a unique version number that is derived from a clock, and also serves as a Paxos ballot. A ballot is
-//! *from the future* if a clock that was far ahead issued it (`docs/design/dates.md`). A *place* is a partition with
-//! its replicas in the active layouts.
+//! A ballot is *from the future* if a clock that was far ahead issued it (`docs/design/dates.md`).
 
 use std::time::Duration;
 
@@ -19,12 +17,9 @@ use trellis_spec::stamp::{Issuer, Stamp};
 use super::quorum::poll::Replies;
 use super::rows::operations::ClusterError;
 use super::{Coordinator, new_incarnation};
-use crate::inventory::workers::Worker;
 
 /// For this long after a replica has reported a ballot from the future, writes with a deadline first query their row.
 const PROBE_PERIOD: Duration = Duration::from_secs(3600);
-/// The interval at which a paused worker checks the clock.
-const PAUSE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Coordinator {
     /// The current time, for deciding whether an irreversible action such as an expiry is due. Such a decision must
@@ -114,43 +109,12 @@ impl Coordinator {
     }
 
     #[boxed]
-    async fn await_trust(&self) -> Trust {
+    pub(crate) async fn await_trust(&self) -> Trust {
         let timeout = Duration::from_millis(self.limits.request_deadline_ms);
         match self.replica.peer_trust().filter(|peer_trust| !peer_trust.is_refused()) {
             Some(peer_trust) => peer_trust.clock().await_trust(timeout).await,
             None => self.replica.dates().trust,
         }
-    }
-
-    /// Whether a worker that deletes by date may run now. If not, the worker is reported as paused.
-    #[boxed]
-    pub(crate) async fn may_expire(&self, worker: Worker) -> bool {
-        let mut trust = self.replica.dates().trust;
-        if trust == Trust::Unknown {
-            trust = self.await_trust().await;
-        }
-        let reason = match trust {
-            Trust::Confirmed | Trust::Retained => return true,
-            _ if worker == Worker::Collector && trust.allows_collection() => return true,
-            Trust::Unknown => "too few nodes are reachable to confirm this node's clock",
-            Trust::Disputed | Trust::Outvoted(_) => "this node's clock is out of sync with its peers",
-            Trust::Jumped { .. } | Trust::StartedBehind { .. } => {
-                "this node's clock has jumped; `trellis status` shows the next step"
-            }
-        };
-        self.replica
-            .repairs()
-            .workers
-            .pause(&self.env, worker, reason.to_owned());
-        false
-    }
-
-    /// Returns when a worker that deletes by date may run.
-    pub async fn pause_until_date_known(&self, worker: Worker) {
-        while !self.may_expire(worker).await {
-            self.env.clock.sleep(PAUSE_POLL_INTERVAL).await;
-        }
-        self.replica.repairs().workers.unpause(worker);
     }
 
     /// How much later than usual the deadline for writing this row must be. It is zero unless the row has a ballot from

@@ -4,7 +4,7 @@
 //! until it is done. It supplies what a pure state machine cannot: deadlines, backoff, fresh stamps and the choice of
 //! the nearest replica. A quorum counts only replies that were given under one view.
 //!
-//! A *place* is a partition with its replicas under one view.
+//! See `docs/concepts/glossary.md` for the terms.
 
 pub mod background;
 pub mod blocks;

@@ -1,62 +1,53 @@
 //! Holds back deletions and writes until this node has [reconciled](trellis_spec::recovery) the buckets after a forced
 //! layout.
-//!
-//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`).
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::SINCE_HANDOVER;
-use trellis_spec::block::usage::may_delete_blocks;
+use trellis_spec::date::Trust;
 use trellis_spec::layout::Partition;
-use trellis_spec::recovery::damaged_partitions;
 use trellis_spec::register::Request;
 use trellis_spec::row::{BucketId, Placement};
 
 use super::Coordinator;
 use super::routing::place::Place;
 use super::rows::operations::ClusterError;
-use crate::inventory::workers::Worker;
+use crate::common::job::Job;
+use crate::layouts::Layouts;
+use crate::layouts::recovery::RecoveryState;
+use crate::permit::{Node, Permit, Removal, is_reconciled};
 
-impl Coordinator {
-    /// Whether this node may delete data now.
-    pub fn allows_deletion(&self) -> bool {
-        self.recovery.now().allows_deletion::<NodeRules>()
+impl Node for Coordinator {
+    fn recovery(&self) -> &RecoveryState {
+        &self.recovery
     }
 
-    /// The partitions in which a forced layout may have lost references that this node has yet to restore. No block is
-    /// deleted there. The nodes of an earlier release cannot be scanned, and do not wait for a scan either.
-    pub(crate) fn partitions_awaiting_references(&self) -> BTreeSet<Partition> {
-        let (forced, restored) = (self.recovery.now().forced, self.recovery.usage_scan().restored);
-        if may_delete_blocks::<NodeRules>(forced, restored) || !self.can_scan_usage() {
-            return BTreeSet::new();
-        }
-        damaged_partitions(&self.layouts().now().peer.knowledge, restored)
+    fn layouts(&self) -> &Layouts {
+        self.replica.layouts()
     }
 
-    /// Whether all members support a [usage scan](trellis_spec::block::usage).
-    pub(crate) fn can_scan_usage(&self) -> bool {
+    fn trust(&self) -> Trust {
+        self.replica.dates().trust
+    }
+
+    fn can_scan_usage(&self) -> bool {
         let mut members = self.calls.newest_members().into_iter();
         members.all(|node| self.calls.supports(node, SINCE_HANDOVER))
     }
+}
 
-    /// Returns when this node may delete data. Until then, the worker is reported as paused.
-    pub async fn pause_until_reconciled(&self, worker: Worker) {
-        if !self.allows_deletion() {
-            let workers = &self.replica.repairs().workers;
-            let reason = "buckets are being reconciled after a forced layout; `trellis status` shows the progress";
-            workers.pause(&self.env, worker, reason.to_owned());
-            self.until_reconciled().await;
-            workers.unpause(worker);
-        }
+impl Coordinator {
+    /// A permit for a removal by a background job, if its conditions hold now.
+    pub fn permit(&self, job: Job, removal: Removal) -> Option<Permit> {
+        Permit::issue(self, job, removal)
     }
 
     /// Waits until this node may delete data, but no longer than a request's deadline.
     #[boxed]
     pub async fn await_reconciliation(&self) -> Result<(), ClusterError> {
-        if self.allows_deletion() {
+        if is_reconciled(self) {
             return Ok(());
         }
         let deadline = Duration::from_millis(self.limits.request_deadline_ms);
@@ -102,7 +93,7 @@ impl Coordinator {
     }
 
     #[boxed]
-    async fn until_reconciled(&self) {
+    pub(crate) async fn until_reconciled(&self) {
         let mut changes = self.recovery.changes();
         while self.recovery.now().is_pending() {
             changes.changed().await;

@@ -9,7 +9,9 @@ use trellis_spec::row::{BlockName, Placement};
 use trellis_storage::WriteAdmission;
 
 use super::Coordinator;
+use crate::common::job::Job;
 use crate::inventory::retries::{Attempt, Circumstances};
+use crate::inventory::workers::Progress;
 use crate::replica::shares::ShareRequest;
 
 /// The interval between two checks of the disks.
@@ -17,6 +19,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Coordinator {
+    /// Records the progress of a background job.
+    pub fn progress(&self, job: Job) -> Progress<'_> {
+        self.replica.repairs().workers.progress(&self.env, job)
+    }
     /// Describes an attempt at background work that starts now.
     pub fn attempt(&self) -> Attempt {
         let (snapshot, repairs) = (self.layouts().now(), self.replica.repairs());
@@ -28,7 +34,7 @@ impl Coordinator {
             connected,
             unreachable: repairs.contact.unreachable(|_| true),
             rejects_rows: self.replica.is_full(),
-            events: repairs.retry_events.counts(),
+            events: repairs.workers.retry_events.counts(),
         };
         Attempt {
             circumstances,
@@ -42,7 +48,7 @@ impl Coordinator {
     /// A start counts as an improvement, because the peers may not have noticed a quick restart.
     #[boxed]
     pub(crate) async fn watch_disks(&self) {
-        let (store, events) = (self.replica.block_store(), &self.replica.repairs().retry_events);
+        let (store, events) = (self.replica.block_store(), &self.replica.repairs().workers.retry_events);
         let mut previous = [false; 3];
         loop {
             self.env.clock.sleep(CHECK_INTERVAL).await;

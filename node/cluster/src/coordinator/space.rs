@@ -26,7 +26,7 @@ impl Coordinator {
     }
 
     pub(super) async fn check_space_in(&self, partition: impl FnOnce() -> Partition) -> Result<(), ClusterError> {
-        let mut suspects = self.replica.repairs().full_peers.lock().clone();
+        let mut suspects = self.replica.repairs().contact.full_peers.lock().clone();
         suspects.extend(self.replica.is_full().then(|| self.me()));
         if !suspects.is_empty() && self.is_half_full(partition(), suspects).await {
             return Err(ClusterError::Full);
@@ -54,7 +54,7 @@ impl Coordinator {
             let is_full =
                 self.is_connected(node) && matches!(self.env.timeout(timeout, call).await, Ok((CallReply::Full, _)));
             if !is_full {
-                self.replica.repairs().full_peers.lock().remove(&node);
+                self.replica.repairs().contact.full_peers.lock().remove(&node);
             }
             is_full.then_some(node)
         });

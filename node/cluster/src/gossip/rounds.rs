@@ -71,7 +71,7 @@ pub async fn gossip_layouts(coordinator: Arc<Coordinator>) {
 /// Selects the peers for one round. In a large cluster, those that are not connected are recorded as unreachable
 /// instead, because a call would make this node dial them.
 fn select(coordinator: &Coordinator, peers: Vec<NodeId>, audience: Audience, failed: &[NodeId]) -> Vec<NodeId> {
-    let unreachable = coordinator.replica.repairs().contact.unreachable(|_| true);
+    let unreachable = coordinator.replica.unreachable(|_| true);
     let is_large = coordinator.calls.is_large_cluster();
     let (mut selected, mut others) = (Vec::new(), Vec::new());
     for node in peers {

@@ -1,5 +1,5 @@
 //! The query whether the audits after a forced layout have ended without lost objects. Until they have, the blocks of
-//! [lost parts](crate::gc) are kept.
+//! [lost parts](crate::jobs::collector) are kept.
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -39,17 +39,7 @@ pub async fn poll_audits(coordinator: &Coordinator) {
     if progress.audited_everywhere() >= forced || coordinator.recovery.needs_audit() {
         return;
     }
-    let snapshot = coordinator.layouts().now();
-    let members = snapshot
-        .peer
-        .knowledge
-        .newest()
-        .into_iter()
-        .flat_map(|newest| &newest.members);
-    let nodes: Vec<_> = members
-        .filter(|member| member.role.stores())
-        .map(|member| member.id)
-        .collect();
+    let nodes = coordinator.layouts().now().storage_nodes();
     let query = |node| async move {
         let reply = coordinator.calls.status_reply(node, &Inquiry::Audit).await?;
         decode_status(&reply).map(|reply: AuditReply| reply.audited)

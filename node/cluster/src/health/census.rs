@@ -2,8 +2,6 @@
 //!
 //! A replica knows its size as of its last digest comparison, which excludes later writes. A digest request makes it
 //! count again.
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;

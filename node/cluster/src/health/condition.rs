@@ -37,9 +37,9 @@ pub enum Inquiry {
     Missed(Vec<Partition>),
     /// A request to notify another node of missed writes, because the sender cannot reach it.
     MissedBy(NodeId, Vec<Partition>),
-    /// A query for the references to lost blocks, from this index on, which has a separate reply ([`super::lost`]).
+    /// A query for the references to lost blocks, from this index on, which has a separate reply ([`super::losses::objects`]).
     Lost(u64),
-    /// A query for the possible holders of unavailable blocks, which has a separate reply ([`super::unreadable`]).
+    /// A query for the possible holders of unavailable blocks, which has a separate reply ([`super::losses::unreadable`]).
     PossibleHolders,
     /// Like `Lost`, for the blocks that only these nodes may have.
     Unavailable(PossibleHolders, u64),
@@ -47,17 +47,17 @@ pub enum Inquiry {
     Joining,
     /// A query for the node's observation for automatic re-replication, which has a separate reply ([`super::healing`]).
     Healing,
-    /// A query for the data that the node has kept as a former owner, which has a separate reply ([`super::handover`]).
+    /// A query for the data that the node has kept as a former owner, which has a separate reply ([`crate::jobs::handover`]).
     Handover,
     /// A query for the result of the node's audit after a forced layout, which has a separate reply ([`super::audits`]).
     Audit,
     /// A query for the node's traffic history, which has a separate reply ([`super::traffic`]).
     Traffic,
     /// A query for the keys that the node has recorded as missing after this one, which has a separate reply
-    /// ([`super::missing`]).
+    /// ([`super::losses`]).
     MissingKeys(Option<VersionedKey>),
     /// A query for the node's corrupt rows without an intact copy after this one, which has a separate reply
-    /// ([`super::lost_rows`]).
+    /// ([`super::losses::rows`]).
     LostRows(Option<LostKey>),
     /// A query for the node's bulletin, which has a separate reply ([`super::bulletin`]).
     Bulletin {
@@ -157,7 +157,7 @@ impl StatusServer<'_> {
             self.replica.repairs().probe.notify_one();
         }
         if let Inquiry::MissedBy(node, partitions) = &inquiry {
-            let (misses, now_us) = (&self.replica.repairs().misses, self.replica.env.clock.wall_us());
+            let (misses, now_us) = (&self.replica.repairs().contact.misses, self.replica.env.clock.wall_us());
             for partition in partitions {
                 misses.record_forwarded(*node, *partition, now_us);
             }
@@ -196,7 +196,7 @@ impl Calls {
 
     /// The reply of a node, which may be this one, to an inquiry. An earlier release replies with its condition to those
     /// that it does not support.
-    pub(super) async fn status_reply(&self, node: NodeId, inquiry: &Inquiry) -> Option<Message> {
+    pub(crate) async fn status_reply(&self, node: NodeId, inquiry: &Inquiry) -> Option<Message> {
         let request = encode_status(inquiry);
         if node == self.me {
             return Some(Box::pin(self.own_status().serve(&request.head[1..])).await);
@@ -224,7 +224,7 @@ impl Calls {
 }
 
 /// Decodes a status message. Returns `None` for any other message.
-pub(super) fn decode_status<T: DeserializeOwned>(message: &Message) -> Option<T> {
+pub(crate) fn decode_status<T: DeserializeOwned>(message: &Message) -> Option<T> {
     serde_json::from_slice(message.head.strip_prefix(&[CONDITION])?).ok()
 }
 

@@ -21,6 +21,7 @@ use super::condition::{Inquiry, StatusServer, encode_status};
 use crate::coordinator::Coordinator;
 use crate::inventory::disks::{DiskContents, DiskReport, DiskState};
 use crate::peers::trust::PeerTrust;
+use crate::permit::is_reconciled;
 use crate::replica::Replica;
 use crate::wire::{decode, encode};
 
@@ -66,7 +67,7 @@ impl<'a> Timekeeper<'a> {
     pub async fn sample(&mut self, period_ms: Option<u64>) {
         let (replica, now) = (&self.coordinator.replica, self.coordinator.env.clock.monotonic());
         let (state, snapshot) = (&replica.repairs().healing, replica.layouts().now());
-        let is_reconciling = !self.coordinator.allows_deletion();
+        let is_reconciling = !is_reconciled(self.coordinator);
         state.is_reconciling.store(is_reconciling, Ordering::Relaxed);
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.sampled_at, now));
         let mut timers = Timers::default();
@@ -110,8 +111,7 @@ pub fn connected_members(replica: &Replica) -> BTreeSet<NodeId> {
             .and_then(|network| network.round_trip(PeerId(member.key)));
         round_trip.is_some()
     };
-    let members = snapshot.peer.knowledge.newest().into_iter();
-    let connected = members.flat_map(|newest| &newest.members).filter(is_connected);
+    let connected = snapshot.members().filter(is_connected);
     connected
         .map(|member| member.id)
         .chain([snapshot.peer.me])

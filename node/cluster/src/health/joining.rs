@@ -1,6 +1,6 @@
 //! The query whether a node without a role is about to assign itself one.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,9 @@ use crate::coordinator::Coordinator;
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
+#[derive(Default)]
+struct IsJoining(AtomicBool);
+
 /// The reply of an earlier release has no `is_joining` field.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -22,15 +25,15 @@ struct JoiningReply {
 
 impl StatusServer<'_> {
     pub(super) fn joining_reply(&self) -> Message {
-        let is_joining = self.replica.repairs().is_joining.load(Ordering::Relaxed);
+        let is_joining = self.replica.private.get::<IsJoining>().0.load(Ordering::Relaxed);
         encode_status(&JoiningReply { is_joining })
     }
 }
 
 /// Sets this node's reply to [`is_joining`].
 pub fn set_joining(coordinator: &Coordinator, is_joining: bool) {
-    let repairs = coordinator.replica.repairs();
-    repairs.is_joining.store(is_joining, Ordering::Relaxed);
+    let state = coordinator.replica.private.get::<IsJoining>();
+    state.0.store(is_joining, Ordering::Relaxed);
 }
 
 /// Whether a node, which may be this one, has a confirmed request to join, or has finished one since it started. `None`

@@ -1,6 +1,4 @@
 //! Reads of this node's own replica, for diagnostics during an outage and at startup.
-//!
-//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use trellis_spec::layout::Partition;
 use trellis_spec::register::Fetch;
@@ -23,7 +21,7 @@ pub fn read_stale(coordinator: &Coordinator, address: &Address) -> Option<Option
 /// stale.
 pub fn stale_system_table(replica: &Replica, prefix: &[u8]) -> Vec<(RowKey, Row)> {
     let read = || {
-        let partition = Placement::System.partition(replica.layouts().now().peer.knowledge.newest()?);
+        let partition = Placement::System.partition(replica.layouts().now().newest_layout()?);
         let epoch = current_epoch(replica, partition)?;
         let keys = replica.cells().keys(epoch, prefix, &successor(prefix)?, usize::MAX);
         let with_row = |key: RowKey| load(replica, epoch, &key)?.map(|row| (key, row));
@@ -36,7 +34,7 @@ pub fn stale_system_table(replica: &Replica, prefix: &[u8]) -> Vec<(RowKey, Row)
 /// receives its updates.
 fn current_epoch(replica: &Replica, partition: Partition) -> Option<PartitionEpoch> {
     let snapshot = replica.layouts().now();
-    let is_replica = snapshot.peer.knowledge.newest()?.holds(snapshot.peer.me, partition);
+    let is_replica = snapshot.newest_layout()?.holds(snapshot.peer.me, partition);
     replica.epoch(partition).filter(|_| is_replica)
 }
 

@@ -1,7 +1,7 @@
 //! Assesses whether all acknowledged data is at full redundancy, and if not, which data is missing, why, and for how
 //! long.
 //!
-//! Every node reports the results of its own [anti-entropy repair](crate::anti_entropy). A replica does not count as in
+//! Every node reports the results of its own [anti-entropy repair](crate::jobs::comparison). A replica does not count as in
 //! sync if its node does not reply, if it was last verified before the newest layout or before a peer was unreachable,
 //! or if it missed a write that this node coordinated. The assessment rests on these verifications, never on an empty
 //! repair queue.
@@ -173,8 +173,8 @@ async fn add_sizes(coordinator: &Coordinator, reports: &mut BTreeMap<NodeId, Rep
 #[boxed]
 async fn assess(coordinator: &Coordinator, is_brief: bool) -> Redundancy {
     let snapshot = coordinator.layouts().now();
-    let misses = &coordinator.replica.repairs().misses;
-    let members = snapshot.peer.knowledge.newest().map(|newest| newest.members.clone());
+    let misses = &coordinator.replica.repairs().contact.misses;
+    let members = snapshot.newest_layout().map(|newest| newest.members.clone());
     let queries = members.into_iter().flatten().map(|member| async move {
         let requested_at = misses.logical_time();
         let request_report = || query_replicas(coordinator, member.id, is_brief);
@@ -212,7 +212,7 @@ async fn assess(coordinator: &Coordinator, is_brief: bool) -> Redundancy {
         coordinator.calls.exchange(*newer_node).await;
     }
     let snapshot = coordinator.layouts().now();
-    let newest = snapshot.peer.knowledge.newest();
+    let newest = snapshot.newest_layout();
     reports.missed = misses.outstanding(|node, partition| newest.is_some_and(|newest| newest.holds(node, partition)));
     let is_missing_data = |newest: &Layout| {
         let mut partitions = newest.partitions();
@@ -231,7 +231,7 @@ fn max_skew_us(coordinator: &Coordinator) -> u64 {
 
 /// Combines the reports of all nodes.
 pub fn combine_reports(snapshot: &LayoutSnapshot, mut reports: NodeReports) -> Redundancy {
-    let Some(newest) = snapshot.peer.knowledge.newest() else {
+    let Some(newest) = snapshot.newest_layout() else {
         return Redundancy {
             nodes: reports.nodes,
             conditions: reports.conditions,
@@ -310,7 +310,7 @@ pub fn estimate_missing(
             uncounted: 0,
         };
     }
-    let layout = snapshot.peer.knowledge.newest();
+    let layout = snapshot.newest_layout();
     let with_shares = layout.filter(|layout| layout.is_block_partition(partition) && layout.has_shares());
     let witness = with_shares.and_then(Layout::witness);
     let others = || {

@@ -10,7 +10,7 @@ use super::condition::ConditionReply;
 use super::reason::{NodeReports, Reason};
 use super::redundancy::MissingCopies;
 use crate::common::amount::Amount;
-use crate::inventory::workers::Worker;
+use crate::common::job::Worker;
 
 /// The workers that copy data, and the reasons for missing data that each of them resolves.
 const COPIERS: [(Worker, &[Reason]); 2] = [

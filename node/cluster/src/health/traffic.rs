@@ -75,7 +75,7 @@ impl Calls {
 /// Queries the other nodes of the newest layout concurrently.
 pub async fn traffic_of_peers(coordinator: &Coordinator) -> Vec<(Member, TrafficReply)> {
     let snapshot = coordinator.layouts().now();
-    let members = snapshot.peer.knowledge.newest().map(|newest| newest.members.clone());
+    let members = snapshot.newest_layout().map(|newest| newest.members.clone());
     let peers = members
         .into_iter()
         .flatten()

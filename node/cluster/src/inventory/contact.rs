@@ -7,6 +7,7 @@
 //! In a large cluster some node is nearly always restarting, so this applies only to the partitions that are shared
 //! with it.
 
+use super::misses::Misses;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -37,7 +38,13 @@ pub struct Absence {
 
 /// The reachability of this node's peers.
 #[derive(Debug, Default)]
-pub struct Contact(Mutex<ContactState>);
+pub struct Contact {
+    state: Mutex<ContactState>,
+    /// The peers that have rejected a request for lack of space, and have not been found to have space since.
+    pub(crate) full_peers: Mutex<BTreeSet<NodeId>>,
+    /// The writes that peers have missed.
+    pub(crate) misses: Misses,
+}
 
 #[derive(Debug, Default)]
 struct ContactState {
@@ -100,6 +107,6 @@ impl Contact {
     }
 
     fn state(&self) -> MutexGuard<'_, ContactState> {
-        self.0.lock()
+        self.state.lock()
     }
 }

@@ -36,7 +36,7 @@ pub enum ConversionPause {
     Settings,
 }
 
-/// The state that the converter shares with the rest of its node.
+/// The state that the conversion shares with the rest of its node.
 #[derive(Debug, Default)]
 pub(crate) struct ConversionState {
     status: Mutex<Status>,

@@ -1,6 +1,4 @@
 //! The results of checks of this node's replicas, by partition.
-//!
-//! A *leaf* is one hash range of a partition's digest tree (`docs/design/anti-entropy.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,6 +10,7 @@ use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::row::VersionId;
 
 use super::lost::{LostBlocks, PossibleHolders, UnavailableBlocks};
+use super::retries::RetrySchedule;
 use crate::common::amount::{Amount, Count};
 use crate::layouts::LayoutSnapshot;
 
@@ -20,6 +19,8 @@ type Table<T> = Mutex<BTreeMap<Partition, T>>;
 /// The known state of each local partition.
 #[derive(Debug, Default)]
 pub struct Copies {
+    /// The partitions whose repair has failed for a lasting cause.
+    pub(crate) failed_repairs: RetrySchedule<()>,
     /// The partitions that were in sync at their last check.
     in_sync: Table<SyncCheck>,
     /// [`SyncCheck::until_us`] of the last check that has been invalidated.
@@ -97,7 +98,7 @@ impl Copies {
     /// The partitions of blocks in which every reference had its data at the last check.
     pub fn complete(&self, snapshot: &LayoutSnapshot) -> Vec<Partition> {
         let in_sync = self.in_sync();
-        let newest = snapshot.peer.knowledge.newest();
+        let newest = snapshot.newest_layout();
         let block_partitions = newest.into_iter().flat_map(|newest| newest.block_partitions());
         block_partitions
             .filter(|partition| in_sync.contains_key(partition) && self.missing_leaves(*partition).is_empty())

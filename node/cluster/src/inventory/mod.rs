@@ -12,7 +12,6 @@ pub(crate) mod corrupt;
 pub mod disk_share;
 pub mod disks;
 pub mod due;
-pub mod handover;
 pub mod healing;
 pub mod lost;
 pub(crate) mod misses;

@@ -1,7 +1,7 @@
 //! The progress of the reconciliation after a forced layout, for status reports.
 //!
-//! A *forced layout* replaces lost nodes without their quorum, and can lose data. The *reconciliation* then makes the
-//! rows of buckets consistent with the surviving data (`docs/design/forced-layouts.md`).
+//! The *reconciliation* then makes the rows of buckets consistent with the surviving data
+//! (`docs/design/forced-layouts.md`).
 
 use std::fmt;
 

@@ -3,38 +3,32 @@
 //! The state is not persisted, because a disk may change while the node is stopped. Only the progress of the scrub and
 //! the results of slow scans of block files are.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use trellis_env::Env;
 use trellis_link::fanout;
-use trellis_locks::Mutex;
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::row::BlockName;
 
 use super::bulletin::BulletinBoard;
 use super::contact::{COMPARE_DELAY, Contact};
-use super::conversion::ConversionState;
 use super::copies::Copies;
 use super::copy_counter::CopyCounter;
 use super::corrupt::Unrepaired;
 use super::disk_share::DiskShare;
 use super::due::{Due, Priority};
-use super::handover::HandoverState;
 use super::healing::HealingState;
-use super::misses::Misses;
 use super::reclaimable::ReclaimableSpace;
 use super::recovery::RecoveryProgress;
-use super::retries::{RetryEvents, RetrySchedule};
 use super::trees::SentTrees;
-use super::workers::{Worker, WorkerReport, WorkerState, Workers};
-use crate::blocks::listing::Listing;
+use super::workers::{WorkerReport, WorkerState, Workers};
 use crate::blocks::presence::DiskScans;
 use crate::common::amount::{Amount, Count};
+use crate::common::job::Worker;
 use crate::layouts::LayoutSnapshot;
 
 /// The state of a node's replicas, as verified by that node.
@@ -90,24 +84,12 @@ pub struct ReplicaReport {
 pub struct RepairState {
     /// The results of checks of the local replicas.
     pub copies: Copies,
-    /// The conversion of blocks between copies and shares.
-    pub(crate) conversion: ConversionState,
-    /// The data of partitions that this node has left.
-    pub(crate) handover: HandoverState,
     /// The peers that this node has failed to reach.
     pub contact: Contact,
-    /// The peers that have rejected a request for lack of space, and have not been found to have space since.
-    pub(crate) full_peers: Mutex<BTreeSet<NodeId>>,
-    /// The writes that other nodes have missed.
-    pub(crate) misses: Misses,
     /// The progress of all background workers.
     pub workers: Workers,
     /// The latest disk scan of each partition of blocks.
     pub disk_scans: DiskScans,
-    /// Held during each step of a disk scan, so that scans occupy only one of the threads that read blocks.
-    pub(crate) scan_lock: tokio::sync::Mutex<()>,
-    /// The listing of the block directories that is in progress. It is locked during each step.
-    pub(crate) listing: tokio::sync::Mutex<Option<Listing>>,
     /// The use of the disks by background work.
     pub disk_share: DiskShare,
     /// The digest trees whose roots were sent to peers.
@@ -121,20 +103,8 @@ pub struct RepairState {
     pub scrubbed_us: AtomicU64,
     /// The partitions that are waiting for anti-entropy repair.
     pub due: Due,
-    /// The partitions whose repair has failed for a lasting cause.
-    pub(crate) failed_repairs: RetrySchedule<()>,
-    /// The hash of the last state of each source whose K2V values did not fit, and whose deletions have been imported.
-    pub(crate) unfit_items: Mutex<BTreeMap<(Partition, NodeId), BlockName>>,
-    /// The events after which failed work is repeated at once.
-    pub(crate) retry_events: RetryEvents,
     /// The space that garbage collection will reclaim, and when.
     pub reclaimable: ReclaimableSpace,
-    /// Whether an operator has requested a sweep for garbage.
-    pub(crate) is_sweep_requested: AtomicBool,
-    /// Signals that an operator has requested a search for files without references.
-    pub(crate) usage_scan: Notify,
-    /// Whether this node has a confirmed request to join, or has obtained its role with one since it started.
-    pub(crate) is_joining: AtomicBool,
     pub recovery: RecoveryProgress,
     /// The timers of automatic re-replication.
     pub healing: HealingState,
@@ -151,7 +121,7 @@ impl RepairState {
     pub(crate) fn repair_now(&self, partitions: impl IntoIterator<Item = Partition>) {
         let partitions = Vec::from_iter(partitions);
         for partition in &partitions {
-            self.failed_repairs.hasten(*partition);
+            self.copies.failed_repairs.hasten(*partition);
         }
         self.due.add(partitions, Priority::Urgent);
     }
@@ -194,8 +164,8 @@ impl RepairState {
     /// Starts a scrub of all blocks and a search for lost references now, and a sweep for garbage with the
     /// collector's next round.
     pub fn scrub_now(&self) {
-        self.is_sweep_requested.store(true, Ordering::Relaxed);
-        self.usage_scan.notify_one();
+        self.workers.is_sweep_requested.store(true, Ordering::Relaxed);
+        self.workers.usage_scan.notify_one();
         self.scrub.notify_one();
     }
 
@@ -227,7 +197,7 @@ impl RepairState {
         drop(in_sync);
         let is_complete = |partition| self.copies.was_left_in_sync(partition) && !self.corrupt.affects(partition);
         unverified.extend(leaving_partitions(snapshot).filter(|partition| !is_complete(*partition)));
-        let lost = self.copies.lost_blocks();
+        let (lost, storage_nodes) = (self.copies.lost_blocks(), snapshot.storage_nodes());
         let scrubbed_us = self.scrubbed_us.load(Ordering::Relaxed);
         ReplicaReport {
             layout: newest,
@@ -238,7 +208,7 @@ impl RepairState {
             lost,
             is_old_copy: false,
             disk_away: false,
-            away: self.contact.unreachable(|node| is_replica(snapshot, node)),
+            away: self.contact.unreachable(|node| storage_nodes.contains(&node)),
             held: self.copies.all_sizes(),
             sync: self.workers.of(env, Worker::Migration),
             comparison_left_s: self
@@ -271,7 +241,7 @@ impl RepairState {
 
 /// The partitions that the newest layout assigns to this node.
 pub fn assigned_partitions(snapshot: &LayoutSnapshot) -> Vec<Partition> {
-    let (me, newest) = (snapshot.peer.me, snapshot.peer.knowledge.newest());
+    let (me, newest) = (snapshot.peer.me, snapshot.newest_layout());
     let partitions = newest.into_iter().flat_map(|newest| newest.partitions());
     partitions
         .filter(|partition| newest.is_some_and(|newest| newest.holds(me, *partition)))
@@ -292,12 +262,6 @@ fn leaving_partitions(snapshot: &LayoutSnapshot) -> impl Iterator<Item = Partiti
 
 /// The newest layout, if it is that of a large cluster.
 fn large_layout(snapshot: &LayoutSnapshot) -> Option<&Layout> {
-    let newest = snapshot.peer.knowledge.newest();
+    let newest = snapshot.newest_layout();
     newest.filter(|_| fanout::is_large(snapshot.peer_count()))
-}
-
-/// Whether the node is a storage node in the newest layout.
-fn is_replica(snapshot: &LayoutSnapshot, node: NodeId) -> bool {
-    let member = snapshot.peer.knowledge.newest().and_then(|newest| newest.member(node));
-    member.is_some_and(|member| member.role.stores())
 }

@@ -1,81 +1,23 @@
-//! The state, progress and last error of each background worker of a node.
-//!
-//! Workers report their progress here, and are not affected by it. The state is not persisted.
+//! The state, progress and last error of each background job of a node. None of it is persisted.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 use trellis_env::Env;
-use trellis_locks::{Mutex, MutexGuard};
+use trellis_locks::Mutex;
 use trellis_spec::layout::Partition;
 
+use super::retries::RetryEvents;
 use crate::common::amount::Amount;
+use crate::common::job::{Job, Worker};
 
 /// The progress of runs that are shorter than this is not reported to peers.
 const LONG_RUN_S: u64 = 5;
 /// The recent throughput of a worker covers between one and two of these periods.
 const RATE_PERIOD: Duration = Duration::from_secs(30);
-
-/// A background worker.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum Worker {
-    /// Copies the partitions that a new layout assigned to this node.
-    Migration,
-    /// Runs anti-entropy repair: compares data with the other replicas and copies the missing data.
-    Comparison,
-    /// Reads and verifies every block.
-    Scrub,
-    /// Reclaims the space of unreferenced data.
-    Collector,
-    /// Purges old tombstones.
-    #[serde(rename = "forgetter")]
-    TombstoneGc,
-    /// Tracks the members of the cluster and their addresses.
-    Membership,
-    /// Applies lifecycle rules.
-    Lifecycle,
-    /// Aborts idle multipart uploads.
-    UploadExpiry,
-    /// Delivers event notifications.
-    Webhooks,
-    /// Moves ranges of keys between the shards of a bucket.
-    Sharding,
-}
-
-impl Worker {
-    /// The name of the worker in commands and metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Worker::Migration => "migration",
-            Worker::Comparison => "comparison",
-            Worker::Scrub => "scrub",
-            Worker::Collector => "collector",
-            Worker::TombstoneGc => "forgetter",
-            Worker::Membership => "membership",
-            Worker::Lifecycle => "lifecycle",
-            Worker::UploadExpiry => "upload-expiry",
-            Worker::Webhooks => "webhooks",
-            Worker::Sharding => "sharding",
-        }
-    }
-
-    /// The unit of the worker's steps.
-    pub fn unit(self) -> &'static str {
-        match self {
-            Worker::Migration | Worker::Comparison | Worker::TombstoneGc => "partitions",
-            Worker::Scrub => "blocks",
-            Worker::Collector => "rows",
-            Worker::Membership => "nodes connected",
-            Worker::Lifecycle => "buckets",
-            Worker::UploadExpiry => "uploads",
-            Worker::Webhooks => "events",
-            Worker::Sharding => "MiB",
-        }
-    }
-}
 
 /// The progress of a long-running worker, as reported between nodes. The worker is a string because later versions may
 /// add workers.
@@ -190,10 +132,23 @@ pub(crate) struct Estimate {
     pub remaining_bytes: u64,
 }
 
-/// All workers of a node.
+/// The progress of all jobs of a node, and the events that wake them.
 #[derive(Debug, Default)]
 pub struct Workers {
-    table: Mutex<BTreeMap<Worker, Work>>,
+    table: Mutex<BTreeMap<Job, Work>>,
+    pub(crate) retry_events: RetryEvents,
+    /// Whether an operator has requested a sweep for garbage.
+    pub(crate) is_sweep_requested: AtomicBool,
+    /// Signals that an operator has requested a usage scan.
+    pub(crate) usage_scan: Notify,
+}
+
+/// Records the progress of one job.
+#[derive(Clone, Copy)]
+pub struct Progress<'a> {
+    workers: &'a Workers,
+    env: &'a Env,
+    job: Job,
 }
 
 #[derive(Debug, Default)]
@@ -222,16 +177,11 @@ impl WorkerReport {
     }
 }
 
-impl Workers {
-    /// Lists a worker as idle before its first run.
-    pub fn register(&self, worker: Worker) {
-        self.update(worker, |_| {});
-    }
-
+impl Progress<'_> {
     /// Starts a run with this number of steps; 0 if the number is unknown.
-    pub fn begin(&self, env: &Env, worker: Worker, steps: u64) {
-        let now = env.clock.monotonic();
-        self.update(worker, |work| {
+    pub fn begin(self, steps: u64) {
+        let now = self.env.clock.monotonic();
+        self.update(|work| {
             work.state = WorkerState::Working;
             work.paused = None;
             (work.steps, work.steps_done, work.done) = (steps, 0, Amount::default());
@@ -241,40 +191,102 @@ impl Workers {
     }
 
     /// Counts a completed step.
-    pub fn step(&self, worker: Worker) {
-        self.update(worker, |work| work.steps_done += 1);
+    pub fn step(self) {
+        self.update(|work| work.steps_done += 1);
     }
 
     /// Sets the progress of a run that can resume, or whose steps do not cover all its work.
-    pub(crate) fn set_progress(&self, worker: Worker, steps_done: u64, steps: u64, estimate: Estimate) {
-        self.update(worker, |work| {
-            (work.steps_done, work.steps, work.estimate) = (steps_done, steps, Some(estimate));
+    pub(crate) fn set(self, steps_done: u64, steps: u64, estimate: Estimate) {
+        self.update(|work| (work.steps_done, work.steps, work.estimate) = (steps_done, steps, Some(estimate)));
+    }
+
+    /// Adds to the amount of processed data.
+    pub fn add(self, amount: Amount) {
+        self.update(|work| work.done = work.done.plus(amount));
+    }
+
+    /// Counts rows that were removed or changed.
+    pub fn add_rows(self, rows: u64) {
+        self.update(|work| work.done.rows += rows);
+    }
+
+    /// Records an error.
+    pub fn failed(self, error_message: &impl ToString) {
+        let what = error_message.to_string();
+        let at_ms = self.env.clock.wall_us() / 1000;
+        self.update(|work| work.last_error = Some(WorkerError { what, at_ms }));
+    }
+
+    /// Ends the run. If work remains, `blocked_by` is the reason, and the job is listed as paused.
+    pub fn end(self, blocked_by: Option<String>) {
+        let now = self.env.clock.monotonic();
+        let at_ms = self.env.clock.wall_us() / 1000;
+        self.update(|work| {
+            work.rest(blocked_by);
+            work.duration = now.saturating_sub(work.started);
+            work.runs += 1;
+            work.ended_ms = Some(at_ms);
+            work.partitions.clear();
         });
     }
 
-    /// Sets the number of steps that remain after those in progress.
-    pub fn set_remaining_steps(&self, worker: Worker, steps: usize) {
-        self.update(worker, |work| {
-            work.steps = work.steps_done + (work.partitions.len() + steps) as u64;
+    /// Lists the job as paused for this reason, or as idle, unless it is in a run.
+    pub(crate) fn set_paused(self, reason: Option<String>) {
+        self.update(|work| {
+            if work.state != WorkerState::Working {
+                work.rest(reason);
+            }
         });
+    }
+
+    pub fn report(self) -> WorkerReport {
+        let (table, idle) = (self.workers.table.lock(), Work::default());
+        let work = table.get(&self.job).unwrap_or(&idle);
+        work.report(self.job.worker(), self.env.clock.monotonic())
+    }
+
+    fn update(self, change: impl FnOnce(&mut Work)) {
+        self.workers.update(self.job, change);
+    }
+}
+
+impl Workers {
+    pub(crate) fn progress<'a>(&'a self, env: &'a Env, job: Job) -> Progress<'a> {
+        let workers = self;
+        Progress { workers, env, job }
+    }
+
+    /// Lists a worker as idle before its first run.
+    pub fn register(&self, worker: Worker) {
+        self.update(worker.into(), |_| {});
+    }
+
+    /// Counts a completed step.
+    pub fn step(&self, worker: Worker) {
+        self.update(worker.into(), |work| work.steps_done += 1);
     }
 
     /// Adds to the amount of processed data.
     pub fn record_processed(&self, worker: Worker, amount: Amount) {
-        self.update(worker, |work| work.done = work.done.plus(amount));
+        self.update(worker.into(), |work| work.done = work.done.plus(amount));
+    }
+
+    /// Sets the number of steps that remain after those in progress.
+    pub fn set_remaining_steps(&self, worker: Worker, steps: usize) {
+        self.update(worker.into(), |work| {
+            work.steps = work.steps_done + (work.partitions.len() + steps) as u64;
+        });
     }
 
     /// Records that work on a partition has started.
     pub fn enter(&self, env: &Env, worker: Worker, partition: Partition) {
-        let now = env.clock.monotonic();
-        self.update(worker, |work| {
-            work.partitions.insert(partition, (now, Amount::default()));
-        });
+        let entry = (env.clock.monotonic(), Amount::default());
+        self.update(worker.into(), |work| _ = work.partitions.insert(partition, entry));
     }
 
     /// Adds to the amount of data that was copied for a partition.
     pub fn copied(&self, worker: Worker, partition: Partition, amount: Amount) {
-        self.update(worker, |work| {
+        self.update(worker.into(), |work| {
             work.done = work.done.plus(amount);
             if let Some((_, done)) = work.partitions.get_mut(&partition) {
                 *done = done.plus(amount);
@@ -284,73 +296,35 @@ impl Workers {
 
     /// Records that work on a partition has ended, successfully or not.
     pub fn leave(&self, worker: Worker, partition: Partition) {
-        self.update(worker, |work| {
-            work.partitions.remove(&partition);
-        });
+        self.update(worker.into(), |work| _ = work.partitions.remove(&partition));
     }
 
-    /// Records an error.
-    pub fn failed(&self, env: &Env, worker: Worker, error_message: &impl ToString) {
-        let error = WorkerError {
-            what: error_message.to_string(),
-            at_ms: env.clock.wall_us() / 1000,
-        };
-        self.update(worker, |work| work.last_error = Some(error));
-    }
-
-    /// Finishes the run.
-    pub fn end(&self, env: &Env, worker: Worker) {
-        let (now, at_ms) = (env.clock.monotonic(), env.clock.wall_us() / 1000);
-        self.update(worker, |work| {
-            work.state = WorkerState::Idle;
-            work.duration = now.saturating_sub(work.started);
-            work.runs += 1;
-            work.ended_ms = Some(at_ms);
-            work.partitions.clear();
-        });
-    }
-
-    /// Ends an incomplete run that will be retried, and records the reason.
-    pub fn pause(&self, env: &Env, worker: Worker, reason: String) {
-        self.end(env, worker);
-        self.update(worker, |work| {
-            work.state = WorkerState::Paused;
-            work.paused = Some(reason);
-        });
-    }
-
-    /// Marks a paused worker as idle, because it has no work left.
-    pub(crate) fn unpause(&self, worker: Worker) {
-        self.update(worker, |work| {
-            if work.state == WorkerState::Paused {
-                work.state = WorkerState::Idle;
-                work.paused = None;
-            }
-        });
-    }
-
-    /// The reports of all workers.
+    /// The reports of all workers that have registered or run.
     pub fn report(&self, env: &Env) -> Vec<WorkerReport> {
-        let now = env.clock.monotonic();
-        let table = self.table();
-        table.iter().map(|(worker, work)| work.report(*worker, now)).collect()
+        let (now, table) = (env.clock.monotonic(), self.table.lock());
+        let workers = table.iter().filter(|(job, _)| job.subordinate_name().is_none());
+        workers.map(|(job, work)| work.report(job.worker(), now)).collect()
     }
 
     /// The progress of the long runs that are in progress.
     pub(crate) fn long_runs(&self, env: &Env) -> Vec<WorkProgress> {
-        let (now, table) = (env.clock.monotonic(), self.table());
-        let progress = |(worker, work): (&Worker, &Work)| {
+        let (now, table) = (env.clock.monotonic(), self.table.lock());
+        let progress = |(job, work): (&Job, &Work)| {
             let (since, bytes_before) = work.rate_samples[0];
             let millis = now.saturating_sub(since).as_millis().max(1);
             let bytes_per_s = u128::from(work.done.bytes.saturating_sub(bytes_before)) * 1000 / millis;
-            WorkProgress::of(&work.report(*worker, now), bytes_per_s.try_into().unwrap_or(u64::MAX))
+            WorkProgress::of(
+                &work.report(job.worker(), now),
+                bytes_per_s.try_into().unwrap_or(u64::MAX),
+            )
         };
-        table.iter().filter_map(progress).collect()
+        let workers = table.iter().filter(|(job, _)| job.subordinate_name().is_none());
+        workers.filter_map(progress).collect()
     }
 
     /// Advances the period of the recent throughput of each worker. It must be called every few seconds.
     pub(crate) fn sample(&self, now: Duration) {
-        for work in self.table().values_mut() {
+        for work in self.table.lock().values_mut() {
             if now.saturating_sub(work.rate_samples[1].0) >= RATE_PERIOD {
                 work.rate_samples = [work.rate_samples[1], (now, work.done.bytes)];
             }
@@ -360,20 +334,23 @@ impl Workers {
     /// The report of one worker, if it has registered or run.
     pub fn of(&self, env: &Env, worker: Worker) -> Option<WorkerReport> {
         let now = env.clock.monotonic();
-        self.table().get(&worker).map(|work| work.report(worker, now))
+        self.table
+            .lock()
+            .get(&worker.into())
+            .map(|work| work.report(worker, now))
     }
 
-    fn update(&self, worker: Worker, change: impl FnOnce(&mut Work)) {
-        change(self.table().entry(worker).or_default());
-    }
-
-    fn table(&self) -> MutexGuard<'_, BTreeMap<Worker, Work>> {
-        // Every field is valid on its own, so a panic leaves the table consistent.
-        self.table.lock()
+    fn update(&self, job: Job, change: impl FnOnce(&mut Work)) {
+        change(self.table.lock().entry(job).or_default());
     }
 }
 
 impl Work {
+    fn rest(&mut self, paused: Option<String>) {
+        self.state = paused.as_ref().map_or(WorkerState::Idle, |_| WorkerState::Paused);
+        self.paused = paused;
+    }
+
     fn report(&self, worker: Worker, now: Duration) -> WorkerReport {
         let duration = match self.state {
             WorkerState::Working => now.saturating_sub(self.started),

@@ -2,8 +2,6 @@
 //!
 //! The evidence does not last, because garbage collection drops the references of lost rows, and shards move. The
 //! records serve only reports, so a failure to read or write them is logged and otherwise ignored.
-//!
-//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`).
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;

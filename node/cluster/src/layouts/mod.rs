@@ -24,6 +24,7 @@ use trellis_env::Env;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::layout_record;
 use trellis_env::tags::table::LAYOUTS;
+use trellis_spec::layout::Member;
 use trellis_spec::layout::{
     Announcement, AnnouncementSet, Contradiction, Decree, Knowledge, Layout, LayoutDelta, LayoutHash, LayoutUpdate,
     LayoutVersion, Partition, View, apply_update, serve_elector,
@@ -101,6 +102,25 @@ pub struct Layouts {
 }
 
 impl LayoutSnapshot {
+    pub fn newest_layout(&self) -> Option<&Layout> {
+        self.peer.knowledge.newest()
+    }
+
+    /// The members of the newest layout.
+    pub fn members(&self) -> impl Iterator<Item = &Member> + Clone {
+        self.newest_layout().into_iter().flat_map(|layout| &layout.members)
+    }
+
+    /// The members of all known layouts, newest first. A node appears once for each.
+    pub fn all_members(&self) -> impl Iterator<Item = &Member> {
+        self.peer.knowledge.newest_first().flat_map(|layout| &layout.members)
+    }
+
+    /// The members of the newest layout that store data.
+    pub fn storage_nodes(&self) -> Vec<NodeId> {
+        let storage = self.members().filter(|member| member.role.stores());
+        storage.map(|member| member.id).collect()
+    }
     /// A snapshot with the layouts of `peer` and no sync announcements.
     pub fn begin(peer: Peer) -> Self {
         LayoutSnapshot {

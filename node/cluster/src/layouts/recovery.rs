@@ -1,6 +1,5 @@
 //! This node's progress in the [reconciliation](trellis_spec::recovery) that follows a forced layout.
 //!
-//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`).
 //! Until its buckets are reconciled, a node deletes no data. An *audit* then searches its objects for lost blocks.
 
 use std::collections::BTreeSet;

@@ -39,7 +39,7 @@ fn last_adoption(snapshot: &LayoutSnapshot) -> Option<LayoutVersion> {
 pub fn needed_by_layouts(layouts: Arc<Layouts>) -> impl Fn(PeerId) -> bool {
     move |peer| {
         let snapshot = layouts.now();
-        let mut needed = active_layouts(&snapshot).chain(snapshot.peer.knowledge.newest());
+        let mut needed = active_layouts(&snapshot).chain(snapshot.newest_layout());
         needed.any(|layout| layout.members.iter().any(|member| member.key == peer.0))
     }
 }

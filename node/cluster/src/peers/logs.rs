@@ -3,8 +3,7 @@
 //!
 //! It also records whether a copy of this node's own data directory is known to be running elsewhere.
 //!
-//! A *commit position* is the number of the last durable commit in a node's log. An *incarnation* is one run of a
-//! node's process, identified by a random ID.
+//! A *commit position* is the number of the last durable commit in a node's log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

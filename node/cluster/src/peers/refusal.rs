@@ -4,8 +4,6 @@
 //! If a peer rejects an incarnation that it had accepted, another process has since reported to that peer with the same
 //! key. The same is certain if the position that the peer has recorded keeps growing while this node is rejected.
 //! Otherwise the directory is an older copy.
-//!
-//! An *incarnation* is one run of a node's process, identified by a random ID.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

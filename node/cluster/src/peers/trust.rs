@@ -9,8 +9,6 @@
 //!
 //! The reply to a greeting also contains the sender's clock, for the `CheckedClock`, and whether the sender is serving
 //! clients, so that other nodes can throttle their copying.
-//!
-//! An *incarnation* is one run of a node's process, identified by a random ID.
 
 mod acceptance;
 mod activity;

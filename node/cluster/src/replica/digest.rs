@@ -13,9 +13,8 @@
 //!
 //! The request specifies what a digest covers ([`DigestScope`]), so that all replicas omit the same tombstones, if any.
 //!
-//! A *leaf* is one hash range of the tree. `docs/design/anti-entropy.md` describes the comparison. A partition's
-//! *epoch* is the layout in which this node last became its replica. The *floor*, or purge watermark, is the stamp
-//! above which a replica has purged no tombstone (`docs/design/tombstones.md`).
+//! `docs/design/anti-entropy.md` describes the comparison. The *floor*, or purge watermark, is the stamp above which a
+//! replica has purged no tombstone (`docs/design/tombstones.md`).
 
 use std::time::Duration;
 

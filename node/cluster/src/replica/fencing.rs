@@ -3,8 +3,6 @@
 //! The [view](trellis_spec::layout::View) of each request is compared with the replica's, and the side that is behind
 //! catches up. A node that has just entered a partition serves no rows until it has copied its purge watermark, its
 //! gates and its fences.
-//!
-//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use bytes::Bytes;
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};

@@ -32,7 +32,7 @@ impl Replica {
     /// versions.
     pub(super) fn enter_format_of_buckets(&self) -> Result<(), CellsError> {
         let snapshot = self.layouts.now();
-        let newest = snapshot.peer.knowledge.newest();
+        let newest = snapshot.newest_layout();
         let epoch = newest.and_then(|layout| self.epoch(Placement::System.partition(layout)));
         let Some(epoch) = epoch.filter(|_| (SINCE_EXTENDED_ROWS..SINCE_VERSIONING).contains(&self.rows_format()))
         else {

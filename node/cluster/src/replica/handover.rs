@@ -1,7 +1,5 @@
 //! Serves the requests of a [handover](trellis_spec::handover): an owner reports what it has intact, and a former owner
 //! supplies the content that the owners have lost. The requests of a [usage scan](super::usage) share their transport.
-//!
-//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use std::collections::BTreeSet;
 

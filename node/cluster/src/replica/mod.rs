@@ -4,7 +4,7 @@
 //! makes rows visible before they are on disk, and a reply about such a row would promise something that a crash can
 //! undo.
 //!
-//! A partition's *epoch* is the layout in which this node last became its replica.
+//! See `docs/concepts/glossary.md` for the terms.
 
 mod background;
 pub mod blocks;
@@ -47,6 +47,7 @@ use trellis_spec::hold::HoldId;
 use trellis_spec::layout::Partition;
 use trellis_spec::local;
 use trellis_spec::peer::{Call, CallReply, Envelope, Peer};
+use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Row, Summary};
 use trellis_spec::stamp::Stamp;
@@ -59,8 +60,10 @@ use crate::blocks::block_store::BlockStore;
 use crate::common::disk_queue::DiskQueue;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::common::limits::Limits;
+use crate::common::private_states::PrivateStates;
 use crate::common::reader::RowReader;
 use crate::events::Queue;
+use crate::inventory::conversion::ConversionState;
 use crate::inventory::disks::DiskProbe;
 use crate::inventory::repair_state::RepairState;
 use crate::inventory::traffic::TrafficHistory;
@@ -101,6 +104,10 @@ pub struct Replica {
     pub shards: ShardState,
     pub block_store: BlockStore,
     repairs: RepairState,
+    scan_locks: presence::ScanLocks,
+    pub(crate) conversion: ConversionState,
+    /// The state that is private to a later module.
+    pub(crate) private: PrivateStates,
     /// The syncs that are pulling rows into this node.
     pub(crate) active_pulls: ActivePulls,
     pub limits: Limits,
@@ -156,6 +163,9 @@ impl Replica {
             page_slots: PageSlots::default(),
             shards: ShardState::default(),
             repairs: RepairState::default(),
+            scan_locks: presence::ScanLocks::default(),
+            conversion: ConversionState::default(),
+            private: PrivateStates::default(),
             active_pulls: ActivePulls::default(),
             limits,
             greatest_us,
@@ -172,6 +182,11 @@ impl Replica {
             tracing::warn!(%error, "cannot determine the data format that the buckets need");
         }
         Ok(replica)
+    }
+
+    /// Those of the selected nodes that did not reply to the latest request.
+    pub(crate) fn unreachable(&self, is_selected: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+        self.repairs.contact.unreachable(is_selected)
     }
 
     /// Enables peer trust: the replica then serves only peers that trust this node.

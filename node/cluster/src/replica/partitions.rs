@@ -31,7 +31,7 @@ impl Replica {
     /// Whether a partition holds blocks rather than rows.
     pub fn is_block_partition(&self, partition: Partition) -> bool {
         let snapshot = self.layouts().now();
-        let newest = snapshot.peer.knowledge.newest();
+        let newest = snapshot.newest_layout();
         newest.is_some_and(|newest| newest.is_block_partition(partition))
     }
 
@@ -39,7 +39,7 @@ impl Replica {
     pub(crate) fn is_syncing(&self, partition: Partition) -> bool {
         let snapshot = self.layouts.now();
         snapshot.synced(partition, snapshot.peer.me) < snapshot.newest()
-            && (snapshot.peer.knowledge.newest()).is_some_and(|newest| newest.holds(snapshot.peer.me, partition))
+            && (snapshot.newest_layout()).is_some_and(|newest| newest.holds(snapshot.peer.me, partition))
     }
 
     /// Whether no other replica of the partition can replace this one in a quorum.

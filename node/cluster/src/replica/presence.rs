@@ -3,9 +3,6 @@
 //! The result of a slow scan is stored with the digest tree of the references that it covered. After a restart, only
 //! the leaves that differ from that tree are checked. They include every reference whose data a crash has cut off.
 //! Newer references are added to the stored tree hourly, once their data is durable.
-//!
-//! A *reference* is the record, stored with a block, that an object version uses the block. A *leaf* is one hash range
-//! of a partition's digest tree (`docs/design/anti-entropy.md`).
 
 mod listing;
 
@@ -23,6 +20,7 @@ use trellis_storage::{Change, SpaceClass};
 use super::Replica;
 use super::digest::{BETWEEN_STEPS, Digests};
 use crate::blocks::block_store::BlockStoreError;
+use crate::blocks::listing::Listing;
 use crate::blocks::presence::listings::is_listing_faster;
 use crate::blocks::presence::{PartialScan, RestoredScan, ScanDecision, ScanGuard, ScanTotals, StoredUpdate, validity};
 use crate::blocks::references::ReferenceTotals;
@@ -142,7 +140,7 @@ impl Digests<'_> {
     fn partition_filter(&self, partition: Partition) -> impl Fn(&BlockName) -> bool + use<> {
         let snapshot = self.replica.layouts().now();
         move |block| {
-            let newest = snapshot.peer.knowledge.newest();
+            let newest = snapshot.newest_layout();
             newest.is_some_and(|newest| newest.block_partition_of(&block.0) == partition)
         }
     }
@@ -253,7 +251,7 @@ impl Digests<'_> {
         progress: &mut PartialScan,
     ) -> Result<bool, BlockStoreError> {
         let (block_store, clock) = (self.replica.block_store(), &self.replica.env.clock);
-        let _lock = self.replica.repairs().scan_lock.lock().await;
+        let _lock = self.replica.scan_locks.step.lock().await;
         let _permit = self.replica.disk_permit().await;
         let started = clock.monotonic();
         let (references, next) = block_store
@@ -433,4 +431,12 @@ impl Digests<'_> {
         let without_data = references.iter().find(|local| local.bytes().is_none());
         without_data.map(|local| local.reference.block)
     }
+}
+
+#[derive(Default)]
+pub(super) struct ScanLocks {
+    /// Held during each step of a scan, so that scans occupy only one of the threads that read blocks.
+    step: tokio::sync::Mutex<()>,
+    /// The listing of the block directories that is in progress. It is locked during each step.
+    listing: tokio::sync::Mutex<Option<Listing>>,
 }

@@ -1,7 +1,6 @@
 //! Serves pages of block references to a new owner, or to a replica that is missing some.
 //!
-//! A *reference* is the record, stored with a block, that an object version uses the block. An *extent* is the part of
-//! a partition that is copied: all of it, or some leaves of its digest tree.
+//! An *extent* is the part of a partition that is copied: all of it, or some leaves of its digest tree.
 
 use std::time::Duration;
 

@@ -18,9 +18,9 @@ use trellis_spec::peer::{CallReply, Envelope};
 use super::relay::StoreFrom;
 use super::{Payload, Replica};
 use crate::event_peers::serve_events;
-use crate::gc::blocks::notices;
 use crate::gossip::LayoutServer;
 use crate::health::condition::StatusServer;
+use crate::jobs::collector::notices;
 use crate::wire::{DecodeError, decode, encode, readable_format};
 
 /// Serves a request of a peer that reads formats up to `readable`. The futures of rare requests are boxed, because this

@@ -69,14 +69,8 @@ pub(crate) enum ShareRequest {
 impl Replica {
     /// The blocks that this node has yet to check or convert.
     pub(crate) fn conversion_report(&self) -> ConversionReport {
-        let newest = self
-            .layouts()
-            .now()
-            .peer
-            .knowledge
-            .newest()
-            .map(|layout| layout.version);
-        self.repairs.conversion.report(newest, self.block_store().conversions())
+        let newest = self.layouts().now().newest_layout().map(|layout| layout.version);
+        self.conversion.report(newest, self.block_store().conversions())
     }
 
     /// Whether new rows are rejected for lack of space.
@@ -151,26 +145,26 @@ impl Replica {
             }
             ShareRequest::Undo => {
                 let _permit = admit_change.await?;
-                store.discard_fragments(name).await?;
+                store.undo_cut(name).await?;
                 Some(Bytes::new())
             }
             ShareRequest::Restore => {
                 admit()?;
                 let is_stored = store.restore(Block::received(name, body)).await?;
-                self.repairs.retry_events.record_improvement();
+                self.repairs.workers.retry_events.record_improvement();
                 self.repairs.repair_now([call.partition]);
                 is_stored.then(Bytes::new)
             }
             ShareRequest::CheckSpace if self.is_full() => return Ok((CallReply::Full, Bytes::new())),
             ShareRequest::CheckSpace => Some(Bytes::new()),
             ShareRequest::Improved => {
-                self.repairs.retry_events.record_remote_change();
+                self.repairs.workers.retry_events.record_remote_change();
                 Some(Bytes::new())
             }
             ShareRequest::SettingsChanged => {
                 // A bucket that has become coded needs less space.
-                self.repairs.retry_events.retry_all();
-                self.repairs.conversion.announce();
+                self.repairs.workers.retry_events.retry_all();
+                self.conversion.announce();
                 Some(Bytes::new())
             }
         };

@@ -55,7 +55,7 @@ impl Replica {
         // Under a newer view, this node may have removed rows of the page.
         self.admit(context)?;
         let snapshot = self.layouts.now();
-        let newest = snapshot.peer.knowledge.newest().ok_or(ReplicaError::Declined)?;
+        let newest = snapshot.newest_layout().ok_or(ReplicaError::Declined)?;
         page.uses.retain_mut(|usage| {
             (usage.blocks).retain(|block| wanted.contains(&newest.block_partition_of(&block.name.0)));
             !usage.blocks.is_empty()

@@ -1,7 +1,6 @@
 //! Sends the requests that plan and drive the move of a key range to the replicas of a shard.
 //!
-//! A *cut* is a key at which a shard can be split, and a row has *departed* once its range has moved. A *place* is a
-//! partition with its replicas under one view.
+//! A *cut* is a key at which a shard can be split, and a row has *departed* once its range has moved.
 
 use std::time::Duration;
 

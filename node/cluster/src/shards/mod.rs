@@ -8,7 +8,8 @@ mod survey;
 mod transfer;
 
 pub use client::ShardClient;
-pub use local::{LocalBucket, local_buckets, remove_departed_rows, requested_moves};
+pub(crate) use local::epochs;
+pub use local::{LocalBucket, local_buckets, requested_moves};
 pub use rebuild::rebuild;
 pub use survey::Survey;
 pub use transfer::Pass;

@@ -1,6 +1,5 @@
 //! Drives the [rebuild](ShardMap::rebuilt) of a shard map that a forced layout has rolled back.
 //!
-//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`).
 //! Shards are *frozen* during the rebuild: their fences reject all clients.
 
 use trellis_env::boxed;

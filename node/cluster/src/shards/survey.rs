@@ -1,8 +1,4 @@
 //! Reads the fences and gates that have survived a forced layout, from all partitions.
-//!
-//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`).
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,7 +42,7 @@ impl Survey {
     #[boxed]
     pub async fn read(coordinator: &Coordinator) -> Result<Self, NoQuorum> {
         let snapshot = coordinator.layouts().now();
-        let newest = snapshot.peer.knowledge.newest();
+        let newest = snapshot.newest_layout();
         let partitions: Vec<Partition> = newest.into_iter().flat_map(Layout::row_partitions).collect();
         let progress = &coordinator.replica.repairs().recovery;
         progress.begin(RecoveryStage::Survey, partitions.len());
@@ -121,11 +117,7 @@ async fn read_partition(
         let has_quorum =
             |pages: &Replies<Scanned<RowKey, Row>>| is_quorum(&place.sets, |node| pages.contains_key(&node));
         let is_complete = |pages: &Replies<Scanned<RowKey, Row>>| {
-            let absent = coordinator
-                .replica
-                .repairs()
-                .contact
-                .unreachable(|node| members.contains(&node));
+            let absent = coordinator.replica.unreachable(|node| members.contains(&node));
             has_quorum(pages)
                 && members
                     .iter()

@@ -6,8 +6,6 @@
 //!
 //! A row is *settled* if a quorum has accepted its value. Other rows are settled on the *joint quorum*, which consists
 //! of majorities of both shards.
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

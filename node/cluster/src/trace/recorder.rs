@@ -1,7 +1,6 @@
 //! Encodes and buffers trace records. Each record is framed with its length, as four little-endian bytes.
 //!
-//! A trace is written as a series of files, its *parts*. An *incarnation* is one run of a node's process, identified by
-//! a random ID.
+//! A trace is written as a series of files, its *parts*.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};

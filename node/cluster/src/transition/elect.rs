@@ -1,8 +1,6 @@
 //! Runs the election of the next layout on the node that proposes it.
 //!
-//! The storage nodes of the newest layout are the *electors*, and they decide by Paxos (`docs/design/layouts.md`). A
-//! *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`). A
-//! *stamp* is a unique version number that is derived from a clock, and also serves as a Paxos ballot.
+//! The storage nodes of the newest layout are the *electors*, and they decide by Paxos (`docs/design/layouts.md`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, prop_assert_eq, proptest};
-use trellis_cluster::anti_entropy::scrub_log::ScrubLog;
 use trellis_cluster::gossip::{LayoutRequest, LayoutResponse};
+use trellis_cluster::jobs::scrub::log::ScrubLog;
 use trellis_cluster::peers::logs::Greeting;
 use trellis_cluster::peers::trust::GreetingReply;
 use trellis_cluster::{Dates, Layouts, assert_encoding_round_trip, decode, encode};

@@ -1,7 +1,7 @@
 //! Tests of `gc::blocks::rate_limit`.
 
-use trellis_cluster::gc::blocks::CollectionCounts;
-use trellis_cluster::gc::blocks::rate_limit::Speed;
+use trellis_cluster::jobs::collector::CollectionCounts;
+use trellis_cluster::jobs::collector::rate_limit::Speed;
 
 #[test]
 fn collector_slows_down_once_there_is_free_space_despite_new_garbage() {

@@ -1,6 +1,6 @@
 //! Tests of `health::lost`.
 
-use trellis_cluster::health::lost::LostObject;
+use trellis_cluster::health::losses::objects::LostObject;
 use trellis_cluster::inventory::lost::LostBlocks;
 use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, VersionId};
 

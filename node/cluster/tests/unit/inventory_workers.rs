@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use trellis_cluster::common::amount::Amount;
-use trellis_cluster::inventory::workers::{Worker, WorkerState, Workers};
+use trellis_cluster::{Worker, WorkerState, Workers};
 use trellis_env::simulation::Simulation;
 use trellis_spec::layout::Partition;
 

@@ -153,12 +153,7 @@ impl ClusterStore {
 
     fn storage_nodes(&self) -> BTreeSet<NodeKey> {
         let snapshot = self.coordinator.layouts().now();
-        let members = snapshot
-            .peer
-            .knowledge
-            .newest()
-            .into_iter()
-            .flat_map(|newest| &newest.members);
+        let members = snapshot.members();
         let storage_nodes = members.filter(|member| member.role.stores());
         storage_nodes.map(|member| member.key).collect()
     }

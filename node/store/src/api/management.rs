@@ -1,12 +1,9 @@
 //! The operations of [`ClusterStore`] that S3 does not have. Each returns the future of the component that implements
 //! it.
 //!
-//! A [shard](trellis_spec::shard) is a range of a bucket's keys whose rows are stored in one partition. A
-//! [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its quorum;
-//! it can lose or roll back rows.
+//! A [shard](trellis_spec::shard) is a range of a bucket's keys whose rows are stored in one partition.
 //!
-//! A *move* transfers a range of keys from one shard to another. A *child* access key is one that the owner of a
-//! bucket, its *parent*, has created for that bucket.
+//! A *child* access key is one that the owner of a bucket, its *parent*, has created for that bucket.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

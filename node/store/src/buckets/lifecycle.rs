@@ -1,8 +1,7 @@
 //! Pauses the lifecycle rules that a forced layout may have restored, until they are
 //! [confirmed](LifecycleConfirmation).
 //!
-//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
-//! quorum; it can lose or roll back rows. A rule that was removed can then reappear, and would delete objects.
+//! A rule that was removed can then reappear, and would delete objects.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,12 +1,10 @@
 //! Reconciles the row of one bucket with the data that has survived a forced layout ([`trellis_spec::recovery`]).
 //!
-//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
-//! quorum; it can lose or roll back rows. The data shows what the row must contain: the [gates](trellis_spec::gate)
-//! record versioning, the [fences](trellis_spec::shard::Fence) record the shard map, and items and locked versions
-//! prove the features that they need. A *survey* is a quorum read of all gates and fences.
+//! The data shows what the row must contain: the [gates](trellis_spec::gate) record versioning, the
+//! [fences](trellis_spec::shard::Fence) record the shard map, and items and locked versions prove the features that
+//! they need. A *survey* is a quorum read of all gates and fences.
 //!
-//! A *move* transfers a range of keys from one shard of the bucket to another. The *survivors* are the facts that the
-//! surviving data proves.
+//! The *survivors* are the facts that the surviving data proves.
 
 use std::sync::Arc;
 

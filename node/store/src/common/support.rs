@@ -1,15 +1,11 @@
 //! Helpers that all parts of the store share, and that need only the coordinator.
-//!
-//! The *system partition* holds the rows of all buckets, bucket names and keys. A
-//! [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its quorum;
-//! it can lose or roll back rows.
 
-use trellis_cluster::{Coordinator, Span, Workers, nodes_unready_for_format};
+use trellis_cluster::{Coordinator, Found, Span, Target, Workers, nodes_unready_for_format};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_spec::listing::ReplyFilter;
-use trellis_spec::register::OpId;
+use trellis_spec::register::{Fetch, OpId};
 use trellis_spec::row::{Address, Placement, Row, RowKey, VersionId, successor};
 
 use super::ids::bucket_id;
@@ -25,6 +21,9 @@ const SMALL_UPLOAD_MAX_BYTES: u64 = 4 << 20;
 pub trait CoordinatorExt {
     /// A random operation ID, for an operation that is not retried under the same ID.
     fn fresh_op(&self) -> OpId;
+
+    /// Reads a row from a quorum, without its inline body.
+    fn read_head(&self, target: &Target) -> impl Future<Output = Result<Found, StoreError>> + Send;
 
     /// A random version ID.
     fn fresh_version(&self) -> VersionId;
@@ -48,6 +47,9 @@ pub trait CoordinatorExt {
 }
 
 impl CoordinatorExt for Coordinator {
+    async fn read_head(&self, target: &Target) -> Result<Found, StoreError> {
+        self.read_row(target, Fetch::Head).await.map_err(read_failed)
+    }
     fn fresh_op(&self) -> OpId {
         OpId(self.env.random_id())
     }

@@ -22,7 +22,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
 use trellis_spec::block::Finding;
 use trellis_spec::key_deletion::{Admission, AdmissionStep, WriteEnd, may_reuse_intent};
-use trellis_spec::register::{Content, Fetch};
+use trellis_spec::register::Content;
 use trellis_spec::row::{Address, Blob, Entry, Row, VersionedKey};
 
 use super::keyring::EncryptionKeys;
@@ -190,10 +190,7 @@ impl EncryptionKeys {
         // The intent of a versioned write names its *attempt log*, the row that lists its attempts. No attempt can be
         // added any more, so fence those that are listed.
         if VersionedKey::of_attempt_log(&intent.row.key, 0).is_some() {
-            let found = coordinator
-                .read_row(&Target::of(intent.row.clone()), Fetch::Head)
-                .await
-                .map_err(read_failed)?;
+            let found = coordinator.read_head(&Target::of(intent.row.clone())).await?;
             let log = found.live().and_then(Row::attempt_log);
             for attempt in log.map_or_else(Vec::new, |log| log.inquiries::<NodeRules>(&intent.row)) {
                 self.fence_row(&attempt.row, attempt.until).await?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use trellis_cluster::events::Progress;
-use trellis_cluster::{Coordinator, Worker};
+use trellis_cluster::{Coordinator, Job, Worker};
 
 use crate::common::support::CoordinatorExt;
 
@@ -26,25 +26,22 @@ impl WebhookProgress {
 impl Progress for WebhookProgress {
     fn started(&self) {
         if self.active.fetch_add(1, Ordering::Relaxed) == 0 {
-            let progress = self.coordinator.worker_progress();
-            progress.begin(&self.coordinator.env, Worker::Webhooks, 0);
+            self.coordinator.progress(Job::Webhooks).begin(0);
         }
     }
 
     fn delivered(&self) {
-        self.coordinator.worker_progress().step(Worker::Webhooks);
+        self.coordinator.progress(Job::Webhooks).step();
     }
 
     fn failed(&self, webhook: &str, bucket: &str, problem: &str) {
         let error = format!("webhook {webhook}, bucket {bucket}: {problem}");
-        let progress = self.coordinator.worker_progress();
-        progress.failed(&self.coordinator.env, Worker::Webhooks, &error);
+        self.coordinator.progress(Job::Webhooks).failed(&error);
     }
 
     fn finished(&self) {
         if self.active.fetch_sub(1, Ordering::Relaxed) == 1 {
-            let progress = self.coordinator.worker_progress();
-            progress.end(&self.coordinator.env, Worker::Webhooks);
+            self.coordinator.progress(Job::Webhooks).end(None);
         }
     }
 }

@@ -243,7 +243,7 @@ impl SimulatedCluster {
     }
 
     /// The workers that sync a node's partitions, unless it is down.
-    pub(crate) fn migrator(&self, index: usize) -> Option<Migrator> {
+    pub(crate) fn migration(&self, index: usize) -> Option<Migrator> {
         let process = self.slots[index].process();
         let node = process.running()?;
         Some(Migrator::new(node.coordinator.clone(), Arc::new(node.store.clone())))
@@ -278,7 +278,7 @@ impl SimulatedCluster {
     pub(crate) fn start_layout_workers(&self, index: usize) {
         let process = self.slots[index].process().clone();
         if let Some(node) = process.running() {
-            self.start_workers(node, &process.node.env(), |name| matches!(name, "movers" | "gossip"));
+            self.start_workers(node, &process.node.env(), |name| matches!(name, "migration" | "gossip"));
         }
     }
 

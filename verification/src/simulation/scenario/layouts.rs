@@ -9,7 +9,7 @@
 //! Gossip is off. A node learns a layout, or that a peer is synced, only from a step or from a message sent under that
 //! layout.
 //!
-//! Nodes run their real syncs (`Migrator::sync`), whose messages the interceptor holds. A sync notices with its next
+//! Nodes run their real syncs (`Migration::sync`), whose messages the interceptor holds. A sync notices with its next
 //! reply that a newer view has overtaken it. Its pending requests therefore get a failure reply, so that it restarts
 //! when the model's sync does.
 //!
@@ -185,7 +185,7 @@ impl LayoutSequence {
     /// Starts a task that syncs the scenario's partition on a node whenever a sync is due.
     fn start_sync_task(&self, node: usize) {
         let (cluster, interceptor, partition) = (&self.world.cluster, self.interceptor.clone(), self.partition);
-        let (Some(migrator), Some(layouts)) = (cluster.migrator(node), cluster.layouts(node)) else {
+        let (Some(migration), Some(layouts)) = (cluster.migration(node), cluster.layouts(node)) else {
             return;
         };
         let env = cluster.node(node).env();
@@ -195,7 +195,7 @@ impl LayoutSequence {
             while !interceptor.is_over() {
                 changes.mark_unchanged();
                 match is_sync_due(&layouts, partition) {
-                    true => _ = migrator.sync(partition).await,
+                    true => _ = migration.sync(partition).await,
                     false => changes.changed().await,
                 }
                 wait_before_retry(&env).await;
@@ -264,10 +264,10 @@ impl LayoutSequence {
 
     /// Lets a node drop the rows that it no longer owns, and checks that none is left.
     pub(super) async fn drop_rows(&self, node_index: usize) -> Result<(), String> {
-        let migrator = self.world.cluster.migrator(node_index).ok_or("its node is down")?;
+        let migration = self.world.cluster.migration(node_index).ok_or("its node is down")?;
         let node = self.world.cluster.node(node_index);
         // The model's step has no messages, but the node first obtains the evidence of the owners.
-        let handover = node.run(async move { migrator.leave().await });
+        let handover = node.run(async move { migration.leave().await });
         let result = self.interceptor.bypass(handover).await;
         _ = result.map_err(|_| "its node crashed".to_owned())?;
         self.world.sim.sleep(super::STEP_DELAY).await;

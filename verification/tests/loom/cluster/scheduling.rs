@@ -23,7 +23,7 @@ struct Probe {
 }
 
 impl Probe {
-    /// The loop of each `Repairer` task.
+    /// The loop of each `Comparison` task.
     fn check_due(&self, due: &Due) {
         while let Some(claim) = due.take() {
             assert_eq!(

@@ -121,7 +121,7 @@ pub(crate) async fn preview(
     let (store, bucket) = (context.store(), buckets::find(context, name).await?);
     let previous = BucketRedundancy::of(store.is_bucket_coded(&bucket).await?);
     let snapshot = context.layouts();
-    let newest = snapshot.peer.knowledge.newest();
+    let newest = snapshot.newest_layout();
     let effects = match (redundancy, newest.zip(newest.and_then(Layout::code))) {
         _ if redundancy == previous => Vec::new(),
         (BucketRedundancy::Copies, None) => Vec::new(),

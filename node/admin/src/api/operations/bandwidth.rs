@@ -117,11 +117,7 @@ async fn read_limits(context: &AdminContext) -> Result<(BandwidthLimits, Option<
 /// Rejects a misspelt zone, whose limit would have no effect.
 fn require_zone(context: &AdminContext, zone: &str) -> Result<(), AdminError> {
     let snapshot = context.layouts();
-    let mut members = snapshot
-        .peer
-        .knowledge
-        .newest_first()
-        .flat_map(|layout| &layout.members);
+    let mut members = snapshot.all_members();
     if members.any(|member| member.zone == zone) {
         return Ok(());
     }

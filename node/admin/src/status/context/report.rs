@@ -160,7 +160,7 @@ impl AdminContext {
         let Ok(replicas) = Box::pin(too_few_replicas(self)).await else {
             return previous;
         };
-        let zones = snapshot.peer.knowledge.newest().and_then(avoidable_zone_risk);
+        let zones = snapshot.newest_layout().and_then(avoidable_zone_risk);
         let mut problems = Vec::new();
         for (code, advice) in [(ProblemCode::TooFewReplicas, replicas), (ProblemCode::ZoneRisk, zones)] {
             problems.extend(advice.map(|advice| Problem::new(code, advice.summary, advice.next_step)));
@@ -313,7 +313,7 @@ pub(super) fn surveyed_facts(
         readers: &votes.readers,
     };
     problems.extend(shares.stalls());
-    let witness = snapshot.peer.knowledge.newest().and_then(Layout::witness);
+    let witness = snapshot.newest_layout().and_then(Layout::witness);
     for node in &status.nodes {
         if let Some(condition) = node_id(node).and_then(|id| redundancy.conditions.get(&id)?.condition()) {
             problems.extend(disks::space(status, node, condition).into_iter().map(Diagnosis::from));

@@ -152,11 +152,7 @@ impl AdminContext {
     pub(super) fn removed_node_warnings(&self) -> Vec<Problem> {
         self.update_members();
         let snapshot = self.layouts();
-        let ever_members = snapshot
-            .peer
-            .knowledge
-            .newest_first()
-            .flat_map(|layout| &layout.members);
+        let ever_members = snapshot.all_members();
         let mut removed: BTreeSet<PeerId> = ever_members.map(|member| PeerId(member.key)).collect_tree();
         let expected = self.expected_peers();
         removed.retain(|key| !expected.members.contains(key) && !expected.departing.contains(key));

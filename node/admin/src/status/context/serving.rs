@@ -146,7 +146,7 @@ impl AdminContext {
             return None;
         }
         let snapshot = self.layouts();
-        let total = snapshot.peer.knowledge.newest()?.assignment.len();
+        let total = snapshot.newest_layout()?.assignment.len();
         let partitions = self.unavailable_partitions(&snapshot, &votes.readers)?.partitions;
         let state = match votes.readers == votes.connected {
             true => "are reachable",
@@ -166,7 +166,7 @@ impl AdminContext {
     /// Describes the partitions that have no quorum, if there are any.
     fn describe_unavailable(&self, votes: &Votes) -> Option<String> {
         let snapshot = self.layouts();
-        let total = snapshot.peer.knowledge.newest()?.assignment.len();
+        let total = snapshot.newest_layout()?.assignment.len();
         let unwritable = self.unavailable_partitions(&snapshot, &votes.writers)?.partitions;
         let Some(unavailable) = self.unavailable_partitions(&snapshot, &votes.readers) else {
             return Some(format!(

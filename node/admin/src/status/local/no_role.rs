@@ -1,7 +1,6 @@
 //! Explains why a running node stores no data, and what its operator can do about it.
 //!
-//! A node's *role* is its zone and capacity in the layout, or its designation as a gateway, which stores no data. A
-//! node is *left out* if it had been offline for so long that the layout assigns it no partitions.
+//! A node is *left out* if it had been offline for so long that the layout assigns it no partitions.
 
 use std::sync::Arc;
 use std::time::Duration;

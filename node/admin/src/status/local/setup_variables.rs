@@ -46,13 +46,7 @@ impl SetupVariables {
 
     fn zone_problem(&self, context: &AdminContext) -> Option<Problem> {
         let (requested, snapshot) = (self.zone.as_ref()?, context.layouts());
-        let zone = snapshot
-            .peer
-            .knowledge
-            .newest()?
-            .member(context.name().id())?
-            .zone
-            .trim();
+        let zone = snapshot.newest_layout()?.member(context.name().id())?.zone.trim();
         (zone != requested.as_str()).then(|| {
             let summary = format!("{ZONE} is {requested:?}, but the layout has this node in zone {zone:?}");
             let id = context.name().to_string();
@@ -75,11 +69,7 @@ impl SetupVariables {
 /// Whether a node belongs or belonged to this cluster. An invitation often stays set after its node was replaced.
 fn was_ever_known(context: &AdminContext, key: PeerId) -> bool {
     let (membership, snapshot) = (context.membership(), context.layouts());
-    let mut members = snapshot
-        .peer
-        .knowledge
-        .newest_first()
-        .flat_map(|layout| layout.members.iter());
+    let mut members = snapshot.all_members();
     context.name().key == key
         || members.any(|member| member.key == key.0)
         || membership.known_peers().iter().any(|peer| peer.name.key == key)

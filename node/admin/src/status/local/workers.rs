@@ -1,6 +1,8 @@
 //! The status of background workers, on this node and across the cluster.
 
-use trellis_cluster::{self as cluster, ConditionReply, Redundancy, Worker, WorkerError, WorkerReport, WorkerState};
+use trellis_cluster::{
+    self as cluster, ConditionReply, Job, ListedWorker, Redundancy, Worker, WorkerError, WorkerReport, WorkerState,
+};
 use trellis_spec::quorum::NodeId;
 
 use crate::status::context::AdminContext;
@@ -15,8 +17,20 @@ pub(crate) fn node_work(redundancy: &Redundancy, name: impl Fn(NodeId) -> String
     redundancy.conditions.iter().filter_map(work_of_node).collect()
 }
 
-/// All workers of a node.
-pub(crate) fn workers(context: &AdminContext) -> Vec<WorkerReport> {
+/// All workers and jobs of a node, including those that have not run yet.
+pub(crate) fn all_workers(context: &AdminContext) -> Vec<ListedWorker> {
+    let mut reports = workers(context);
+    reports.extend(Job::ALL.map(|(_, worker)| WorkerReport::idle(worker)));
+    // The sort is stable, so an idle report remains only if there is no other.
+    reports.sort_by_key(|report| report.worker);
+    reports.dedup_by_key(|report| report.worker);
+    reports
+        .into_iter()
+        .map(|report| ListedWorker::new(context.coordinator(), report))
+        .collect()
+}
+
+fn workers(context: &AdminContext) -> Vec<WorkerReport> {
     let coordinator = context.coordinator();
     let mut workers = cluster::worker_reports(coordinator);
     workers.push(membership_report(context));

@@ -50,12 +50,7 @@ impl Votes {
     pub(crate) fn count(coordinator: &Coordinator, connected: BTreeSet<PeerId>, survey: Option<&Survey>) -> Self {
         let (snapshot, older) = (coordinator.layouts().now(), older_nodes(coordinator));
         let is_own_clock_wrong = matches!(coordinator.replica.dates().trust, Trust::Outvoted(_));
-        let members = snapshot
-            .peer
-            .knowledge
-            .newest()
-            .into_iter()
-            .flat_map(|newest| &newest.members);
+        let members = snapshot.members();
         let mut faults = BTreeMap::new();
         for member in members.filter(|member| member.role.stores() && connected.contains(&PeerId(member.key))) {
             let name = NodeName::of(member);

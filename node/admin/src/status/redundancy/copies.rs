@@ -193,20 +193,11 @@ pub fn status(
     now_ms: u64,
 ) -> (CopiesStatus, Vec<NodeDisks>, Vec<NodeWork>) {
     let snapshot = coordinator.layouts().now();
-    let members = snapshot
-        .peer
-        .knowledge
-        .newest_first()
-        .flat_map(|layout| &layout.members);
+    let members = snapshot.all_members();
     let names: BTreeMap<NodeId, String> = members
         .map(|member| (member.id, NodeName::of(member).to_string()))
         .collect_tree();
-    let row_partitions = snapshot
-        .peer
-        .knowledge
-        .newest()
-        .into_iter()
-        .flat_map(Layout::row_partitions);
+    let row_partitions = snapshot.newest_layout().into_iter().flat_map(Layout::row_partitions);
     let disks = disks::node_disks(&redundancy, |node| name(&names, node));
     let work = workers::node_work(&redundancy, |node| name(&names, node));
     let absences = cluster::absent_nodes(coordinator);

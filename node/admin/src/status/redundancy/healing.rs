@@ -69,7 +69,7 @@ impl AdminContext {
     pub(crate) async fn healing(&self, max_age: Duration) -> Option<HealingReport> {
         let progress = self.store().healer.recent_progress(max_age).await;
         let (policy, snapshot) = (progress.policy?, self.layouts());
-        let newest = snapshot.peer.knowledge.newest()?;
+        let newest = snapshot.newest_layout()?;
         let describe = |pending: &Pending| {
             // A newer layout may already have made the change.
             let is_online = pending.change == RoleChange::Readmit;

@@ -179,7 +179,7 @@ pub(crate) fn transition(context: &AdminContext, snapshot: &LayoutSnapshot) -> T
         let state = LayoutState::of(active_versions(snapshot, newest).len());
         Transition::of(state, &roles(context, snapshot, newest))
     };
-    snapshot.peer.knowledge.newest().map(transition).unwrap_or_default()
+    snapshot.newest_layout().map(transition).unwrap_or_default()
 }
 
 pub(crate) fn roles(context: &AdminContext, snapshot: &LayoutSnapshot, newest: &Layout) -> Vec<RoleReport> {

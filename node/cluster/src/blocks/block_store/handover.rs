@@ -13,6 +13,7 @@ use super::pieces::files_of;
 use super::{BlockStore, BlockStoreError, Inner};
 use crate::common::keyspace::CellsError;
 use crate::common::reader::read;
+use crate::permit::{Permit, Removal};
 
 /// What an owner has of a block.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -62,38 +63,41 @@ impl BlockStore {
         Ok((verified, error))
     }
 
-    /// Drops a reference of a partition that this node has left, unless `may_leave` has become false. If the block has
-    /// no other reference, its grace period starts at `now_us`.
+    /// Drops a reference of a partition that this node has left, unless the permit no longer holds. If the block has no
+    /// other reference, its grace period starts at `now_us`.
     pub(crate) async fn release(
         &self,
-        partition: Partition,
+        permit: Permit,
         reference: BlockReference,
         now_us: u64,
-        may_leave: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Result<DropOutcome, BlockStoreError> {
         let inner = self.inner.clone();
-        self.run_to_completion("leave a partition", async move {
-            inner.release(partition, &reference, now_us, &may_leave).await
-        })
-        .await
+        let release = async move { inner.release(permit, &reference, now_us).await };
+        self.run_to_completion("leave a partition", release).await
     }
 }
 
 impl Inner {
     async fn release(
         &self,
-        partition: Partition,
+        permit: Permit,
         reference: &BlockReference,
         now_us: u64,
-        may_leave: &(impl Fn() -> bool + Sync),
     ) -> Result<DropOutcome, BlockStoreError> {
         self.rows.ready().await.map_err(CellsError::from)?;
         // This lock also guards new references and verifications, and both adopt their view first. A node that relies
-        // on this one under a newer layout has therefore either made `may_leave` false, or finds the reference gone.
+        // on this one under a newer layout has therefore either voided the permit, or finds the reference gone.
         let _lock = self.lock(reference.block).await;
-        if !may_leave() {
+        let snapshot = self.layouts.now();
+        if !permit.is_left(&snapshot) {
             return Ok(DropOutcome::Kept);
         }
+        let partition = self.assignment(reference.block).partition;
+        permit.assert_for(Removal::HandedOverReference(
+            partition,
+            snapshot.peer.knowledge.view(partition),
+        ));
+        drop(snapshot);
         let has_others = read(&*self.rows, || self.references.has_others(partition, reference)).await?;
         let outcome = drop_reference(has_others, now_us);
         read(&*self.rows, || self.remove(partition, reference, outcome)).await?;

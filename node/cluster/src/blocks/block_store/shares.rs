@@ -19,6 +19,7 @@ use super::{BlockStore, BlockStoreError, Inner};
 use crate::blocks::conversions::{ConversionQueue, SettingsHash};
 use crate::common::keyspace::CellsError;
 use crate::common::reader::read;
+use crate::permit::{Permit, Removal};
 
 type Outcome<'a, T> = Boxed<'a, Result<T, BlockStoreError>>;
 
@@ -95,8 +96,14 @@ impl BlockStore {
         })
     }
 
+    /// Like [`Self::undo_cut`], for the job that returns a block to a copy.
+    pub(crate) fn discard_fragments(&self, permit: &Permit, name: BlockName, view: View) -> Outcome<'_, ()> {
+        permit.assert_for(Removal::Pieces(self.inner.assignment(name).partition, view));
+        self.undo_cut(name)
+    }
+
     /// Deletes this node's fragments if its copy is intact.
-    pub(crate) fn discard_fragments(&self, name: BlockName) -> Outcome<'_, ()> {
+    pub(crate) fn undo_cut(&self, name: BlockName) -> Outcome<'_, ()> {
         self.locked(name, move |inner| async move {
             let stored = inner.files(name).await.pieces;
             let is_verified = stored != Pieces::COPY && inner.verify(name).await == Data::Verified;

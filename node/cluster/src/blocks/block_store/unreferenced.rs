@@ -6,6 +6,7 @@ use trellis_spec::row::BlockName;
 use super::{BlockStore, BlockStoreError, Inner};
 use crate::common::keyspace::CellsError;
 use crate::common::reader::read;
+use crate::permit::{Permit, Removal};
 
 const PAGE_FILES: usize = 512;
 
@@ -37,7 +38,8 @@ impl BlockStore {
     }
 
     /// Removes a file that a usage scan has proven unused, unless it has a record by now. Returns whether it did.
-    pub(crate) async fn remove_unreferenced(&self, file: BlockName) -> Result<bool, BlockStoreError> {
+    pub(crate) async fn remove_unreferenced(&self, permit: &Permit, file: BlockName) -> Result<bool, BlockStoreError> {
+        permit.assert_for(Removal::Files(self.inner.assignment(file).partition));
         let inner = self.inner.clone();
         self.run_to_completion("remove an unreferenced file", async move {
             // The lock keeps new references out until the file is gone. An upload then finds no data, and sends it.

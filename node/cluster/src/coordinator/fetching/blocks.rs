@@ -1,6 +1,4 @@
 //! Fetches blocks for clients.
-//!
-//! A *place* is a partition with its replicas under one view.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,6 +1,4 @@
 //! Reads the copies of a K2V item on single replicas, to find the content of a corrupt value without a quorum.
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

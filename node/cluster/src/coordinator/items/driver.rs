@@ -1,7 +1,6 @@
 //! Runs a state machine of [`trellis_spec::causal`] against the replicas of a partition of K2V items.
 //!
-//! A *watch* is the registration of a client's poll with a replica. It *fires* when it must be sent again. A *place* is
-//! a partition with its replicas under one view.
+//! A *watch* is the registration of a client's poll with a replica. It *fires* when it must be sent again.
 
 use std::future::{pending, poll_fn};
 use std::sync::Arc;

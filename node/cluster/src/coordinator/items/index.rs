@@ -1,7 +1,5 @@
 //! Operations on all shards of a bucket's K2V items: reading its index of partition keys, and checking that it is empty
 //! before it is deleted.
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Quorum operations on K2V items.
 //!
-//! `docs/design/k2v.md` describes the protocol. A *place* is a partition with its replicas in the active layouts.
+//! `docs/design/k2v.md` describes the protocol. See `docs/concepts/glossary.md` for the terms.
 
 mod copies;
 mod dots;
@@ -27,6 +27,7 @@ use super::routing::place::Place;
 use super::rows::operations::ClusterError;
 use super::{AttemptResult, Coordinator};
 use crate::common::item_keys::placement_of;
+use crate::permit::{Permit, Removal};
 use crate::replica::items::message::{ItemCall, ItemReply};
 pub(super) use dots::Dots;
 use driver::Exchange;
@@ -100,7 +101,8 @@ impl<'a> ItemClient<'a> {
     }
 
     /// Purges an item if it has only tombstones from before this time, and returns whether it did.
-    pub async fn purge(&self, key: &RowKey, before_ms: u64) -> Result<bool, ItemError> {
+    pub(crate) async fn purge(&self, permit: &Permit, key: &RowKey, before_ms: u64) -> Result<bool, ItemError> {
+        permit.assert_for(Removal::Rows);
         let outcome = self.run(key, self.place(key), Command::Purge(before_ms), None).await?;
         Ok(outcome == Outcome::Purged)
     }

@@ -6,8 +6,6 @@
 //! fetch from that one.
 //!
 //! A *witness* gets the data only if another replica fails or stalls. Otherwise, it gets the reference afterwards.
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use std::sync::Arc;
 use std::time::Duration;

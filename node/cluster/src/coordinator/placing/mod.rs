@@ -4,7 +4,7 @@
 //! [`Stored`] proof, without which no row can refer to the block. `delivery` sends one block, `chain` chooses the
 //! replica that passes it on, and `pacing` limits the blocks that wait for a slow link.
 //!
-//! A *place* is a partition with its replicas under one view.
+//! See `docs/concepts/glossary.md` for the terms.
 
 mod chain;
 mod delivery;
@@ -127,7 +127,7 @@ impl Coordinator {
         let snapshot = self.layouts().now();
         let needs_small_blocks = self.uplink.deduplicates()
             || self.uplink.compresses()
-            || snapshot.peer.knowledge.newest()?.members.iter().any(|member| {
+            || snapshot.newest_layout()?.members.iter().any(|member| {
                 !self.calls.supports(member.id, SINCE_LARGE_BLOCKS)
                     || member.role.stores() && self.calls.slow_rate(member.id).is_some()
             });
@@ -144,9 +144,7 @@ impl Coordinator {
         let replicas = self
             .layouts()
             .now()
-            .peer
-            .knowledge
-            .newest()
+            .newest_layout()
             .map_or(0, |layout| usize::from(layout.replication_factor));
         if replicas > 3 && self.calls.slowest_rate().is_some() {
             replicas - 2

@@ -3,8 +3,6 @@
 //! Calls also reconcile views. If the peer does not know the layout of a request, this node sends the layout and
 //! retries, for at most the request deadline. If the peer is ahead, it rejects the request, and this node catches up
 //! before it returns the rejection.
-//!
-//! A *lane* is one of the two connections to a peer: control for small messages, and bulk for data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -182,7 +180,7 @@ impl Calls {
                     CallReply::Searched(_) | CallReply::CurrentHeads(_) => return received,
                     CallReply::Items { .. } | CallReply::Failed => return received,
                     CallReply::Full => {
-                        calls.replica.repairs().full_peers.lock().insert(node);
+                        calls.replica.repairs().contact.full_peers.lock().insert(node);
                         return received;
                     }
                 }
@@ -301,11 +299,7 @@ impl Calls {
     /// The other nodes that any layout names or that are known otherwise.
     pub(crate) fn other_nodes(&self) -> Vec<NodeId> {
         let snapshot = self.layouts().now();
-        let members = snapshot
-            .peer
-            .knowledge
-            .newest_first()
-            .flat_map(|layout| &layout.members);
+        let members = snapshot.all_members();
         let mut nodes: Vec<NodeId> = members.map(|member| member.id).chain(self.known_nodes()).collect();
         nodes.retain(|node| *node != self.me);
         nodes.sort();

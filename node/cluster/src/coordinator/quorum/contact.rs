@@ -12,7 +12,7 @@ impl Calls {
     /// Records whether a node replied to a request.
     pub(crate) fn record_contact(&self, node: NodeId, has_replied: bool) {
         let (snapshot, contact) = (self.layouts().now(), &self.replica.repairs().contact);
-        let newest = snapshot.peer.knowledge.newest();
+        let newest = snapshot.newest_layout();
         let role = match newest.and_then(|newest| newest.member(node)) {
             Some(member) if member.role.stores() => PeerRole::Replica,
             Some(_) | None => PeerRole::Source,

@@ -3,8 +3,7 @@
 //!
 //! The drivers of rows, versioned keys and K2V items translate between their state machines and a [`Quorum`].
 //!
-//! An *attempt* is one run of a protocol's state machine from `trellis-spec`. A *straggler* is a replica that replies
-//! later than the others. A *place* is a partition with its replicas under one view.
+//! A *straggler* is a replica that replies later than the others.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;

@@ -1,8 +1,6 @@
 //! The coordinator's side of [holds](trellis_spec::hold), with which a read, a listing or a change of an object's
 //! headers takes priority over the writers of its key: replicas delay their writes until the hold is released or
 //! expires.
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

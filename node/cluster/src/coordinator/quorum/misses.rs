@@ -1,6 +1,4 @@
 //! Records which replicas missed a write ([`crate::inventory::misses`]).
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use std::sync::Arc;
 
@@ -48,7 +46,7 @@ impl PendingAcks {
     }
 
     fn record_miss(&self, node: NodeId, miss: Miss) {
-        let (misses, at_us) = (&self.replica.repairs().misses, self.replica.env.clock.wall_us());
+        let (misses, at_us) = (&self.replica.repairs().contact.misses, self.replica.env.clock.wall_us());
         let replica = self.route.as_ref().and_then(|route| route.destination_replica(node));
         let (node, partition) = replica.unwrap_or((node, self.partition));
         misses.record(node, partition, miss, at_us);

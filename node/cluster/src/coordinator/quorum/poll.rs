@@ -1,7 +1,4 @@
 //! Sends requests to several replicas, and lets the caller decide when the replies suffice.
-//!
-//! A *place* is a partition with its replicas in the active layouts. A *lane* is one of the two connections to a peer:
-//! control for small messages, and bulk for data.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,4 @@
 //! The measured speed of links, and timeouts that allow for it.
-//!
-//! A *lane* is one of the two connections to a peer: control for small messages, and bulk for data. A *place* is a
-//! partition with its replicas in the active layouts.
 
 use std::time::Duration;
 
@@ -55,12 +52,7 @@ impl Calls {
 
     pub(crate) fn newest_members(&self) -> Vec<NodeId> {
         let snapshot = self.layouts().now();
-        let members = snapshot
-            .peer
-            .knowledge
-            .newest()
-            .into_iter()
-            .flat_map(|layout| &layout.members);
+        let members = snapshot.members();
         members.map(|member| member.id).collect()
     }
 

@@ -2,8 +2,6 @@
 //!
 //! A traced node records the inputs and outputs of a sample of its state machines, and `trellis-model replay` checks
 //! them against the specification.
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::block::{Placing, Pulling};

@@ -1,8 +1,7 @@
 //! Tracks the parts of replies that an attempt's state machine does not see: rejections, full disks, gates, and the
 //! replicas that missed a write.
 //!
-//! An *attempt* is one run of a protocol's state machine from `trellis-spec`. A *proposal* is a round that carries a
-//! value.
+//! A *proposal* is a round that carries a value.
 
 use std::collections::{BTreeMap, BTreeSet};
 

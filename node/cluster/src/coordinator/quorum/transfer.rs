@@ -2,8 +2,6 @@
 //!
 //! A request can be queued behind any amount of other data, so its duration says nothing about the peer. A call
 //! therefore times out only after a period in which this node's calls to that peer have transferred almost nothing.
-//!
-//! A *lane* is one of the two connections to a peer: control for small messages, and bulk for data.
 
 use std::collections::BTreeMap;
 use std::pin::pin;

@@ -1,6 +1,4 @@
 //! The rounds of a [search](trellis_spec::search).
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;

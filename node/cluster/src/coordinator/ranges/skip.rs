@@ -4,8 +4,8 @@
 //! Replicas cache the runs that they have read, even for a request that is abandoned, so a request that reaches its
 //! deadline leaves less work for the next one.
 //!
-//! A *place* is a partition with its replicas in the active layouts. It is *joint* while its rows move to another
-//! shard. In a versioned bucket, each key has one row per version, and a *current row* with a copy of the newest one.
+//! It is *joint* while its rows move to another shard. In a versioned bucket, each key has one row per version, and a
+//! *current row* with a copy of the newest one.
 
 use std::time::Duration;
 

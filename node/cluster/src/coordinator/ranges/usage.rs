@@ -2,8 +2,6 @@
 //!
 //! [`trellis_spec::usage`] decides which replicas are queried and when a result is exact. This module batches the
 //! requests, and adds timeouts and retries.
-//!
-//! A *shard* is a range of a bucket's keys that is stored in one partition (`docs/design/sharding.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -3,8 +3,6 @@
 //! A *suspect* is a row on which the replicas' pages differ, so that it must be read from a quorum
 //! (`docs/design/listing.md`). In a versioned bucket, each key has one row per version, and a *current row* that points
 //! to the newest one (`docs/design/versioning.md`).
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -110,7 +110,7 @@ impl Coordinator {
     /// The partition of a placement.
     pub fn partition_of(&self, placement: &Placement) -> Partition {
         let snapshot = self.layouts().now();
-        let newest = snapshot.peer.knowledge.newest();
+        let newest = snapshot.newest_layout();
         newest.map_or(Partition(0), |layout| cached_partition(placement, layout))
     }
 

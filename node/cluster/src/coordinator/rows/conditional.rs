@@ -1,8 +1,7 @@
 //! Conditional writes of rows. A write that loses to a competing one retries after a backoff
 //! ([`crate::coordinator::quorum::retry`]).
 //!
-//! They are single-row Paxos (`docs/design/register.md`). A *place* is a partition with its replicas in the active
-//! layouts.
+//! They are single-row Paxos (`docs/design/register.md`).
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};

@@ -1,6 +1,6 @@
 //! Runs a state machine of [`trellis_spec::register`] against the replicas of a row.
 //!
-//! One run of such a state machine is an *attempt*. A *place* is a partition with its replicas under one view.
+//! One run of such a state machine is an *attempt*.
 
 use std::ops::ControlFlow;
 

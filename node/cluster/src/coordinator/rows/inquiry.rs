@@ -3,8 +3,6 @@
 //!
 //! A version is *dead* if no row refers to it and none ever can (`docs/design/blocks.md`). In a versioned bucket, an
 //! *attempt log* lists the rows that may store an object (`docs/design/versioning.md`).
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;

@@ -1,7 +1,5 @@
 //! The coordinator's side of [local reads](trellis_spec::local): requests for a single replica's *report* of a row,
 //! *confirmations* that a majority has accepted a value, and the detection of a lost quorum.
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -168,10 +166,7 @@ impl Coordinator {
     async fn until_quorum_lost(&self, address: &Address) {
         let started = self.env.clock.monotonic();
         loop {
-            let (place, unreachable) = (
-                self.place_at(address),
-                self.replica.repairs().contact.unreachable(|_| true),
-            );
+            let (place, unreachable) = (self.place_at(address), self.replica.unreachable(|_| true));
             let has_waited = self.env.clock.monotonic().saturating_sub(started) >= CONNECT_TIMEOUT;
             let is_unreachable = |member| {
                 let node = place.node_of(member);

@@ -1,6 +1,4 @@
 //! Reads and unconditional writes of rows, as the object store calls them.
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use std::time::Duration;
 

@@ -2,8 +2,6 @@
 //!
 //! The *stored key* of such a row can contain the ID of a shard, where the *logical key* that requests use has that of
 //! the bucket.
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use std::time::Duration;
 
@@ -24,6 +22,7 @@ use trellis_spec::stamp::Stamp;
 use crate::common::keyspace::CellsError;
 use crate::coordinator::routing::place::{Place, Spread, Subject, Target};
 use crate::coordinator::{Contention, Coordinator};
+use crate::permit::{Permit, Removal};
 
 impl Coordinator {
     /// This node's fence for the shard of a stored row. Without it, requests for the row are rejected by the other
@@ -84,8 +83,9 @@ impl Coordinator {
     }
 
     /// [Replaces](discard_request) a row with a tombstone on the replicas that reply, if its bucket has been deleted.
-    pub(crate) async fn discard_if_bucket_deleted(&self, place: &Place, key: &RowKey, above: Stamp) {
-        let Some(bucket) = bucket_of(key).filter(|_| self.allows_deletion()) else {
+    pub(crate) async fn discard_if_bucket_deleted(&self, permit: &Permit, place: &Place, key: &RowKey, above: Stamp) {
+        permit.assert_for(Removal::Rows);
+        let Some(bucket) = bucket_of(key) else {
             return;
         };
         let found = self.read_row(&Target::of(Address::bucket(bucket)), Fetch::Head).await;

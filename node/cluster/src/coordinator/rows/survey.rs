@@ -34,7 +34,7 @@ impl Coordinator {
     /// Like [`Self::remaining_replicas`], for the members of a place's quorum.
     pub(crate) fn remaining_members(&self, place: &Place) -> Vec<NodeId> {
         let snapshot = self.layouts().now();
-        let is_member = |node| (snapshot.peer.knowledge.newest()).is_none_or(|newest| newest.member(node).is_some());
+        let is_member = |node| (snapshot.newest_layout()).is_none_or(|newest| newest.member(node).is_some());
         let mut members = place.sets.members();
         members.retain(|member| is_member(place.node_of(*member)) || self.is_connected(place.node_of(*member)));
         members

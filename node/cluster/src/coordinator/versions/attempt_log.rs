@@ -2,8 +2,6 @@
 //!
 //! An object's log lists every version under which a write has tried to store it, so that garbage collection can find
 //! out whether any version still uses its blocks.
-//!
-//! A *stamp* is a unique version number that is derived from a clock, and also serves as a Paxos ballot.
 
 use std::time::Duration;
 

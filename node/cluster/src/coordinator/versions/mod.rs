@@ -3,7 +3,7 @@
 //! In a versioned bucket, each key has one row per version, and a *current row* that points to the newest one
 //! (`docs/design/versioning.md`).
 //!
-//! A *place* is a partition with its replicas in the active layouts.
+//! See `docs/concepts/glossary.md` for the terms.
 
 pub(crate) mod attempt_log;
 mod promises;

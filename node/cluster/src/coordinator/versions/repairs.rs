@@ -1,7 +1,5 @@
 //! Runs the work that an operation on a versioned key [delegates](trellis_spec::version::Operation::delegating) before
 //! a scan: a batch of repairs, or a skip over deleted versions.
-//!
-//! A *place* is a partition with its replicas in the active layouts.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use trellis_env::boxed;

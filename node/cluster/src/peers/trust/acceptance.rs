@@ -1,7 +1,6 @@
 //! How a node becomes trusted or rejected: the driver of [`trellis_spec::incarnation`].
 //!
-//! An *incarnation* is one run of a node's process, identified by a random ID. Nodes report their commit positions to
-//! each other in periodic *greetings*.
+//! Nodes report their commit positions to each other in periodic *greetings*.
 
 use std::sync::Arc;
 

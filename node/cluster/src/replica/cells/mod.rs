@@ -11,7 +11,7 @@
 //!
 //! Reads need no lock. Changes hold the lock of their partition (see [`Cells::lock`]).
 //!
-//! A *cell* is this replica's state of one register: its promise and its accepted value.
+//! See `docs/concepts/glossary.md` for the terms.
 
 pub mod counters;
 mod garbage;

@@ -2,9 +2,6 @@
 //!
 //! A listing needs little of an object's row. For a summary, the row is therefore decoded only up to the last field
 //! needed, without copying the rest, and only the summary is sent between nodes.
-//!
-//! A row's *head* is the row without its inline body. A *cell* is a replica's state for one row: its promise and its
-//! accepted value.
 
 use std::fmt;
 

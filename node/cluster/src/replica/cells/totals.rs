@@ -4,8 +4,7 @@
 //! a purge. Rows with a promise above their accepted ballot also have a separate digest, because syncs must settle
 //! them.
 //!
-//! To *settle* a row is to have a quorum accept its newest value again under a new ballot. A partition's *epoch* is the
-//! layout in which this node last became its replica.
+//! To *settle* a row is to have a quorum accept its newest value again under a new ballot.
 
 use std::collections::BTreeMap;
 

@@ -2,10 +2,6 @@
 //!
 //! A change updates the epoch's running totals ([`EpochTotals`]) in the same step in which it becomes visible. The
 //! totals are therefore never stale, and the holder of the lock may report them.
-//!
-//! A partition's *epoch* is the layout in which this node last became its replica. A row's *head* is the row without
-//! its inline body. A replica's *ceiling* is a durable upper bound on the ballots that it has promised or accepted in a
-//! partition.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -1,8 +1,7 @@
 //! The [logs of changes](ChangeLog) of a replica's partitions, which share a limit on their memory.
 //!
 //! A partition's log starts with its first range poll, so other partitions pay nothing. A *marker* records which writes
-//! to a range a client has seen (`docs/design/k2v.md`). A partition's *epoch* is the layout in which this node last
-//! became its replica. Callers hold the lock of their partition.
+//! to a range a client has seen (`docs/design/k2v.md`). Callers hold the lock of their partition.
 
 use std::collections::BTreeMap;
 

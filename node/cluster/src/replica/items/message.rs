@@ -1,8 +1,7 @@
 //! The bodies of [`Call::Items`](trellis_spec::peer::Call::Items) and its reply.
 //!
 //! *Items* are the entries of the K2V API (`docs/design/k2v.md`). A *marker* records which writes to a range a client
-//! has seen, and a *watch* is the registration of a client's poll. A *lane* is one of the two connections to a peer:
-//! control for small messages, and bulk for data.
+//! has seen, and a *watch* is the registration of a client's poll.
 
 use std::collections::BTreeMap;
 

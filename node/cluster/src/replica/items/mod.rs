@@ -3,8 +3,7 @@
 //! Items have their own lock for each partition. A request passes epoch fencing and reads the gate under that lock, so
 //! a sync or an emptiness check that follows a change of view or gate sees every write that preceded it.
 //!
-//! `docs/design/k2v.md` defines the terms of the protocol. A partition's *epoch* is the layout in which this node last
-//! became its replica.
+//! `docs/design/k2v.md` defines the terms of the protocol. See `docs/concepts/glossary.md` for the terms.
 
 mod audit;
 mod change_logs;

@@ -16,6 +16,7 @@ use super::ItemReplica;
 use super::tables::{LoadedPage, Tables};
 use crate::common::item_keys::bucket_in;
 use crate::common::keyspace::CellsError;
+use crate::permit::{Permit, Removal};
 use crate::replica::fencing::{ReplicaError, RequestContext};
 
 /// The number of items in one step.
@@ -110,10 +111,12 @@ impl ItemReplica<'_> {
     /// Removes these items if their bucket, whose state a quorum has reported, is deleted.
     pub(crate) async fn discard_items(
         &self,
+        permit: &Permit,
         context: RequestContext,
         keys: &[RowKey],
         state: &BucketState,
     ) -> Result<(), ReplicaError> {
+        permit.assert_for(Removal::Rows);
         if !contents_are_dead::<NodeRules>(state) {
             return Ok(());
         }

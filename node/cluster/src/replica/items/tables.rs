@@ -8,8 +8,8 @@
 //! | `ITEM_VECTORS` | Empty | The generation |
 //! | `PARTITION_KEY_SUMS`, `BUCKET_ITEM_SUMS` | A prefix of item keys | [`Sums`] |
 //!
-//! A *dot* is the unique name of a write. The *vector* lists the dots that this replica has received, as *runs* of
-//! consecutive numbers, and the *generation* rises when it removes dots (`docs/design/k2v.md`).
+//! The *vector* lists the dots that this replica has received, as *runs* of consecutive numbers, and the *generation*
+//! rises when it removes dots (`docs/design/k2v.md`).
 
 use std::collections::BTreeMap;
 

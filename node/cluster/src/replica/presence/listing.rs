@@ -44,7 +44,7 @@ impl Digests<'_> {
         }
         let _wait = repairs.disk_scans.wait_for_listing();
         loop {
-            let mut current = repairs.listing.lock().await;
+            let mut current = self.replica.scan_locks.listing.lock().await;
             let (all, now) = (self.replica.partitions_of_blocks(), clock.monotonic());
             let listing = match repairs.disk_scans.decide_listing(partition, &all, now) {
                 ListingDecision::Ready(listed) => return Ok(Some(listed)),
@@ -87,7 +87,7 @@ impl Digests<'_> {
         listing: &mut Listing,
     ) -> Result<Option<Vec<(Partition, ListedPartition)>>, BlocksError> {
         self.replica.sleep(BETWEEN_STEPS).await;
-        let _lock = self.replica.repairs().scan_lock.lock().await;
+        let _lock = self.replica.scan_locks.step.lock().await;
         let _permit = self.replica.disk_permit().await;
         listing.step(self.replica.block_store(), &*self.replica.env.clock).await
     }
@@ -108,7 +108,7 @@ impl Digests<'_> {
         let count = share
             .min((references / REFERENCES_PER_SAMPLE) as usize)
             .clamp(1, STEP_REFERENCES);
-        let _lock = self.replica.repairs().scan_lock.lock().await;
+        let _lock = self.replica.scan_locks.step.lock().await;
         let _permit = self.replica.disk_permit().await;
         let started = clock.monotonic();
         let (mut sample, _) = block_store

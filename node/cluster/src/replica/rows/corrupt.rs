@@ -1,10 +1,7 @@
 //! Corrupt rows at a replica. The rules are in [`trellis_spec::register::corrupt`].
 //!
-//! A row's *head* is the row without its inline body. A replica's *ceiling* is a durable upper bound on the ballots
-//! that it has promised or accepted in a partition. A corrupt row accepts only values above it. Earlier releases do not
-//! maintain ceilings, so the bound for a corrupt row is never below the current time.
-//!
-//! A partition's *epoch* is the layout in which this node last became its replica.
+//! A corrupt row accepts only values above it. Earlier releases do not maintain ceilings, so the bound for a corrupt
+//! row is never below the current time.
 
 use std::collections::BTreeMap;
 

@@ -5,8 +5,6 @@
 //! old watermark. A reader that does not hold the lock reads the watermark last.
 //!
 //! `docs/design/tombstones.md` describes purging, and `docs/design/layouts.md` describes syncs.
-//!
-//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

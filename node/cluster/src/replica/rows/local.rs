@@ -1,8 +1,4 @@
 //! The replica's side of [local reads](trellis_spec::local): requests for reports, and the ledger that they rest on.
-//!
-//! The *ledger* is a replica's record of the rows that it may serve without a quorum (`docs/design/local-reads.md`).
-//!
-//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::digest::leaves::LeafSet;

@@ -3,9 +3,7 @@
 //! Keys are not ordered by digest leaf, so the rows of a leaf are found by scanning. A request for some leaves examines
 //! many more rows than it returns, to avoid one message per row.
 //!
-//! A *leaf* is one hash range of a partition's digest tree (`docs/design/anti-entropy.md`). A row is *settled* if a
-//! quorum has accepted its value. A partition's *epoch* is the layout in which this node last became its replica. A
-//! *cell* is a replica's state for one row: its promise and its accepted value.
+//! A row is *settled* if a quorum has accepted its value.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! (`docs/design/sharding.md`). A row has *departed* once its range has moved to another shard, which a *mover* node
 //! drives.
 //!
-//! A partition's *epoch* is the layout in which this node last became its replica.
+//! See `docs/concepts/glossary.md` for the terms.
 
 pub(crate) mod lost;
 mod moves;

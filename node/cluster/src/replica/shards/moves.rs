@@ -1,6 +1,4 @@
 //! Serves the requests of a *mover*: a node that plans or drives the move of a key range to another shard.
-//!
-//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use tokio::task::yield_now;
 use trellis_spec::layout::{LayoutVersion, Partition, Pulled};

@@ -1,6 +1,4 @@
 //! Removes the rows that have [departed](Fence::departed) from a shard, because their range has moved to another one.
-//!
-//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;
@@ -11,6 +9,7 @@ use trellis_storage::{Change, SpaceClass};
 
 use super::ShardReplica;
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
+use crate::permit::{Permit, Removal};
 
 /// The number of marks that are removed in one batch.
 const BATCH_ROWS: usize = 128;
@@ -25,10 +24,12 @@ impl ShardReplica<'_> {
     /// Removes departed rows. The caller must have [evidence](trellis_spec::handover) that they are not needed.
     pub(crate) fn remove_departed(
         &self,
+        permit: &Permit,
         epoch: PartitionEpoch,
         fence: &Fence,
         keys: &[RowKey],
     ) -> Result<(), CellsError> {
+        permit.assert_for(Removal::Rows);
         let departed = fence.removable_keys::<NodeRules>();
         for key in keys {
             let has_departed = departed.as_ref().is_some_and(|span| span.contains(&object_key_of(key)));

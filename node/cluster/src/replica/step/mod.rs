@@ -1,8 +1,8 @@
 //! Runs the [replica's step](trellis_spec::replica) on the row store: locks the partition, calls the step, persists its
 //! result and traces it. The step makes every decision.
 //!
-//! A request carries its sender's fence in its *header* (`docs/design/sharding.md`). A partition's *epoch* is the
-//! layout in which this node last became its replica.
+//! A request carries its sender's fence in its *header* (`docs/design/sharding.md`). See `docs/concepts/glossary.md`
+//! for the terms.
 
 mod stored;
 

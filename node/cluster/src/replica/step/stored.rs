@@ -1,7 +1,4 @@
 //! The row store as the [replica's step](trellis_spec::replica) reads it.
-//!
-//! A partition's *epoch* is the layout in which this node last became its replica. A *cell* is a replica's state for
-//! one row: its promise and its accepted value.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;

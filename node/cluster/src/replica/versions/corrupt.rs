@@ -1,10 +1,7 @@
 //! Corrupt rows of a versioned key that no other replica can repair ([`trellis_spec::register::corrupt`]).
 //!
 //! In a versioned bucket, each key has one row per version, and a *current row* that points to the newest one
-//! (`docs/design/versioning.md`). A row's *head* is the row without its inline body. A replica's *ceiling* is a durable
-//! upper bound on the ballots that it has promised or accepted in a partition.
-//!
-//! A partition's *epoch* is the layout in which this node last became its replica.
+//! (`docs/design/versioning.md`).
 
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{DISAGREEMENTS, INLINE_BODIES};

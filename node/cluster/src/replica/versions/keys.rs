@@ -1,7 +1,6 @@
 //! The keys under which a replica stores the [marks](trellis_spec::replica#marks) and the versions of an object key.
 //!
-//! A *mark* records that a key's current row may not point to its newest version. A partition's *epoch* is the layout
-//! in which this node last became its replica.
+//! A *mark* records that a key's current row may not point to its newest version.
 
 use trellis_spec::row::VersionedKey;
 use trellis_spec::stamp::Stamp;

@@ -3,8 +3,6 @@
 //! In a versioned bucket, each key has one row per version, and a *current row* that points to the newest one
 //! (`docs/design/versioning.md`). A key has a disagreement *mark* while its current row may not point to its newest
 //! version.
-//!
-//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use std::collections::BTreeMap;
 

@@ -9,63 +9,52 @@ use trellis_link::PeerId;
 
 use super::{AddressBook, Contact, ForgetError, StoredContacts};
 
+#[doc(hidden)]
 impl AddressBook {
-    #[doc(hidden)]
     pub fn written(&self) -> StoredContacts {
         self.to_stored()
     }
 
-    #[doc(hidden)]
     pub fn mine(&self) -> &Contact {
         self.own_contact()
     }
 
-    #[doc(hidden)]
     pub fn see(&mut self, peer: PeerId, now: Duration) {
         self.record_seen(peer, now);
     }
 
-    #[doc(hidden)]
     pub fn unseen(&self, peer: PeerId, now: Duration) -> Option<Duration> {
         self.time_since_seen(peer, now)
     }
 
-    #[doc(hidden)]
     pub fn forget_unseen(&mut self, is_needed: impl Fn(PeerId) -> bool, now: Duration) {
         self.expire_unseen(is_needed, now);
     }
 
-    #[doc(hidden)]
     pub fn dismiss(&mut self, name: NodeName) -> Result<bool, ForgetError> {
         self.add_tombstone(name)
     }
 
-    #[doc(hidden)]
     pub fn dismissed(&self) -> impl Iterator<Item = NodeName> {
         self.tombstoned()
     }
 
-    #[doc(hidden)]
     pub fn hear(&mut self, contact: Contact) {
         self.merge(contact);
     }
 
-    #[doc(hidden)]
     pub fn take_dismissal(&mut self) -> bool {
         self.take_own_tombstone()
     }
 
-    #[doc(hidden)]
     pub fn take_double(&mut self) -> Option<Contact> {
         self.take_duplicate()
     }
 
-    #[doc(hidden)]
     pub fn seen_from(&mut self, observed: IpAddr, port: u16) {
         self.record_observed_address(observed, port);
     }
 
-    #[doc(hidden)]
     pub fn known(&self) -> BTreeMap<PeerId, (NodeName, Vec<String>)> {
         self.known_peers()
     }

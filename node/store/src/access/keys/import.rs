@@ -5,13 +5,13 @@ use trellis_cluster::{SINCE_EXTENDED_ROWS, Swapped, Target};
 use trellis_env::boxed;
 use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_s3api::error::StoreError;
-use trellis_spec::register::{Content, Fetch};
+use trellis_spec::register::Content;
 use trellis_spec::row::{Address, Guard, Swap};
 
 use super::{AccessKeys, ImportOutcome, KeyError, KeyRights, KeyRow, KeySummary, NewKey, Provenance};
 use crate::access::identity::Attachments;
 use crate::common::support::{CoordinatorExt, require_format};
-use crate::{ClusterStore, read_failed, write_failed};
+use crate::{ClusterStore, write_failed};
 
 impl AccessKeys {
     /// Creates an access key unless its ID was ever used, so that a configuration cannot recreate a deleted key.
@@ -88,22 +88,14 @@ impl AccessKeys {
     /// Whether an access key with this ID exists or was deleted.
     pub(crate) async fn is_key_id_used(&self, id: &AccessKey) -> Result<bool, StoreError> {
         let target = Target::of(Address::access_key(id.as_str()));
-        let found = self
-            .coordinator
-            .read_row(&target, Fetch::Head)
-            .await
-            .map_err(read_failed)?;
+        let found = self.coordinator.read_head(&target).await?;
         Ok(found.accepted.is_some())
     }
 
     /// Whether the key has this secret, even if it has expired. `None` if the key does not exist.
     pub(crate) async fn key_has_secret(&self, key: &NewKey) -> Result<Option<bool>, StoreError> {
         let target = Target::of(Address::access_key(key.id.as_str()));
-        let found = self
-            .coordinator
-            .read_row(&target, Fetch::Head)
-            .await
-            .map_err(read_failed)?;
+        let found = self.coordinator.read_head(&target).await?;
         let secret = |row: KeyRow| self.wrapping.unwrap(&row.key.id, &row.key.wrapped_secret);
         let row = found.live().and_then(KeyRow::read);
         Ok(row.map(|row| secret(row).as_ref() == Some(&key.secret.0)))

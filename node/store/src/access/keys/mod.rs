@@ -19,7 +19,7 @@ use trellis_cluster::{ClusterError, Coordinator, SINCE_EXTENDED_ROWS, Swapped, T
 use trellis_s3api::bucket::{AccessKey, Rate, Secret};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
-use trellis_spec::register::{Accepted, Content, Fetch};
+use trellis_spec::register::{Accepted, Content};
 use trellis_spec::row as rows;
 use trellis_spec::row::{Address, Guard, Row, Swap};
 
@@ -28,7 +28,7 @@ use crate::access::identity::resolver::Resolver;
 use crate::buckets::Buckets;
 use crate::common::credentials::CredentialCache;
 use crate::common::support::{CoordinatorExt, require_format, system_table};
-use crate::{read_failed, write_failed};
+use crate::write_failed;
 pub use delegation::Provenance;
 pub use disabling::{Authority, KeyReport};
 use row::KeyRow;
@@ -347,11 +347,7 @@ impl AccessKeys {
         unknown_outcome: impl FnOnce(StoreError) -> KeyError,
     ) -> Result<KeySummary, KeyError> {
         let target = Target::of(Address::access_key(id));
-        let found = self
-            .coordinator
-            .read_row(&target, Fetch::Head)
-            .await
-            .map_err(read_failed)?;
+        let found = self.coordinator.read_head(&target).await?;
         let no_such_key = || KeyError::NoSuchKey(id.to_owned());
         let op = found.accepted.as_ref().map(|accepted| accepted.op);
         let row = found.into_live().as_ref().and_then(KeyRow::read);
@@ -384,11 +380,7 @@ impl AccessKeys {
     /// Deletes an access key that owns no bucket.
     pub(crate) async fn delete_key(&self, id: &str) -> Result<(), KeyError> {
         let target = Target::of(Address::access_key(id));
-        let found = self
-            .coordinator
-            .read_row(&target, Fetch::Head)
-            .await
-            .map_err(read_failed)?;
+        let found = self.coordinator.read_head(&target).await?;
         let no_such_key = || KeyError::NoSuchKey(id.to_owned());
         let row = KeyRow::read(found.live().ok_or_else(no_such_key)?);
         let op = found.accepted.map(|accepted| accepted.op).ok_or_else(no_such_key)?;

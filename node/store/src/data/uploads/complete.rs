@@ -457,11 +457,7 @@ impl Uploads {
         {
             return Ok((completion.object, Vec::new(), Some(id)));
         }
-        let found = self
-            .coordinator
-            .read_row(&BucketIndex::of(bucket).object(key), Fetch::Head)
-            .await
-            .map_err(read_failed)?;
+        let found = self.coordinator.read_head(&BucketIndex::of(bucket).object(key)).await?;
         match found.accepted {
             Some(accepted) if accepted.op == completion.op => {
                 Ok((completion.object, Vec::new(), is_versioned.then_some(VersionId::Null)))

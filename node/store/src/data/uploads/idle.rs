@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_cluster::common::keyspace::PartitionEpoch;
-use trellis_cluster::{Amount, Coordinator, Swapped, Worker};
+use trellis_cluster::{Coordinator, Job, Permit, Removal, Runner, Swapped, Worker};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_locks::Mutex;
@@ -89,20 +89,18 @@ impl UploadExpiry {
     /// Scans uploads and aborts idle ones until the node stops.
     #[boxed]
     pub(crate) async fn run(self: Arc<Self>) {
-        let (env, progress) = (&self.coordinator.env, self.coordinator.worker_progress());
-        let clock = &env.clock;
-        progress.register(Worker::UploadExpiry);
-        clock
-            .sleep(Duration::from_millis(self.coordinator.limits.collect_pause_ms))
+        self.coordinator.worker_progress().register(Worker::UploadExpiry);
+        let progress = self.coordinator.progress(Job::UploadExpiry);
+        let mut runner = Runner::removing(&self.coordinator, Job::UploadExpiry);
+        runner
+            .after(Duration::from_millis(self.coordinator.limits.collect_pause_ms))
             .await;
         // This node's last commit before a scan that found no upload. The scan is not repeated until the next commit,
         // so that an idle disk can spin down.
         let mut empty_at = None;
         let mut checks = Checks::new();
         loop {
-            self.coordinator.pause_until_reconciled(Worker::UploadExpiry).await;
-            self.coordinator.pause_until_date_known(Worker::UploadExpiry).await;
-            progress.begin(env, Worker::UploadExpiry, 0);
+            progress.begin(0);
             let last_commit = self.coordinator.replica.last_commit();
             let result = match last_commit.is_some() && last_commit == empty_at {
                 true => Ok(UnfinishedUploads::default()),
@@ -115,11 +113,11 @@ impl UploadExpiry {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "scan of incomplete multipart uploads failed; retrying in the next run");
-                    progress.failed(env, Worker::UploadExpiry, &error);
+                    progress.failed(&error);
                 }
             }
-            progress.end(env, Worker::UploadExpiry);
-            clock.sleep(Duration::from_secs(SCAN_INTERVAL_S)).await;
+            progress.end(None);
+            runner.after(Duration::from_secs(SCAN_INTERVAL_S)).await;
         }
     }
 
@@ -127,7 +125,7 @@ impl UploadExpiry {
         let mut found = Checks::new();
         let layouts = self.coordinator.layouts().now();
         let me = layouts.peer.me;
-        let newest = layouts.peer.knowledge.newest();
+        let newest = layouts.newest_layout();
         let local_partitions = newest.into_iter().flat_map(|layout| {
             let partitions = layout.row_partitions();
             partitions.filter(move |partition| layout.holds(me, *partition))
@@ -185,7 +183,7 @@ impl UploadExpiry {
                         Some(_) | None => self.check_upload(bucket_info, &candidate).await?,
                     };
                     found.extend(check.map(|check| ((id, candidate.upload), check)));
-                    self.coordinator.worker_progress().step(Worker::UploadExpiry);
+                    self.coordinator.progress(Job::UploadExpiry).step();
                 }
                 last_lookup = Some((id, bucket_info));
             }
@@ -269,15 +267,18 @@ impl UploadExpiry {
             initiated_ms: upload.row.initiated_ms,
             bytes: parts().map(|part| part.size).sum(),
         };
-        let is_aborted = self.has_expired(&check, now_us)
-            && self.coordinator.allows_deletion()
-            && self.abort_idle(bucket, &candidate.key, &upload).await;
+        let is_aborted = match self.coordinator.permit(Job::UploadExpiry, Removal::Rows) {
+            Some(permit) if self.has_expired(&check, now_us) => {
+                self.abort_idle(&permit, bucket, &candidate.key, &upload).await
+            }
+            Some(_) | None => false,
+        };
         Ok((!is_aborted).then_some(check))
     }
 
     /// Aborts an idle upload, and returns whether it no longer exists. The abort fails if the row has changed since it
     /// was read.
-    async fn abort_idle(&self, bucket: &BucketInfo, key: &ObjectKey, upload: &StoredUpload) -> bool {
+    async fn abort_idle(&self, _: &Permit, bucket: &BucketInfo, key: &ObjectKey, upload: &StoredUpload) -> bool {
         match self.uploads.abort_stored(upload).await {
             Ok(()) => {
                 let (bucket, key) = (bucket.name.as_str(), key.as_str());
@@ -286,13 +287,7 @@ impl UploadExpiry {
                     key,
                     "aborted a multipart upload that was idle for limits.upload_idle_s"
                 );
-                let amount = Amount {
-                    rows: 1,
-                    ..Amount::default()
-                };
-                self.coordinator
-                    .worker_progress()
-                    .record_processed(Worker::UploadExpiry, amount);
+                self.coordinator.progress(Job::UploadExpiry).add_rows(1);
                 true
             }
             Err(StoreError::NoSuchUpload) => true,

@@ -1,7 +1,7 @@
 //! Pins versions, and deletes versions that may be [pinned](trellis_spec::version::pin).
 //!
-//! A *pin* is a flag on a version. A lifecycle rule pins the current version before it expires older ones. A client
-//! that deletes a pinned version first pins the next older one, which makes the expiry of that version fail.
+//! A lifecycle rule pins the current version before it expires older ones. A client that deletes a pinned version first
+//! pins the next older one, which makes the expiry of that version fail.
 
 use std::time::Duration;
 

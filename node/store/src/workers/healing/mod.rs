@@ -157,7 +157,7 @@ impl Healer {
             elapsed_max_ms: 0,
         };
         let snapshot = self.coordinator.layouts().now();
-        let newest = snapshot.peer.knowledge.newest();
+        let newest = snapshot.newest_layout();
         newest.is_some_and(|newest| sample.has_majority(newest))
     }
 

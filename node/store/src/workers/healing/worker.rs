@@ -93,8 +93,7 @@ impl Healer {
             connected_members(&self.coordinator.replica),
         );
         let is_changing = |member: &&Member| RoleChange::of(member, connected.contains(&member.id)).is_some();
-        let newest = snapshot.peer.knowledge.newest().into_iter();
-        let changing = newest.flat_map(|newest| &newest.members).filter(is_changing);
+        let changing = snapshot.members().filter(is_changing);
         Situation {
             changing: changing.map(|member| member.id).collect(),
             layout: snapshot.newest(),
@@ -113,15 +112,12 @@ impl Healer {
 
     fn is_storage_node(&self) -> bool {
         let snapshot = self.coordinator.layouts().now();
-        let newest = snapshot.peer.knowledge.newest();
-        let member = newest.and_then(|newest| newest.member(snapshot.peer.me));
-        member.is_some_and(|member| member.role.stores())
+        snapshot.storage_nodes().contains(&snapshot.peer.me)
     }
 
     fn revoked_members(&self) -> BTreeSet<NodeId> {
         let (snapshot, keychain) = (self.coordinator.layouts().now(), self.keychain.state());
-        let newest = snapshot.peer.knowledge.newest().into_iter();
-        let members = newest.flat_map(|newest| &newest.members);
+        let members = snapshot.members();
         let revoked = members.filter(|member| keychain.history().revoked().contains(&member.key));
         revoked.map(|member| member.id).collect()
     }
@@ -140,7 +136,7 @@ impl Healer {
         if (decision.proposal).is_some_and(|proposal| proposal.layout.version <= snapshot.newest()) {
             return;
         }
-        let newest = snapshot.peer.knowledge.newest().into_iter();
+        let newest = snapshot.newest_layout().into_iter();
         let partitions = newest.flat_map(Layout::partitions).collect();
         census(&self.coordinator, partitions).await;
         // The date of the election determines whether a node is flapping, so a wrong clock must not supply it.

@@ -63,7 +63,7 @@ pub(super) async fn scan(
     cursor: Cursor,
 ) -> Result<Step, StoreError> {
     let (replica, layouts) = (&coordinator.replica, coordinator.layouts().now());
-    let (index, newest) = (BucketIndex::from_id(shard), layouts.peer.knowledge.newest());
+    let (index, newest) = (BucketIndex::from_id(shard), layouts.newest_layout());
     let Some(epoch) = newest.and_then(|layout| replica.epoch(index.placement().partition(layout))) else {
         return Ok((Vec::new(), None));
     };

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use trellis_cluster::{Amount, Coordinator, Worker};
+use trellis_cluster::{Coordinator, Job, Permit, Runner, Worker};
 use trellis_env::boxed;
 use trellis_s3api::bucket::{BucketId, BucketInfo};
 use trellis_s3api::error::StoreError;
@@ -85,16 +85,14 @@ impl LifecycleWorker {
     /// Applies the rules of all buckets until the node stops.
     #[boxed]
     pub(crate) async fn run(self: Arc<Self>) {
-        let (env, progress) = (&self.coordinator.env, self.coordinator.worker_progress());
-        let clock = &env.clock;
-        progress.register(Worker::Lifecycle);
+        self.coordinator.worker_progress().register(Worker::Lifecycle);
+        let progress = self.coordinator.progress(Job::Lifecycle);
+        let mut runner = Runner::removing(&self.coordinator, Job::Lifecycle);
         let interval = Duration::from_millis((self.day_ms / ROUNDS_PER_DAY).max(1));
         let mut schedule = Schedule::default();
         loop {
-            clock.sleep(interval).await;
-            self.coordinator.pause_until_date_known(Worker::Lifecycle).await;
-            self.coordinator.pause_until_reconciled(Worker::Lifecycle).await;
-            progress.begin(env, Worker::Lifecycle, 0);
+            runner.after(interval).await;
+            progress.begin(0);
             // If a backlog takes longer than the interval, the other buckets are scanned again meanwhile.
             loop {
                 let listing = self.enqueue_buckets(&mut schedule).await;
@@ -103,14 +101,14 @@ impl LifecycleWorker {
                     Ok(()) => _ = self.counters.rounds.fetch_add(1, Ordering::Relaxed),
                     Err(error) => {
                         tracing::warn!(%error, "failed to list buckets for lifecycle rules; retrying in the next run");
-                        progress.failed(env, Worker::Lifecycle, &format!("cannot list the buckets: {error}"));
+                        progress.failed(&format!("cannot list the buckets: {error}"));
                     }
                 }
                 if schedule.queue.is_empty() {
                     break;
                 }
             }
-            progress.end(env, Worker::Lifecycle);
+            progress.end(None);
         }
     }
 
@@ -128,7 +126,7 @@ impl LifecycleWorker {
 
     /// Advances the scans in round-robin order, until all have finished or the monotonic time is `until`.
     async fn run_slices(&self, schedule: &mut Schedule, until: Duration) {
-        let (env, progress) = (&self.coordinator.env, self.coordinator.worker_progress());
+        let progress = self.coordinator.progress(Job::Lifecycle);
         let mut slices = FuturesUnordered::new();
         loop {
             while slices.len() < CONCURRENT_BUCKETS
@@ -155,10 +153,10 @@ impl LifecycleWorker {
                 Err(StoreError::NoSuchBucket) => {}
                 Err(error) => {
                     tracing::warn!(bucket, %error, "failed to apply all lifecycle rules; retrying in the next run");
-                    progress.failed(env, Worker::Lifecycle, &format!("bucket {bucket}: {error}"));
+                    progress.failed(&format!("bucket {bucket}: {error}"));
                 }
             }
-            progress.step(Worker::Lifecycle);
+            progress.step();
         }
     }
 
@@ -191,6 +189,7 @@ impl LifecycleWorker {
 
     async fn abort_if_due(
         &self,
+        _: &Permit,
         bucket: &BucketInfo,
         rules: &Rules,
         key: &ObjectKey,
@@ -206,13 +205,19 @@ impl LifecycleWorker {
     }
 
     /// Applies the rules to an object in a bucket that had no versioning when the scan started.
-    async fn apply_to_object(&self, bucket: &BucketInfo, rules: &Rules, key: &ObjectKey) -> Result<u64, StoreError> {
+    async fn apply_to_object(
+        &self,
+        permit: &Permit,
+        bucket: &BucketInfo,
+        rules: &Rules,
+        key: &ObjectKey,
+    ) -> Result<u64, StoreError> {
         let target = BucketIndex::of(bucket).object(key);
         let mut fetch = Fetch::Head;
         let (content, cause, current) = loop {
             let found = self.coordinator.read_row(&target, fetch).await.map_err(read_failed)?;
             if !self.buckets.check_unversioned_read(bucket, found.gate).await? {
-                return self.apply_to_versions(bucket, key).await;
+                return self.apply_to_versions(permit, bucket, key).await;
             }
             let Some(mut accepted) = found.accepted else {
                 return Ok(0);
@@ -266,13 +271,7 @@ impl LifecycleWorker {
         if !is_transition {
             self.counters.expirations.fetch_add(rows, Ordering::Relaxed);
         }
-        let amount = Amount {
-            rows,
-            ..Amount::default()
-        };
-        self.coordinator
-            .worker_progress()
-            .record_processed(Worker::Lifecycle, amount);
+        self.coordinator.progress(Job::Lifecycle).add_rows(rows);
         Ok(rows)
     }
 }

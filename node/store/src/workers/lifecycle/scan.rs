@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use trellis_cluster::{Job, Removal};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
@@ -106,7 +107,7 @@ impl LifecycleWorker {
     pub(super) async fn advance(&self, scan: &mut BucketScan) -> Result<bool, StoreError> {
         let shards = self.local_shards(&scan.bucket);
         // The rules are read for every slice, because they may have been changed or removed.
-        let rules = match self.coordinator.allows_deletion() && !shards.is_empty() {
+        let rules = match self.coordinator.permit(Job::Lifecycle, Removal::Rows).is_some() && !shards.is_empty() {
             true => self.rules_of(&scan.bucket).await?,
             false => None,
         };
@@ -244,11 +245,11 @@ impl LifecycleWorker {
     ) -> Result<(Candidate, u64, Duration), StoreError> {
         self.throttle().await;
         let started = self.now();
-        let changes = match &candidate {
-            _ if !self.coordinator.allows_deletion() => 0,
-            Candidate::Object(key) => self.apply_to_object(bucket, rules, key).await?,
-            Candidate::Versions(key) => self.apply_to_versions(bucket, key).await?,
-            Candidate::Upload(key, upload) => self.abort_if_due(bucket, rules, key, *upload).await?,
+        let changes = match (&self.coordinator.permit(Job::Lifecycle, Removal::Rows), &candidate) {
+            (None, _) => 0,
+            (Some(permit), Candidate::Object(key)) => self.apply_to_object(permit, bucket, rules, key).await?,
+            (Some(permit), Candidate::Versions(key)) => self.apply_to_versions(permit, bucket, key).await?,
+            (Some(permit), Candidate::Upload(key, id)) => self.abort_if_due(permit, bucket, rules, key, *id).await?,
         };
         Ok((candidate, changes, self.now().saturating_sub(started)))
     }
@@ -256,7 +257,7 @@ impl LifecycleWorker {
     fn local_shards(&self, bucket: &BucketInfo) -> Vec<LocalShard> {
         let layouts = self.coordinator.layouts().now();
         let local = |id: ShardId| {
-            let layout = layouts.peer.knowledge.newest()?;
+            let layout = layouts.newest_layout()?;
             let replicas = layout.replicas(BucketIndex::from_id(id).placement().partition(layout));
             Some(LocalShard {
                 id,

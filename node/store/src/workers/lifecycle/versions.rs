@@ -1,6 +1,6 @@
 //! Applies lifecycle rules to one key of a versioned bucket, by executing the steps of a [`KeyScan`].
 
-use trellis_cluster::{KeyCommand, KeyOutcome};
+use trellis_cluster::{KeyCommand, KeyOutcome, Permit};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
@@ -26,7 +26,12 @@ pub(super) const KEY_CHANGES_MAX: u64 = 256;
 impl LifecycleWorker {
     /// Lists the versions of a key on a quorum and applies the actions that are due. Returns the number of changes.
     #[boxed]
-    pub(super) async fn apply_to_versions(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<u64, StoreError> {
+    pub(super) async fn apply_to_versions(
+        &self,
+        permit: &Permit,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+    ) -> Result<u64, StoreError> {
         let (mut scan, mut changes) = (KeyScan::new(u32::try_from(STEP_ROWS).unwrap_or(u32::MAX)), 0);
         let (versions, mut is_first_change) = (&self.objects.versions, true);
         loop {
@@ -54,7 +59,7 @@ impl LifecycleWorker {
                     if !std::mem::take(&mut is_first_change) {
                         self.throttle().await;
                     }
-                    changes += self.apply_to_version(bucket, key, change).await?;
+                    changes += self.apply_to_version(permit, bucket, key, change).await?;
                     scan.on_applied();
                 }
                 Step::Done => return Ok(changes),
@@ -64,6 +69,7 @@ impl LifecycleWorker {
 
     async fn apply_to_version(
         &self,
+        _: &Permit,
         bucket: &BucketInfo,
         key: &ObjectKey,
         change: Change<Action>,

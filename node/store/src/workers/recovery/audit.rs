@@ -4,9 +4,7 @@
 //! The audit starts from the rows of objects instead, and also finds lost parts and lost pages of manifests. It restores
 //! the references of missing blocks, because repairs and imports from old disks accept only referenced blocks.
 //!
-//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
-//! quorum; it can lose or roll back rows. The *manifest* of a large object lists its blocks or parts, and is stored in
-//! separate rows, its *pages*.
+//! The *manifest* of a large object lists its blocks or parts, and is stored in separate rows, its *pages*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

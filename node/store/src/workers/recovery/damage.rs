@@ -1,8 +1,6 @@
 //! Records which key ranges a forced layout has affected, before their shards can move.
 //!
-//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
-//! quorum; it can lose or roll back rows. A [shard](trellis_spec::shard) is a range of a bucket's keys whose rows are
-//! stored in one partition.
+//! A [shard](trellis_spec::shard) is a range of a bucket's keys whose rows are stored in one partition.
 
 use trellis_cluster::{BucketDamage, Coordinator, DamagedKeys, has_items, shard_map_in};
 use trellis_env::boxed;

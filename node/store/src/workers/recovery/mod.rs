@@ -1,8 +1,7 @@
 //! The worker that [reconciles](trellis_spec::recovery) all buckets after a forced layout, and then searches for lost
 //! data.
 //!
-//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
-//! quorum; it can lose or roll back rows.
+//! See `docs/concepts/glossary.md` for the terms.
 
 mod audit;
 mod damage;
@@ -12,10 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use trellis_cluster::inventory::retries::{Backoff, Cause};
 use trellis_cluster::shards::Survey;
 use trellis_cluster::{
-    Coordinator, RecoveryRun, RecoveryStage, SINCE_ITEMS, may_store_format, poll_audits, recheck_missing_keys,
+    Coordinator, RecoveryRun, RecoveryStage, Runner, SINCE_ITEMS, may_store_format, poll_audits, recheck_missing_keys,
 };
 use trellis_env::boxed;
 use trellis_s3api::error::StoreError;
@@ -65,16 +63,15 @@ impl Reconciler {
         while coordinator.recovery.now().forced == LayoutVersion::default() {
             changes.changed().await;
         }
-        let (clock, mut backoff) = (&coordinator.env.clock, None::<Backoff>);
+        let mut runner = Runner::new(coordinator);
         loop {
-            let interval = Duration::from_millis(coordinator.limits.collect_pause_ms.max(1));
-            clock.sleep(interval).await;
+            runner
+                .after(Duration::from_millis(coordinator.limits.collect_pause_ms.max(1)))
+                .await;
             poll_audits(coordinator).await;
-            let attempt = coordinator.attempt();
-            if backoff.as_ref().is_none_or(|backoff| backoff.allows(&attempt)) {
+            if runner.try_attempt() {
                 // Objects can stay missing indefinitely. If some have returned, a restore is probably in progress.
-                let is_stalled = recheck_missing_keys(coordinator).await;
-                backoff = is_stalled.then(|| attempt.failed(backoff.as_ref(), Cause::Unknown, clock.monotonic()));
+                runner.record(recheck_missing_keys(coordinator).await);
             }
         }
     }
@@ -129,7 +126,8 @@ impl Reconciler {
 
     /// Repeats an attempt until it succeeds. The status shows the last error.
     async fn retry<T, F: Future<Output = Result<T, String>>>(&self, attempt: impl Fn() -> F) -> T {
-        let mut delay = Duration::from_millis(self.coordinator.limits.sync_pause_ms.max(1));
+        let mut runner = Runner::new(&self.coordinator);
+        let delay = Duration::from_millis(self.coordinator.limits.sync_pause_ms.max(1));
         loop {
             match attempt().await {
                 Ok(result) => return result,
@@ -138,8 +136,7 @@ impl Reconciler {
                     self.coordinator.replica.repairs().recovery.failed(&error);
                 }
             }
-            self.coordinator.env.clock.sleep(delay).await;
-            delay = (delay * 2).min(RETRY_DELAY_MAX);
+            runner.retry(delay, RETRY_DELAY_MAX).await;
         }
     }
 

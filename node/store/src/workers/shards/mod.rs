@@ -1,9 +1,8 @@
 //! Spreads the index of a bucket over the nodes, as [range shards](trellis_spec::shard).
 //!
-//! A *shard* is a range of a bucket's keys whose rows are stored in one partition, and a *move* transfers a range from
-//! one shard to another, in [stages](trellis_spec::shard::Stage). [`plan`] chooses the next move, `worker` runs it
-//! periodically, and `mover` drives a move through its stages. This file starts moves, including those that operators
-//! request, and `report` describes shards to operators.
+//! [`plan`] chooses the next move, `worker` runs it periodically, and `mover` drives a move through its stages. This
+//! file starts moves, including those that operators request, and `report` describes shards to operators. See
+//! `docs/concepts/glossary.md` for the terms.
 
 mod mover;
 pub mod plan;
@@ -194,7 +193,7 @@ impl Sharding {
     }
 
     fn layout(&self) -> Result<Layout, ShardError> {
-        let newest = self.coordinator.layouts().now().peer.knowledge.newest().cloned();
+        let newest = self.coordinator.layouts().now().newest_layout().cloned();
         Ok(newest.ok_or(ClusterError::Unreached)?)
     }
 }

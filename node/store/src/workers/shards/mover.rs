@@ -1,13 +1,11 @@
 //! Drives a move through its stages. The bucket's shard map records all progress that matters, so any node can take
 //! over at any time.
-//!
-//! A *move* transfers a range of keys from a source [shard](trellis_spec::shard) to a destination.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use trellis_cluster::shards::{Pass, ShardClient};
-use trellis_cluster::{Amount, ClusterError, Gatekeeper, Worker};
+use trellis_cluster::{Amount, ClusterError, Gatekeeper, Job};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::object::hex;
@@ -35,12 +33,12 @@ impl Sharding {
     /// Finishes the move of a map, if it has one, and returns the resulting map.
     #[boxed]
     pub(super) async fn drive(&self, mut map: ShardMap) -> Result<(ShardMap, Outcome), ShardError> {
-        let (env, workers) = (&self.coordinator.env, self.coordinator.worker_progress());
+        let progress = self.coordinator.progress(Job::Sharding);
         let mut outcome = Outcome::Moved;
         let Some(moving) = map.current_move() else {
             return Ok((map, outcome));
         };
-        workers.begin(env, Worker::Sharding, moving.bytes.div_ceil(1 << 20));
+        progress.begin(moving.bytes.div_ceil(1 << 20));
         while let Some(moving) = map.current_move().cloned() {
             let (bucket, from) = (hex(&map.bucket().0), String::from_utf8_lossy(&moving.keys.from));
             tracing::info!(bucket, ?from, stage = ?moving.stage, bytes = moving.bytes, "moving a range between shards");
@@ -48,11 +46,11 @@ impl Sharding {
                 outcome = Outcome::Abandoned;
             }
             map = self.advance(&map, &moving).await.inspect_err(|error| {
-                workers.failed(env, Worker::Sharding, error);
-                workers.end(env, Worker::Sharding);
+                progress.failed(error);
+                progress.end(None);
             })?;
         }
-        workers.end(env, Worker::Sharding);
+        progress.end(None);
         Ok((map, outcome))
     }
 
@@ -113,12 +111,12 @@ impl Sharding {
 
     /// Copies the rows of the range while only the source serves it, and reports the progress in MiB.
     async fn precopy(&self, client: ShardClient<'_>, moving: &Move) -> Result<(), ClusterError> {
-        let (workers, copied_bytes) = (self.coordinator.worker_progress(), AtomicU64::new(0));
+        let (job, copied_bytes) = (self.coordinator.progress(Job::Sharding), AtomicU64::new(0));
         let progress = |amount: Amount| {
-            workers.record_processed(Worker::Sharding, amount);
+            job.add(amount);
             let before = copied_bytes.fetch_add(amount.bytes, Ordering::Relaxed);
             let [from, to] = [before, before + amount.bytes].map(|bytes| bytes.min(moving.bytes).div_ceil(1 << 20));
-            (from..to).for_each(|_| workers.step(Worker::Sharding));
+            (from..to).for_each(|_| job.step());
         };
         client.transfer(moving, Pass::Precopy, &progress).await.map(drop)
     }

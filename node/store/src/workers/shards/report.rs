@@ -1,8 +1,7 @@
 //! Describes the shards and moves of buckets for operators. A figure that the replicas do not report in time is
 //! omitted.
 //!
-//! A [shard](trellis_spec::shard) is a range of a bucket's keys whose rows are stored in one partition. A *move*
-//! transfers a range from one shard to another.
+//! A [shard](trellis_spec::shard) is a range of a bucket's keys whose rows are stored in one partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join;
-use trellis_cluster::shards::{LocalBucket, ShardClient, local_buckets, remove_departed_rows, requested_moves};
-use trellis_cluster::{SINCE_SHARDS, Worker, is_format_harmless};
+use trellis_cluster::shards::{LocalBucket, ShardClient, local_buckets, requested_moves};
+use trellis_cluster::{Job, Runner, SINCE_SHARDS, is_format_harmless, remove_departed_rows};
 use trellis_env::boxed;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
@@ -61,12 +61,13 @@ impl Sharding {
     }
 
     async fn run_rounds(&self) {
-        let (mut requests, mut histories) = (requested_moves(&self.coordinator), BTreeMap::<BucketId, History>::new());
+        let mut runner =
+            Runner::removing(&self.coordinator, Job::Sharding).woken_by(requested_moves(&self.coordinator));
+        let mut histories = BTreeMap::<BucketId, History>::new();
         loop {
-            let _ = self.coordinator.env.timeout(self.interval(), requests.changed()).await;
-            self.coordinator.pause_until_reconciled(Worker::Sharding).await;
+            runner.after(self.interval()).await;
             let layouts = self.coordinator.layouts().now();
-            let can_spread = !layouts.peer.knowledge.newest().is_none_or(plan::is_fully_replicated);
+            let can_spread = !layouts.newest_layout().is_none_or(plan::is_fully_replicated);
             let min_bytes = can_spread.then_some(self.coordinator.limits.shard_min_imbalance_bytes);
             let mut previous = std::mem::take(&mut histories);
             for bucket in local_buckets(&self.coordinator, min_bytes) {

@@ -67,7 +67,7 @@ impl Cluster {
         let store = store.with_lifecycle_day(DAY.as_secs() * 1000);
         let spawner = node.process.env().spawner;
         spawner.spawn("collector", Box::pin(Collector::new(node.coordinator.clone()).run()));
-        spawner.spawn("uploads", Box::pin(store.clone().run_upload_expiry()));
+        spawner.spawn("upload-expiry", Box::pin(store.clone().run_upload_expiry()));
         spawner.spawn("lifecycle", Box::pin(store.run_lifecycle_worker()));
     }
 

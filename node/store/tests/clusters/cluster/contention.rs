@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::gc::blocks::is_dead;
+use trellis_cluster::jobs::collector::is_dead;
 use trellis_cluster::replica::Payload;
 use trellis_cluster::{ClusterError, Swapped, Target};
 use trellis_link::Lane;

@@ -81,7 +81,14 @@ const INLINE_MAX_BYTES: usize = 64 << 10;
 const RARE_REPAIRS_MS: u64 = 86_400_000;
 
 /// The workers that remove or move objects, uploads, blocks, events and replicas. A test that needs one starts it.
-const STARTED_BY_TESTS: [&str; 6] = ["collector", "events", "uploads", "lifecycle", "sharding", "healing"];
+const STARTED_BY_TESTS: [&str; 6] = [
+    "collector",
+    "events",
+    "upload-expiry",
+    "lifecycle",
+    "sharding",
+    "healing",
+];
 
 /// The network and configuration that all nodes share.
 struct World {

@@ -45,12 +45,12 @@ const TABLE: &[(&str, [Growth; 3])] = &[
     ("bandwidth", [FLAT; 3]),
     ("caches", [FLAT; 3]),
     // Only a lookup or a listing of each file detects lost blocks. If that takes a minute, it runs at most daily.
-    ("repairer", [BLOCKS, FLAT, FLAT]),
-    ("scrubber", [FLAT; 3]),
+    ("comparison", [BLOCKS, FLAT, FLAT]),
+    ("scrub", [FLAT; 3]),
     ("collector", [FLAT; 3]),
     ("forgetter", [FLAT; 3]),
     // It counts the open uploads. The interval at which it lists the parts of an idle one grows to a day.
-    ("uploads", [ROWS, FLAT, FLAT]),
+    ("upload-expiry", [ROWS, FLAT, FLAT]),
     // Each open upload may be due. Each round lists the buckets once, to find those with rules.
     ("lifecycle", [ROWS, ROWS, SENT]),
     (meter::OTHER, [FLAT; 3]),
@@ -60,11 +60,14 @@ const TABLE: &[(&str, [Growth; 3])] = &[
     ("sharding", [FLAT; 3]),
     ("healing", [FLAT; 3]),
     ("reconciliation", [FLAT; 3]),
-    ("converter", [FLAT; 3]),
+    ("conversion", [FLAT; 3]),
     // It reads one key per table of each partition in use. The buckets of the small cluster use only some partitions.
-    ("movers", [FLAT, Growth { rows: 2, ..FLAT }, Growth { rows: 2, ..FLAT }]),
+    (
+        "migration",
+        [FLAT, Growth { rows: 2, ..FLAT }, Growth { rows: 2, ..FLAT }],
+    ),
     // Rows are stored by key but compared by hash, so a partition that differs is read once, sequentially and without
-    // bodies. The digests grow by a byte per row. The blocks are those of the repairer.
+    // bodies. The digests grow by a byte per row. The blocks are those of the comparison.
     (
         "catching up",
         [Growth { traffic: 2, ..READS }, Growth { traffic: 2, ..ROWS }, FLAT],

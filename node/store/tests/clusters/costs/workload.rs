@@ -321,13 +321,13 @@ impl Cluster {
             self.simulation.sleep(MINUTE).await;
             assert!(assess_redundancy(&self.stores[0].coordinator).await.lacks.is_empty());
         }
-        self.record("catching up", "repairer").await;
+        self.record("catching up", "comparison").await;
         for store in &self.stores {
             store.coordinator.replica.repairs().scrub_now();
         }
         self.simulation.sleep(2 * MINUTE).await;
         let costs = self.meter.take();
-        for (name, account) in [("scrub", "scrubber"), ("sweep", "collector")] {
+        for (name, account) in [("scrub", "scrub"), ("sweep", "collector")] {
             self.costs.insert(name.to_owned(), costs[account]);
         }
     }

@@ -212,7 +212,7 @@ fn boot(
     let collector = Collector::new(store.coordinator.clone());
     env.spawner.spawn("collector", Box::pin(collector.run()));
     env.spawner
-        .spawn("uploads", Box::pin(store.clone().run_upload_expiry()));
+        .spawn("upload-expiry", Box::pin(store.clone().run_upload_expiry()));
     env.spawner
         .spawn("lifecycle", Box::pin(store.clone().run_lifecycle_worker()));
     store

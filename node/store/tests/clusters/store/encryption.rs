@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
-use trellis_cluster::{ReplicaService, Scrubber, Target};
+use trellis_cluster::{ReplicaService, Scrub, Target};
 use trellis_env::Boxed;
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::INLINE_BODIES;
@@ -339,8 +339,8 @@ fn a_chunk_that_fails_authentication_is_read_from_another_replica() {
 
         // The reads have listed the altered inline bodies for repair.
         let coordinator = cluster.stores[1].coordinator.clone();
-        let scrubber = Scrubber::new(coordinator.clone());
-        coordinator.env.spawner.spawn("scrubber", Box::pin(scrubber.run()));
+        let scrub = Scrub::new(coordinator.clone());
+        coordinator.env.spawner.spawn("scrub", Box::pin(scrub.run()));
         cluster.sleep(Duration::from_secs(5)).await;
         let repaired = rows.scan(&[INLINE_BODIES], &[INLINE_BODIES + 1], usize::MAX).unwrap();
         assert_eq!(repaired.value, bodies.value);

@@ -141,7 +141,7 @@ fn lifecycle_and_upload_expiry_are_listed_from_the_start_and_report_their_runs()
         store.change_settings(&origin, &bucket, change).await.unwrap();
         let spawner = &store.coordinator.env.spawner;
         spawner.spawn("lifecycle", Box::pin(store.clone().run_lifecycle_worker()));
-        spawner.spawn("uploads", Box::pin(store.clone().run_upload_expiry()));
+        spawner.spawn("upload-expiry", Box::pin(store.clone().run_upload_expiry()));
         simulation.sleep(Duration::from_millis(1)).await;
         for worker in [Worker::Lifecycle, Worker::UploadExpiry] {
             assert_eq!(report(store, worker), WorkerReport::idle(worker));

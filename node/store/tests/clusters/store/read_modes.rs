@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
-use trellis_cluster::{Migrator, Repairer};
+use trellis_cluster::{Comparison, Migration};
 use trellis_env::simulation::Simulation;
 use trellis_link::PeerId;
 use trellis_link::simulated::Faults;
@@ -47,9 +47,9 @@ impl Cluster {
         });
         cluster.put("old", b"from before").await.unwrap();
         for (node, store) in cluster.nodes.iter().zip(&cluster.stores) {
-            let migrator = Migrator::new(store.coordinator.clone(), Arc::new(store.clone()));
-            let repairer = Repairer::new(store.coordinator.clone(), &migrator);
-            node.env().spawner.spawn("repairer", Box::pin(repairer.run()));
+            let migration = Migration::new(store.coordinator.clone(), Arc::new(store.clone()));
+            let comparison = Comparison::new(store.coordinator.clone(), &migration);
+            node.env().spawner.spawn("comparison", Box::pin(comparison.run()));
         }
         let change = consistency.change(&Settings::default());
         let request = cluster.stores[0].change_settings(&cluster.origin, &cluster.bucket, change);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use trellis_cluster::Migrator;
+use trellis_cluster::Migration;
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::BLOCK_REFERENCES;
 use trellis_s3api::settings::versioning::Versioning;
@@ -35,8 +35,8 @@ impl Cluster {
     /// Starts the workers that follow a forced layout.
     fn start_recovery(&self, node: usize) {
         let (spawner, store) = (self.nodes[node].env().spawner, &self.stores[node]);
-        let migrator = Migrator::new(store.coordinator.clone(), Arc::new(store.clone()));
-        spawner.spawn("movers", Box::pin(migrator.run()));
+        let migration = Migration::new(store.coordinator.clone(), Arc::new(store.clone()));
+        spawner.spawn("migration", Box::pin(migration.run()));
         spawner.spawn("gossip", Box::pin(store.coordinator.clone().gossip()));
         spawner.spawn("reconciliation", Box::pin(store.clone().reconcile_buckets()));
     }

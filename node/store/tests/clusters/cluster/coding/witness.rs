@@ -103,7 +103,7 @@ fn former_owner_that_returns_as_the_witness_deletes_its_uncollected_copies_and_f
             cluster.nodes[2].durable.blocks.set_away(false);
             assert_eq!(cluster.nodes[2].durable.blocks.names().len(), 3);
             assert!(cluster.physical_rows(2, BLOCK_REFERENCES).is_empty());
-            // The references arrive only after the converter has scanned the empty partitions.
+            // The references arrive only after the conversion has scanned the empty partitions.
             for source in [0, 1, 3] {
                 cluster.nodes[source].durable.blocks.set_seek_time(SECOND / 4);
             }

@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_admin::plan::draft_forced;
-use trellis_cluster::shards::remove_departed_rows;
-use trellis_cluster::{Migrator, RecoveryStage, Target};
+use trellis_cluster::remove_departed_rows;
+use trellis_cluster::{Migration, RecoveryStage, Target};
 use trellis_env::simulation::Simulation;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::error::StoreError;
@@ -147,8 +147,8 @@ impl Disaster {
         self.cluster.restart(node);
         let (env, store) = (self.cluster.nodes[node].env(), &self.cluster.stores[node]);
         let coordinator = store.coordinator.clone();
-        let migrator = Migrator::new(coordinator.clone(), Arc::new(store.clone()));
-        env.spawner.spawn("movers", Box::pin(migrator.run()));
+        let migration = Migration::new(coordinator.clone(), Arc::new(store.clone()));
+        env.spawner.spawn("migration", Box::pin(migration.run()));
         env.spawner.spawn("gossip", Box::pin(coordinator.clone().gossip()));
         let removal = async move { remove_departed_rows(&coordinator).await };
         env.spawner.spawn("removal", Box::pin(removal));

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use trellis_cluster::Limits;
-use trellis_cluster::shards::remove_departed_rows;
+use trellis_cluster::remove_departed_rows;
 use trellis_env::simulation::Simulation;
 use trellis_s3api::body::Body;
 use trellis_s3api::error::StoreError;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trellis_cluster::Scrubber;
+use trellis_cluster::Scrub;
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::INLINE_BODIES;
 use trellis_s3api::error::StoreError;
@@ -47,9 +47,9 @@ fn a_rebuild_merges_an_object_whose_body_is_lost() {
             disaster.fail_and_force().await;
             // The scrubbers declare the losses, without which the transition does not finish.
             for node in disaster.survivors() {
-                let scrubber = Scrubber::new(disaster.cluster.stores[node].coordinator.clone());
+                let scrub = Scrub::new(disaster.cluster.stores[node].coordinator.clone());
                 let env = disaster.cluster.nodes[node].env();
-                env.spawner.spawn("scrubber", Box::pin(scrubber.run()));
+                env.spawner.spawn("scrub", Box::pin(scrub.run()));
             }
             disaster.reconcile().await;
 

@@ -1,0 +1,237 @@
+//! Removes the data of partitions that this node has left, including data from before it re-entered a partition.
+//!
+//! The announcements of the owners only start a [handover](trellis_spec::handover). Each row and each block is removed
+//! on their evidence, and the rest is checked again later.
+
+mod block_evidence;
+mod blocks;
+mod departed;
+mod older_owners;
+mod pass;
+mod report;
+mod row_evidence;
+mod rows;
+mod schedule;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use trellis_env::{CollectTree, boxed};
+use trellis_spec::layout::{LayoutVersion, Partition, retains_permanently};
+use trellis_spec::peer::Peer;
+use trellis_spec::quorum::NodeId;
+use trellis_spec::trace::{ClearedStep, Record};
+
+use super::interrupted::Interrupted;
+use super::runner::Runner;
+use crate::common::job::Job;
+use crate::common::keyspace::{CellsError, PartitionEpoch};
+use crate::coordinator::Coordinator;
+use crate::layouts::LayoutSnapshot;
+use crate::permit::{Permit, Removal, is_left, may_run};
+pub use departed::remove_departed_rows;
+use pass::Pass;
+use report::HandoverState;
+pub use report::{HandoverReport, handover_of};
+use schedule::Rechecks;
+
+/// The job that removes the data of partitions that this node has left.
+pub(super) struct Handover {
+    coordinator: Arc<Coordinator>,
+    state: Arc<HandoverState>,
+    rechecks: Rechecks,
+}
+
+impl Handover {
+    pub(super) fn new(coordinator: Arc<Coordinator>) -> Self {
+        let state = coordinator.replica.private.get();
+        let rechecks = Rechecks::default();
+        Handover {
+            coordinator,
+            state,
+            rechecks,
+        }
+    }
+
+    /// Leaves partitions whenever the knowledge of layouts changes or a recheck is due. Never returns.
+    pub(super) async fn run(&self) {
+        let coordinator = &*self.coordinator;
+        let mut runner = Runner::new(coordinator).woken_by(coordinator.layouts().changes());
+        let retry_delay = Duration::from_millis(coordinator.limits.sync_pause_ms);
+        // Runs continue while idle, to remove data that arrived after its partition was deleted.
+        let idle_delay = Duration::from_millis(coordinator.limits.repair_pause_ms);
+        loop {
+            let delay = if self.try_to_leave().await {
+                idle_delay
+            } else {
+                retry_delay
+            };
+            let remaining = |waited: Duration| match self.rechecks.is_empty() {
+                true => delay.saturating_sub(waited),
+                false if waited >= delay || waited >= retry_delay && self.rechecks.is_any_due(coordinator) => {
+                    Duration::ZERO
+                }
+                false => retry_delay,
+            };
+            runner.when(remaining).await;
+        }
+    }
+
+    /// Like [`Self::leave`], and returns whether it succeeded.
+    pub(super) async fn try_to_leave(&self) -> bool {
+        let replica = &self.coordinator.replica;
+        let result = match replica.peer_trust() {
+            // A restored directory may have the last copy of a partition that the node has left since the backup.
+            Some(trust) if !trust.is_accepted().await => Err(Interrupted::Unreached),
+            Some(_) | None => self.leave().await,
+        };
+        self.state.set_offline(match result {
+            Err(Interrupted::Unreached) => self.offline_members(),
+            Ok(()) | Err(_) => BTreeSet::new(),
+        });
+        if let Err(error) = &result
+            && !matches!(error, Interrupted::Unreached | Interrupted::ViewChanged)
+        {
+            tracing::warn!(%error, "cannot yet remove the data of partitions that this node has left");
+        }
+        result.is_ok()
+    }
+
+    fn offline_members(&self) -> BTreeSet<NodeId> {
+        let snapshot = self.coordinator.layouts().now();
+        let members = snapshot.members().map(|member| member.id);
+        members
+            .filter(|node| !self.coordinator.is_connected(*node))
+            .collect_tree()
+    }
+
+    /// Removes the rows and blocks that this node no longer needs to keep.
+    #[boxed]
+    pub(super) async fn leave(&self) -> Result<(), Interrupted> {
+        let (coordinator, state) = (&*self.coordinator, &self.state);
+        let snapshot = coordinator.layouts().now();
+        let mut reports = BTreeMap::new();
+        let mut due = Vec::new();
+        for epoch in self.former_epochs(&snapshot).await? {
+            let mut report = HandoverReport::default();
+            if self.may_leave(&snapshot, epoch) {
+                report = self
+                    .rechecks
+                    .last_report(epoch)
+                    .unwrap_or_else(HandoverReport::checking);
+                due.push(epoch);
+            } else if retains_permanently(&snapshot.peer.knowledge, snapshot.peer.me, epoch.partition) {
+                report.is_retained = true;
+            } else {
+                report.awaits_sync = true;
+            }
+            reports.insert(epoch, report);
+        }
+        state.set_all(snapshot.newest(), reports);
+        self.rechecks.retain_due(coordinator, &mut due);
+        if due.is_empty() {
+            if self.rechecks.is_empty() {
+                coordinator.progress(Job::Handover).set_paused(None);
+            }
+            return Ok(());
+        }
+        // After a start, the first check waits until the peers have confirmed the clock.
+        if coordinator.check_clock().await.is_err() || !may_run(coordinator, Job::Handover) {
+            return Err(Interrupted::Unreached);
+        }
+        let progress = coordinator.progress(Job::Handover);
+        progress.begin(due.len() as u64);
+        let result = self.hand_over(due).await;
+        if let Err(error) = &result {
+            progress.failed(error);
+        }
+        let is_complete = self.rechecks.is_empty() && result.is_ok();
+        progress.end((!is_complete).then(|| "some data is still kept; `trellis status` shows why".to_owned()));
+        result
+    }
+
+    async fn hand_over(&self, epochs: Vec<PartitionEpoch>) -> Result<(), Interrupted> {
+        let coordinator = &*self.coordinator;
+        let mut result = Ok(());
+        for epoch in epochs {
+            let (pass, attempt) = (Pass::new(coordinator), coordinator.attempt());
+            let outcome = match coordinator.replica.is_block_partition(epoch.partition) {
+                true => self.leave_blocks(&pass, epoch.partition).await,
+                false => self.leave_rows(&pass, epoch).await,
+            };
+            let mut report = pass.report();
+            match outcome {
+                Ok(()) => {}
+                Err(error @ (Interrupted::ViewChanged | Interrupted::Unreached)) => return Err(error),
+                // The other partitions may not be affected.
+                Err(error) => {
+                    report.error = Some(error.to_string());
+                    result = Err(error);
+                }
+            }
+            (self.rechecks).record(epoch, attempt, &report, coordinator.env.clock.monotonic());
+            self.state.set(epoch, report);
+            coordinator.progress(Job::Handover).step();
+        }
+        result
+    }
+
+    /// The epochs that have data, although the newest layout does not assign them to this node.
+    async fn former_epochs(&self, snapshot: &LayoutSnapshot) -> Result<Vec<PartitionEpoch>, CellsError> {
+        let Peer { me, knowledge } = &snapshot.peer;
+        let (replica, Some(newest)) = (&self.coordinator.replica, knowledge.newest()) else {
+            return Ok(Vec::new());
+        };
+        let mut epochs = Vec::new();
+        let mut from = PartitionEpoch {
+            partition: Partition(0),
+            entered: LayoutVersion(0),
+        };
+        while let Some(epoch) = replica.read(|| replica.cells().next_epoch(from)).await? {
+            let has_reentered = knowledge.entered(*me, epoch.partition) > Some(epoch.entered);
+            if has_reentered || !newest.holds(*me, epoch.partition) {
+                epochs.push(epoch);
+            }
+            from = PartitionEpoch {
+                entered: epoch.entered.next(),
+                ..epoch
+            };
+        }
+        for partition in newest.block_partitions() {
+            let has_left = knowledge.entered(*me, partition).is_some() && !newest.holds(*me, partition);
+            if has_left && replica.read(|| replica.block_store().has_any(partition)).await? {
+                epochs.push(PartitionEpoch::of_blocks(partition));
+            }
+        }
+        Ok(epochs)
+    }
+
+    fn may_leave(&self, snapshot: &LayoutSnapshot, epoch: PartitionEpoch) -> bool {
+        let view = snapshot.peer.knowledge.view(epoch.partition);
+        match self.coordinator.replica.is_block_partition(epoch.partition) {
+            true => is_left(snapshot, Removal::HandedOverReference(epoch.partition, view)),
+            false => is_left(snapshot, Removal::Epoch(epoch)),
+        }
+    }
+
+    /// A permit of this job. Without one, the next run checks the conditions again.
+    fn permit(&self, removal: Removal) -> Result<Permit, Interrupted> {
+        self.coordinator.permit(Job::Handover, removal).ok_or_else(|| {
+            match may_run(&*self.coordinator, Job::Handover) {
+                true => Interrupted::ViewChanged,
+                false => Interrupted::Unreached,
+            }
+        })
+    }
+
+    fn record_cleared(&self, snapshot: &LayoutSnapshot, partition: Partition, entered: Option<LayoutVersion>) {
+        if let Some(recorder) = self.coordinator.replica.recorder() {
+            recorder.record(&Record::Cleared(ClearedStep {
+                partition,
+                entered,
+                known_at: snapshot.written_at.0,
+            }));
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The data that this node still has of partitions that it has left, and the reasons.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use trellis_env::boxed;
+use trellis_link::Message;
+use trellis_locks::Mutex;
+use trellis_spec::layout::LayoutVersion;
+use trellis_spec::quorum::NodeId;
+
+use crate::common::keyspace::PartitionEpoch;
+use crate::coordinator::Coordinator;
+use crate::health::condition::{Inquiry, StatusServer, decode_status, encode_status};
+
+/// Why a node still has data that it no longer serves. The default is that it has none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HandoverReport {
+    /// Whether some data has not been checked yet.
+    pub is_checking: bool,
+    /// Whether some owner has not finished its sync.
+    pub awaits_sync: bool,
+    /// Whether some data is kept permanently, because a forced layout may have lost it.
+    pub is_retained: bool,
+    /// The owners whose evidence is missing, because they are offline, fail, or run an earlier release.
+    pub silent: BTreeSet<NodeId>,
+    /// The number of block references, inline bodies and K2V values whose content the owners do not have intact.
+    pub needed: u64,
+    /// The number of rows and K2V values whose metadata the owners have lost.
+    pub unidentified: u64,
+    /// Describes the first of the needed or unidentified data.
+    pub example: Option<String>,
+    /// The error of the last check.
+    pub error: Option<String>,
+}
+
+impl HandoverReport {
+    /// Whether the node has handed over all its data.
+    pub fn is_complete(&self) -> bool {
+        *self == HandoverReport::default()
+    }
+
+    /// The report about data that has not been checked.
+    pub(super) fn checking() -> Self {
+        HandoverReport {
+            is_checking: true,
+            ..HandoverReport::default()
+        }
+    }
+
+    pub(super) fn add(&mut self, other: &HandoverReport) {
+        self.is_checking |= other.is_checking;
+        self.awaits_sync |= other.awaits_sync;
+        self.is_retained |= other.is_retained;
+        self.silent.extend(&other.silent);
+        self.needed += other.needed;
+        self.unidentified += other.unidentified;
+        self.example = self.example.take().or_else(|| other.example.clone());
+        self.error = self.error.take().or_else(|| other.error.clone());
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct HandoverState(Mutex<Reports>);
+
+#[derive(Debug, Default)]
+struct Reports {
+    /// The newest layout under which the epochs were listed.
+    layout: LayoutVersion,
+    epochs: BTreeMap<PartitionEpoch, HandoverReport>,
+    /// The members that were offline when the last pass found no quorum.
+    offline: BTreeSet<NodeId>,
+}
+
+impl HandoverState {
+    /// Replaces all reports.
+    pub(super) fn set_all(&self, layout: LayoutVersion, epochs: BTreeMap<PartitionEpoch, HandoverReport>) {
+        let mut reports = self.0.lock();
+        reports.layout = layout;
+        reports.epochs = epochs;
+    }
+
+    pub(super) fn set(&self, epoch: PartitionEpoch, report: HandoverReport) {
+        self.0.lock().epochs.insert(epoch, report);
+    }
+
+    /// Records the members whose absence has prevented the last pass, if any.
+    pub(super) fn set_offline(&self, offline: BTreeSet<NodeId>) {
+        self.0.lock().offline = offline;
+    }
+
+    /// The sum of all reports. It is not complete unless the epochs were listed under the `newest` layout.
+    pub(super) fn report(&self, newest: LayoutVersion) -> HandoverReport {
+        let reports = self.0.lock();
+        let mut total = HandoverReport {
+            is_checking: reports.layout != newest,
+            ..HandoverReport::default()
+        };
+        reports.epochs.values().for_each(|report| total.add(report));
+        if total.is_checking && !reports.offline.is_empty() {
+            total.is_checking = false;
+            total.silent.extend(&reports.offline);
+        }
+        total
+    }
+}
+
+/// The reply of an earlier release has no `handover` field.
+#[derive(Debug, Serialize, Deserialize)]
+struct HandoverReply {
+    handover: HandoverReport,
+}
+
+impl StatusServer<'_> {
+    pub(crate) fn handover_reply(&self) -> Message {
+        let newest = self.replica.layouts().now().newest();
+        let handover = self.replica.private.get::<HandoverState>().report(newest);
+        encode_status(&HandoverReply { handover })
+    }
+}
+
+/// The report of a node, which may be this one. `None` if the node does not reply, or runs an earlier release.
+#[boxed]
+pub async fn handover_of(coordinator: &Coordinator, node: NodeId) -> Option<HandoverReport> {
+    if node != coordinator.me() && !coordinator.serves_handover(node) {
+        return None;
+    }
+    let reply = coordinator.calls.status_reply(node, &Inquiry::Handover).await?;
+    decode_status(&reply).map(|reply: HandoverReply| reply.handover)
+}

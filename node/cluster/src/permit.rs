@@ -1,0 +1,200 @@
+//! Decides whether a background job may remove data now.
+//!
+//! Each job proves by its own protocol that some data is not needed. The [`conditions`] say when such a proof may be acted
+//! on. The functions through which jobs remove data take a [`Permit`], which only this module can issue.
+
+use std::collections::BTreeSet;
+
+use trellis_env::seeded::NodeRules;
+use trellis_spec::block::usage::may_delete_blocks;
+use trellis_spec::date::Trust;
+use trellis_spec::handover::may_collect;
+use trellis_spec::layout::{Partition, View, retains_permanently};
+use trellis_spec::peer::Peer;
+use trellis_spec::recovery::damaged_partitions;
+
+use crate::common::job::Job;
+use crate::common::keyspace::PartitionEpoch;
+use crate::layouts::recovery::RecoveryState;
+use crate::layouts::{LayoutSnapshot, Layouts};
+
+/// What a job needs of the node's clock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Clock {
+    Any,
+    /// The job starts grace periods.
+    Writes,
+    /// The job ends grace periods.
+    Collection,
+    /// The job removes data by its age.
+    Expiry,
+}
+
+/// Where a job may remove data.
+#[derive(Clone, Copy)]
+enum Ownership {
+    /// In the rows that the node serves. Each replica checks the view of such a request.
+    Served,
+    /// As `Served`, and in blocks, but no reference that the node keeps as a former owner.
+    Collectable,
+    /// In the partitions that the node has left, and that their owners have synced.
+    Left,
+    /// In the blocks of any partition that a forced layout does not make the node retain.
+    Unretained,
+    /// In the blocks of a partition whose view has not changed since the job read their state.
+    SameView,
+}
+
+struct Conditions {
+    clock: Clock,
+    /// Whether the buckets must have been reconciled after a forced layout, which can make a row look absent.
+    needs_reconciliation: bool,
+    /// Whether files are kept until the usage scan has restored the references that a forced layout has lost.
+    needs_references: bool,
+    ownership: Ownership,
+}
+
+/// The conditions of each job; `None` if it removes nothing. `ARCHITECTURE.md` has the same table for readers.
+fn conditions(job: Job) -> Option<Conditions> {
+    let (clock, needs_reconciliation, needs_references, ownership) = match job {
+        Job::Collector => (Clock::Collection, true, true, Ownership::Collectable),
+        Job::Handover => (Clock::Writes, true, true, Ownership::Left),
+        Job::UsageScan => (Clock::Any, true, false, Ownership::Unretained),
+        Job::Conversion => (Clock::Any, false, false, Ownership::SameView),
+        Job::TombstoneGc | Job::Lifecycle | Job::UploadExpiry => (Clock::Expiry, true, false, Ownership::Served),
+        Job::Sharding | Job::Scrub => (Clock::Any, true, false, Ownership::Served),
+        Job::Migration | Job::Comparison | Job::Membership | Job::Webhooks => return None,
+    };
+    Some(Conditions {
+        clock,
+        needs_reconciliation,
+        needs_references,
+        ownership,
+    })
+}
+
+/// The data that a permit is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Removal {
+    /// Rows and K2V items that the node serves.
+    Rows,
+    /// The rows and K2V items of an earlier epoch.
+    Epoch(PartitionEpoch),
+    /// A reference of a dead version, with the deadline of its write.
+    DeadReference(Partition, u64),
+    /// A reference that the owners under this view have taken over.
+    HandedOverReference(Partition, View),
+    /// The files of blocks without a reference.
+    Files(Partition),
+    /// The copies or fragments that the shares under this view make redundant.
+    Pieces(Partition, View),
+}
+
+/// The state of a node on which permits depend.
+pub(crate) trait Node {
+    fn recovery(&self) -> &RecoveryState;
+    fn layouts(&self) -> &Layouts;
+    fn trust(&self) -> Trust;
+    /// Whether all members support a [usage scan](trellis_spec::block::usage).
+    fn can_scan_usage(&self) -> bool;
+}
+
+/// Shows that the conditions of a job held a moment ago. A job requests one for each page or step.
+#[derive(Clone, Copy, Debug)]
+pub struct Permit(Removal);
+
+impl Permit {
+    pub(crate) fn issue(node: &dyn Node, job: Job, removal: Removal) -> Option<Permit> {
+        let awaits_references = |partition| partitions_awaiting_references(node).contains(&partition);
+        let is_suspended = conditions(job)?.needs_references
+            && matches!(removal, Removal::Files(partition) if awaits_references(partition));
+        (may_run(node, job) && !is_suspended && owns(node, job, removal)).then_some(Permit(removal))
+    }
+
+    /// Panics unless this is a permit for `removal`.
+    pub(crate) fn assert_for(&self, removal: Removal) {
+        assert_eq!(
+            self.0, removal,
+            "a permit covers only the removal for which it was issued"
+        );
+    }
+
+    /// Whether a permit of the handover still holds. Its evidence is valid only under its view: under a later one, the
+    /// owners may have relied on this node in turn.
+    pub(crate) fn is_left(&self, snapshot: &LayoutSnapshot) -> bool {
+        is_left(snapshot, self.0)
+    }
+}
+
+impl Clock {
+    pub(crate) fn of(job: Job) -> Clock {
+        conditions(job).map_or(Clock::Any, |conditions| conditions.clock)
+    }
+
+    pub(crate) fn allows(self, trust: Trust) -> bool {
+        match self {
+            Clock::Any => true,
+            Clock::Writes => trust.allows_writes(),
+            Clock::Collection => trust.allows_collection(),
+            Clock::Expiry => trust.allows_expiry(),
+        }
+    }
+}
+
+/// Whether the conditions hold that do not depend on the data.
+pub(crate) fn may_run(node: &dyn Node, job: Job) -> bool {
+    conditions(job).is_some_and(|conditions| {
+        conditions.clock.allows(node.trust()) && (!conditions.needs_reconciliation || is_reconciled(node))
+    })
+}
+
+pub(crate) fn is_reconciled(node: &dyn Node) -> bool {
+    node.recovery().now().allows_deletion::<NodeRules>()
+}
+
+/// The partitions in which a forced layout may have lost references that this node has yet to restore. The nodes of an
+/// earlier release cannot be scanned, and do not wait for a scan either.
+pub(crate) fn partitions_awaiting_references(node: &dyn Node) -> BTreeSet<Partition> {
+    let (forced, restored) = (node.recovery().now().forced, node.recovery().usage_scan().restored);
+    if may_delete_blocks::<NodeRules>(forced, restored) || !node.can_scan_usage() {
+        return BTreeSet::new();
+    }
+    damaged_partitions(&node.layouts().now().peer.knowledge, restored)
+}
+
+/// Whether the condition on ownership holds. Unlike the others, it does not change without a new layout, an
+/// announcement or the end of a reconciliation, so a job need not retry.
+pub(crate) fn owns(node: &dyn Node, job: Job, removal: Removal) -> bool {
+    let (recovery, snapshot) = (node.recovery(), node.layouts().now());
+    let Peer { me, knowledge } = &snapshot.peer;
+    conditions(job).is_some_and(|conditions| match (conditions.ownership, removal) {
+        (Ownership::Served | Ownership::Collectable, Removal::Rows) => true,
+        // The deletion checks the block's mark under its lock, and a mark shows that the last reference was dropped.
+        (Ownership::Collectable | Ownership::Left, Removal::Files(_)) => true,
+        (Ownership::Collectable, Removal::DeadReference(partition, until_us)) => {
+            // The time of the force is known only after the reconciliation.
+            let predates_force = recovery.now().is_pending() || recovery.predates_force(until_us);
+            may_collect::<NodeRules>(knowledge, *me, partition, predates_force)
+        }
+        (Ownership::Left, removal) => is_left(&snapshot, removal),
+        // The node keeps the rows of such a partition for a manual recovery, and so their blocks too.
+        (Ownership::Unretained, Removal::Files(partition)) => !retains_permanently(knowledge, *me, partition),
+        (Ownership::SameView, Removal::Pieces(partition, view)) => knowledge.view(partition) == view,
+        _ => false,
+    })
+}
+
+/// Whether the layouts and the announcements allow a former owner to remove this data.
+pub(crate) fn is_left(snapshot: &LayoutSnapshot, removal: Removal) -> bool {
+    let (Peer { me, knowledge }, announcements) = (&snapshot.peer, snapshot.announcements());
+    match removal {
+        Removal::Epoch(epoch) => announcements.is_obsolete::<NodeRules>(knowledge, *me, epoch.partition, epoch.entered),
+        Removal::HandedOverReference(partition, view) => {
+            knowledge.view(partition) == view
+                && announcements
+                    .droppable::<NodeRules>(knowledge, *me, partition)
+                    .is_some()
+        }
+        Removal::Rows | Removal::DeadReference(..) | Removal::Files(_) | Removal::Pieces(..) => false,
+    }
+}
