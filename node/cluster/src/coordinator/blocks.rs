@@ -33,6 +33,15 @@ pub struct BlockFailure {
 }
 
 impl BlockFailure {
+    /// Whether the body of an error reply reports a fault of a disk. A node also replies with an error while it is
+    /// overloaded, or while its peers have not confirmed it after a new connection.
+    pub(crate) fn is_disk_fault(body: &[u8]) -> bool {
+        matches!(
+            StorageFault::decode(body),
+            Some(StorageFault::DiskMissing | StorageFault::DiskFailed | StorageFault::ReadOnly)
+        )
+    }
+
     /// The fault to report of two. Overload takes precedence, because a retry can succeed.
     pub(super) fn main_cause(first: Option<StorageFault>, second: Option<StorageFault>) -> Option<StorageFault> {
         second

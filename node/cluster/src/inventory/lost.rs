@@ -19,7 +19,7 @@ pub(crate) type UnavailableBlocks = BTreeMap<PossibleHolders, LostBlocks>;
 #[serde(default)]
 #[non_exhaustive]
 pub struct PossibleHolders {
-    /// The nodes that do not reply.
+    /// The nodes that do not reply, or do not serve requests.
     pub unreachable: BTreeSet<NodeId>,
     /// The nodes that have a missing or failing disk.
     pub failing: BTreeSet<NodeId>,

@@ -39,11 +39,21 @@ pub(super) struct Holder {
 pub(crate) struct Shortfall {
     /// The fragments that were received.
     pub(crate) found: Pieces,
-    /// The owners that did not reply.
+    /// The owners that did not reply, or did not serve the request although they reported no fault of a disk.
     pub(crate) silent: Vec<NodeId>,
-    /// The owners that replied with an error, and may still have a fragment.
+    /// The owners that reported a fault of a disk, and may still have a fragment.
     pub(crate) failing: Vec<NodeId>,
     cause: Option<StorageFault>,
+}
+
+impl Shortfall {
+    /// Records that an owner has replied with an error, whose body is `body`.
+    pub(super) fn record_error(&mut self, node: NodeId, body: &[u8]) {
+        match BlockFailure::is_disk_fault(body) {
+            true => self.failing.push(node),
+            false => self.silent.push(node),
+        }
+    }
 }
 
 impl From<Shortfall> for BlockFailure {
@@ -273,7 +283,7 @@ impl<'a> Gathering<'a> {
             Some((CallReply::NoBlock, _)) => self.holders.push(holder),
             _ if !self.place.sets.members().contains(&holder.node) => {}
             Some((_, body)) => {
-                self.shortfall.failing.push(holder.node);
+                self.shortfall.record_error(holder.node, &body);
                 self.shortfall.cause = BlockFailure::main_cause(self.shortfall.cause, StorageFault::decode(&body));
             }
             None => self.shortfall.silent.push(holder.node),

@@ -76,7 +76,7 @@ impl Coordinator {
                         shortfall.found = shortfall.found | state.pieces;
                         responsive.push(node);
                     }
-                    None => shortfall.failing.push(node),
+                    None => shortfall.record_error(node, &body),
                 }
             }
             if shortfall.found.decodes() {

@@ -83,9 +83,26 @@ async fn holders_known_to(coordinator: &Coordinator, nodes: BTreeSet<NodeId>) ->
     let replies = join_all(nodes.into_iter().map(query)).await;
     let mut all: BTreeSet<PossibleHolders> = replies.into_iter().flatten().flatten().collect_tree();
     // The next attempt can be minutes away, but the blocks are readable as soon as their nodes have returned.
-    let is_offline = |node: &NodeId| *node != coordinator.me() && !coordinator.is_connected(*node);
-    all.retain(|holders| !holders.failing.is_empty() || holders.unreachable.iter().any(is_offline));
+    let nodes: BTreeSet<NodeId> = all
+        .iter()
+        .flat_map(|holders| holders.unreachable.clone())
+        .collect_tree();
+    let check = |node| async move { is_out_of_service(coordinator, node).await.then_some(node) };
+    let absent = Vec::from_iter(join_all(nodes.into_iter().map(check)).await.into_iter().flatten());
+    all.retain(|holders| !holders.failing.is_empty() || absent.iter().any(|node| holders.unreachable.contains(node)));
     all
+}
+
+/// Whether a node is disconnected from this one, or reports that it rejects all requests. Otherwise the fault is in the
+/// connection of the node that has failed to fetch from it.
+async fn is_out_of_service(coordinator: &Coordinator, node: NodeId) -> bool {
+    if !coordinator.is_connected(node) {
+        return true;
+    }
+    let reply = coordinator.calls.inquire(node, &Inquiry::Condition);
+    let reply = coordinator.env.timeout(QUERY_TIMEOUT, reply).await.ok();
+    let condition = reply.as_ref().and_then(|reply| reply.condition());
+    condition.is_some_and(|condition| condition.is_excluded || condition.closed.is_some())
 }
 
 /// Lists the unreadable objects. Examines at most `max` of them, until the monotonic time `deadline`.

@@ -15,9 +15,9 @@ const KEY_CHARS: usize = 60;
 /// A block that may be needed, and that no reachable node can supply.
 pub(super) struct UnavailableBlock {
     pub reference: BlockReference,
-    /// The nodes that did not reply, and may have the block.
+    /// The nodes that did not reply or did not serve the request, and may have the block.
     pub(crate) unreachable: Vec<NodeId>,
-    /// The nodes that replied that they cannot read it.
+    /// The nodes that reported a fault of a disk.
     pub(crate) failing: Vec<NodeId>,
     /// Whether a row was found to refer to the block.
     pub(crate) is_live: bool,

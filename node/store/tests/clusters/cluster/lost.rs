@@ -178,6 +178,37 @@ fn object_that_an_offline_node_may_have_is_unreadable_but_not_lost() {
 }
 
 #[test]
+fn error_of_the_last_holder_is_attributed_to_its_disk_only_if_it_reports_a_fault() {
+    for has_fault in [false, true] {
+        Simulation::run(46, move |simulation| async move {
+            let mut cluster = Cluster::three_nodes(&simulation).await;
+            simulation.sleep(SETTLE_TIME).await;
+            let older_copy = cluster.nodes[2].durable.rows.copy();
+            cluster.put(0, "cat", &body(1)).await.unwrap();
+            simulation.sleep(REPAIR_ROUND).await;
+            match has_fault {
+                true => cluster.nodes[2].durable.blocks.set_offline(true),
+                // The node then rejects every request.
+                false => cluster.restart(2, older_copy),
+            }
+            simulation.sleep(SETTLE_TIME).await;
+            for node in &cluster.nodes[..2] {
+                assert!(node.durable.blocks.lose(BlockName::of(&body(1))));
+                node.coordinator.recheck_blocks();
+            }
+            simulation.sleep(REPAIR_ROUND).await;
+            let report = report_losses(&cluster.nodes[0].coordinator, 9).await;
+            assert_eq!(report.blocks, LostObjects::default());
+            let [group] = &report.unreadable[..] else {
+                panic!("{report:?}");
+            };
+            let expected = if has_fault { (0, 1) } else { (1, 0) };
+            assert_eq!((group.nodes.len(), group.disks.len()), expected, "{report:?}");
+        });
+    }
+}
+
+#[test]
 fn object_on_a_missing_disk_is_unreadable_but_not_lost() {
     Simulation::run(45, |simulation| async move {
         let cluster = Cluster::start(&simulation, 1, 1).await;

@@ -10,6 +10,7 @@ use trellis_storage::{Block, BlocksError, Urgency, fragment};
 use crate::bandwidth::ReadKind;
 use crate::blocks::block_store::BlockStoreError;
 use crate::common::amount::Amount;
+use crate::coordinator::blocks::BlockFailure;
 use crate::jobs::migration::{Interrupted, PartitionSync, SINCE_FORMER_OWNERS, Scope};
 
 /// The nodes that have supplied a block, and the size of the part that was stored.
@@ -24,9 +25,9 @@ pub(super) struct Search<'a, S> {
     pub(super) may_be_coded: bool,
     /// The pieces that were received.
     pub(super) found: Pieces,
-    /// The sources that did not reply, and may have the block.
+    /// The sources that did not reply or did not serve the request, and may have the block.
     pub(super) unreachable: Vec<NodeId>,
-    /// The sources that replied that they cannot read it.
+    /// The sources that reported a fault of a disk.
     pub(super) failing: Vec<NodeId>,
 }
 
@@ -121,8 +122,13 @@ impl<'a, S: Scope> Search<'a, S> {
         fetch.expect_at_least(expected_bytes()).await;
         while let Some((holder, (reply, data))) = fetch.next_reply().await {
             if reply != CallReply::Block {
-                let has_failed = reply != CallReply::NoBlock && !optional.contains(&holder);
-                self.failing.extend(has_failed.then_some(holder));
+                if reply != CallReply::NoBlock && !optional.contains(&holder) {
+                    // In both cases, the holder may have the block, so it does not count as lost.
+                    match BlockFailure::is_disk_fault(&data) {
+                        true => self.failing.push(holder),
+                        false => self.unreachable.push(holder),
+                    }
+                }
                 continue;
             }
             self.found = self.found | Pieces::COPY;
