@@ -12,6 +12,8 @@ use super::condition::{Condition, ConditionReply};
 use crate::inventory::disks::{DiskContents, DiskReport, DiskState};
 use crate::inventory::misses::Miss;
 use crate::inventory::repair_state::ReplicaReport;
+use crate::inventory::workers::{WorkerReport, WorkerState};
+use crate::layouts::LayoutSnapshot;
 
 /// The reason why the replicas on a node are not known to be in sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -169,6 +171,32 @@ pub(super) fn unsynced_reason(
     } else {
         None
     }
+}
+
+/// Whether a node's pending sync of a partition only verifies an intact replica. Every owner syncs for a new layout,
+/// including those that keep their data.
+pub(super) fn only_verifies(
+    snapshot: &LayoutSnapshot,
+    reports: &NodeReports,
+    node: NodeId,
+    partition: Partition,
+) -> bool {
+    let Some(report) = reports.nodes.get(&node) else {
+        return false;
+    };
+    let is_intact = !report.doubtful.contains(&partition) && !reports.missed.contains_key(&(node, partition));
+    // A sync that fails holds up the migration, so it must remain a problem in the status.
+    let is_failing = |sync: &WorkerReport| {
+        let failed_at_ms = sync.last_error.as_ref().map(|error| error.at_ms);
+        sync.state == WorkerState::Paused || failed_at_ms > Some(report.whole_until_us / 1000)
+    };
+    let layouts = Vec::from_iter(snapshot.peer.knowledge.since(snapshot.synced(partition, node)));
+    // The owners of a forced layout must merge their data.
+    let keeps_data = |pair: &[&Layout]| {
+        let is_same_share = pair[0].share(node, partition) == pair[1].share(node, partition);
+        pair[0].holds(node, partition) && is_same_share && pair[1].forced.is_none()
+    };
+    is_intact && !report.sync.as_ref().is_some_and(is_failing) && layouts.windows(2).all(keeps_data)
 }
 
 /// The reason why written data is or may be missing, from this node's record of missed writes and the other node's

@@ -18,7 +18,7 @@ use trellis_spec::quorum::NodeId;
 
 use super::condition::{ConditionReply, Inquiry};
 use super::format::in_use;
-use super::reason::{NodeReports, Reason, unsynced_reason};
+use super::reason::{NodeReports, Reason, only_verifies, unsynced_reason};
 use super::time_left::{estimate_from_bytes, is_repairing_blocks, withhold_partial_estimates};
 use crate::common::amount::Amount;
 use crate::coordinator::Coordinator;
@@ -86,7 +86,7 @@ pub struct UnderReplicated {
 pub struct Missing {
     /// A lower bound: the amount by which other replicas are known to hold more.
     pub at_least: Amount,
-    /// An upper bound: the amount that other replicas held at their last count.
+    /// An upper bound: the amount that other replicas held at their last count, less what an `outdated` replica held.
     pub at_most: Amount,
     /// The number of partition replicas whose size no node has counted yet.
     pub uncounted: u64,
@@ -271,7 +271,10 @@ pub fn under_replicated(
         .replicas(partition)
         .into_iter()
         .filter_map(|node| {
-            let reason = unsynced_reason(reports, newest, node, partition)?;
+            let mut reason = unsynced_reason(reports, newest, node, partition)?;
+            if reason == Reason::Syncing && only_verifies(snapshot, reports, node, partition) {
+                reason = Reason::Outdated;
+            }
             // After a disk was replaced, most partitions wait for their first comparison behind the repair of others.
             let likely_reason = match reason == Reason::Starting && is_repairing_blocks(reports, node) {
                 true => Reason::Comparing,
@@ -334,6 +337,16 @@ pub fn estimate_missing(
             .unwrap_or_default()
     };
     let own_count = nodes.get(&node).and_then(|report| report.held.get(&partition));
+    if let (Reason::Outdated, Some(own_count)) = (reason, own_count) {
+        // The replica was in sync when it counted, so it can be missing only what has been added since.
+        let added = at_most.saturating_sub(own_count.amount);
+        let bytes = match with_shares {
+            // The sizes of fragments and copies are not comparable.
+            Some(_) => at_most.bytes.checked_div(at_most.blocks).unwrap_or(0) * added.blocks,
+            None => added.bytes,
+        };
+        at_most = Amount { bytes, ..added };
+    }
     let newest = snapshot.newest();
     let mut at_least = match (reason, own_count.filter(|own_count| own_count.layout == newest)) {
         (Reason::Syncing, Some(own_count)) => largest_until(own_count.at_us).saturating_sub(own_count.amount),

@@ -7,7 +7,7 @@ use trellis_cluster::health::reason::{NodeReports, Reason};
 use trellis_cluster::health::redundancy::{Redundancy, combine_reports};
 use trellis_cluster::inventory::repair_state::ReplicaReport;
 use trellis_cluster::layouts::LayoutSnapshot;
-use trellis_cluster::{Count, Worker, WorkerReport};
+use trellis_cluster::{Count, Worker, WorkerReport, WorkerState};
 use trellis_spec::layout::{Knowledge, Layout, LayoutVersion, Member, Partition, initial};
 use trellis_spec::peer::Peer;
 use trellis_spec::quorum::NodeId;
@@ -117,6 +117,7 @@ fn syncing_node_is_missing_at_least_the_difference_to_its_peers() {
     let size = count(2, 120, 71);
     let syncing = ReplicaReport {
         unsynced: vec![Partition(0)],
+        doubtful: vec![Partition(0)],
         held: BTreeMap::from([(Partition(0), size)]),
         sync: Some(WorkerReport {
             seconds_left: Some(30),
@@ -141,4 +142,36 @@ fn syncing_node_is_missing_at_least_the_difference_to_its_peers() {
         ..syncing
     };
     assert_eq!(assess_with_third(Some(earlier)).missing().at_least, Amount::default());
+}
+
+#[test]
+fn outdated_replica_is_missing_at_most_what_the_others_have_added() {
+    let at_most = |own_count| {
+        let outdated = ReplicaReport {
+            outdated: vec![Partition(0)],
+            held: BTreeMap::from([(Partition(0), own_count)]),
+            ..in_sync()
+        };
+        assess_with_third(Some(outdated)).missing().at_most
+    };
+    assert_eq!(at_most(count(5, 500, 60)), Amount::default());
+    assert_eq!(at_most(count(4, 380, 60)), count(1, 120, 0).amount);
+}
+
+#[test]
+fn intact_replica_is_reported_as_syncing_only_if_its_sync_fails() {
+    let assess = |state| {
+        let sync = WorkerReport {
+            state,
+            ..WorkerReport::idle(Worker::Migration)
+        };
+        let report = assess_with_third(Some(ReplicaReport {
+            unsynced: vec![Partition(0)],
+            sync: Some(sync),
+            ..in_sync()
+        }));
+        (report.lacks[0].why, report.worst_missing)
+    };
+    assert_eq!(assess(WorkerState::Working), (Reason::Outdated, 0));
+    assert_eq!(assess(WorkerState::Paused), (Reason::Syncing, 1));
 }

@@ -177,3 +177,32 @@ fn comparison_under_an_older_layout_does_not_prove_full_redundancy() {
         );
     });
 }
+
+#[test]
+fn only_the_offline_node_and_its_replacement_are_missing_data() {
+    Simulation::run(28, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        let body = Bytes::from(vec![1; INLINE_MAX_BYTES + 1]);
+        cluster.put(0, "object", &body).await.unwrap();
+        simulation.sleep(REPAIR_ROUND).await;
+        let counts = cluster.replica_report(2).held.into_values();
+        let replica_bytes: u64 = counts.map(|count| count.amount.bytes).sum();
+        cluster.nodes[2].process.crash();
+        simulation.sleep(REPAIR_ROUND).await;
+        assert_eq!(cluster.redundancy(0).await.missing().at_most.bytes, replica_bytes);
+
+        cluster.elect_members(0, &[1, 2, 4]).await;
+        let new_node = cluster.nodes[3].member.id;
+        let mut has_synced = false;
+        while let report = cluster.redundancy(0).await
+            && report.full_until_us.is_none()
+        {
+            for entry in report.lacks.iter().filter(|entry| entry.why == Reason::Syncing) {
+                assert_eq!(entry.node, new_node, "{:?}", report.lacks);
+                has_synced = true;
+            }
+            simulation.sleep(Duration::from_millis(20)).await;
+        }
+        assert!(has_synced);
+    });
+}
