@@ -155,6 +155,10 @@ export async function loseAndReplace(browser, program) {
     }
     await late.page.getByText(/The graphs omit the traffic of .*office \(no response\)/).waitFor();
     await page.locator(".zone", { hasText: "office" }).locator(".sign.bad").waitFor();
+    await page
+      .locator(".zone", { hasText: "office" })
+      .getByText(/ for (at least )?\d+ (second|minute)/)
+      .waitFor();
     await portray(page, "outage");
     await checkOutageAdvice(page, first.console);
     cellar.start();

@@ -7,6 +7,7 @@ use trellis_admin::status::redundancy::copies::{CopiesState, CopiesStatus, NodeM
 use trellis_admin::{ClusterSetting, LinkState, NodeRole, NodeStatus, Status};
 use trellis_cluster::{LostObjects, Missing, Reason};
 
+use super::short::absence;
 use crate::names::Names;
 use crate::terminal::output::{amount, counted, format_duration, short_id};
 
@@ -142,7 +143,7 @@ fn format_missing_data(entry: &NodeMissingData, status: &Status, names: &Names<'
     let (node, reason) = (short_id(&entry.id), entry.exact_reason());
     let cause = reason.description();
     let explanation = match reason {
-        Reason::Away => offline_advice(entry, &status.nodes, options),
+        Reason::Away => offline_advice(entry, status, options),
         Reason::OldCopy if status.overall.needs_adoption() => format!("{cause}; see `trellis layout adopt{options}`"),
         Reason::OldCopy => format!("{cause}; {}", replacement_advice(node, options)),
         Reason::Syncing => format!("{cause}; see `trellis layout history{options}`"),
@@ -210,8 +211,8 @@ fn replacement_advice(node: &str, options: &str) -> String {
 }
 
 /// The next step for an offline node. Replacement is suggested only after a long absence.
-fn offline_advice(entry: &NodeMissingData, nodes: &[NodeStatus], options: &str) -> String {
-    let node = nodes.iter().find(|node| node.id == entry.id);
+fn offline_advice(entry: &NodeMissingData, status: &Status, options: &str) -> String {
+    let node = status.nodes.iter().find(|node| node.id == entry.id);
     if node.is_some_and(NodeStatus::is_revoked) {
         return format!("it is revoked; {}", replacement_advice(short_id(&entry.id), options));
     }
@@ -226,9 +227,9 @@ fn offline_advice(entry: &NodeMissingData, nodes: &[NodeStatus], options: &str) 
     if let Some((setting, remedy)) = remedy {
         return format!("it has a different {setting}; {remedy}, and restart it");
     }
-    let since = entry
-        .away_seconds
-        .map_or(String::new(), |seconds| format!(" for {}", format_duration(seconds)));
+    let since = entry.away_seconds.map_or(String::new(), |seconds| {
+        format!(" {}", absence(seconds, status.uptime_seconds))
+    });
     let start = format!("it has not responded{since}; start it or check its network");
     match entry.is_long_away {
         false => start,
@@ -305,7 +306,7 @@ mod tests {
         let below =
             below.map(|(partition, holds)| json!({"partition": partition, "holds": holds, "replicas": entries}));
         let status = json!({
-            "version": "", "id": "a", "data_folder": "", "uptime_seconds": 1,
+            "version": "", "id": "a", "data_folder": "", "uptime_seconds": 86_400,
             "health": {"state": "well", "reason": "ok"},
             "layout": {"version": 1, "oldest_active": 1, "hash": "", "replication_factor": 3, "partitions": 4},
             "nodes": nodes,

@@ -1,11 +1,16 @@
 //! The status on a terminal: the verdict, the problems, the tolerance and one table of nodes.
 
-use trellis_admin::{LinkState, NodeRole, NodeStatus, NodeWork, Problem, Status, StatusReport, free_for_blocks};
+use trellis_admin::{
+    LinkState, NodeRole, NodeStatus, NodeWork, Problem, ProblemCode, Status, StatusReport, free_for_blocks,
+};
 use trellis_cluster::Worker;
 
 use super::{own_role, protection, state, unassigned_nodes, verdict, work};
 use crate::names::Names;
-use crate::terminal::output::{bytes, short_id, table};
+use crate::terminal::output::{bytes, format_duration, short_id, table};
+
+/// The time after its start within which a node notices the peers that were already unreachable.
+const DETECTION_MAX_S: u64 = 60;
 
 pub(super) fn to_text(report: &StatusReport, options: &str) -> String {
     let status = &report.status;
@@ -15,10 +20,11 @@ pub(super) fn to_text(report: &StatusReport, options: &str) -> String {
         node.role != NodeRole::None || matches!(node.state, LinkState::ThisNode | LinkState::Connected)
     };
     let rows = status.nodes.iter().filter(is_shown).map(|node| row(node, status));
+    let listed = (status.overall.problems.iter()).map(|problem| with_duration(problem, status));
     format!(
         "health   {verdict}{problems}{protection}{work}\n\n{nodes}{own_role}{unassigned}",
         verdict = verdict(status.overall.state),
-        problems = problems(&status.overall.problems),
+        problems = problems(&Vec::from_iter(listed)),
         protection = report.protection.as_ref().map_or_else(String::new, protection),
         work = work::work(&copying(&status.work), &names),
         nodes = table(["NODE", "ZONE", "HOST", "STATE", "LATENCY", "FREE"], rows),
@@ -67,11 +73,35 @@ fn row(node: &NodeStatus, status: &Status) -> [String; 6] {
     cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
 }
 
+/// Adds to the problem of an unreachable node how long it has lasted. The node omits that from the summary, which
+/// notifications repeat later.
+fn with_duration(problem: &Problem, status: &Status) -> Problem {
+    let mut problem = problem.clone();
+    let entries = (status.copies.lacks.iter()).filter(|entry| problem.node.as_ref() == Some(&entry.id));
+    let seconds = entries.filter_map(|entry| entry.away_seconds).max();
+    if let (ProblemCode::NodeUnreachable, Some(seconds)) = (problem.code, seconds) {
+        problem.summary += &format!("; no response {}", absence(seconds, status.uptime_seconds));
+    }
+    problem
+}
+
+/// Describes the length of an absence, which a node measures only while it runs.
+pub(super) fn absence(seconds: u64, uptime_seconds: u64) -> String {
+    match uptime_seconds.saturating_sub(seconds) <= DETECTION_MAX_S {
+        true => format!("for at least {}", format_duration(seconds)),
+        false => format!("for {}", format_duration(seconds)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use trellis_admin::ProblemCode;
-
     use super::*;
+
+    #[test]
+    fn absence_since_the_start_of_this_node_is_a_lower_bound() {
+        assert_eq!(absence(7_200, 86_400), "for 2 h 0 min");
+        assert_eq!(absence(7_200, 7_210), "for at least 2 h 0 min");
+    }
 
     #[test]
     fn shared_next_step_is_printed_once() {

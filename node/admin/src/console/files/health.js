@@ -1,6 +1,6 @@
 // The status of the cluster. The node computes the verdict, so that the console, the CLI and the metrics agree.
 
-import { bytes, shortId, some } from "./text.js";
+import { bytes, duration, shortId, some } from "./text.js";
 
 /**
  * @typedef {{ rows: number, blocks: number, bytes: number }} Amount
@@ -19,7 +19,7 @@ import { bytes, shortId, some } from "./text.js";
  *   former_owners?: FormerOwner[],
  *   health: { state: "well" | "unwell" },
  *   copies: { state: "full" | "lacking", partitions: number, partitions_below: number, worst_missing: number, missing: Missing,
- *     seconds_left: number | null },
+ *     seconds_left: number | null, lacks: { id: string, away_seconds?: number | null }[] },
  *   work: { id: string, work: { worker: string, bytes_per_s: number, seconds_left: number }[] }[],
  *   layout: { version: number, replication_factor: number, transition: Transition },
  *   protection?: { tolerance: { summary: string }, notes: string[] },
@@ -64,7 +64,7 @@ export const DISK = {
 };
 
 /** @type {Record<string, string>} */
-export const LINK = {
+const LINK = {
   "this-node": "this node",
   connected: "connected",
   connecting: "connecting",
@@ -72,6 +72,21 @@ export const LINK = {
   failing: "unreachable",
   "no-address": "address unknown",
 };
+
+/** The time after its start within which a node notices the peers that were already unreachable. */
+const DETECTION_MAX_SECONDS = 60;
+
+/** The state of the connection to a node, and how long that node has been unreachable.
+ * @param {Node} node @param {Status | null} status
+ */
+export function linkState(node, status) {
+  const state = LINK[node.state] ?? node.state;
+  const seconds = status?.copies.lacks.find((entry) => entry.id === node.id && entry.away_seconds)?.away_seconds;
+  if (!status || !seconds || isUp(node)) return state;
+  // A node measures an absence only while it runs.
+  const isLowerBound = status.uptime_seconds - seconds <= DETECTION_MAX_SECONDS;
+  return `${state} for ${isLowerBound ? "at least " : ""}${duration(seconds)}`;
+}
 
 export const isDiskFine = (/** @type {Disk} */ { state }) => state === "in-use" || state === "other";
 

@@ -28,8 +28,8 @@ use crate::status::redundancy::survey::{CACHE_TTL, Survey};
 use crate::status::{HealthState, HealthStatus};
 
 /// The consequence of an outage of the system partition.
-const SYSTEM_OUTAGE: &str = "the partition that stores all buckets and access keys has no \
-    quorum, so every bucket is unavailable, except for local reads";
+const SYSTEM_OUTAGE: &str = "the partition with all buckets and access keys has no quorum, so reads and writes fail, \
+    unless a bucket's read mode allows stale reads";
 
 /// How long `/health/serving` waits for a new survey, after which it uses the previous one.
 const SERVING_SURVEY_WAIT: Duration = Duration::from_millis(250);
@@ -156,9 +156,7 @@ impl AdminContext {
             true => format!(
                 "{partitions} of {total} partitions have no quorum, and only the objects in those partitions are unavailable"
             ),
-            false => {
-                "the partition with all buckets and access keys has no quorum, so only local reads work".to_owned()
-            }
+            false => SYSTEM_OUTAGE.to_owned(),
         };
         Some(format!("too few replicas {state}: {effect}"))
     }

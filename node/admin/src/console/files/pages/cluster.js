@@ -1,6 +1,6 @@
 // Nodes and their disks, and who stores what: the layout that is applied beside the one that is staged.
 
-import { called, DISK, isDiskFine, isUp, LINK, offers, POLL_SECONDS } from "../health.js";
+import { called, DISK, isDiskFine, isUp, linkState, offers, POLL_SECONDS } from "../health.js";
 import { admin } from "../session.js";
 import { bytes, duration, parseBytes, percent, shortId, some } from "../text.js";
 import { Copyable, Dialog, FormDialog, html, Live, Meter, Name, useDialog, useLoad } from "../ui.js";
@@ -96,7 +96,7 @@ function Nodes({ layout, status, open }) {
           </th>
           <td data-label="Zone">${node.zone && html`<${Name} text=${node.zone} />`}</td>
           <td data-label="State" title=${node.problem ?? ""}>
-            <span class=${isUp(node) ? "good" : "bad"}>${LINK[node.state] ?? node.state}</span>
+            <span class=${isUp(node) ? "good" : "bad"}>${linkState(node, status)}</span>
             ${node.round_trip_ms !== null && html` <span class="hint">${node.round_trip_ms.toFixed(1)} ms</span>`}
             ${relayedLinks(node).map((text) => html`<div class="hint" key=${text}><${Name} text=${text} /></div>`)}
           </td>

@@ -1,6 +1,6 @@
 // A map of the zones and their nodes, as seen from the node that serves the console.
 
-import { called, isUp, LINK, offers } from "../health.js";
+import { called, isUp, linkState, offers } from "../health.js";
 import { milliseconds, shortId, some } from "../text.js";
 import { html, Name } from "../ui.js";
 
@@ -13,7 +13,7 @@ const SIGNS = { good: "✓", warning: "!", bad: "✕" };
 
 /** @param {Node} node @param {Status} status @returns {{ style: keyof typeof SIGNS, text: string }} */
 function healthOf(node, status) {
-  if (!isUp(node)) return { style: "bad", text: LINK[node.state] ?? node.state };
+  if (!isUp(node)) return { style: "bad", text: linkState(node, status) };
   const worst = status.overall.problems.find((problem) => problem.node === node.id);
   if (!worst) return { style: "good", text: "healthy" };
   return {
