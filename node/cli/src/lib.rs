@@ -43,7 +43,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use completions::man;
 use credentials::{group, key, policy, secret, token};
 use running::{dev, server};
-use terminal::output::{Exit, print_error};
+use terminal::output::{Exit, exit_with, print_error};
 use terminal::wait;
 
 /// A self-hosted, geo-distributed, S3-compatible object store.
@@ -138,8 +138,10 @@ pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
     }
     let long_version: &'static str = version::long_version(commit).leak();
     let command = help::with_groups(Cli::command()).long_version(long_version);
-    let arguments = command.get_matches_from(arguments);
-    let cli = Cli::from_arg_matches(&arguments).unwrap_or_else(|error| error.format(&mut Cli::command()).exit());
+    let arguments = command
+        .try_get_matches_from(arguments)
+        .unwrap_or_else(|error| exit_with(error));
+    let cli = Cli::from_arg_matches(&arguments).unwrap_or_else(|error| exit_with(error.format(&mut Cli::command())));
     let result = match cli.command {
         Command::Dev(dev) => dev.run(),
         Command::Up(up) => up.run(),

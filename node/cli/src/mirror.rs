@@ -14,7 +14,7 @@ use trellis_mirror::{CustomerKey, Finding, Location, Loss, Options, Phase, Profi
 use super::CliResult;
 use super::backup::RecordArgs;
 use super::running::Signals;
-use super::terminal::output::{Exit, bytes, counted, format_duration, note, print};
+use super::terminal::output::{Exit, bytes, counted, exit_with, format_duration, note, print};
 use super::terminal::progress::{POLL_INTERVAL, Progress, Step};
 
 /// The exit code for a run without failures in which a loss was not accepted.
@@ -116,7 +116,7 @@ impl Mirror {
         if self.source.bucket.is_none() && self.destination.bucket.is_some() {
             let message =
                 "all buckets cannot be copied into one; name a bucket of the source, or none of the destination\n";
-            clap::Error::raw(ErrorKind::ArgumentConflict, message).exit();
+            exit_with(clap::Error::raw(ErrorKind::ArgumentConflict, message));
         }
         self.record.run(&self.source, || self.mirror())
     }

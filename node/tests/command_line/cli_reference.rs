@@ -144,7 +144,9 @@ fn pages() -> BTreeMap<String, String> {
          ## Output and exit codes\n\n\
          Results go to standard output, and errors and logs to standard error. The exit code is 0 on success, 1 on\n\
          failure and 2 for an invalid command line. `trellis status` and `trellis wait` have\n\
-         [additional codes](status-and-health.md#exit-codes), and `trellis apply --diff` exits with 2 if there are changes.\n",
+         [additional codes](status-and-health.md#exit-codes), and `trellis apply --diff` exits with 2 if there are changes.\n\n\
+         On a terminal, messages and help are wrapped at its width. Commands, URLs, keys and invitations stay on one line,\n\
+         and JSON, TOML and output to a pipe or a file are never wrapped.\n",
         groups.iter().map(section).collect::<String>(),
         option_table(&common),
     );

@@ -79,7 +79,7 @@ fn node_keeps_serving_unless_the_partition_of_buckets_and_keys_is_unavailable() 
             assert_eq!(Endpoint::new(endpoint(survivor)).send(&owner, "GET /", "").status, 200);
         } else {
             assert!(
-                summary.contains("all buckets and access keys has no quorum"),
+                summary.contains("all buckets and access keys has no quorum, so reads and writes fail"),
                 "{summary}"
             );
             assert!(action.contains(&format!("zone-{}", victim + 1)), "{action}");
@@ -132,14 +132,22 @@ fn dead_node_fails_only_the_strict_probe_and_lowers_the_stated_tolerance() {
     await_strict_probe(&mut nodes[0], &servers.endpoints[0], 503, "degraded");
     assert_eq!(probes(&servers.endpoints[0]), [Some(200); 2]);
     assert_eq!(tolerated(), 0);
+    nodes[0].wait_until("the duration of the absence is shown", || {
+        let lines = status_on_terminal(&servers.config(1), "");
+        lines
+            .iter()
+            .any(|line| line.contains("is unreachable; no response for "))
+    });
 }
 
-/// The lines that `trellis status` prints on a terminal, which `script` provides.
 fn status_on_terminal(config: &str, options: &str) -> Vec<String> {
-    let command = format!(
-        "'{}' status --config '{config}' {options}",
-        env!("CARGO_BIN_EXE_trellis")
-    );
+    on_terminal(0, &format!("status --config '{config}' {options}"))
+}
+
+/// The lines that a command prints on a terminal, which `script` provides. With 0 columns, its width is unknown.
+fn on_terminal(columns: u16, arguments: &str) -> Vec<String> {
+    let binary = env!("CARGO_BIN_EXE_trellis");
+    let command = format!("stty cols {columns}; NO_COLOR=1 '{binary}' {arguments}");
     let mut script = Command::new("script");
     let output = script
         .args(["-qc", &command, "/dev/null"])
@@ -180,6 +188,22 @@ fn status_on_a_terminal_is_short_and_names_the_cause_of_an_outage_once() {
         !text.contains("layout force") && !text.contains("layout remove"),
         "{text}"
     );
+}
+
+#[test]
+fn messages_and_help_are_wrapped_on_a_terminal_but_documents_are_not() {
+    for arguments in [
+        "status --help",
+        "bucket",
+        "wait --timeout never",
+        "status --data /nonexistent",
+    ] {
+        let lines = on_terminal(60, arguments);
+        let fits = |line: &String| line.len() <= 60 || line.starts_with("  trellis ");
+        assert!(lines.iter().all(fits), "{lines:#?}");
+        assert!(lines.len() > on_terminal(0, arguments).len(), "{lines:#?}");
+    }
+    assert_eq!(on_terminal(60, "completions fish"), on_terminal(0, "completions fish"));
 }
 
 #[test]

@@ -5,7 +5,7 @@ pub(crate) mod man;
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
-use super::terminal::output::print_line;
+use super::terminal::output::print_verbatim;
 use super::{Cli, CliResult};
 
 /// Print a shell completion script for `trellis`.
@@ -26,7 +26,7 @@ impl Completions {
     pub(super) fn run(self) -> CliResult {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), "trellis", &mut script);
-        print_line(String::from_utf8(script)?.trim_end());
+        print_verbatim(String::from_utf8(script)?.trim_end());
         Ok(())
     }
 }

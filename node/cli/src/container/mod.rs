@@ -26,7 +26,7 @@ use super::joining::with_port;
 use super::running::reload::Reloads;
 use super::running::server::{Server, serve};
 use super::running::{Signals, runtime};
-use super::terminal::output::Messages;
+use super::terminal::output::{Messages, exit_with};
 use crate::start::node::StartError;
 use crate::start::server::ServerError;
 use volume::Volume;
@@ -61,7 +61,7 @@ async fn start(command: &[OsString]) -> CliResult {
     let mut messages = Messages::default();
     messages.warnings.extend(minio::check(command, volume.as_ref())?);
     messages.warnings.extend(ignored_user());
-    let server: Server = parse(command.get(1..).unwrap_or_default()).unwrap_or_else(|error| error.exit());
+    let server: Server = parse(command.get(1..).unwrap_or_default()).unwrap_or_else(|error| exit_with(error));
     // A node that is described only by variables, or by another file, is never created automatically.
     let volume = volume.filter(|volume| server.config_path() == Some(volume.config.as_path()));
     let is_new = volume.as_ref().is_some_and(|volume| !volume.has_node());

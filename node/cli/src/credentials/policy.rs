@@ -14,7 +14,7 @@ use super::key::url_encode;
 use super::key_policies::{change_attachments, key_labels};
 use crate::CliResult;
 use crate::terminal::admin::AdminArgs;
-use crate::terminal::output::{note, table};
+use crate::terminal::output::{note, print_verbatim, table};
 
 /// The most that is read of a policy file. The limit of a policy is lower, even in UTF-16.
 const FILE_MAX_BYTES: u64 = 64 << 10;
@@ -122,7 +122,11 @@ impl Policy {
             Policy::Show(Show { name, admin }) => admin.with_node(async |mut node| {
                 let policy: PolicyReport = node.get(&policy_path(&name)?).await?;
                 print_warnings(&policy.warnings);
-                admin.print(&policy, |policy| policy.document.trim_end().to_owned())
+                if admin.is_json() {
+                    return admin.print(&policy, |_| String::new());
+                }
+                print_verbatim(policy.document.trim_end());
+                Ok(())
             }),
             Policy::Attach(command) => command.attachment.set(true),
             Policy::Detach(command) => command.attachment.set(false),

@@ -22,7 +22,7 @@ use super::inheritance::NOT_INHERITED;
 use super::with_port;
 use crate::running::{LogOptions, Signals, runtime};
 use crate::start::peer_listener;
-use crate::terminal::output::print_line;
+use crate::terminal::output::print_verbatim;
 use crate::{CliResult, audit};
 
 type BoxError = Box<dyn Error + Send + Sync>;
@@ -96,7 +96,7 @@ impl Discover {
                 write_config(path, &text, &settings, &self.data, &Variables::default())?;
             }
         }
-        print_line(table);
+        print_verbatim(table);
         Ok(())
     }
 

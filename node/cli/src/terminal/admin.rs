@@ -13,7 +13,7 @@ use trellis_admin::{Client, ClientError, SOCKET_FILE};
 use trellis_config::variables::DATA_DIR;
 use trellis_config::{Config, ConfigError};
 
-use super::output::{note, print, quoted};
+use super::output::{exit_with, note, print, quoted};
 use crate::CliResult;
 
 /// The environment variable for the data directory, if no option specifies it.
@@ -163,7 +163,10 @@ pub(crate) fn config_file(argument: Option<&OsStr>) -> Option<&Path> {
 
 /// Exits as `clap` does when an argument is missing.
 pub(crate) fn exit_with_usage_error(message: &str) -> ! {
-    clap::Error::raw(ErrorKind::MissingRequiredArgument, format!("{message}\n")).exit()
+    exit_with(clap::Error::raw(
+        ErrorKind::MissingRequiredArgument,
+        format!("{message}\n"),
+    ))
 }
 
 /// Parses a duration such as `90m`, `1h30m` or `1w` into seconds.

@@ -7,4 +7,5 @@ pub(crate) mod input;
 pub(crate) mod output;
 pub(crate) mod progress;
 pub(crate) mod wait;
+pub(crate) mod wrap;
 pub(crate) mod zone;

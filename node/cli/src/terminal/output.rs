@@ -12,6 +12,7 @@ pub(crate) use trellis_admin::binary_size as bytes;
 use trellis_cluster::Amount;
 use trellis_env::logging;
 
+use super::wrap::{terminal_width, wrap, wrap_for};
 use crate::CliResult;
 
 /// Exits with this code and no error message, for a command that reports its result in the exit code.
@@ -19,9 +20,14 @@ use crate::CliResult;
 #[error("exit code {0}")]
 pub(crate) struct Exit(pub(crate) u8);
 
-/// Prints a line to standard output. Errors are ignored, because the pipe may be closed, as in `trellis status | head
-/// -1`. The line follows everything that has been logged.
+/// Prints a message to standard output. On a terminal, it is wrapped.
 pub(crate) fn print_line(text: impl Display) {
+    print_verbatim(wrap_for(io::stdout(), text.to_string()));
+}
+
+/// Prints a document to standard output. Errors are ignored, because the pipe may be closed, as in `trellis status | head
+/// -1`. The text follows everything that has been logged.
+pub(crate) fn print_verbatim(text: impl Display) {
     logging::flush();
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{text}").and_then(|()| out.flush());
@@ -29,17 +35,17 @@ pub(crate) fn print_line(text: impl Display) {
 
 /// Prints the result of a command, as JSON or as human-readable text.
 pub(crate) fn print(as_json: bool, value: &impl Serialize, to_text: impl FnOnce() -> String) -> CliResult {
-    print_line(match as_json {
-        true => serde_json::to_string_pretty(value)?,
-        false => to_text(),
-    });
+    match as_json {
+        true => print_verbatim(serde_json::to_string_pretty(value)?),
+        false => print_line(to_text()),
+    }
     Ok(())
 }
 
 /// Prints a message to standard error, so that it stays out of the output that scripts read.
 pub(crate) fn note(text: impl Display) {
     logging::flush();
-    let _ = writeln!(io::stderr(), "{text}");
+    let _ = writeln!(io::stderr(), "{}", wrap_for(io::stderr(), text.to_string()));
 }
 
 /// The output of a step that a command prints, and that a container logs once its log is configured.
@@ -76,7 +82,33 @@ pub(crate) fn print_error(error: &(dyn Error + 'static)) {
         }
         cause = inner.source();
     }
-    let _ = writeln!(io::stderr(), "error: {}", text.trim_end());
+    let text = wrap_for(io::stderr(), format!("error: {}", text.trim_end()));
+    let _ = writeln!(io::stderr(), "{text}");
+}
+
+/// Prints the help or the usage error that `clap` has produced, and exits with its code.
+pub(crate) fn exit_with(error: clap::Error) -> ! {
+    let width = match error.use_stderr() {
+        true => terminal_width(io::stderr()),
+        false => terminal_width(io::stdout()),
+    };
+    let Some(width) = width else { error.exit() };
+    let text = match has_colours() {
+        true => wrap(&error.render().ansi().to_string(), width),
+        false => wrap(&error.render().to_string(), width),
+    };
+    let _ = match error.use_stderr() {
+        true => writeln!(io::stderr(), "{}", text.trim_end()),
+        false => writeln!(io::stdout(), "{}", text.trim_end()),
+    };
+    std::process::exit(error.exit_code())
+}
+
+/// Whether the terminal shows colours, according to the conventional variables.
+fn has_colours() -> bool {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    let is_disabled = variable("NO_COLOR").is_some() || variable("CLICOLOR").is_some_and(|value| value == "0");
+    !is_disabled && variable("TERM").is_some_and(|terminal| terminal != "dumb")
 }
 
 /// Quotes a path for a shell, if necessary.

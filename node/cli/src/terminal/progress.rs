@@ -6,6 +6,7 @@ use std::time::Duration;
 use trellis_cluster::Amount;
 
 use super::output::{bytes, format_duration};
+use super::wrap::terminal_width;
 
 /// The interval between two polls of a node.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -61,9 +62,12 @@ impl Progress {
     /// Shows a line for work that has no steps to count.
     pub(crate) fn show_text(&mut self, line: &str) {
         let mut out = io::stderr().lock();
-        let width = line.chars().count();
+        // A carriage return cannot overwrite a line that has continued on the next row, so the line is truncated.
+        let width_max = terminal_width(&out).map_or(usize::MAX, |columns| columns - 1);
+        let width = line.chars().count().min(width_max);
+        let padded = self.width.max(width).min(width_max);
         let _ = match self.sink {
-            Sink::Terminal => write!(out, "\r{line:0$}", self.width.max(width)).and_then(|()| out.flush()),
+            Sink::Terminal => write!(out, "\r{line:padded$.width$}").and_then(|()| out.flush()),
             Sink::Log if self.updates.is_multiple_of(LINE_EVERY_POLLS) => writeln!(out, "{line}"),
             Sink::Log => Ok(()),
         };

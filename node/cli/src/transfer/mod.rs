@@ -18,7 +18,7 @@ use trellis_mirror::backup::Configuration;
 
 use super::CliResult;
 use super::terminal::admin::AdminArgs;
-use super::terminal::output::{Exit, note, print_line, quoted};
+use super::terminal::output::{Exit, note, print_line, print_verbatim, quoted};
 use description::Description;
 
 /// The exit code of an import that omitted something, as for a loss in `trellis mirror`.
@@ -61,7 +61,7 @@ impl Export {
         self.admin.with_node(async |mut node| {
             let description = cluster::describe(&mut node, self.secrets, self.layout).await?;
             let Some(file) = &self.file else {
-                print_line(description.render("").trim_end());
+                print_verbatim(description.render("").trim_end());
                 print_omissions(&description);
                 return Ok(());
             };
