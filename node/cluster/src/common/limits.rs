@@ -157,7 +157,7 @@ impl Default for Limits {
             upload_valid_s: 24 * 3600,
             upload_idle_s: 7 * 24 * 3600,
             upload_least_s: 600,
-            upload_slowest_kib_s: 64,
+            upload_slowest_kib_s: 16,
             completion_valid_ms: 30_000,
             part_min_bytes: PART_MIN_BYTES,
             scan_max_rows: 1_001,

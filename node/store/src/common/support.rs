@@ -39,6 +39,10 @@ pub trait CoordinatorExt {
     /// body that is known to be small gets a short one.
     fn until_us(&self, size: Option<u64>) -> u64;
 
+    /// The time that a body of this size may take, in seconds. Other nodes never compute it for this node's uploads:
+    /// each block reference carries its deadline, so nodes with different rates can share a cluster.
+    fn upload_timeout_s(&self, size: Option<u64>) -> u64;
+
     /// Refreshes a cache entry in the background. Errors are ignored: a request repeats the lookup and reports them.
     fn spawn_refresh(&self, name: &'static str, lookup: impl Future<Output = Result<(), StoreError>> + Send + 'static);
 
@@ -67,6 +71,13 @@ impl CoordinatorExt for Coordinator {
     }
 
     fn until_us(&self, size: Option<u64>) -> u64 {
+        let timeout_us = self.upload_timeout_s(size).saturating_mul(1_000_000);
+        // Start from the latest plausible time, because other nodes' clocks, and therefore the ballot of the row, may
+        // be ahead.
+        self.latest_us().saturating_add(timeout_us)
+    }
+
+    fn upload_timeout_s(&self, size: Option<u64>) -> u64 {
         let limits = &self.limits;
         let transfer_s = |bytes: u64| {
             let seconds = (bytes >> 10) / limits.upload_slowest_kib_s.max(1);
@@ -77,11 +88,7 @@ impl CoordinatorExt for Coordinator {
             seconds.saturating_mul(slowdown)
         };
         let needed_s = size.map(|bytes| limits.upload_least_s.saturating_add(transfer_s(bytes)));
-        let valid_s = needed_s.map_or(limits.upload_valid_s, |needed| needed.min(limits.upload_valid_s));
-        // Start from the latest plausible time, because other nodes' clocks, and therefore the ballot of the row, may
-        // be ahead.
-        let latest_us = self.latest_us();
-        latest_us.saturating_add(valid_s.saturating_mul(1_000_000))
+        needed_s.map_or(limits.upload_valid_s, |needed| needed.min(limits.upload_valid_s))
     }
 
     fn spawn_refresh(&self, name: &'static str, lookup: impl Future<Output = Result<(), StoreError>> + Send + 'static) {

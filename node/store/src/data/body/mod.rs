@@ -5,4 +5,5 @@ pub(crate) mod ingest;
 pub(crate) mod overlap;
 pub mod parts;
 pub(crate) mod share;
+pub(crate) mod timeout;
 mod window;

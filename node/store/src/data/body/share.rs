@@ -19,6 +19,7 @@ use trellis_storage::Urgency;
 
 use super::download::{SegmentData, stored_segments};
 use super::ingest::{BLOCKS_IN_ROW_MAX, BlockOwner, StoredBody, block_failed, ingest, list_blocks};
+use super::timeout::UploadTimeout;
 use crate::write_failed;
 
 /// A range of a stored body.
@@ -27,8 +28,8 @@ pub(crate) struct StoredRange {
     pub(crate) range: Range<u64>,
 }
 
-/// Stores a body. If `source` is given, it must hold exactly the bytes that `incoming` yields. Its blocks are then
-/// shared, and `incoming` is read only for its digests. [`ingest`] describes `arrival_signal`.
+/// Stores a body within its timeout. If `source` is given, it must hold exactly the bytes that `incoming` yields. Its
+/// blocks are then shared, and `incoming` is read only for its digests. [`ingest`] describes `arrival_signal`.
 #[boxed]
 pub(crate) async fn ingest_or_share<'a>(
     coordinator: &'a Arc<Coordinator>,
@@ -40,13 +41,18 @@ pub(crate) async fn ingest_or_share<'a>(
     coordinator.check_space_for(&owner.row).await.map_err(write_failed)?;
     let limits = &coordinator.limits;
     let may_be_inline = |range: &Range<u64>| range.end - range.start <= limits.inline_max_bytes as u64;
+    let timeout = UploadTimeout::new(coordinator, owner, incoming.declared_size());
     match source.filter(|source| !may_be_inline(&source.range)) {
         Some(source) => {
             let digests = digest(incoming, limits.small_block_bytes());
-            let (body, digests) = Box::pin(try_join(share(coordinator, owner, source), digests)).await?;
+            let transfer = Box::pin(try_join(share(coordinator, owner, source), digests));
+            let (body, digests) = timeout.limit(transfer).await?;
             Ok(StoredBody { body, digests })
         }
-        None => ingest(coordinator, owner, incoming, arrival_signal).await,
+        None => {
+            let transfer = ingest(coordinator, owner, incoming, arrival_signal);
+            timeout.limit(transfer).await
+        }
     }
 }
 

@@ -35,6 +35,7 @@ use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
 use crate::common::support::{CoordinatorExt, deadline_for, require_format};
 use crate::data::body::ingest::{BlockOwner, StoredBody, ingest};
+use crate::data::body::timeout::UploadTimeout;
 use crate::data::versions::convert::stored_bypass;
 use crate::{read_failed, write_failed};
 
@@ -134,7 +135,9 @@ impl Objects {
         let envelope_params = text
             .set_stream(&stream)
             .and_then(|key| EnvelopeParams::new(key, stream));
-        let StoredBody { body, digests } = ingest(&self.coordinator, &owner, text, None).await?;
+        let timeout = UploadTimeout::new(&self.coordinator, &owner, Some(bytes));
+        let StoredBody { body, digests } = timeout.limit(ingest(&self.coordinator, &owner, text, None)).await?;
+        timeout.check()?;
         let text = self
             .new_object(
                 &owner.row.key,

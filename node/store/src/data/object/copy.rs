@@ -25,6 +25,7 @@ use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
 use crate::common::support::deadline_for;
 use crate::data::body::share::{StoredRange, share};
+use crate::data::body::timeout::UploadTimeout;
 use crate::write_failed;
 
 impl OpenObject {
@@ -96,7 +97,9 @@ impl Objects {
             body @ Body::Inline(_) => Some(body),
             body @ (Body::Blocks(_) | Body::Paged(_)) => {
                 let range = 0..u64::MAX;
-                Some(share(&self.coordinator, &owner, StoredRange { body, range }).await?)
+                let timeout = UploadTimeout::new(&self.coordinator, &owner, Some(source.row.size));
+                let transfer = share(&self.coordinator, &owner, StoredRange { body, range });
+                Some(timeout.limit(transfer).await?)
             }
         };
         match reused_body {

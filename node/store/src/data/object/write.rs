@@ -26,6 +26,7 @@ use crate::common::support::{CoordinatorExt, deadline_for, require_writable};
 use crate::data::body::ingest::{BlockOwner, StoredBody};
 use crate::data::body::overlap::store_beside;
 use crate::data::body::share::StoredRange;
+use crate::data::body::timeout::UploadTimeout;
 use crate::data::commit::{Commit, CommitMode, CommitResult, VersionMode};
 use crate::data::versions::reservation::take_reserved_stamp;
 use crate::data::versions::target;
@@ -146,8 +147,16 @@ impl Objects {
             .set_stream(&stream)
             .and_then(|key| EnvelopeParams::new(key, stream));
         let prepare = |size| self.prepare(bucket, key, owner, size, put.condition.is_none());
+        let timeout = UploadTimeout::new(&self.coordinator, owner, body.declared_size());
         let (StoredBody { body, digests }, prepared) =
             store_beside(&self.coordinator, owner, (body, source), prepare).await?;
+        if timeout.has_expired() {
+            // An inline object in an unversioned bucket is written without a deadline.
+            let is_unversioned = owner.row == BucketIndex::of(bucket).object(key).address;
+            if !(is_unversioned && matches!(body, Body::Inline(_))) {
+                return Err(timeout.report());
+            }
+        }
         let row = ObjectRef::current(bucket, key).envelope_row();
         let mut object = self
             .new_object(&row, owner.version, &put.metadata, (body, &digests), envelope_params)

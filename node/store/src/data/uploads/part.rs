@@ -28,6 +28,7 @@ use crate::data::body::ingest::{BlockOwner, StoredBody};
 use crate::data::body::overlap::store_beside;
 use crate::data::body::parts::{newest_part, parts_between};
 use crate::data::body::share::StoredRange;
+use crate::data::body::timeout::UploadTimeout;
 use crate::data::object::envelope::{EnvelopeParams, part_stream};
 use crate::data::object::{OpenObject, attributes};
 use crate::write_failed;
@@ -74,6 +75,7 @@ impl Uploads {
         self.coordinator
             .record_bucket_of_part(&row, BucketIndex::of(bucket).id());
         let owner = BlockOwner { row, version, until_us };
+        let timeout = UploadTimeout::new(&self.coordinator, &owner, body.declared_size());
         let source = source.filter(|_| !is_encrypted(&upload.row.headers));
         // The part that this one replaces may not be known yet, so a rejection is not final.
         let reserve = |size| async move { Ok(self.quotas.reserve_part(bucket, part, size, 0).await.ok()) };
@@ -85,6 +87,7 @@ impl Uploads {
             }
         };
         let ((StoredBody { body, digests }, quota_permit), predecessors) = try_join(store_body, confirm).await?;
+        timeout.check()?;
         let info = PartInfo::new(
             part.number,
             Timestamp::from_ms(self.coordinator.creation_ms().await.map_err(write_failed)?),

@@ -32,6 +32,7 @@ mod round_trips;
 mod search;
 mod shards;
 mod unused_data;
+mod upload_timeouts;
 mod version_skips;
 mod versions;
 
