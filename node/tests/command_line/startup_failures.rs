@@ -190,6 +190,14 @@ fn conflict_cases() -> Vec<FailureCase> {
             &["cannot listen on 127.0.0.1:", "for Prometheus"],
         ),
         case(
+            "the machine lacks the listen address",
+            |fixture| fixture.append("[metrics]\nlisten = \"192.0.2.1:3903\"\n"),
+            &[
+                "cannot listen on 192.0.2.1:3903",
+                "this machine does not have that IP address",
+            ],
+        ),
+        case(
             "one port for two purposes",
             |fixture| fixture.append(&format!("[metrics]\nlisten = \"127.0.0.1:{}\"\n", fixture.s3)),
             &["cannot listen on 127.0.0.1:", "for Prometheus"],
