@@ -20,6 +20,30 @@ pub struct WebsiteConfig {
     pub domain: Option<String>,
 }
 
+impl WebsiteConfig {
+    /// A warning if the certificates may make the websites unreachable. Aliases are stored in the cluster, so the
+    /// configuration shows only whether the subdomains of `domain` are covered.
+    pub fn tls_warning(&self, certificates: &Certificates) -> Option<String> {
+        let address = self.listen?;
+        let cause = format!("with a certificate, the website port {address} rejects plain HTTP");
+        if address.ip().is_loopback() {
+            return Some(format!(
+                "{cause} from a reverse proxy. Check that the proxy connects with https://, or remove [[certificate]] \
+                 and let the proxy serve S3 too"
+            ));
+        }
+        let names = match &self.domain {
+            Some(domain) if certificates.covers(&format!("any-bucket.{domain}")) => return None,
+            Some(domain) => format!("No certificate covers *.{domain}; check"),
+            None => "Check".to_owned(),
+        };
+        Some(format!(
+            "{cause} from other machines and proxies. {names} that a [[certificate]] covers the host name of each \
+             website, and that its links use https://"
+        ))
+    }
+}
+
 /// A TLS certificate for S3 and websites.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -32,7 +32,7 @@ impl Node {
         ok(&Vec::from_iter(up.split(' ').chain([text(&path("data"))])));
         // Like a real certificate, this one is not valid for the address in `credentials.env`.
         let (params, pair) = (
-            CertificateParams::new(["localhost".to_owned()]),
+            CertificateParams::new(["localhost", "*.web.example.org"].map(str::to_owned)),
             KeyPair::generate().unwrap(),
         );
         fs::write(path("fullchain.pem"), params.unwrap().self_signed(&pair).unwrap().pem()).unwrap();
@@ -126,6 +126,36 @@ fn config_check_warns_if_the_endpoint_in_the_credentials_requires_tls() {
         let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         let advice = format!("Change it to http://127.0.0.1:{}", node.s3);
         assert_eq!(printed.contains(&advice), is_rejected, "{host}: {printed}");
+    }
+}
+
+#[test]
+fn config_check_warns_if_the_certificate_may_break_the_websites() {
+    let node = Node::start();
+    let config = node.home.path().join("trellis.toml");
+    let original = fs::read_to_string(&config).unwrap();
+    for (listen, domain, warning) in [
+        ("off", "", None),
+        ("0.0.0.0:3902", "web.example.org", None),
+        (
+            "0.0.0.0:3902",
+            "example.net",
+            Some("No certificate covers *.example.net"),
+        ),
+        ("0.0.0.0:3902", "", Some("covers the host name of each website")),
+        ("127.0.0.1:3902", "web.example.org", Some("from a reverse proxy")),
+    ] {
+        let website = format!("[website]\nlisten = {listen:?}\ndomain = {domain:?}\n");
+        fs::write(&config, original.clone() + &website).unwrap();
+        let output = trellis(&["config", "check", text(&config)]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(
+            printed.contains("the website port"),
+            warning.is_some(),
+            "{website}{printed}"
+        );
+        assert!(printed.contains(warning.unwrap_or_default()), "{website}{printed}");
     }
 }
 

@@ -117,7 +117,10 @@ pub fn run(wall_us: u64, config: &Config, path: &Path) -> Result<PreflightReport
     }
     let certificates = web::load(&config.certificate)?;
     let now = WallTime::from_seconds((wall_us / 1_000_000).cast_signed());
-    warnings.extend(certificates.iter().flat_map(|certificates| certificates.warnings(now)));
+    if let Some(certificates) = &certificates {
+        warnings.extend(certificates.warnings(now));
+        warnings.extend(config.website.tls_warning(certificates));
+    }
     Ok(PreflightReport {
         certificates,
         warnings,

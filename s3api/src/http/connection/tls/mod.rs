@@ -118,6 +118,11 @@ impl Certificates {
         warnings.collect()
     }
 
+    /// Whether one of the certificates is valid for this host name.
+    pub fn covers(&self, host: &str) -> bool {
+        self.0.keys.get().iter().any(|key| is_valid_for_name(key, host))
+    }
+
     /// The file of each certificate in use, and the last second in which it is valid.
     pub fn expiries(&self) -> Vec<(PathBuf, WallTime)> {
         let keys = self.0.keys.get();
