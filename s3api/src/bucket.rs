@@ -175,7 +175,16 @@ impl BucketName {
     /// Checks a name against the rules: 3 to 63 characters of `a-z`, `0-9`, `.` and `-`; a letter or digit at both
     /// ends; no two dots in a row; not an IPv4 address; none of the reserved prefixes and suffixes.
     pub fn parse(name: &str) -> Result<BucketName, InvalidBucketName> {
-        const RESERVED_PREFIXES: [&str; 4] = ["xn--", "sthree-", "sthree-configurator", "amzn-s3-demo-"];
+        match name.starts_with("xn--") {
+            true => Err(InvalidBucketName),
+            false => BucketName::parse_alias(name),
+        }
+    }
+
+    /// Like [`parse`](Self::parse), but also accepts the prefix `xn--` of an international domain name in Punycode.
+    /// Such a name selects a website. Never create a bucket with it, because S3 requests could not address that bucket.
+    pub fn parse_alias(name: &str) -> Result<BucketName, InvalidBucketName> {
+        const RESERVED_PREFIXES: [&str; 3] = ["sthree-", "sthree-configurator", "amzn-s3-demo-"];
         const RESERVED_SUFFIXES: [&str; 4] = ["-s3alias", "--ol-s3", ".mrap", "--x-s3"];
         let is_lower_alphanumeric = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
         let bytes = name.as_bytes();
@@ -307,6 +316,15 @@ mod tests {
         ];
         for bad in bad.into_iter().chain([long.as_str()]) {
             assert_eq!(BucketName::parse(bad), Err(InvalidBucketName), "{bad}");
+        }
+    }
+
+    #[test]
+    fn only_an_alias_may_start_with_the_punycode_prefix() {
+        assert!(BucketName::parse_alias("xn--mller-kva.example").is_ok());
+        assert_eq!(BucketName::parse("xn--mller-kva.example"), Err(InvalidBucketName));
+        for bad in ["xn--", "xn--a..b", "müller.example", "sthree-abc"] {
+            assert_eq!(BucketName::parse_alias(bad), Err(InvalidBucketName), "{bad}");
         }
     }
 

@@ -50,7 +50,6 @@ pub use api::access::me::{Me, MyBucket, MyFolder, MyStorage, Profile};
 pub use api::access::permissions::{BucketAccess, EffectiveAccess, KeyPermission};
 pub use api::access::policies::{GroupChange, GroupReport, NewPolicy, PolicyReport};
 pub use api::access::tokens::{NewToken, Scope, TokenSecret, TokenSummary};
-pub use api::buckets::bucket_name;
 pub use api::buckets::configuration::{BucketConfiguration, BucketGrant};
 pub use api::buckets::discard::DiscardVersion;
 pub use api::buckets::documents::{BucketDocuments, ConfirmLifecycle, Documents};
@@ -65,6 +64,7 @@ pub use api::buckets::versioning::{
     BucketVersioning, DefaultRetention, NewVersioning, ObjectLock, RetentionMode, VersioningReport, VersioningStatus,
 };
 pub use api::buckets::{BucketDetails, BucketReport, ListedBucket, NamedKey};
+pub use api::buckets::{alias_name, bucket_name};
 pub use api::check_key_name;
 pub use api::operations::backups::{Backup, BackupReport, CompleteRun, MaintenanceTask, NewRun, check_backup_name};
 pub use api::operations::bandwidth::{BandwidthChange, BandwidthReport, NodeBandwidth};

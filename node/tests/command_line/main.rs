@@ -47,3 +47,4 @@ mod support;
 mod temporary_faults;
 mod version;
 mod webhooks;
+mod websites;

@@ -353,7 +353,7 @@ pub struct NewRight {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewAlias {
-    /// The alias, which must be a valid bucket name.
+    /// The alias: a valid bucket name or, for a website, a domain name that starts with `xn--`.
     pub alias: String,
 }
 

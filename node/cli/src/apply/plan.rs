@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trellis_admin::layout::{Change, ChangeRequest, LayoutReport, Role, ShareChanges};
 use trellis_admin::{
     BucketDocuments, BucketRedundancy, BucketSummary, BucketVersioning, Documents, Exposure, ImportState, NewAlias,
-    NewBucket, NewKeyName, NewKeyRights, NewRight, RightSummary, bucket_name, find_nodes, matching_keys,
+    NewBucket, NewKeyName, NewKeyRights, NewRight, RightSummary, alias_name, bucket_name, find_nodes, matching_keys,
     public_access_blocked_message,
 };
 use trellis_s3api::bucket::{EVERYONE, Secret};
@@ -177,8 +177,9 @@ fn check_bucket_names(declared: &[DeclaredBucket], existing: &[BucketSummary]) -
     for bucket in declared {
         let names = || [&bucket.name].into_iter().chain(&bucket.aliases);
         check_unique("the bucket name", names())?;
+        bucket_name(&bucket.name).map_err(rejected)?;
         for name in names() {
-            bucket_name(name).map_err(rejected)?;
+            alias_name(name).map_err(rejected)?;
             if let Some(other) = buckets
                 .insert(name, &bucket.name)
                 .filter(|other| **other != bucket.name)

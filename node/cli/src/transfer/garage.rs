@@ -16,7 +16,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use trellis_admin::{bucket_name, check_key_id, check_key_name};
+use trellis_admin::{alias_name, bucket_name, check_key_id, check_key_name};
 use trellis_env::http::{Authorities, HttpClient};
 use trellis_env::{Env, secret_file};
 use trellis_s3api::access::identity::IdentityPolicy;
@@ -224,16 +224,18 @@ fn convert(keys: &[Key], buckets: &[Bucket], owner: &str) -> Description {
                 "the alias {alias} is omitted, because it is not a valid bucket name"
             ));
         }
-        let Some((name, aliases)) = names.split_first() else {
+        let Some(name) = own_name(&bucket.global_aliases) else {
             description.omit(format!(
-                "bucket {} and its permissions are omitted, because it has no global name; add one with `garage bucket alias`",
+                "bucket {} and its permissions are omitted, because it has no global alias that is a valid bucket name; add \
+                 one with `garage bucket alias`",
                 bucket.id
             ));
             continue;
         };
         let mut table = Table::new("[[bucket]]");
-        table.set("name", *name).set("owner", owner);
-        table.set("aliases", (!aliases.is_empty()).then(|| aliases.to_vec()));
+        table.set("name", name).set("owner", owner);
+        let aliases: Vec<&str> = names.into_iter().filter(|alias| *alias != name).collect();
+        table.set("aliases", (!aliases.is_empty()).then_some(aliases));
         let (objects, bytes) = (
             bucket.quotas.max_objects,
             bucket.quotas.max_size.map(|bytes| format!("{bytes}B")),
@@ -248,12 +250,17 @@ fn convert(keys: &[Key], buckets: &[Bucket], owner: &str) -> Description {
     description
 }
 
-/// The usable global aliases of a bucket, in order. The first one becomes its name.
+/// The usable global aliases of a bucket, in order.
 fn valid_names(aliases: &[String]) -> Vec<&str> {
     let mut names: Vec<&str> = aliases.iter().map(String::as_str).collect();
-    names.retain(|name| bucket_name(name).is_ok());
+    names.retain(|name| alias_name(name).is_ok());
     names.sort_unstable();
     names
+}
+
+/// The global alias that becomes the name of a bucket.
+fn own_name(aliases: &[String]) -> Option<&str> {
+    valid_names(aliases).into_iter().find(|name| bucket_name(name).is_ok())
 }
 
 fn add_key(key: &Key, owner: &str, description: &mut Description) {
@@ -312,7 +319,7 @@ fn policy(key: &Key) -> Option<String> {
     let statement = |actions: &[&str], is_granted: fn(&BucketPermissions) -> bool| {
         let granted = key.buckets.iter().filter(|bucket| is_granted(&bucket.permissions));
         let mut resources: Vec<String> = granted
-            .filter_map(|bucket| valid_names(&bucket.global_aliases).first().copied())
+            .filter_map(|bucket| own_name(&bucket.global_aliases))
             .flat_map(|name| [format!("arn:aws:s3:::{name}"), format!("arn:aws:s3:::{name}/*")])
             .collect();
         resources.sort();
@@ -335,6 +342,15 @@ fn policy(key: &Key) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn international_domain_name_stays_an_alias() {
+        let bucket = json!({ "id": "1", "globalAliases": ["zoo", "xn--mller-kva.example"], "quotas": {} });
+        let description = convert(&[], &[serde_json::from_value(bucket).unwrap()], "admin");
+        let parsed = description.parsed();
+        assert_eq!(parsed["bucket"][0]["name"], "zoo");
+        assert_eq!(parsed["bucket"][0]["aliases"][0], "xn--mller-kva.example");
+    }
 
     #[test]
     fn key_with_the_name_of_the_owner_does_not_become_the_owner() {

@@ -230,7 +230,7 @@ impl WebsiteServer {
     fn bucket_names(&self, host: &str) -> Vec<BucketName> {
         let in_domain = uri::bucket_in_host(host, self.domain.as_deref());
         let names = in_domain.into_iter().chain([host.to_ascii_lowercase()]);
-        names.filter_map(|name| BucketName::parse(&name).ok()).collect()
+        names.filter_map(|name| BucketName::parse_alias(&name).ok()).collect()
     }
 
     /// The bucket with one of the names that the host may stand for.

@@ -295,15 +295,13 @@ pub(super) async fn set_quota(context: &AdminContext, name: &str, quota: Quota) 
 
 pub(super) async fn add_alias(context: &AdminContext, name: &str, request: NewAlias) -> Result<Bytes, AdminError> {
     let bucket = require_bucket(context, &bucket_name(name)?).await?;
-    context
-        .store()
-        .add_alias(&bucket, &bucket_name(&request.alias)?)
-        .await?;
+    context.store().add_alias(&bucket, &alias_name(&request.alias)?).await?;
     Ok(to_json(&request))
 }
 
 pub(super) async fn remove_alias(context: &AdminContext, name: &str, alias: &str) -> Result<Bytes, AdminError> {
-    let (bucket, alias) = (require_bucket(context, &bucket_name(name)?).await?, bucket_name(alias)?);
+    let bucket = require_bucket(context, &bucket_name(name)?).await?;
+    let alias = alias_name(alias)?;
     let removed = context.store().remove_alias(&bucket, &alias).await;
     if matches!(removed, Err(StoreError::NoSuchBucket)) {
         let message = format!(
@@ -323,9 +321,28 @@ async fn require_bucket(context: &AdminContext, name: &BucketName) -> Result<Buc
     })
 }
 
-/// Validates the name of a bucket or an alias.
+/// Validates a new or existing alias, which can be an international domain name.
+pub fn alias_name(name: &str) -> Result<BucketName, AdminError> {
+    if !name.is_ascii() {
+        let message = format!(
+            "{name:?} is not a valid alias; write an international domain name in Punycode, such as \
+             xn--mller-kva.example for müller.example"
+        );
+        return Err(admin_error(StatusCode::BAD_REQUEST, message));
+    }
+    BucketName::parse_alias(name).or_else(|_| bucket_name(name))
+}
+
+/// Validates a name by which S3 requests can address a bucket.
 pub fn bucket_name(name: &str) -> Result<BucketName, AdminError> {
     BucketName::parse(name).map_err(|_| {
+        if BucketName::parse_alias(name).is_ok() {
+            let message = format!(
+                "{name:?} is not a valid bucket name, because S3 reserves the prefix xn--. Use another name for the bucket; \
+                 `trellis bucket alias BUCKET {name}` adds this one for its website"
+            );
+            return admin_error(StatusCode::BAD_REQUEST, message);
+        }
         let message = format!(
             "{name:?} is not a valid bucket name: a bucket name has 3 to 63 characters of a-z, 0-9, dot and hyphen, starts and \
              ends with a letter or digit, and has no adjacent dots. IP addresses and the prefixes and suffixes that S3 reserves \
