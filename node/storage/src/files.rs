@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use rustix::buffer::spare_capacity;
 use rustix::fs::{
-    FallocateFlags, FsWord, OFlags, StatVfs, XattrFlags, fallocate, fcntl_setfl, fgetxattr, fsetxattr, fstat, stat,
-    statfs, statvfs,
+    FallocateFlags, FsWord, OFlags, StatVfs, XattrFlags, fallocate, fcntl_setfl, fgetxattr, fsetxattr, fstat, fstatfs,
+    stat, statfs, statvfs,
 };
 use rustix::io::{Errno, pread};
 
@@ -120,6 +120,11 @@ const WRITE_CHUNK_BYTES: usize = 256 << 10;
 const CHECKSUMS_ATTRIBUTE: &str = "user.sums";
 const CHECKSUMS_MAX_BYTES: usize = 1 << 10;
 
+/// The type that statfs(2) reports for ZFS.
+const ZFS_MAGIC: u32 = 0x2FC1_2FC1;
+/// The types of Btrfs, ZFS, bcachefs and F2FS.
+const COPY_ON_WRITE_MAGICS: [u32; 4] = [0x9123_683E, ZFS_MAGIC, 0xCA45_1A4E, 0xF2F5_2010];
+
 /// An open file. All methods may be called from several threads.
 pub(crate) trait FileHandle: Send + Sync {
     /// Reads `bytes` bytes at `offset`, or fewer at the end of the file.
@@ -139,7 +144,7 @@ pub(crate) trait FileHandle: Send + Sync {
         self.write_at(0, data)
     }
     /// Extends the file with zeros to at least `bytes` and allocates the space, so that a later `sync_data` need not
-    /// wait for allocation.
+    /// wait for allocation. On some file systems this does nothing, so a write to that range can still find the disk full.
     fn reserve(&self, bytes: u64) -> io::Result<()>;
     /// Whether overwriting a part of the file reuses its space. A copy-on-write file system allocates new space.
     fn overwrites_in_place(&self) -> bool {
@@ -187,6 +192,15 @@ pub(crate) fn touch_dir(files: &dyn Files, scratch: &Path) -> io::Result<()> {
         files.open(scratch, OpenFor::Create)?;
     }
     files.remove(scratch)
+}
+
+/// Removes a leftover file, unless it is gone or is a directory. Storage creates no directories among its temporary and
+/// index files, so those belong to other software.
+pub(crate) fn remove_leftover(files: &dyn Files, path: &Path) -> io::Result<()> {
+    match files.remove(path) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::IsADirectory) => Ok(()),
+        removed => removed,
+    }
 }
 
 /// Reads a small file. Returns `None` if it does not exist.
@@ -332,6 +346,11 @@ impl RealFile {
             file: MappedFile::new(file),
         }
     }
+
+    /// The type of the file system, as statfs(2) reports it.
+    fn file_system_magic(&self) -> Option<u32> {
+        fstatfs(&*self.file).ok().map(|status| status.f_type as u32)
+    }
 }
 
 impl FileHandle for RealFile {
@@ -372,6 +391,11 @@ impl FileHandle for RealFile {
     }
 
     fn reserve(&self, bytes: u64) -> io::Result<()> {
+        // ZFS extends the file without allocating anything, and omits that from its intent log. No sync would make the
+        // new length durable, and a start after a power failure would take the shorter file for a loss.
+        if self.file_system_magic() == Some(ZFS_MAGIC) {
+            return Ok(());
+        }
         match fallocate(&*self.file, FallocateFlags::empty(), 0, bytes) {
             // Some file systems cannot preallocate. The file then grows with every write.
             Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
@@ -380,9 +404,8 @@ impl FileHandle for RealFile {
     }
 
     fn overwrites_in_place(&self) -> bool {
-        // The types that statfs(2) reports for Btrfs, ZFS, bcachefs and F2FS.
-        const COPY_ON_WRITE: [u32; 4] = [0x9123_683E, 0x2FC1_2FC1, 0xCA45_1A4E, 0xF2F5_2010];
-        !rustix::fs::fstatfs(&*self.file).is_ok_and(|status| COPY_ON_WRITE.contains(&(status.f_type as u32)))
+        let magic = self.file_system_magic();
+        !magic.is_some_and(|magic| COPY_ON_WRITE_MAGICS.contains(&magic))
     }
 
     fn truncate(&self, bytes: u64) -> io::Result<()> {

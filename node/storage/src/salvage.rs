@@ -64,7 +64,8 @@ impl Remains {
         let (files, log) = (ReadOnlyFiles, dir.join(LOG_DIR));
         let extent = Extent::read(&files, dir).map_err(OpenError::io(dir))?;
         let index = copy_index(&dir.join(INDEX_DIR), scratch).map_err(OpenError::io(scratch))?;
-        let (chain, _) = recover_remains(&files, &log, Scan::LastSegment, &mut |_| Ok(()))?;
+        let oldest = oldest_useful_segment(&log, extent.as_ref())?;
+        let (chain, _) = recover_remains(&files, &log, oldest, Scan::LastSegment, &mut |_| Ok(()))?;
         // The index's checkpoint is unusable if compaction has removed segments after it, because the row removals in
         // those segments can no longer be replayed.
         let is_usable = |checkpoint: &Checkpoint| match (chain.segments.get(&checkpoint.segment), extent) {
@@ -89,7 +90,8 @@ impl Remains {
             true => add_to_index(&index, commit).map_err(|error| OpenError::io(scratch)(error.0)),
             false => Ok(()),
         };
-        let (recovered, mut losses) = recover_remains(&files, &log, Scan::From { segment, indexed }, &mut replay)?;
+        let scan = Scan::From { segment, indexed };
+        let (recovered, mut losses) = recover_remains(&files, &log, oldest, scan, &mut replay)?;
         if let Some(extent) = &extent {
             let first = recovered.segments.keys().next().copied().unwrap_or(1);
             losses.extend(
@@ -190,6 +192,15 @@ impl Replacement {
         while [self.engine.index_step(), self.engine.clean_step()].contains(&Step::Worked) {}
         self.engine.check()
     }
+}
+
+/// The segment at which a salvage starts. Cleaned segments could bring back deleted rows, so they are read only if the
+/// end of the log is lost, which may have held the copies of their rows.
+fn oldest_useful_segment(log: &Path, extent: Option<&Extent>) -> Result<u64, OpenError> {
+    let Some(extent) = extent else { return Ok(0) };
+    let (chain, _) = recover_remains(&ReadOnlyFiles, log, extent.oldest, Scan::LastSegment, &mut |_| Ok(()))?;
+    let is_end_lost = chain.last < extent.durable;
+    Ok(if is_end_lost { 0 } else { extent.oldest })
 }
 
 fn copy_index(from: &Path, to: &Path) -> io::Result<Index> {

@@ -171,7 +171,8 @@ fn list_quarantined(roots: &[PathBuf], summary: &mut Summary) -> BTreeMap<u64, V
     let directories = roots
         .iter()
         .filter_map(|root| fs::read_dir(root.join(QUARANTINE_DIR)).ok());
-    for path in directories.flatten().flatten().map(|entry| entry.path()) {
+    let paths = directories.flatten().flatten().map(|entry| entry.path());
+    for path in paths.filter(|path| !path.is_dir()) {
         let contents = read_contents(&path).inspect_err(|error| summary.skip(&path, error));
         for content in contents.into_iter().flatten() {
             let as_fragment = FragmentFile::parse(&content).filter(FragmentFile::is_intact);

@@ -15,6 +15,7 @@ use trellis_link::ClusterSecret;
 use trellis_s3api::front::WallTime;
 use trellis_s3api::tls::Certificates;
 use trellis_spec::layout::Layout;
+use trellis_storage::disks::claim::is_system_dir;
 use trellis_storage::{CheckCoverage, OpenError, check_block_dirs, check_data_dir_format};
 use trellis_store::NewKey;
 
@@ -198,6 +199,7 @@ fn ownership_warning(config: &Config) -> Option<String> {
     let secrets = secrets.into_iter().flatten().cloned();
     let entries_of = |directory: PathBuf| {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+        let entries = entries.filter(|entry| !is_system_dir(&entry.file_name().to_string_lossy()));
         entries.map(|entry| entry.path())
     };
     let files = secrets

@@ -22,7 +22,8 @@ use trellis_link::{Identity, PeerId};
 use trellis_s3api::object::{hex, unhex};
 use trellis_spec::layout::Member;
 use trellis_spec::quorum::NodeId;
-use trellis_storage::disks::claim::{DEFAULT_BLOCK_DIR, LOST_AND_FOUND};
+use trellis_storage::disks::claim::{DEFAULT_BLOCK_DIR, is_system_dir};
+use trellis_storage::log::segment_number;
 use trellis_storage::{DataFolder, OpenError};
 
 pub const IDENTITY_FILE: &str = "node.key";
@@ -35,10 +36,9 @@ pub(crate) const CONTACTS_FILE: &str = "contacts.json";
 pub const ROWS_FOLDER: &str = "rows";
 /// The directory that marks a drive of MinIO. The other entries of such a drive are buckets, which can have any name.
 const MINIO_MARKER: &str = ".minio.sys";
-/// The entries that may exist in a directory before it is initialised: `lost+found` of a new file system, the block
+/// The entries that may exist in a directory before it is initialised, apart from system directories: the block
 /// directory, on which a disk may already be mounted, and the leftovers of an interrupted initialisation.
-const UNINITIALISED_ENTRIES: [&str; 9] = [
-    LOST_AND_FOUND,
+const UNINITIALISED_ENTRIES: [&str; 8] = [
     DEFAULT_BLOCK_DIR,
     "lock",
     "format",
@@ -295,8 +295,9 @@ pub fn rows_of(data_dir: &Path) -> PathBuf {
 /// Fails if the node has lost its row store, which must not be mistaken for the empty store of a new node.
 pub fn check_rows(directory: &Path) -> Result<(), FolderError> {
     let log = directory.join(ROWS_FOLDER).join(LOG_FOLDER);
+    let is_foreign = |entry: fs::DirEntry| segment_number(&entry.file_name().to_string_lossy()).is_none();
     let is_empty = match fs::read_dir(&log) {
-        Ok(mut entries) => entries.next().is_none(),
+        Ok(mut entries) => entries.all(|entry| entry.is_ok_and(is_foreign)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => true,
         // Opening the row store will report the error.
         Err(_) => false,
@@ -379,9 +380,9 @@ fn find_other_file(directory: &Path) -> io::Result<Option<String>> {
         entries => entries?,
     };
     for entry in entries {
-        let name = entry?.file_name();
-        if UNINITIALISED_ENTRIES.iter().all(|allowed| name != *allowed) {
-            return Ok(Some(name.to_string_lossy().into_owned()));
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if !is_system_dir(&name) && !UNINITIALISED_ENTRIES.contains(&name.as_str()) {
+            return Ok(Some(name));
         }
     }
     Ok(None)

@@ -56,6 +56,7 @@ async fn node_is_created_only_in_an_unused_directory() {
     for directory in [&mounted.join(LOST_AND_FOUND), &mounted.join(DEFAULT_BLOCK_DIR), &wrong] {
         fs::create_dir_all(directory).unwrap();
     }
+    fs::create_dir(mounted.join("@eaDir")).unwrap();
     let name = NodeFolder::open_or_create(&mounted, &env).unwrap().name();
     fs::write(mounted.join("notes"), "").unwrap();
     assert_eq!(NodeFolder::open_or_create(&mounted, &env).unwrap().name(), name);
@@ -94,9 +95,9 @@ async fn lost_row_store_is_distinguished_from_a_new_one() {
     check_rows(temp_dir.path()).unwrap();
     directory.mark_rows_created().unwrap();
     assert!(matches!(check_rows(temp_dir.path()), Err(FolderError::RowsGone { .. })));
-    fs::create_dir_all(directory.rows().join(LOG_FOLDER)).unwrap();
+    fs::create_dir_all(directory.rows().join(LOG_FOLDER).join("@eaDir")).unwrap();
     assert!(matches!(check_rows(temp_dir.path()), Err(FolderError::RowsGone { .. })));
-    fs::write(directory.rows().join(LOG_FOLDER).join("segment"), "rows").unwrap();
+    fs::write(directory.rows().join(LOG_FOLDER).join("00000001.log"), "rows").unwrap();
     check_rows(temp_dir.path()).unwrap();
     directory.mark_rows_created().unwrap();
 }

@@ -38,7 +38,7 @@ use super::{BLOCK_MAX_BYTES, Block, BlockName, BlockNames, BlocksError};
 use crate::data_dir::OpenError;
 use crate::direct::DirectWriter;
 use crate::fault::StorageFault;
-use crate::files::{Files, OpenFor, force_dir_sync, is_temporary};
+use crate::files::{Files, OpenFor, force_dir_sync, is_temporary, remove_leftover};
 use crate::write_progress::{WriteCounter, WriteProgress};
 use cached::Buffers;
 use checksum_cache::ChecksumCache;
@@ -106,6 +106,8 @@ pub(crate) struct BlockDir {
     closed: OnceLock<String>,
     /// Whether writes are rejected until the file system is writable again.
     is_read_only: AtomicBool,
+    /// See [`BlockDir::reported_free_bytes`].
+    is_unexpectedly_full: AtomicBool,
 }
 
 impl BlockDir {
@@ -138,6 +140,7 @@ impl BlockDir {
             unsynced: Mutex::default(),
             closed: OnceLock::new(),
             is_read_only: AtomicBool::new(false),
+            is_unexpectedly_full: AtomicBool::new(false),
         };
         match block_dir.prepare() {
             Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => block_dir.enter_read_only(),
@@ -152,7 +155,7 @@ impl BlockDir {
         self.files.create_dir(&self.dir.join(QUARANTINE_DIR))?;
         force_dir_sync(self.files.as_ref(), &self.dir.join(SCRATCH_FILE))?;
         for name in self.files.list(&incoming)? {
-            self.files.remove(&incoming.join(name))?;
+            remove_leftover(self.files.as_ref(), &incoming.join(name))?;
         }
         // An earlier process may have been killed before it synced the directory to which it moved a block. A rename
         // changes both directories atomically, so this sync makes it durable.
@@ -203,6 +206,7 @@ impl BlockDir {
         }
         self.write(block)?;
         self.sync_new(block.name())?;
+        self.is_unexpectedly_full.store(false, Ordering::Relaxed);
         self.unsynced().remove(&block.name());
         self.pending_repair.lock().remove(&block.name());
         Ok(())

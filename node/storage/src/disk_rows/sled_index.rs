@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use crate::data_dir::OpenError;
 use crate::engine::{INDEX_DIR, RowsConfig, closed_at};
-use crate::files::{Files, RealFiles};
+use crate::files::{Files, RealFiles, remove_leftover};
 use crate::index::{Checkpoint, Entry, Index, IndexError};
 use crate::log::RecordLocation;
 
@@ -76,9 +76,20 @@ fn decode_entry(bytes: &[u8]) -> Option<Entry> {
     Some(Entry { location, value })
 }
 
+/// Removes sled's files, and their directory unless other software has created a subdirectory in it.
 fn remove(dir: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+    if !dir.try_exists()? {
+        return Ok(());
+    }
+    for name in RealFiles.list(dir)? {
+        let path = dir.join(&name);
+        match SLED_NAMES.contains(&name.as_str()) && path.is_dir() {
+            true => fs::remove_dir_all(path)?,
+            false => remove_leftover(&RealFiles, &path)?,
+        }
+    }
+    match fs::remove_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
         removed => removed,
     }
 }

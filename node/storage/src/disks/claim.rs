@@ -34,6 +34,23 @@ const RECORD_FILE: &str = "block-folders.json";
 pub const DEFAULT_BLOCK_DIR: &str = "blocks";
 /// The only entry of a new file system.
 pub const LOST_AND_FOUND: &str = "lost+found";
+/// The directories that file systems and the file services of Synology and QNAP create on their own.
+const SYSTEM_DIRS: [&str; 9] = [
+    LOST_AND_FOUND,
+    ".snapshots",
+    ".zfs",
+    "@eaDir",
+    "#recycle",
+    "#snapshot",
+    ".@__thumb",
+    "@Recently-Snapshot",
+    "@Recycle",
+];
+
+/// Whether a directory with this entry still counts as empty. Any other entry may be a sign of a wrong path.
+pub fn is_system_dir(name: &str) -> bool {
+    SYSTEM_DIRS.contains(&name)
+}
 
 /// A configured block directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,7 +185,7 @@ fn may_hold_blocks(path: &Path, id: FolderId) -> bool {
         Ok(None) => {
             return files
                 .list(path)
-                .is_ok_and(|names| names.iter().any(|name| name != LOST_AND_FOUND));
+                .is_ok_and(|names| names.iter().any(|name| !is_system_dir(name)));
         }
         Ok(Some(_)) | Err(_) => return false,
     }
@@ -350,13 +367,7 @@ fn check_new(path: PathBuf, default_dir: &Path) -> Result<(), BlockFolderError> 
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(BlockFolderError::NotThere { path }),
         Err(error) => Err(BlockFolderError::Io { path, error }),
         // A power failure may have left a partial marker.
-        Ok(names)
-            if names
-                .iter()
-                .all(|name| name == LOST_AND_FOUND || name == TEMP_MARKER_FILE) =>
-        {
-            Ok(())
-        }
+        Ok(names) if names.iter().all(|name| is_system_dir(name) || name == TEMP_MARKER_FILE) => Ok(()),
         Ok(_) => Err(BlockFolderError::NotEmpty { path }),
     }
 }

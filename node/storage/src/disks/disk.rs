@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use trellis_locks::Mutex;
 
 use super::block_files::BlockSetup;
-use super::claim::{ClaimedDir, LOST_AND_FOUND, Location, read_marker};
+use super::claim::{ClaimedDir, Location, is_system_dir, read_marker};
 use super::order::WeightedDisk;
 use crate::OpenError;
 use crate::blocks::directory::BlockDir;
@@ -308,7 +308,7 @@ impl Disk {
     fn poll_emptied(&self, outage: &Outage, emptied: &Emptied) -> Option<(String, ReturnCondition)> {
         let files = emptied.files.clone();
         let mut names = files.list(self.path()).ok()?;
-        names.retain(|name| name != LOST_AND_FOUND);
+        names.retain(|name| !is_system_dir(name));
         let unchanged_polls = if names == emptied.names {
             emptied.unchanged_polls + 1
         } else {
@@ -388,7 +388,8 @@ pub struct BlockDirectoryInfo {
     pub path: PathBuf,
     /// The configured capacity, if any.
     pub capacity_bytes: Option<u64>,
-    /// The free space of its file system above the reserve, or `None` if it is offline.
+    /// The free space of its file system above the reserve, or `None` if it is offline. It is 0 while the file system
+    /// rejects writes for lack of space.
     pub free_bytes: Option<u64>,
     /// The state of the directory.
     pub how: FolderState,

@@ -306,7 +306,7 @@ impl Disks {
         let status = |disk: &Disk| BlockDirectoryInfo {
             path: disk.path().to_owned(),
             capacity_bytes: disk.capacity_bytes(),
-            free_bytes: disk.dir().and_then(|dir| dir.free_bytes().ok()),
+            free_bytes: disk.dir().and_then(|dir| dir.reported_free_bytes()),
             how: disk.dir_state(),
         };
         self.disks.iter().map(status).collect()

@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 use super::reclaim::{FINISH_MARGIN_STEPS, START_MARGIN_STEPS};
 use super::{Engine, Position, RowsError, SpaceClass, State, Step, Table, WriteAdmission};
-use crate::fault::StorageFault;
+use crate::files::is_temporary;
 use crate::index::{Index, IndexError};
 use crate::log::format::{self, GROUP_HEADER_BYTES, GroupHeader, GroupKind};
 use crate::log::{RecordLocation, Segment, is_bad_sector};
@@ -322,9 +322,10 @@ impl Engine {
                 "log segment {number} is still needed after cleaning; this is a bug"
             )));
         }
-        match self.log.remove_oldest(number) {
+        match self.log.remove_oldest(number, self.indexed()) {
             Ok(()) => Ok(Some(Cleaning::Idle)),
-            Err(error) if StorageFault::temporary(&error).is_some() => Ok(None),
+            // A copy-on-write file system needs free space even to record the removal.
+            Err(error) if is_temporary(&error) => Ok(None),
             Err(error) => Err(self.fail(error)),
         }
     }

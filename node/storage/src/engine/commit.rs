@@ -118,10 +118,7 @@ impl Engine {
             let table = self.table.lock();
             table.dirty.is_idle() && !matches!(table.state, State::Closed(_))
         };
-        if is_idle
-            && let Err(error) = self.tail.lock().seal(&self.log)
-            && StorageFault::temporary(&error).is_none()
-        {
+        if is_idle && let Err(error) = self.tail.lock().seal(&self.log) {
             self.fail(error);
         }
     }

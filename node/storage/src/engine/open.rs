@@ -22,7 +22,9 @@ use crate::files::{Files, ReadOnlyFiles, force_dir_sync, read_file, replace_file
 use crate::index::{Checkpoint, Index};
 use crate::log::extent::{Extent, ExtentFile};
 use crate::log::format::{decode_small_file, encode_small_file};
-use crate::log::recovery::{Recovered, Scan, TEMP_SEGMENT_FILE, check_end, make_end_durable, recover, segment_numbers};
+use crate::log::recovery::{
+    Recovered, Scan, TEMP_SEGMENT_FILE, check_end, make_end_durable, recover, remove_cleaned, segment_numbers,
+};
 use crate::log::{Log, Tail};
 use crate::progress::Progress;
 use crate::rows::{Position, RowsError, WriteAdmission};
@@ -134,6 +136,8 @@ impl Engine {
         let mut tail = Tail::open(&log, extent.starts, next, config.log_segment_bytes(), random).map_err(io)?;
         tail.append_start(&log).map_err(|error| io(error.into()))?;
         tail.seal(&log).map_err(io)?;
+        // The log has passed every check without these segments, and the record that excludes them is durable.
+        remove_cleaned(files.as_ref(), &log_dir, previous.oldest).map_err(io)?;
         let report = OpenReport {
             start_counter: tail.starts,
             commit_counter: tail.next - 1,
@@ -200,7 +204,8 @@ impl Engine {
 /// Fails if segments are missing at the old end of the log.
 fn check_oldest_segments(files: &dyn Files, dir: &Path, extent: Option<&Extent>) -> Result<(), OpenError> {
     let log_dir = dir.join(LOG_DIR);
-    let numbers = segment_numbers(files, &log_dir).map_err(OpenError::io(dir))?;
+    let mut numbers = segment_numbers(files, &log_dir).map_err(OpenError::io(dir))?;
+    numbers.retain(|number| extent.is_none_or(|extent| *number >= extent.oldest));
     let Some(extent) = extent.filter(|extent| numbers.first().is_some_and(|first| *first > extent.oldest)) else {
         return Ok(());
     };
@@ -299,7 +304,13 @@ impl ShutdownRecord {
     fn read(files: &dyn Files, dir: &Path) -> Result<Option<Self>, OpenError> {
         let data = read_file(files, &dir.join(CLOSED_FILE)).map_err(OpenError::io(dir))?;
         // A corrupt record only causes an ordinary crash recovery.
-        Ok(data.and_then(|data| decode_small_file(CLOSED_FORMAT, &data)))
+        let Some(mut record) = data.and_then(|data| decode_small_file::<Self>(CLOSED_FORMAT, &data)) else {
+            return Ok(None);
+        };
+        // The record still lists a cleaned segment if a temporary fault had postponed its removal.
+        let oldest = Extent::read_oldest(files, dir).map_err(OpenError::io(dir))?;
+        record.live.retain(|(segment, live)| *segment >= oldest || *live > 0);
+        Ok(Some(record))
     }
 
     /// Describes how the log differs from the one that was closed, if it does. Nothing is written while the shutdown

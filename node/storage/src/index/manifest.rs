@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::run::Run;
 use super::table::{Summary, Table};
 use super::{Index, IndexError, Layers, unless_postponed};
-use crate::files::{Files, force_dir_sync, read_file, replace_file};
+use crate::files::{Files, force_dir_sync, read_file, remove_leftover, replace_file};
 use crate::log::format::{SegmentHeader, decode_small_file, encode_small_file};
 
 const MANIFEST_FILE: &str = "manifest";
@@ -92,7 +92,7 @@ impl Index {
         for name in files.list(&self.dir.path)? {
             let path = self.dir.path.join(name);
             if !listed_paths.contains(&path) {
-                files.remove(&path)?;
+                remove_leftover(files, &path)?;
             }
         }
         self.next_table
@@ -110,7 +110,7 @@ impl Index {
         *self.layers_mut() = Layers::new(self.sizes);
         let (files, dir) = (&self.dir.files, &self.dir.path);
         for name in files.list(dir)? {
-            files.remove(&dir.join(name))?;
+            remove_leftover(files.as_ref(), &dir.join(name))?;
         }
         files.sync_dir(dir)
     }

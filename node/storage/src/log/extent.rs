@@ -5,6 +5,9 @@
 //! a commit in newly reserved space is acknowledged. The newest durable position (batch sequence number) is also
 //! written to it, but without a sync, so the recorded position may lag behind.
 //!
+//! A segment before the oldest one is *cleaned*: it is no longer part of the log, even if its file exists. A crash can
+//! leave such a file behind, and so can a second `rsync` without `--delete`.
+//!
 //! The record fits into one sector and is overwritten in place while the store runs, so that needs no free space. Older
 //! versions do not maintain the record, but they do count each start of the store in the log. A higher count there
 //! shows that the record is out of date.
@@ -59,6 +62,13 @@ impl Extent {
             tracing::warn!(file = %path(dir).display(), "the list of log segments is corrupt and will be rebuilt");
         }
         Ok(extent)
+    }
+
+    /// The number of the oldest segment that is not cleaned, or 0 if the row store in `dir` has no intact record.
+    pub(crate) fn read_oldest(files: &dyn Files, dir: &Path) -> io::Result<u64> {
+        let data = read_file(files, &path(dir))?;
+        let extent = data.and_then(|data| decode_small_file::<Self>(EXTENT_FORMAT, &data));
+        Ok(extent.map_or(0, |extent| extent.oldest))
     }
 
     /// Describes segments that are missing at the old end of the log.

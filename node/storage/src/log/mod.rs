@@ -23,7 +23,7 @@ use rustix::io::Errno;
 use crate::cold::{self, Access};
 use crate::fault::StorageFault;
 use crate::files::{FileHandle, Files, OpenFor, is_temporary};
-use crate::rows::Change;
+use crate::rows::{Change, Position};
 use crate::sync::{AtomicU64, Ordering, RwLock};
 use extent::ExtentFile;
 use format::{GROUP_HEADER_BYTES, GroupHeader, RowRecord, SEGMENT_HEADER_BYTES, SegmentHeader};
@@ -193,7 +193,7 @@ pub(crate) fn segment_path(dir: &Path, segment: u64) -> PathBuf {
 }
 
 /// Parses the number from the file name of a segment.
-pub(crate) fn segment_number(name: &str) -> Option<u64> {
+pub fn segment_number(name: &str) -> Option<u64> {
     name.strip_suffix(".log")?.parse().ok()
 }
 
@@ -256,9 +256,10 @@ impl Log {
         }
     }
 
-    /// Durably removes the oldest segment. This must finish before the next one is removed: a gap in the chain would be
-    /// reported as damage, and a row could outlive its removal. It can be retried after a temporary fault.
-    pub(crate) fn remove_oldest(&self, segment: u64) -> io::Result<()> {
+    /// Durably removes the oldest segment, which the durable commits up to `superseded_at` have made obsolete. This must
+    /// finish before the next one is removed: a gap in the chain would be reported as damage, and a row could outlive
+    /// its removal. It can be retried after a temporary fault.
+    pub(crate) fn remove_oldest(&self, segment: u64, superseded_at: Position) -> io::Result<()> {
         let chain: Vec<_> = self.segments.read().values().take(2).cloned().collect();
         assert!(
             matches!(&chain[..], [oldest, _] if oldest.header.segment == segment && oldest.live() == 0),
@@ -266,7 +267,12 @@ impl Log {
         );
         // The record comes first, because a start would otherwise take the removal for a loss. The segment leaves the
         // chain last, so that a retry still finds it.
-        self.extent.record(|extent| extent.oldest = segment + 1)?;
+        self.extent.record(|extent| {
+            extent.oldest = segment + 1;
+            // A start discards the segment on this record's evidence, so it must also require the copies of its rows.
+            // A copy of the directory that was taken while the store ran could lack them.
+            extent.durable = extent.durable.max(superseded_at.0);
+        })?;
         match self.files.remove(&segment_path(&self.dir, segment)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             removed => removed?,

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::damage::{Content, Span};
+use super::extent::Extent;
 use super::format::{
     BadHeader, GROUP_HEADER_BYTES, GroupHeader, GroupKind, RowRecord, SEGMENT_FORMAT, SEGMENT_HEADER_BYTES,
     SegmentHeader,
@@ -26,7 +27,7 @@ use super::parity::{CorruptRecord, Rebuilt};
 use super::tail::seal_header;
 use super::{Segment, segment_number, segment_path};
 use crate::data_dir::OpenError;
-use crate::files::{FileHandle, Files, OpenFor};
+use crate::files::{FileHandle, Files, OpenFor, parent, remove_leftover};
 use crate::sync::{AtomicU64, Ordering};
 
 /// The read size when searching for data after the end of the log.
@@ -95,26 +96,30 @@ pub(crate) type Visitor<'a> = dyn FnMut(Commit) -> Result<(), OpenError> + 'a;
 /// The header of the first remaining segment at or after `segment`, if there is one.
 pub(crate) fn header_from(files: &dyn Files, dir: &Path, segment: u64) -> Result<Option<SegmentHeader>, OpenError> {
     let reader = Reader::strict(files, dir);
-    let Some(number) = reader.chain()?.into_iter().find(|number| *number >= segment) else {
+    let chain = reader.chain(reader.recorded_oldest()?)?;
+    let Some(number) = chain.into_iter().find(|number| *number >= segment) else {
         return Ok(None);
     };
     Ok(reader.open(number, false)?.map(|segment| segment.header))
 }
 
-/// Reads the chain in `dir`, and passes each commit to `visit`. Nothing may be appended before [`make_end_durable`].
+/// Reads the chain in `dir`, without its [cleaned](super::extent) segments, and passes each commit to `visit`. Nothing
+/// may be appended before [`make_end_durable`].
 pub(crate) fn recover(
     files: &dyn Files,
     dir: &Path,
     scan: Scan,
     visit: &mut Visitor<'_>,
 ) -> Result<Recovered, OpenError> {
-    Reader::strict(files, dir).recover(scan, visit)
+    let reader = Reader::strict(files, dir);
+    reader.recover(reader.recorded_oldest()?, scan, visit)
 }
 
-/// Like [`recover`], but continues past lost data, and also returns a description of each loss.
+/// Like [`recover`], but starts at the segment `oldest`, continues past lost data, and also describes each loss.
 pub(crate) fn recover_remains(
     files: &dyn Files,
     dir: &Path,
+    oldest: u64,
     scan: Scan,
     visit: &mut Visitor<'_>,
 ) -> Result<(Recovered, Vec<Loss>), OpenError> {
@@ -122,7 +127,7 @@ pub(crate) fn recover_remains(
         losses: Some(RefCell::default()),
         ..Reader::strict(files, dir)
     };
-    let recovered = reader.recover(scan, visit)?;
+    let recovered = reader.recover(oldest, scan, visit)?;
     if let Some(last) = recovered.segments.values().next_back() {
         reader.check_after_end(last, last.used())?;
     }
@@ -138,6 +143,23 @@ pub(crate) fn segment_numbers(files: &dyn Files, dir: &Path) -> io::Result<Vec<u
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment_number(name)).collect();
     numbers.sort_unstable();
     Ok(numbers)
+}
+
+/// Removes the files of the cleaned segments before `oldest`. Call this only after the log has opened without them.
+pub(crate) fn remove_cleaned(files: &dyn Files, dir: &Path, oldest: u64) -> io::Result<()> {
+    let mut cleaned = segment_numbers(files, dir)?;
+    cleaned.retain(|number| *number < oldest);
+    if cleaned.is_empty() {
+        return Ok(());
+    }
+    tracing::info!(
+        count = cleaned.len(),
+        "removing log segments that were already compacted"
+    );
+    for number in cleaned {
+        remove_leftover(files, &segment_path(dir, number))?;
+    }
+    files.sync_dir(dir)
 }
 
 /// Makes all groups durable, and discards an unfinished append. Call this only after the log has passed its checks.
@@ -178,7 +200,7 @@ impl<'a> Reader<'a> {
         Reader { files, dir, losses }
     }
 
-    fn recover(&self, scan: Scan, visit: &mut Visitor<'_>) -> Result<Recovered, OpenError> {
+    fn recover(&self, oldest: u64, scan: Scan, visit: &mut Visitor<'_>) -> Result<Recovered, OpenError> {
         let mut recovered = Recovered {
             segments: BTreeMap::new(),
             last: 0,
@@ -186,7 +208,7 @@ impl<'a> Reader<'a> {
             corrupt: Vec::new(),
             ending: Ending::default(),
         };
-        let numbers = self.chain()?;
+        let numbers = self.chain(oldest)?;
         let last = numbers.last().copied();
         let (read_from, indexed) = match scan {
             Scan::Everything => (0, 0),
@@ -246,9 +268,14 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// The numbers of the segments. A gap is reported as a loss.
-    fn chain(&self) -> Result<Vec<u64>, OpenError> {
-        let numbers = self.io(segment_numbers(self.files, self.dir))?;
+    fn recorded_oldest(&self) -> Result<u64, OpenError> {
+        self.io(Extent::read_oldest(self.files, parent(self.dir)))
+    }
+
+    /// The numbers of the segments from `oldest` on. A gap is reported as a loss.
+    fn chain(&self, oldest: u64) -> Result<Vec<u64>, OpenError> {
+        let mut numbers = self.io(segment_numbers(self.files, self.dir))?;
+        numbers.retain(|number| *number >= oldest);
         for pair in numbers.windows(2).filter(|pair| pair[0] + 1 != pair[1]) {
             match pair[1] - pair[0] - 2 {
                 0 => self.report_loss(pair[0] + 1, "the file is missing")?,

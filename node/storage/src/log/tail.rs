@@ -208,18 +208,18 @@ impl Tail {
         })
     }
 
-    /// Writes a seal after the last group, to mark it as durable. The seal itself may be lost in a power failure.
+    /// Writes a seal after the last group, to mark it as durable. The seal itself may be lost in a power failure, so it
+    /// can also be omitted. That happens on a full disk whose file system does not preallocate.
     pub(crate) fn seal(&self, log: &Log) -> io::Result<()> {
+        let unless_temporary = |error: io::Error| if is_temporary(&error) { Ok(()) } else { Err(error) };
         let recorded = log.extent.write(|extent| extent.durable = self.next - 1);
-        recorded.or_else(|error| if is_temporary(&error) { Ok(()) } else { Err(error) })?;
+        recorded.or_else(unless_temporary)?;
         let end = self.segment.used();
         if end + GROUP_HEADER_BYTES as u64 > self.reserved {
             return Ok(());
         }
-        let header = seal_header(self.next);
-        self.segment
-            .file
-            .write_at(end, &header.encode(&self.segment.header.salt))
+        let seal = seal_header(self.next).encode(&self.segment.header.salt);
+        self.segment.file.write_at(end, &seal).or_else(unless_temporary)
     }
 
     /// Makes the seal durable, so that corruption of the last commit is never taken for a torn write.

@@ -98,6 +98,8 @@ struct Inner {
     live: Content,
     capacity: u64,
     is_read_only: bool,
+    /// See [`SimDisk::like_zfs`].
+    is_like_zfs: bool,
     /// The number of operations that still succeed before one fails.
     fails_after: Option<usize>,
     flipped: BTreeSet<Bit>,
@@ -117,6 +119,14 @@ impl SimDisk {
         Self::from_content(base, BTreeSet::new())
     }
 
+    /// A disk on which nothing is preallocated, and even an overwrite needs free space.
+    #[cfg(test)]
+    pub(crate) fn like_zfs() -> Self {
+        let disk = Self::new();
+        disk.inner().is_like_zfs = true;
+        disk
+    }
+
     fn from_content(mut base: Content, flipped: BTreeSet<Bit>) -> Self {
         base.drop_unlinked();
         let live = base.clone();
@@ -126,6 +136,7 @@ impl SimDisk {
             live,
             capacity: u64::MAX,
             is_read_only: false,
+            is_like_zfs: false,
             fails_after: None,
             flipped,
         };
@@ -156,7 +167,9 @@ impl SimDisk {
         for step in surviving_steps(&inner.steps[..steps], loss, &mut Rng::with_seed(seed)) {
             content.change(&step);
         }
-        Self::from_content(content, inner.flipped.clone())
+        let survivor = Self::from_content(content, inner.flipped.clone());
+        survivor.inner().is_like_zfs = inner.is_like_zfs;
+        survivor
     }
 
     /// The disk after the process was killed following the first `steps` steps. The page cache survives.
@@ -168,6 +181,7 @@ impl SimDisk {
             live: inner.live.clone(),
             capacity: inner.capacity,
             is_read_only: false,
+            is_like_zfs: inner.is_like_zfs,
             fails_after: None,
             flipped: inner.flipped.clone(),
         };

@@ -9,7 +9,7 @@ use fastrand::Rng;
 use super::files::Node;
 use crate::files::parent;
 
-const SECTOR_BYTES: usize = 512;
+pub(super) const SECTOR_BYTES: usize = 512;
 
 /// Which unsynced changes a power failure loses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -16,6 +16,8 @@ pub(super) struct Faults {
     /// The disk is mounted read-only.
     pub(super) read_only: AtomicBool,
     pub(crate) full: AtomicBool,
+    /// New files are rejected, although the file system reports free space.
+    pub(super) over_quota: AtomicBool,
     /// Only the reserve of inodes is left.
     pub(super) no_inodes: AtomicBool,
     /// The host has unmounted or replaced the disk, but this process still sees it.
@@ -54,6 +56,9 @@ impl Files for FaultyFiles {
             self.check_writable()?;
         }
         match mode {
+            OpenFor::Create if self.faults.over_quota.load(Ordering::Relaxed) => {
+                Err(io::ErrorKind::QuotaExceeded.into())
+            }
             OpenFor::Read if is_block && self.faults.reads_fail.load(Ordering::Relaxed) => Err(fault()),
             OpenFor::Write | OpenFor::Create if self.faults.writes_fail.load(Ordering::Relaxed) => Err(fault()),
             OpenFor::Read | OpenFor::Write | OpenFor::Create => self.inner.open(path, mode),

@@ -15,6 +15,7 @@ mod failed_sync;
 mod faulty;
 mod index;
 mod inode_order;
+mod leftovers;
 mod misplaced;
 mod power_cut;
 mod present;
@@ -25,6 +26,7 @@ mod subjects;
 mod temporary_faults;
 mod workload;
 mod zeros;
+mod zfs;
 
 use std::future::Future;
 use std::pin::Pin;

@@ -230,6 +230,25 @@ fn disk_without_inodes_is_full_and_accepts_deletions() {
 }
 
 #[test]
+fn disk_that_rejects_writes_is_reported_as_full_until_a_write_succeeds() {
+    let fixture = Fixture::new(1);
+    let disks = fixture.open();
+    let is_reported_full = || disks.statuses()[0].free_bytes == Some(0);
+    put_all(&disks, 0..1);
+    fixture.faults.over_quota.store(true, Ordering::Relaxed);
+    assert!(!is_reported_full());
+    assert!(matches!(disks.put(&block(1)), Err(BlocksError::Full { .. })));
+    assert!(is_reported_full());
+    // Storing an existing block writes nothing.
+    put_all(&disks, 0..1);
+    fixture.faults.over_quota.store(false, Ordering::Relaxed);
+    assert!(is_reported_full());
+    assert!(disks.accepts_blocks(), "only the status is affected");
+    put_all(&disks, 1..2);
+    assert!(!is_reported_full());
+}
+
+#[test]
 fn row_store_recovers_from_a_temporary_fault_at_every_step() {
     for fault in FAULTS {
         let mut stalls = 0;

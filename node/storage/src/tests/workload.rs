@@ -148,7 +148,10 @@ pub(crate) fn content(disk: &SimDisk, path: &Path) -> Vec<u8> {
 }
 
 pub(super) fn run_workload(seed: u64, steps: usize) -> Run {
-    let disk = SimDisk::new();
+    run_workload_on(SimDisk::new(), seed, steps)
+}
+
+pub(super) fn run_workload_on(disk: SimDisk, seed: u64, steps: usize) -> Run {
     let (engine, _) = open_engine(&disk, small_config()).unwrap();
     let mut run = Run::new(disk, engine, seed);
     for _ in 0..steps {

@@ -13,6 +13,7 @@ use rustix::fs::{StatVfsMountFlags, statvfs};
 use trellis_cluster::{
     ConditionReply, Coordinator, DiskContents, DiskProbe, DiskReport, DiskState, Missing, Reason, Redundancy,
 };
+use trellis_env::size::format_bytes;
 use trellis_env::{CollectTree, Env};
 use trellis_spec::quorum::NodeId;
 use trellis_storage::{
@@ -204,11 +205,12 @@ impl Disks {
                 || directory.how != FolderState::InUse
                 || inodes(&directory.path).is_some_and(Inodes::are_exhausted)
                 || device(&directory.path) != device(&self.data)
+                || (state == DiskState::InUse && directory.free_bytes == Some(0))
         };
         let block_directories = self.blocks.directories().into_iter().filter(is_reported);
         [data_disk]
             .into_iter()
-            .chain(block_directories.map(block_disk_report))
+            .chain(block_directories.map(|directory| block_disk_report(directory, self.min_free_bytes)))
             .collect()
     }
 
@@ -235,11 +237,14 @@ impl Disks {
     }
 }
 
-fn block_disk_report(directory: BlockDirectoryInfo) -> DiskReport {
+fn block_disk_report(directory: BlockDirectoryInfo, min_free_bytes: u64) -> DiskReport {
+    let space = space(&directory.path);
     let (state, reason) = match directory.how {
         FolderState::InUse if directory.free_bytes == Some(0) => {
             let exhausted = inodes(&directory.path).filter(|inodes| inodes.are_exhausted());
-            (DiskState::Full, exhausted.map(out_of_inodes))
+            let claimed_bytes = space.map(|(_, free)| free).filter(|free| *free > min_free_bytes);
+            let reason = exhausted.map(out_of_inodes);
+            (DiskState::Full, reason.or_else(|| claimed_bytes.map(rejects_writes)))
         }
         FolderState::InUse => (DiskState::InUse, None),
         FolderState::ReadOnly(reason) => (DiskState::ReadOnly, Some(reason)),
@@ -249,9 +254,7 @@ fn block_disk_report(directory: BlockDirectoryInfo) -> DiskReport {
     DiskReport {
         // The size is omitted while the directory is unavailable, because an empty mount point would report the size of
         // the parent file system.
-        size_bytes: space(&directory.path)
-            .map(|(size, _)| size)
-            .filter(|_| directory.free_bytes.is_some()),
+        size_bytes: space.map(|(size, _)| size).filter(|_| directory.free_bytes.is_some()),
         folder: directory.path.display().to_string(),
         holds: DiskContents::Blocks,
         free_bytes: directory.free_bytes,
@@ -267,6 +270,11 @@ pub(crate) fn inodes(directory: &Path) -> Option<Inodes> {
 
 fn out_of_inodes(Inodes { total, free }: Inodes) -> String {
     format!("its file system is out of inodes ({free} of {total} are free)")
+}
+
+fn rejects_writes(free_bytes: u64) -> String {
+    let free = format_bytes(free_bytes);
+    format!("it rejected the last write although it reports {free} free, as a quota or a mergerfs pool can")
 }
 
 /// The size of a directory's file system and the space that is available to this user, in bytes.
@@ -298,4 +306,26 @@ pub(crate) fn node_disks(redundancy: &Redundancy, name: impl Fn(NodeId) -> Strin
         }
     };
     redundancy.conditions.iter().map(disks_of_node).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_disk_has_a_reason_only_if_its_file_system_reports_free_space() {
+        let directory = tempfile::tempdir().unwrap();
+        let full = BlockDirectoryInfo {
+            path: directory.path().to_owned(),
+            capacity_bytes: None,
+            free_bytes: Some(0),
+            how: FolderState::InUse,
+        };
+        let rejecting = block_disk_report(full.clone(), 0);
+        assert_eq!(rejecting.state, DiskState::Full);
+        assert!(rejecting.why.unwrap().contains("rejected the last write"));
+        let below_reserve = block_disk_report(full, u64::MAX);
+        assert_eq!(below_reserve.state, DiskState::Full);
+        assert_eq!(below_reserve.why, None);
+    }
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use super::{BlockDir, BlocksError, INCOMING_DIR, SCRATCH_FILE};
 use crate::fault::StorageFault;
-use crate::files::{Inodes, is_full, touch_dir};
+use crate::files::{Inodes, is_full, remove_leftover, touch_dir};
 
 impl BlockDir {
     /// Why writes are rejected, if they are.
@@ -50,7 +50,7 @@ impl BlockDir {
             let names = self.files.list(&incoming)?;
             names
                 .iter()
-                .try_for_each(|name| self.remove_if_exists(&incoming.join(name)))
+                .try_for_each(|name| remove_leftover(self.files.as_ref(), &incoming.join(name)))
         };
         clean().map_err(|error| self.handle_write_error(error))?;
         self.sync(&self.dir)?;
@@ -74,6 +74,15 @@ impl BlockDir {
         self.check_open().is_ok() && !is_full && !self.is_out_of_inodes()
     }
 
+    /// The free space for the status. A quota or a pool of disks can reject a write although the file system reports free
+    /// space. The result is then 0 until a block has been written, so this must not decide whether to attempt a write.
+    pub(crate) fn reported_free_bytes(&self) -> Option<u64> {
+        match self.is_unexpectedly_full.load(Ordering::Relaxed) {
+            true => Some(0),
+            false => self.free_bytes().ok(),
+        }
+    }
+
     pub(super) fn is_out_of_inodes(&self) -> bool {
         self.files.inodes().is_some_and(Inodes::are_exhausted)
     }
@@ -87,6 +96,10 @@ impl BlockDir {
             return BlocksError::Closed(self.describe(&fault));
         }
         if is_full(&error) {
+            // A file system that reports the shortage also reports its end, without another write.
+            if self.free_bytes().is_ok_and(|free_bytes| free_bytes > 0) {
+                self.is_unexpectedly_full.store(true, Ordering::Relaxed);
+            }
             return self.full_error();
         }
         // A file was removed externally, which is no fault of the disk.

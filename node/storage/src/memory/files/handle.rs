@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::SimDisk;
 use crate::files::FileHandle;
-use crate::memory::power_loss::Step;
+use crate::memory::power_loss::{SECTOR_BYTES, Step};
 
 pub(super) struct SimFile {
     pub(super) disk: SimDisk,
@@ -41,9 +41,14 @@ impl FileHandle for SimFile {
         }
         let offset = to_usize(offset)?;
         let growth = (offset + data.len()).saturating_sub(inner.live.files[self.file].len());
-        let shortfall = (growth as u64).saturating_sub(inner.free());
+        let needed = if inner.is_like_zfs { data.len() } else { growth };
+        let shortfall = (needed as u64).saturating_sub(inner.free());
         // Write as much as fits.
-        let writable = data.len() - to_usize(shortfall)?;
+        let mut writable = data.len() - to_usize(shortfall)?;
+        if inner.is_like_zfs && shortfall > 0 {
+            // ZFS replaces whole records, so a write within one sector is never torn.
+            writable -= writable.min((offset + writable) % SECTOR_BYTES);
+        }
         inner.write(self.file, offset, Bytes::copy_from_slice(&data[..writable]))?;
         if shortfall > 0 {
             return Err(io::ErrorKind::StorageFull.into());
@@ -53,12 +58,19 @@ impl FileHandle for SimFile {
 
     fn reserve(&self, bytes: u64) -> io::Result<()> {
         let mut inner = self.disk.inner();
+        if inner.is_like_zfs {
+            return Ok(());
+        }
         let size = inner.live.files[self.file].len();
         let bytes = to_usize(bytes)?.max(size);
         if (bytes - size) as u64 > inner.free() {
             return Err(io::ErrorKind::StorageFull.into());
         }
         inner.step(Step::Resize { file: self.file, bytes })
+    }
+
+    fn overwrites_in_place(&self) -> bool {
+        !self.disk.inner().is_like_zfs
     }
 
     fn truncate(&self, bytes: u64) -> io::Result<()> {
