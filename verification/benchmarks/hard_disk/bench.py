@@ -1,7 +1,6 @@
 """Creates servers, and collects results."""
 
 import contextlib
-import os
 import signal
 import tempfile
 import time
@@ -12,7 +11,7 @@ from client import Listing, Request, failures, list_keys, send_all
 from disk import Disk
 from drive import Usage
 from servers import ADMIN_PORT, PEER_PORT, Server, Trellis
-from system import CLONE_NEWNS, libc, run
+from system import run, unshare_mounts
 
 
 class Bench:
@@ -22,9 +21,7 @@ class Bench:
         self.binary, self.port, self.system, self.objects = binary.absolute(), port, system, objects
         self.is_trellis = system is Trellis
         self.results: dict[str, float] = {}
-        self.outer_namespace = os.open("/proc/self/ns/mnt", os.O_RDONLY)
-        libc("unshare", CLONE_NEWNS)
-        run("mount", "--make-rprivate", "/")
+        self.outer_namespace = unshare_mounts()
 
     @contextlib.asynccontextmanager
     async def servers(

@@ -7,8 +7,8 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from drive import DISK_BYTES, Counters, Drive, Usage, serve_fuse
-from system import libc, run
+from drive import DISK_BYTES, Counters, HardDrive, Usage
+from system import run
 
 UNUSED = Usage()
 
@@ -20,16 +20,11 @@ class Disk:
         self.path, self.image, self.slow_image = path, path.with_suffix(".img"), path.with_suffix(".slow")
         self.is_emulated = False
         path.mkdir()
-        self.slow_image.touch()
         run("truncate", "--size", DISK_BYTES, self.image)
         run("mkfs.ext4", "-q", "-J", "size=128", "-E", "lazy_journal_init=1", self.image)
         self.counters: Counters = multiprocessing.RawValue(Counters)
-        fuse = os.open("/dev/fuse", os.O_RDWR)
-        options = f"fd={fuse},rootmode=100000,user_id=0,group_id=0"
-        libc("mount", b"hard-disk", bytes(self.slow_image), b"fuse", 0, options.encode())
-        arguments = (fuse, self.image, Drive(self.counters), outer_namespace)
-        multiprocessing.get_context("fork").Process(target=serve_fuse, args=arguments).start()
-        os.close(fuse)
+        with self.image.open("r+b") as image:
+            HardDrive(image.fileno(), self.counters).attach(self.slow_image, outer_namespace)
         run("mount", "-t", "ext4", "-o", "loop,noinit_itable,nobarrier", self.image, path)
 
     def remount(self) -> None:

@@ -1,0 +1,1 @@
+../../emulated_drive.py

@@ -1,0 +1,114 @@
+"""Cuts the power of real file systems under Trellis, and checks every acknowledged write.
+
+It prints one JSON line for each scenario and file system, and exits with status 1 if any has failed. See
+docs/development/verification/power-cuts.md.
+"""
+
+import argparse
+import itertools
+import json
+import os
+import shutil
+import signal
+import sys
+import tempfile
+from pathlib import Path
+from typing import NamedTuple
+
+from bench import Bench, Options
+from disk import FILE_SYSTEMS
+from scenarios import SCENARIOS
+from system import CLONE_NEWNET, libc, run, unshare_mounts
+from workload import Failure
+
+# The paths whose syncs each control omits: all, new blocks, their directories, the commit log and the index.
+CONTROLS = ("*", "*/blocks/incoming/*", "*/blocks/??/?", "*.log", "*.table")
+# A control stops at its first failure, so this limit only has to make a miss by chance negligible.
+CONTROL_CUTS_MAX = 400
+
+
+class Result(NamedTuple):
+    failure: str | None
+    cuts: int
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("trellis", type=Path)
+    parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=["load"], help="the scenarios")
+    parser.add_argument("--on", nargs="+", choices=FILE_SYSTEMS, default=["ext4", "xfs", "btrfs"])
+    parser.add_argument("--cuts", type=int, default=30, help="for each scenario and file system")
+    parser.add_argument("--previous", type=Path, help="the release from which `upgrade` starts")
+    parser.add_argument("--default-settings", action="store_true", help="keep the sizes and intervals of a real node")
+    parser.add_argument("--keep", type=Path, help="a directory for the files of failed scenarios")
+    parser.add_argument("--controls", action="store_true", help="instead check that omitted syncs fail `load` on ext4")
+    arguments = parser.parse_args()
+    if "upgrade" in arguments.only and not arguments.previous:
+        parser.error("`upgrade` needs --previous")
+    return arguments
+
+
+def cpu_seconds() -> float:
+    return sum(os.times()[:4])
+
+
+def run_scenario(scenario: str, file_system: str, options: Options, outer_namespace: int, keep: Path | None) -> Result:
+    """Runs a scenario on new disks, and prints its result."""
+    began = cpu_seconds()
+    failure = None
+    with tempfile.TemporaryDirectory() as work:
+        bench = Bench(options, Path(work), FILE_SYSTEMS[file_system], outer_namespace)
+        with bench:
+            try:
+                SCENARIOS[scenario](bench)
+            except Failure as error:
+                failure = str(error)
+                if keep:
+                    bench.stop_everything()
+                    ignored = shutil.ignore_patterns("*.drive", "*.sock")
+                    shutil.copytree(work, keep / f"{scenario}-{file_system}", symlinks=True, ignore=ignored)
+    report: dict[str, object] = {"scenario": scenario, "file system": file_system, "failure": failure}
+    report |= bench.counts + bench.workload.counts()
+    report |= {"CPU seconds": round(cpu_seconds() - began), "interrupted syncs": bench.syncs_cut}
+    print(json.dumps(report), flush=True)
+    return Result(failure, bench.counts["cuts"])
+
+
+def run_controls(trellis: Path, outer_namespace: int) -> bool:
+    """Returns whether the test has detected every kind of omitted sync."""
+    are_all_detected = True
+    with tempfile.TemporaryDirectory() as work:
+        library = Path(work) / "omit_syncs.so"
+        run("cc", "-Wall", "-Werror", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("omit_syncs.c"))
+        for pattern in CONTROLS:
+            command = ["env", f"LD_PRELOAD={library}", f"OMIT_SYNCS={pattern}", trellis]
+            options = Options(command, previous=None, cuts=CONTROL_CUTS_MAX, has_default_settings=False)
+            result = run_scenario("load", "ext4", options, outer_namespace, keep=None)
+            # A failure before the first cut has another cause.
+            is_detected = result.failure is not None and result.cuts > 0
+            verdict = "ok: the test failed" if is_detected else "FAIL: no lost write was detected"
+            print(f"{verdict} after {result.cuts} cuts without the syncs of {pattern}", flush=True)
+            are_all_detected &= is_detected
+    return are_all_detected
+
+
+def main() -> int:
+    arguments = parse_arguments()
+    trellis = arguments.trellis.resolve()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
+    outer_namespace = unshare_mounts()
+    # The nodes use their default ports, on a private loopback interface.
+    libc("unshare", CLONE_NEWNET)
+    run("ip", "link", "set", "lo", "up")
+    if arguments.controls:
+        return 0 if run_controls(trellis, outer_namespace) else 1
+    options = Options([trellis], arguments.previous, arguments.cuts, arguments.default_settings)
+    results = [
+        run_scenario(scenario, file_system, options, outer_namespace, arguments.keep)
+        for scenario, file_system in itertools.product(arguments.only, arguments.on)
+    ]
+    return 1 if any(result.failure for result in results) else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
