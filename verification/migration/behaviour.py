@@ -1,4 +1,4 @@
-"""Sends the same requests to a store and to its migrated copy, and requires the report to name every difference."""
+"""Sends the same requests to a store and to its migrated copy, and requires every difference to be reported."""
 
 import dataclasses
 import json
@@ -15,7 +15,7 @@ from botocore.utils import calculate_md5
 from clients import Account
 from garage import TOKEN, Garage
 from minio import Minio
-from processes import TIMEOUT_S, Workspace
+from processes import REPOSITORY, TIMEOUT_S, Workspace
 from trellis import Cluster, mirror
 
 SECRET = "secret-of-a-user"
@@ -54,27 +54,28 @@ BUCKET_POLICIES = {
         statement("Deny", "GetObject", "inbox/secret/*", "*"),
     ],
 }
-# The differences that may occur, each with the words of the report that describe it.
+PAGE = "docs/reference/migration.md"
+# The differences that may occur, each with the words that describe it in the report, or in the page that it links to.
 MINIO_DIFFERENCES = {
-    r"(home|outsider) public: (get|head|read missing key).* 403 -> .*": "what a bucket policy allows to everyone",
-    r"anonymous \w+: get version .* -> 403": "anonymous requests for versions",
-    r"limited private: (put with tags|copy) 200 -> 403": "a Deny of an action on tags",
-    r"(reader|home) \w+: read \w+ ACL .*": "GetObjectAcl, PutObjectAcl",
-    r".*: set private ACL 403 -> 501": "GetObjectAcl, PutObjectAcl",
-    r"(?!anonymous)\w+: list buckets 403 -> 200": "every key can call ListBuckets",
-    r".*: (abort|list parts of) own upload 403 -> 200": "abort its own multipart uploads and list their parts",
-    r".*: assume missing role 200 -> 403": "AssumeRole rejects a role that does not exist",
-    r".*: (delete if other|put if present) 200 -> 4..": "If-Match also applies",
-    r".*: put with empty segment 400 -> .*": "keys can contain //",
-    r".*: script reads metadata True -> False": "x-amz-meta headers",
-    r"admin: preflight in new bucket True -> False": "New buckets have no CORS rule",
+    r"(home|outsider) public: (get|head|read missing key).* 403 -> .*": "what the policy of public allows to everyone",
+    r"anonymous \w+: get version .* -> 403": "An anonymous request for a version",
+    r"limited private: (put with tags|copy) 200 -> 403": "a `Deny` of an action on tags",
+    r"(reader|home) \w+: read \w+ ACL .*": "Reading or setting an ACL",
+    r".*: set private ACL 403 -> 501": "gets `NotImplemented`, not `AccessDenied`",
+    r"(?!anonymous)\w+: list buckets 403 -> 200": "Shows the buckets that the key may use",
+    r".*: (abort|list parts of) own upload 403 -> 200": "Aborting your own multipart upload, or listing its parts",
+    r".*: assume missing role 200 -> 403": "no role that does not exist",
+    r".*: (delete if other|put if present) 200 -> 4..": "`If-Match` on a deletion or a missing object",
+    r".*: put with empty segment 400 -> .*": "A key with the segments `//`",
+    r".*: script reads metadata True -> False": "A script in a browser reads `x-amz-meta-*`",
+    r"admin: preflight in new bucket True -> False": "A browser request to a new bucket",
 }
 GARAGE_DIFFERENCES = {
-    r".*: (delete if other|put if present) 200 -> 4..": "If-Match",
-    r".*: (copy|get after batch deletion) with slash .*": "copy sources and DeleteObjects",
-    r".*: read bucket ACL 200 -> 403": "cannot call GetBucketAcl",
-    r".*: get version .* -> 403": "send a versionId",
-    r".*: list parts of own upload 403 -> 200": "list the parts of their own",
+    r".*: (delete if other|put if present) 200 -> 4..": "A write with conditions",
+    r".*: (copy|get after batch deletion) with slash .*": "a copy source or DeleteObjects",
+    r".*: read bucket ACL 200 -> 403": "GetBucketAcl",
+    r".*: get version .* -> 403": "A request with a `versionId`",
+    r".*: list parts of own upload 403 -> 200": "Listing the parts of your own",
 }
 
 
@@ -209,7 +210,10 @@ def compare(before: Results, after: Results, report: Any, expected: dict[str, st
         # A request that was not implemented, and is now denied, fails in both stores.
         if before.get(name) != after.get(name) and (before.get(name), after.get(name)) != (501, 403)
     ]
-    reported = [pattern for pattern, words in expected.items() if any(words in note for note in report["notes"])]
+    notes = "\n".join(report["notes"])
+    assert re.findall(r"docs/\S+\.md", notes) == [PAGE], notes
+    section = (REPOSITORY / PAGE).read_text().split("\n## Remaining differences\n")[1].split("\n## ")[0]
+    reported = [pattern for pattern, words in expected.items() if words in notes or words in section]
     unreported = [line for line in differences if not any(re.fullmatch(pattern, line) for pattern in reported)]
     assert not unreported, "\n".join(["unreported differences:", *unreported])
     unused = [pattern for pattern in expected if not any(re.fullmatch(pattern, line) for line in differences)]

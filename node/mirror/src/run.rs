@@ -218,7 +218,11 @@ impl Mirror {
             false => job.remove_marks().await?,
         }
 
-        add_notes(&job, versions);
+        if job.policy().mirrors_history && versions > 0 {
+            session
+                .note("The destination assigns its own version IDs, and delete markers have the time of their copy.");
+        }
+        job.note_remaining_differences();
         if job.source.is_minio() && versions > 0 && options.extra_keys.is_none() {
             let detail = "find them as docs/deploy/migrate.md describes, and pass the result with --extra-keys";
             job.lose(Loss::UnlistedKeys, None, detail.to_owned());
@@ -237,17 +241,6 @@ fn infer(state: Versioning, listing: &Sorter, assumption: Versioning) -> Version
         Versioning::Unknown => assumption,
         Versioning::Off | Versioning::Enabled | Versioning::Suspended => state,
     }
-}
-
-fn add_notes(job: &Job, versions: u64) {
-    let session = &job.session;
-    if job.policy().mirrors_history && versions > 0 {
-        session.note("The destination assigns its own version IDs, and delete markers have the time of their copy.");
-    }
-    session.note(
-        "Access keys, grants, quotas, aliases and read modes are not part of the S3 API, and are not copied. See \
-         docs/deploy/move-configuration.md.",
-    );
 }
 
 /// Lists the buckets of a store. Unless that `is_required`, a key without the permission sees none.

@@ -1,10 +1,10 @@
-//! The behaviour that MinIO and Garage have without any setting: reproduces it in Trellis, and reports the rest.
+//! The behaviour that MinIO and Garage have without any setting: reproduces it in Trellis, and links to the rest.
 
 use hyper::Method;
 use trellis_s3api::settings::compatibility::{Dialect, TAG};
 
 use super::record::read_tags;
-use super::{CORS, OWNERSHIP, PUBLIC_ACCESS_BLOCK, TAGGING, Value};
+use super::{CORS, OWNERSHIP, PUBLIC_ACCESS_BLOCK, TAGGING, Value, minio_policy};
 use crate::bucket::{Reading, Subresource};
 use crate::error::Result;
 use crate::job::Job;
@@ -17,33 +17,6 @@ const PROBE_ORIGIN: &str = "trellis-mirror://probe.invalid";
 /// MinIO exposes all response headers to scripts, but a CORS rule must name each.
 const EXPOSED_HEADERS: &str = "Accept-Ranges Content-Disposition Content-Encoding Content-Range Date ETag Location \
                                x-amz-bucket-region x-amz-delete-marker x-amz-request-id x-amz-version-id";
-
-const NOTES: [&str; 3] = [
-    "The source ignores ACLs and the leading slash of a key, and needs no permission for the tags of an upload. To match \
-     that, the first run gives each bucket IgnorePublicAcls, BucketOwnerEnforced and the bucket tag trellis-compatibility. \
-     See docs/deploy/migrate.md.",
-    "The tag can be set only while every node is online and upgraded. A bucket that is created at another time rejects \
-     uploads with an ACL until you add the tag.",
-    "New buckets get these settings only if a key from `trellis import` creates them on an upgraded node, and the request \
-     specifies no object ownership. In other new buckets, public-read can publish an object.",
-];
-const MINIO_DIFFERENCES: [&str; 7] = [
-    "signed requests can also do what a bucket policy allows to everyone, and anonymous requests for versions need their \
-     own actions, such as s3:GetObjectVersion.",
-    "a Deny of an action on tags also applies to uploads and copies with tags.",
-    "GetObjectAcl, PutObjectAcl and their bucket equivalents need their own actions instead of those for the bucket policy.",
-    "every key can call ListBuckets, which shows the buckets that it may use, and can abort its own multipart uploads and \
-     list their parts.",
-    "AssumeRole rejects a role that does not exist; use arn:aws:iam:::role/self. Session policies follow the rules of AWS.",
-    "If-Match also applies to deletions and to missing objects, and keys can contain //, . and .. as segments.",
-    "SelectObjectContent, `mc admin` and MinIO's other extensions are not supported.",
-];
-const GARAGE_DIFFERENCES: [&str; 4] = [
-    "each part of an upload but the last needs 5 MiB, and user metadata is limited to 2 KiB.",
-    "If-Match, If-None-Match, tags, and the headers for encryption and Object Lock take effect on writes.",
-    "the leading slash is also dropped in forms, copy sources and DeleteObjects.",
-    "imported keys cannot call GetBucketAcl or send a versionId, and can list the parts of their own multipart uploads.",
-];
 
 impl Job {
     /// The kind of the source, if it is a bucket that applications use. The settings of a backup are those of its origin.
@@ -98,12 +71,12 @@ impl Job {
             );
             return Ok(());
         }
-        self.report_differences(dialect);
         let cors_rule = match dialect {
             Dialect::Minio => self.implicit_cors_rule().await?,
             Dialect::Garage => None,
         };
         if mode.is_none() {
+            let has_cors_rule = cors_rule.is_some();
             let ownership = Element::group("Rule", vec![Element::value("ObjectOwnership", "BucketOwnerEnforced")]);
             let block = Element::value("IgnorePublicAcls", "true");
             let settings = [(PUBLIC_ACCESS_BLOCK, block), (OWNERSHIP, ownership)];
@@ -113,6 +86,15 @@ impl Job {
             }
             if !is_complete || !self.add_compatibility_tag(dialect).await? {
                 return Ok(());
+            }
+            self.session.note(
+                "The mirrored buckets get compatibility mode: as in the source, an ACL never publishes an object, and the \
+                 leading slash of a key is ignored.",
+            );
+            if has_cors_rule {
+                self.session.note(
+                    "MinIO allows browser requests from every origin, so the mirrored buckets get such a CORS rule.",
+                );
             }
         }
         self.compatibility_mode = Some(dialect).filter(|_| !self.options().dry_run);
@@ -140,17 +122,42 @@ impl Job {
         is_in_use
     }
 
-    fn report_differences(&self, dialect: Dialect) {
-        let (store, differences) = match dialect {
-            Dialect::Minio => ("MinIO", &MINIO_DIFFERENCES[..]),
-            Dialect::Garage => ("Garage", &GARAGE_DIFFERENCES[..]),
-        };
-        for note in NOTES {
-            self.session.note(note);
+    /// Adds one link for the differences that do not depend on the buckets.
+    pub(crate) fn note_remaining_differences(&self) {
+        let is_move_to_trellis = self.destination.dialect.is_none() && self.is_destination_trellis();
+        self.session.note(match self.source_dialect() {
+            Some(_) if is_move_to_trellis => {
+                "Access keys are not copied, and a few requests and new buckets behave differently in Trellis. See \
+                 docs/reference/migration.md."
+            }
+            Some(_) | None => {
+                "Access keys, grants, quotas, aliases and read modes are not part of the S3 API, and are not copied. See \
+                 docs/deploy/move-configuration.md."
+            }
+        });
+    }
+
+    /// Converts the source's policy, and reports how its effect differs from that in MinIO.
+    pub(super) fn convert_minio_policy(&self, policy: &str) -> Option<String> {
+        let name = &self.destination.name;
+        let converted = minio_policy::convert(policy);
+        self.session.note(&match converted.as_deref() == Some(policy) {
+            true => {
+                format!("Unlike on MinIO, signed requests can also do what the policy of {name} allows to everyone.")
+            }
+            false => {
+                format!(
+                    "The policy of {name} is restricted to anonymous requests, because MinIO ignores it for all others."
+                )
+            }
+        });
+        if converted.is_some() && self.source.is_versioned() {
+            self.session.note(&format!(
+                "Unlike on MinIO, anonymous requests for versions in {name} need their own actions, such as \
+                 s3:GetObjectVersion."
+            ));
         }
-        for difference in differences {
-            self.session.note(&format!("Unlike on {store}, {difference}"));
-        }
+        converted
     }
 
     /// The rule that allows every origin, if the source does. MinIO's list of origins is not part of the S3 API.
@@ -179,10 +186,6 @@ impl Job {
                 return Ok(None);
             }
         };
-        self.session.note(
-            "MinIO allows every origin, so the first run gives each bucket such a CORS rule. Add any x-amz-meta headers \
-             that scripts read to its ExposeHeader. New buckets have no CORS rule.",
-        );
         let lists = [
             ("AllowedHeader", "*"),
             ("AllowedMethod", "GET HEAD PUT POST DELETE"),

@@ -311,14 +311,7 @@ impl Job {
         let (mut value, is_lifecycle) = (self.explicit_value(&original), setting.query == LIFECYCLE.query);
         let leaves_minio = self.source_dialect() == Some(Dialect::Minio) && !destination.is_minio();
         if leaves_minio && let Some(Value::Json(policy)) = &value {
-            let converted = minio_policy::convert(policy);
-            if converted.as_ref() != Some(policy) {
-                self.session.note(&format!(
-                    "The policy of {} is restricted to anonymous requests, because MinIO ignores it for all others.",
-                    destination.name
-                ));
-            }
-            value = converted.map(Value::Json);
+            value = self.convert_minio_policy(policy).map(Value::Json);
         }
         // MinIO allows cross-origin requests without any rule.
         let is_implicit = leaves_minio && setting.query == CORS.query;

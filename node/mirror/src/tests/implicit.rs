@@ -1,5 +1,8 @@
 //! The settings that reproduce the behaviour of MinIO.
 
+use serde_json::json;
+
+use super::restores::policy;
 use super::support::{Fault, Store, complete, mirror, options, with};
 use super::{SETTINGS, stores};
 use crate::{Loss, Options, Report};
@@ -38,6 +41,34 @@ async fn implicit_settings_are_applied_once_and_cors_only_if_every_origin_was_al
         let tags = destination.text("", &[("tagging", "")]).await;
         assert!(tags.contains("b c") && tags.contains("minio"), "{tags}");
     }
+}
+
+#[tokio::test]
+async fn report_has_only_the_notes_that_apply_and_one_link() {
+    const LINK: &str = "docs/reference/migration.md";
+    let assert_notes = |report: Report, expected: &[&str]| {
+        assert_eq!(report.notes.len(), expected.len(), "{report:#?}");
+        for (note, words) in report.notes.iter().zip(expected) {
+            assert!(note.contains(words), "{report:#?}");
+            assert_eq!(note.contains("docs/"), *words == LINK, "{note}");
+        }
+    };
+    let (source, destination) = stores(false).await;
+    source.put("a", &[], "a").await;
+    let run = async || migrate(&source, &destination, "*", options()).await;
+    assert_notes(run().await, &["compatibility mode", "CORS rule", LINK]);
+    assert_notes(run().await, &[LINK]);
+
+    let public =
+        json!({"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::photos/*"});
+    source.set("", "policy", &policy(&[public])).await;
+    assert_notes(run().await, &[LINK, "signed requests"]);
+    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    source.set("", "versioning", versioning).await;
+    assert_notes(
+        run().await,
+        &["version IDs", LINK, "signed requests", "s3:GetObjectVersion"],
+    );
 }
 
 #[tokio::test]
