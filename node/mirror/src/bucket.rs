@@ -56,7 +56,7 @@ pub(crate) struct Bucket {
 }
 
 /// A subresource of a bucket or of a version, such as `?tagging`.
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Subresource {
     pub(crate) query: &'static str,
     /// The operations that read and write it.
@@ -115,7 +115,7 @@ impl Reading {
 
 /// A key, and one of its versions.
 #[derive(Clone, Copy)]
-pub(crate) struct Version<'a> {
+pub struct Version<'a> {
     pub(crate) key: &'a str,
     pub(crate) entry: &'a Entry,
 }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use trellis_s3api::object::import::CORRUPT_ITEM;
+
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 /// Why an operation failed.
@@ -125,11 +127,12 @@ impl Error {
 
     /// The K2V item that has made a read fail, if Trellis reports that one of its values is corrupt on every replica.
     pub(crate) fn corrupt_item(&self) -> Option<CorruptItem> {
-        let (_, rest) = self.rejection()?.message.split_once("the item with sort key \"")?;
-        let (escaped, advice) = rest.rsplit_once("\" is corrupt on every replica")?;
-        let (_, token) = advice.split_once("causality token ")?;
+        let [item, is_corrupt, with_token] = CORRUPT_ITEM;
+        let (_, rest) = self.rejection()?.message.split_once(item)?;
+        let (quoted, advice) = rest.rsplit_once(is_corrupt)?;
+        let (_, token) = advice.split_once(with_token)?;
         Some(CorruptItem {
-            sort_key: unescape(escaped)?,
+            sort_key: unescape(quoted.strip_prefix('"')?.strip_suffix('"')?)?,
             token: token.split([' ', '.']).next()?.to_owned(),
         })
     }
@@ -220,6 +223,23 @@ impl fmt::Display for Rejection {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn corrupt_item_is_found_in_the_message_of_a_released_node() {
+        let error = Error::Rejected(Box::new(Rejection {
+            profile: "node".to_owned(),
+            operation: "ReadBatch",
+            status: 503,
+            code: "ServiceUnavailable".to_owned(),
+            message:
+                "a value of the item with sort key \"a b\" is corrupt on every replica; overwrite or delete the item \
+                      with the causality token AAEC."
+                    .to_owned(),
+            region: None,
+        }));
+        let item = error.corrupt_item().unwrap();
+        assert_eq!([item.sort_key, item.token], ["a b", "AAEC"]);
+    }
 
     #[test]
     fn escaped_sort_key_is_recovered() {

@@ -9,9 +9,10 @@ use tokio::sync::{OnceCell, Semaphore};
 use trellis_locks::Mutex;
 use trellis_s3api::settings::compatibility::Dialect;
 
-use crate::backup::Journal;
 use crate::bucket::{Bucket, VERSIONING, Versioning};
+use crate::client::Call;
 use crate::error::{Error, Result};
+use crate::journal::Journal;
 use crate::ledger::{Ledger, Subject};
 use crate::listing::{KeyVersions, Merge};
 use crate::loss::Loss;
@@ -146,6 +147,14 @@ impl Job {
             self.excuse(key);
         }
         self.session.fail(&self.source.name, key, detail);
+    }
+
+    /// Sends a write to the destination, unless this is a dry run. Returns the error if the store rejects it.
+    pub(crate) async fn try_write(&self, call: Call) -> Result<Option<String>> {
+        match self.options().dry_run {
+            true => Ok(None),
+            false => self.destination.try_write(call).await,
+        }
     }
 
     /// Enables the destination's suspended versioning before the first write, which would otherwise replace a version.

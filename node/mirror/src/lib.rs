@@ -10,13 +10,13 @@
 //! | `bucket`, `listing` | The state of a bucket, and its versions in the byte order of their keys. |
 //! | `sorter` | Sorting on disk. |
 //! | `plan` | The pure decision which versions of a key to copy and to delete. |
-//! | `ledger` | The record of which values in the destination are copies, and may be replaced. |
+//! | `ledger`, `journal` | The record of which values in the destination are copies, and of the steps of an unfinished restore. |
 //! | `object` | The attributes of a version: reading, comparing and updating them. |
 //! | `transfer` | The content of a version. |
 //! | `key`, `items`, `settings` | The mirror of one key, of a bucket's K2V items, and of its settings. |
 //! | `principals` | The keys and roles that a policy names. |
 //! | `job`, `run` | The mirror of one bucket, and of all. |
-//! | `backup` | Encrypted snapshots, which are restored by mirroring them. |
+//! | `backup` | Encrypted snapshots, which are restored by mirroring them. No other module imports it. |
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
 
@@ -26,6 +26,7 @@ mod client;
 mod error;
 mod items;
 mod job;
+mod journal;
 mod key;
 mod ledger;
 mod listing;

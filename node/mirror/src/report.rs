@@ -76,6 +76,16 @@ pub struct Finding {
     pub detail: String,
 }
 
+impl Finding {
+    pub(crate) fn new(bucket: &str, key: Option<&str>, detail: String) -> Finding {
+        Finding {
+            bucket: bucket.to_owned(),
+            key: key.map(str::to_owned),
+            detail,
+        }
+    }
+}
+
 impl Report {
     pub(crate) fn add_loss(&mut self, loss: Loss, accepted: bool, finding: Finding) {
         let index = self.losses.partition_point(|existing| existing.name < loss);

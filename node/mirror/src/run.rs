@@ -100,12 +100,6 @@ impl Mirror {
         report
     }
 
-    /// Runs a step that can be abandoned at any point.
-    async fn unless_stopped<T>(&self, step: impl Future<Output = Result<T>>) -> Result<T> {
-        let result = self.session.stop.run_until_cancelled(step).await;
-        result.unwrap_or_else(|| Err(Error::Other("interrupted".to_owned())))
-    }
-
     async fn mirror_buckets(&self) -> Result<()> {
         let is_same_name = self
             .buckets
@@ -118,7 +112,7 @@ impl Mirror {
             list_buckets(&self.source, self.buckets.is_none()),
             list_buckets(&self.destination, false),
         );
-        let (source, destination) = self.unless_stopped(lists).await?;
+        let (source, destination) = self.session.unless_stopped(lists).await?;
         let pairs: Vec<(String, String)> = match &self.buckets {
             Some(pair) => vec![pair.clone()],
             None => source.buckets.keys().map(|name| (name.clone(), name.clone())).collect(),
@@ -152,7 +146,7 @@ impl Mirror {
 
     async fn mirror_bucket(&self, from: &str, to: &str, keeps_times: bool, stores: Stores<'_>) -> Result<()> {
         let work = Box::pin(self.prepare(from, to, keeps_times, stores));
-        let Some(Work { job, keys, visible }) = self.unless_stopped(work).await? else {
+        let Some(Work { job, keys, visible }) = self.session.unless_stopped(work).await? else {
             return Ok(());
         };
         let job = Arc::new(job);
@@ -170,7 +164,7 @@ impl Mirror {
             }
             Box::pin(job.mirror_settings()).await
         };
-        self.unless_stopped(rest).await
+        self.session.unless_stopped(rest).await
     }
 
     /// Lists both buckets and checks them, and only then changes the destination. Returns `None` to skip the bucket.

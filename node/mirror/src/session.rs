@@ -8,9 +8,12 @@ use tokio_util::sync::CancellationToken;
 use trellis_env::Env;
 use trellis_locks::{Mutex, MutexGuard};
 
+use crate::error::{Error, Result};
+use crate::listing::Entry;
 use crate::loss::Loss;
 use crate::options::Options;
 use crate::report::{Counts, Finding, Phase, Progress, Report};
+use crate::xml::format_time;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
@@ -28,6 +31,8 @@ pub(crate) struct Session {
     pub(crate) stop: CancellationToken,
     /// Limits the concurrent transfers of large bodies.
     streams: Semaphore,
+    /// In a restore, receives each change that a dry run would make to an object.
+    pub(crate) preview: Mutex<Option<fn(&Finding)>>,
     report: Mutex<Report>,
     /// The kinds of findings in each bucket. The report has only the first examples.
     reported: Mutex<BTreeSet<(String, Option<Loss>)>>,
@@ -48,6 +53,7 @@ impl Session {
             options,
             stop: CancellationToken::new(),
             streams: Semaphore::new(streams as usize),
+            preview: Mutex::default(),
             report: Mutex::default(),
             reported: Mutex::default(),
             progress: Mutex::default(),
@@ -81,12 +87,13 @@ impl Session {
     pub(crate) fn lose(&self, loss: Loss, bucket: &str, key: Option<&str>, detail: String) {
         let is_accepted = self.options.accepts(loss);
         self.reported.lock().insert((bucket.to_owned(), Some(loss)));
-        self.report().add_loss(loss, is_accepted, finding(bucket, key, detail));
+        self.report()
+            .add_loss(loss, is_accepted, Finding::new(bucket, key, detail));
     }
 
     pub(crate) fn fail(&self, bucket: &str, key: Option<&str>, detail: String) {
         self.reported.lock().insert((bucket.to_owned(), None));
-        self.report().add_failure(finding(bucket, key, detail));
+        self.report().add_failure(Finding::new(bucket, key, detail));
     }
 
     /// Whether this kind of loss has been reported for a bucket; with `None`, whether a failure has.
@@ -98,12 +105,33 @@ impl Session {
         self.report().add_note(note);
     }
 
+    /// In the dry run of a restore, reports the copy of a version, or else a change of an object's attributes.
+    pub(crate) fn preview(&self, bucket: &str, key: &str, copied: Option<&Entry>) {
+        let Some(preview) = self.preview.lock().filter(|_| self.options.dry_run) else {
+            return;
+        };
+        let detail = match copied {
+            Some(entry) if entry.is_marker() => "would get a delete marker".to_owned(),
+            Some(entry) => format!("would be restored as of {}", format_time(entry.modified_ms)),
+            None => "would get its tags, ACL, lock or annotations back".to_owned(),
+        };
+        let finding = Finding::new(bucket, Some(key), detail);
+        preview(&finding);
+        self.report().add_change(finding);
+    }
+
     /// Ends the run with a failure, unless it has been ended already.
     pub(crate) fn halt(&self, reason: String) {
         if !self.stop.is_cancelled() {
             self.stop.cancel();
             self.fail("", None, reason);
         }
+    }
+
+    /// Runs a step that can be abandoned at any point.
+    pub(crate) async fn unless_stopped<T>(&self, step: impl Future<Output = Result<T>>) -> Result<T> {
+        let result = self.stop.run_until_cancelled(step).await;
+        result.unwrap_or_else(|| Err(Error::Other("interrupted".to_owned())))
     }
 
     /// Waits until a body of this size may be transferred.
@@ -144,13 +172,5 @@ impl Session {
         if !delay.is_zero() {
             self.env.clock.sleep(delay).await;
         }
-    }
-}
-
-fn finding(bucket: &str, key: Option<&str>, detail: String) -> Finding {
-    Finding {
-        bucket: bucket.to_owned(),
-        key: key.map(str::to_owned),
-        detail,
     }
 }

@@ -66,6 +66,7 @@ fn problems_of(path: &str, text: &str, root: &Path) -> Vec<String> {
         }
         problems.extend(glob_imports(path, text));
         problems.extend(uncompiled_tests(path, text));
+        problems.extend(backup_imports(path, text));
     }
     problems.extend(forbidden_words(text, &MACHINE_PATHS));
     if path.ends_with(".md") {
@@ -106,6 +107,13 @@ fn uncompiled_tests(path: &str, text: &str) -> Option<String> {
         .any(|marker| text.contains(marker));
     (is_in_library && has_tests)
         .then(|| "has tests that never run; move them to the crate's `tests` directory".to_owned())
+}
+
+/// Reports a module of the mirror that uses `backup`, which is built on all the others.
+fn backup_imports(path: &str, text: &str) -> Option<String> {
+    let module = path.strip_prefix("node/mirror/src/")?;
+    let is_exempt = module.starts_with("backup/") || module.starts_with("tests/");
+    (!is_exempt && text.contains("crate::backup")).then(|| "imports `backup`, which depends on it".to_owned())
 }
 
 /// Reports a glob import. They are allowed only in tests, for their parent module or a prelude.
@@ -217,6 +225,10 @@ fn each_kind_of_problem_is_detected() {
     }
     assert_eq!(problems_of("x/src/a.rs", &"\n".repeat(LINES_MAX + 1), &root).len(), 1);
     assert_eq!(problems_of("x/src/a.rs", "use crate::b::*;\n", &root).len(), 1);
+    assert_eq!(
+        problems_of("node/mirror/src/job.rs", "use crate::backup::Key;", &root).len(),
+        1
+    );
     assert_eq!(
         problems_of("x/src/a.rs", "#[cfg(test)]\nmod tests {\n    use super::*;\n}", &root).len(),
         0

@@ -5,7 +5,8 @@ use std::path::Path;
 
 use trellis_admin::{Client, NewRight};
 use trellis_identity::{Role, RoleChange};
-use trellis_mirror::backup::{Backup, Journal, Mark, Restore};
+use trellis_mirror::Profile;
+use trellis_mirror::backup::{Backup, Journal, Mark, Restore, Stage};
 use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::exposure::PublicThrough;
 use trellis_s3api::settings::quota::Quota;
@@ -27,13 +28,13 @@ use crate::terminal::output::note;
 /// The file for the new secrets of keys that were exported without one.
 const SECRETS_FILE: &str = "restored.credentials";
 
-/// The point of a restore at which the configuration is applied.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stage {
-    /// Omits the settings that would expire, lock, reject or publish restored objects.
-    BeforeObjects,
-    AfterObjects,
-    DryRun,
+/// The cluster that receives a configuration.
+pub(crate) struct ConfigurationTarget<'a> {
+    pub(crate) backup: &'a Backup,
+    pub(crate) profile: &'a Profile,
+    pub(crate) journal: &'a Journal,
+    pub(crate) overwrites: bool,
+    pub(crate) dry_run: bool,
 }
 
 /// An export with the secrets that it refers to.
@@ -52,43 +53,21 @@ pub(crate) struct Declaration {
 impl Declaration {
     /// `role_ids` has the IDs for the roles that are created, by their names.
     pub(crate) async fn read(
+        target: &ConfigurationTarget<'_>,
         file: &Path,
         restore: &Restore,
         role_ids: &BTreeMap<String, String>,
         stage: Stage,
         node: &mut Client,
-        restoring_key: &str,
     ) -> Result<Declaration, Failure> {
         let mut complete = read_file(file)?;
         for (name, id) in role_ids {
             complete.set_role_id(name, id);
         }
-        let omission = deleted_keys::omit(&mut complete, node, restoring_key).await?;
-        let mut declared = complete.clone();
-        if stage == Stage::BeforeObjects {
-            declared.postpone_rules();
-        }
-        for bucket in &mut declared.bucket {
-            if stage == Stage::BeforeObjects {
-                // The restore sets the block itself, before the objects and in a form that accepts their ACLs.
-                if bucket.block_public_access.take() == Some(true) {
-                    bucket.website = None;
-                }
-                // Each old version is current for a moment, and must not be public then.
-                bucket.public.take_if(|is_public| *is_public);
-                // It also enables a suspended versioning while it writes the versions.
-                bucket.versioning.take_if(|is_enabled| !*is_enabled);
-            }
-            // It orders these documents around the objects, and can adapt them.
-            for (setting, document) in [
-                ("policy", &mut bucket.policy),
-                ("website", &mut bucket.website),
-                ("cors", &mut bucket.cors),
-                ("lifecycle", &mut bucket.lifecycle),
-            ] {
-                document.take_if(|_| restore.covers_setting(&bucket.name, setting));
-            }
-        }
+        let omission = deleted_keys::omit(&mut complete, node, &target.profile.access_key).await?;
+        let declared = part_for(stage, complete.clone(), |bucket, setting| {
+            restore.covers_setting(bucket, setting)
+        });
         let inputs = Inputs::read(&declared, file.parent().unwrap_or(Path::new("")))?;
         Ok(Declaration {
             stage,
@@ -97,16 +76,6 @@ impl Declaration {
             declared,
             inputs,
             omission,
-        })
-    }
-
-    /// A note for each key that is not restored.
-    pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
-        self.omission.keys.iter().map(|key| {
-            format!(
-                "The key {:?} and its grants are not restored, because it or the key that it depended on was deleted.",
-                key.name_in_cluster()
-            )
         })
     }
 
@@ -167,51 +136,45 @@ impl Declaration {
             .collect()
     }
 
-    /// Prints the changes on standard error and, unless this is a dry run, makes them. Returns the buckets and the
-    /// descriptions of the changes that would need `overwrites`, because they could undo a later restriction.
-    pub(crate) async fn apply(
-        &self,
-        node: &mut Client,
-        backup: &Backup,
-        journal: &Journal,
-        overwrites: bool,
-    ) -> Result<Vec<(String, String)>, Failure> {
+    /// Prints the changes on standard error and, unless this is a dry run, makes them. A change that could undo a later
+    /// restriction is a conflict, unless the restore overwrites.
+    pub(crate) async fn apply(&self, target: &ConfigurationTarget<'_>, node: &mut Client) -> Result<(), Failure> {
+        let ConfigurationTarget { backup, journal, .. } = target;
+        let overwrites = target.overwrites;
+        for key in &self.omission.keys {
+            backup.note(&format!(
+                "The key {:?} and its grants are not restored, because it or the key that it depended on was deleted.",
+                key.name_in_cluster()
+            ));
+        }
         let mut current = read_current_state(node, &self.declared, &self.inputs).await?;
         self.omission.adapt_current(&mut current);
-        let preparation = match self.stage {
-            Stage::AfterObjects => Preparation::default(),
-            Stage::BeforeObjects | Stage::DryRun => {
-                Preparation::plan(node, &self.declared, self.snapshot_ms, &mut current).await?
-            }
+        let preparation = match self.stage == Stage::BeforeObjects || target.dry_run {
+            true => Preparation::plan(node, &self.declared, self.snapshot_ms, &mut current).await?,
+            false => Preparation::default(),
         };
         let mut steps = self.plan(&current)?;
         let needs_overwrite =
             !overwrites && !preparation.is_new_cluster && self.needs_overwrite(&steps, &current, journal);
         let mut conflicts = Vec::new();
-        match self.stage {
-            Stage::BeforeObjects => {
-                if needs_overwrite {
-                    let advice = "review the changes with --dry-run, and add --overwrite";
-                    return Err(format!("the cluster has some of them in another state; {advice}").into());
-                }
-                steps.retain(|step| !self.is_premature(step, &current));
-                // The last stage reports a secret that stays as a conflict.
-                steps.retain(|step| overwrites || !matches!(step, Edit::ImportSecret(..)));
-                journal.insert(Mark::Configuration);
+        if self.stage == Stage::BeforeObjects {
+            if needs_overwrite {
+                let advice = "review the changes with --dry-run, and add --overwrite";
+                return Err(format!("the cluster has some of them in another state; {advice}").into());
             }
-            Stage::AfterObjects if !overwrites => {
-                let changes = steps.extract_if(.., |step| !only_adds(step, &current, journal));
-                conflicts.extend(changes.map(|step| (step.bucket().cloned().unwrap_or_default(), step.to_string())));
-            }
-            Stage::DryRun if needs_overwrite => {
-                note("note: some of these changes may undo later ones, and are made only with --overwrite");
-            }
-            Stage::AfterObjects | Stage::DryRun => {}
+            steps.retain(|step| !self.is_premature(step, &current));
+            // The last stage reports a secret that stays as a conflict.
+            steps.retain(|step| overwrites || !matches!(step, Edit::ImportSecret(..)));
+            journal.insert(Mark::Configuration);
+        } else if target.dry_run && needs_overwrite {
+            note("note: some of these changes may undo later ones, and are made only with --overwrite");
+        } else if !target.dry_run && !overwrites {
+            conflicts.extend(steps.extract_if(.., |step| !only_adds(step, &current, journal)));
         }
         if overwrites {
             steps.splice(..0, self.revocations(&current));
         }
-        preparation.execute(node, self.stage == Stage::DryRun).await?;
+        preparation.execute(node, target.dry_run).await?;
         let mut executor = Executor {
             node,
             secrets: Path::new(SECRETS_FILE),
@@ -226,14 +189,12 @@ impl Declaration {
                 && is_temporary_key(&bucket.owner)
             {
                 // The recorded owner was deleted, and the restoring key is about to be.
-                bucket.owner = match self.stage {
-                    Stage::DryRun => "a new key".to_owned(),
-                    Stage::BeforeObjects | Stage::AfterObjects => {
-                        create_owner(executor.node, &bucket.name, backup).await?
-                    }
+                bucket.owner = match target.dry_run {
+                    true => "a new key".to_owned(),
+                    false => create_owner(executor.node, &bucket.name, backup).await?,
                 };
             }
-            if self.stage != Stage::DryRun {
+            if !target.dry_run {
                 if let Edit::CreateBucket(bucket) = &step {
                     journal.insert(Mark::Created(&bucket.name));
                 }
@@ -254,8 +215,36 @@ impl Declaration {
                 executor.new_keys.join(", ")
             ));
         }
-        Ok(conflicts)
+        for step in conflicts {
+            backup.conflict(step.bucket().map_or("", String::as_str), format!("not applied: {step}"));
+        }
+        Ok(())
     }
+}
+
+/// The part of an export that applies at a stage. It omits the documents that the restore of a bucket `covers`, because
+/// the plan orders those around the objects.
+fn part_for(stage: Stage, mut declared: DeclaredState, covers: impl Fn(&str, &str) -> bool) -> DeclaredState {
+    if stage == Stage::BeforeObjects {
+        declared.postpone_rules();
+    }
+    for bucket in &mut declared.bucket {
+        if stage == Stage::BeforeObjects {
+            // The restore sets the block itself, before the objects and in a form that accepts their ACLs.
+            if bucket.block_public_access.take() == Some(true) {
+                bucket.website = None;
+            }
+            // Each old version is current for a moment, and must not be public then.
+            bucket.public.take_if(|is_public| *is_public);
+            // The restore enables a suspended versioning while it writes the versions.
+            bucket.versioning.take_if(|is_enabled| !*is_enabled);
+        }
+        bucket.policy.take_if(|_| covers(&bucket.name, "policy"));
+        bucket.website.take_if(|_| covers(&bucket.name, "website"));
+        bucket.cors.take_if(|_| covers(&bucket.name, "cors"));
+        bucket.lifecycle.take_if(|_| covers(&bucket.name, "lifecycle"));
+    }
+    declared
 }
 
 /// Ends the sessions of a role whose trust policy the step replaces, because they must not get the restored permissions.
@@ -291,4 +280,33 @@ fn only_adds(step: &Edit, current: &CurrentState, journal: &Journal) -> bool {
     }
     matches!(step, Edit::BlockPublicAccess(_, true))
         || step.bucket().is_some_and(|name| journal.contains(Mark::Created(name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_that_could_publish_or_harm_objects_wait_for_the_final_stage() {
+        let parse = |settings: &str| {
+            let text = format!("[[bucket]]\nname = 'a'\nowner = 'b'\n{}", settings.replace(", ", "\n"));
+            DeclaredState::parse(text.as_bytes()).unwrap()
+        };
+        // The exported settings, and those that apply before the objects.
+        for (exported, early) in [
+            ("public = true", ""),
+            ("public = false, versioning = true", "public = false, versioning = true"),
+            ("versioning = false, quota = {}, lifecycle = 'l'", ""),
+            ("website = 'w', cors = 'c'", "website = 'w', cors = 'c'"),
+            ("website = 'w', policy = 'p'", ""),
+            ("website = 'w', block_public_access = true", ""),
+            ("website = 'w', block_public_access = false", "website = 'w'"),
+        ] {
+            let part = |stage| part_for(stage, parse(exported), |_, _| false);
+            assert_eq!(part(Stage::BeforeObjects), parse(early), "{exported}");
+            assert_eq!(part(Stage::Final), parse(exported));
+        }
+        let documents = parse("policy = 'p', website = 'w', cors = 'c', lifecycle = 'l'");
+        assert_eq!(part_for(Stage::Final, documents, |_, _| true), parse(""));
+    }
 }

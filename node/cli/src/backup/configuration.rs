@@ -8,14 +8,13 @@ use std::path::{Component, Path};
 use trellis_admin::{BucketDocuments, BucketSummary, Client};
 use trellis_env::{Env, secret_file};
 use trellis_identity::Role;
-use trellis_mirror::Profile;
-use trellis_mirror::backup::{Backup, Configuration, ExportedKey, Journal, Restore, Source};
+use trellis_mirror::backup::{Backup, Configuration, ExportedKey, Restore, Source, Stage};
 use trellis_s3api::object::hex;
 use trellis_store::KeySummary;
 
 use crate::CliResult;
 use crate::apply::deleted_keys::is_deleted;
-use crate::apply::restore::{Declaration, Stage};
+use crate::apply::restore::{ConfigurationTarget, Declaration};
 use crate::mirror::Failure;
 use crate::terminal::admin::AdminArgs;
 use crate::transfer::{EXPORT_FILE, export_files};
@@ -107,15 +106,7 @@ pub(super) fn bucket_policies(files: &Configuration) -> BTreeMap<String, Option<
     tables(files, "bucket").iter().filter_map(policy).collect()
 }
 
-/// The cluster that receives a configuration.
-pub(super) struct Target<'a> {
-    pub(super) backup: &'a Backup,
-    pub(super) profile: &'a Profile,
-    pub(super) journal: &'a Journal,
-    pub(super) overwrites: bool,
-}
-
-impl Target<'_> {
+impl ConfigurationTarget<'_> {
     /// Applies one stage of the configuration. Returns the new IDs of the snapshot's roles, by their old ones.
     pub(super) async fn apply(&self, restore: &Restore, stage: Stage) -> Result<BTreeMap<String, String>, String> {
         let steps = async {
@@ -138,16 +129,9 @@ impl Target<'_> {
             let directory = tempfile::tempdir()?;
             write(&files, directory.path())?;
             let file = directory.path().join(EXPORT_FILE);
-            let key = &self.profile.access_key;
-            let declaration = Declaration::read(&file, restore, &role_ids, stage, &mut node, key).await?;
+            let declaration = Declaration::read(self, &file, restore, &role_ids, stage, &mut node).await?;
             directory.close()?;
-            declaration.notes().for_each(|note| self.backup.note(&note));
-            for (bucket, step) in declaration
-                .apply(&mut node, self.backup, self.journal, self.overwrites)
-                .await?
-            {
-                self.backup.conflict(&bucket, format!("not applied: {step}"));
-            }
+            declaration.apply(self, &mut node).await?;
             let current_roles = roles(&mut node).await?;
             let new_id = |(old_id, name): (&String, &String)| {
                 let (id, _) = current_roles.iter().find(|(_, current)| *current == name)?;

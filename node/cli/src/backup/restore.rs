@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use trellis_mirror::backup::{self, Address, Backup, Scope, Selector};
+use trellis_mirror::backup::{self, Address, Backup, RunStep, Scope, Selector, Stage, run_steps};
 use trellis_mirror::{Finding, Loss, Options, Profile};
 
 use super::repository::RepositoryArgs;
 use super::temporary_key::TemporaryKey;
 use super::{Outcome, configuration, credentials_file, local, this_node};
 use crate::CliResult;
-use crate::apply::restore::Stage;
+use crate::apply::restore::ConfigurationTarget;
 use crate::mirror::{
     Failure, TransferArgs, block_on, format_finding, format_report, ledger_directory, require_complete,
 };
@@ -202,34 +202,32 @@ impl Restore {
         let journal = restore.journal(profile);
         restore.exported_policies = configuration::bucket_policies(restore.configuration());
         restore.exported_keys = configuration::keys(restore.configuration());
-        let target = configuration::Target {
+        let target = ConfigurationTarget {
             backup,
             profile,
             journal: &journal,
             overwrites: self.overwrite,
+            dry_run: self.dry_run,
         };
-        let includes_configuration = self.includes_configuration(restore);
-        if includes_configuration {
-            let stage = match self.dry_run {
-                true => Stage::DryRun,
-                false => Stage::BeforeObjects,
-            };
-            restore.new_ids = target.apply(restore, stage).await?;
-            if !self.dry_run {
-                credentials_file::update(backup, restore.configuration()).await;
-            }
-        }
-        if self.target.is_none() && !self.dry_run {
-            this_node::create_buckets(backup, restore, &journal).await?;
-        }
-        let mut is_finished = restore.write_store(profile, &journal).await;
-        if includes_configuration && !self.dry_run {
-            is_finished &= backup.report().losses.iter().all(|loss| loss.name != Loss::Conflicts);
-            if !is_finished {
-                backup.note("Quotas and public access are applied only once everything is restored without conflicts.");
-            } else if let Err(error) = target.apply(restore, Stage::AfterObjects).await {
-                backup.fail(error);
-                is_finished = false;
+        let mut is_finished = false;
+        let has_configuration = self.includes_configuration(restore);
+        for step in run_steps(has_configuration, self.target.is_none(), self.dry_run) {
+            match step {
+                RunStep::Configure(stage) => restore.new_ids = target.apply(restore, stage).await?,
+                RunStep::UpdateCredentials => credentials_file::update(backup, restore.configuration()).await,
+                RunStep::CreateBuckets => this_node::create_buckets(backup, restore, &journal).await?,
+                RunStep::RestoreBuckets => is_finished = restore.write_store(profile, &journal).await,
+                RunStep::Publish => {
+                    is_finished &= backup.report().losses.iter().all(|loss| loss.name != Loss::Conflicts);
+                    if !is_finished {
+                        backup.note(
+                            "Quotas and public access are applied only once everything is restored without conflicts.",
+                        );
+                    } else if let Err(error) = target.apply(restore, Stage::Final).await {
+                        backup.fail(error);
+                        is_finished = false;
+                    }
+                }
             }
         }
         if is_finished {

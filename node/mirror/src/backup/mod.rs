@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 use trellis_env::{Boxed, Env};
 
 use crate::error::{Error, Result};
+pub use crate::journal::{Journal, Mark};
 use crate::loss::Loss;
 use crate::options::Options;
 use crate::profile::{Endpoint, Profile};
@@ -33,8 +34,7 @@ pub use repository::{
     Address, CheckReport, Destination, InitReport, Key, Problem, PruneReport, Repository, Retention, RunId,
     SnapshotList, Summary, TOP_NAMES, fuzz,
 };
-pub(crate) use restore::{Change, StoredBody, View};
-pub use restore::{ExportedKey, Journal, Mark, RecordedBucket, Restore, Scope, Selector};
+pub use restore::{ExportedKey, RecordedBucket, Restore, RunStep, Scope, Selector, Stage, run_steps};
 
 /// A run of `trellis backup create` or `trellis backup restore`.
 pub struct Backup {
@@ -117,12 +117,6 @@ impl Repository {
 fn gaps(report: &Report) -> u64 {
     let losses = report.losses.iter().filter(|loss| !loss.accepted);
     report.failure_count + losses.map(|loss| loss.count).sum::<u64>()
-}
-
-/// Runs a step that can be abandoned at any point.
-async fn unless_stopped<T>(session: &Session, step: impl Future<Output = Result<T>>) -> Result<T> {
-    let result = session.stop.run_until_cancelled(step).await;
-    result.unwrap_or_else(|| Err(Error::Other("interrupted".to_owned())))
 }
 
 /// Runs `work` in a separate task, which is cancelled when the returned future is dropped.

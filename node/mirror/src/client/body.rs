@@ -9,9 +9,9 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming};
 use hyper::header::HeaderMap;
 use tokio::sync::mpsc;
+use trellis_env::Boxed;
 
 use super::{STALL_TIMEOUT, header};
-use crate::backup::StoredBody;
 use crate::error::{Error, Result};
 use crate::session::Session;
 
@@ -66,10 +66,16 @@ impl Body for Payload {
     }
 }
 
+/// The body of a response that is read from a snapshot.
+pub(crate) trait StoredBody: Send + Sync {
+    /// The next bytes; `None` at the end. The mirror retries none of the errors.
+    fn chunk(&mut self) -> Boxed<'_, Result<Option<Bytes>>>;
+}
+
 /// The source of a response's body.
 pub(super) enum Content {
     Network(Incoming),
-    Snapshot(Option<Box<StoredBody>>),
+    Snapshot(Option<Box<dyn StoredBody>>),
 }
 
 /// A response whose body has not been read. Reading it counts towards the rate limit.
@@ -90,7 +96,7 @@ impl Download {
         session: &Arc<Session>,
         headers: HeaderMap,
         document: Bytes,
-        body: Option<Box<StoredBody>>,
+        body: Option<Box<dyn StoredBody>>,
     ) -> Download {
         Download {
             headers,

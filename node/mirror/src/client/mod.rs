@@ -13,14 +13,13 @@ use hyper::{Method, Request, Response};
 use trellis_env::http::{Authorities, HttpClient, HttpError};
 use trellis_env::{Boxed, Env};
 
-use crate::backup::View;
 use crate::error::{Error, Rejection, Result};
 use crate::options::Options;
 use crate::profile::{Endpoint, Profile};
 use crate::session::Session;
 use crate::xml::Element;
 use body::Content;
-pub(crate) use body::{Download, Payload};
+pub(crate) use body::{Download, Payload, StoredBody};
 pub(crate) use call::{Call, DOCUMENT_MAX_BYTES, Reply, bare_etag, header};
 pub(crate) use sign::encode;
 
@@ -38,13 +37,16 @@ const ERROR_MAX_BYTES: usize = 64 << 10;
 /// A response that has not arrived yet.
 pub(crate) type Pending = Boxed<'static, std::result::Result<Response<Incoming>, HttpError>>;
 
+/// Serves the requests to a bucket in a snapshot.
+pub(crate) type Snapshot = dyn Fn(&Call) -> Result<Download> + Send + Sync;
+
 #[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) session: Arc<Session>,
     pub(crate) profile: Profile,
     pub(crate) endpoint: Endpoint,
     /// The snapshot that responds instead of a store, during a restore.
-    pub(crate) snapshot: Option<Arc<View>>,
+    pub(crate) snapshot: Option<Arc<Snapshot>>,
     name: Arc<str>,
     service: &'static str,
     http: Arc<HttpClient>,
@@ -119,8 +121,8 @@ impl Client {
 
     /// Sends a request once, and returns its response without reading the body.
     pub(crate) async fn open(&self, call: &Call) -> Result<Download> {
-        if let Some(view) = &self.snapshot {
-            return view.respond(call);
+        if let Some(respond) = &self.snapshot {
+            return respond(call);
         }
         let response = self.start_complete(call)?;
         let download = self.receive(call, response).await?;

@@ -4,7 +4,6 @@ use futures_util::future::try_join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::KeyJob;
-use crate::backup::Change;
 use crate::error::{Error, Result};
 use crate::ledger::Subject;
 use crate::listing::Entry;
@@ -132,7 +131,7 @@ impl KeyJob<'_> {
         }
         let (is_updated, _) = job.update(comparison).await?;
         if is_updated {
-            self.preview(Change::Attributes);
+            job.session.preview(&job.source.name, self.key, None);
         }
         for (loss, detail) in differences {
             self.lose(loss, detail);

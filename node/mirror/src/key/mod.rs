@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering;
 use futures_util::future::try_join;
 use trellis_locks::Mutex;
 
-use crate::backup::Change;
 use crate::bucket::Version;
 use crate::error::{Error, Result};
 use crate::job::Job;
@@ -166,14 +165,6 @@ impl KeyJob<'_> {
         self.job.lose(loss, Some(self.key), detail);
     }
 
-    /// Names a change in the dry run of a restore.
-    fn preview(&self, change: Change<'_>) {
-        let source = &self.job.source;
-        if let Some(view) = &source.client.snapshot {
-            view.preview(&source.name, self.key, change);
-        }
-    }
-
     async fn apply(&self, lists: Lists, policy: &mut Policy) -> Result<()> {
         let (job, destination) = (self.job, &lists.destination[..]);
         let source = match &lists.source[..] {
@@ -309,7 +300,7 @@ impl KeyJob<'_> {
                 }
             };
             self.delay_grants(entry, &copy, grants.unwrap_or_default());
-            self.preview(Change::Copy(entry));
+            job.session.preview(&job.source.name, self.key, Some(entry));
             job.session.count(|counts| {
                 *(if entry.is_marker() {
                     &mut counts.delete_markers

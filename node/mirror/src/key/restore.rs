@@ -2,7 +2,6 @@
 
 use super::KeyJob;
 use super::compare::Verdict;
-use crate::backup::Change;
 use crate::bucket::{Reading, Version};
 use crate::error::Result;
 use crate::listing::Entry;
@@ -58,7 +57,7 @@ impl KeyJob<'_> {
         job.resume_versioning().await?;
         let time_ms = Some(lost.entry.modified_ms);
         if let Outcome::Copied(_) = job.copy(source, Some(description), time_ms, Some(lost.entry)).await? {
-            self.preview(Change::Copy(source.entry));
+            job.session.preview(&job.source.name, self.key, Some(source.entry));
             job.session.count(|counts| {
                 counts.versions += 1;
                 counts.bytes += source.entry.size;

@@ -9,10 +9,10 @@ use serde::Serialize;
 
 use super::Attributes;
 use super::compare::{Comparison, Update};
-use crate::backup::Mark;
 use crate::bucket::{BUCKET_ACL, Reading, Subresource, Version};
 use crate::error::Result;
 use crate::job::{Job, PROBE_KEY};
+use crate::journal::Mark;
 use crate::ledger::Subject;
 use crate::loss::Loss;
 use crate::xml::Element;
@@ -197,34 +197,18 @@ impl Job {
         }
     }
 
-    fn acl_mark<'a>(&'a self, source: Version<'a>) -> Mark<'a> {
-        Mark::Acl {
-            bucket: &self.destination.name,
-            key: source.key,
-            version: &source.entry.version,
-        }
-    }
-
     /// Records that a restore is about to write a version without its grants. Without that record, a rerun could not tell
     /// them from grants that a client has removed.
     pub(crate) fn record_pending_acl(&self, source: Version<'_>) {
         if let Some(journal) = &self.journal {
-            journal.insert(self.acl_mark(source));
-        }
-    }
-
-    fn withheld_acl_mark<'a>(&'a self, copy: Version<'a>) -> Mark<'a> {
-        Mark::WithheldAcl {
-            bucket: &self.destination.name,
-            key: copy.key,
-            version: &copy.entry.version,
-            modified_ms: copy.entry.modified_ms,
+            journal.insert(Mark::Acl(&self.destination.name, source));
         }
     }
 
     /// Whether a restore has written this copy without its grants.
     pub(crate) fn has_pending_acl(&self, [source, copy]: [Version<'_>; 2]) -> bool {
-        let marks = [self.acl_mark(source), self.withheld_acl_mark(copy)];
+        let bucket = &self.destination.name;
+        let marks = [Mark::Acl(bucket, source), Mark::WithheldAcl(bucket, copy)];
         (self.journal.iter()).any(|journal| marks.iter().any(|mark| journal.contains(*mark)))
     }
 
@@ -254,15 +238,16 @@ impl Job {
 
     /// Leaves the restore unfinished, so that its journal lets a rerun add the grants without overwriting anything.
     async fn omit_grants(&self, versions: Option<[Version<'_>; 2]>) -> Result<Update> {
+        let bucket = &self.destination.name;
         if let Some((journal, [source, copy])) = self.journal.as_ref().zip(versions)
-            && journal.contains(self.acl_mark(source))
+            && journal.contains(Mark::Acl(bucket, source))
         {
             // The rerun can be days later, and must then change only this copy. Only a listing has its exact time.
             let (listed, _) = Box::pin(self.destination.look_up(copy.key)).await?;
             if let Some(entry) = listed.iter().find(|entry| entry.version == copy.entry.version) {
-                journal.insert(self.withheld_acl_mark(Version { key: copy.key, entry }));
+                journal.insert(Mark::WithheldAcl(bucket, Version { key: copy.key, entry }));
             }
-            journal.remove(self.acl_mark(source));
+            journal.remove(Mark::Acl(bucket, source));
         }
         let is_gap = !self.options().accepts(Loss::Acls);
         self.gaps.fetch_add(u64::from(is_gap), Ordering::Relaxed);
@@ -279,9 +264,10 @@ impl Job {
     }
 
     fn settle_acl(&self, versions @ [source, copy]: [Version<'_>; 2]) {
+        let bucket = &self.destination.name;
         if let Some(journal) = self.journal.as_ref().filter(|_| self.has_pending_acl(versions)) {
-            journal.remove(self.acl_mark(source));
-            journal.remove(self.withheld_acl_mark(copy));
+            journal.remove(Mark::Acl(bucket, source));
+            journal.remove(Mark::WithheldAcl(bucket, copy));
         }
     }
 

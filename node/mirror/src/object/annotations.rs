@@ -7,11 +7,11 @@ use hyper::Method;
 
 use super::compare::{Comparison, Update};
 use super::{Attributes, Description};
-use crate::backup::{Journal, Mark};
 use crate::bucket::{Bucket, Reading, Subresource, Version};
 use crate::client::Call;
 use crate::error::{Error, Result};
 use crate::job::Job;
+use crate::journal::{Journal, Mark};
 use crate::loss::Loss;
 
 /// One page lists all 1,000 annotations that an object can have.
@@ -58,32 +58,23 @@ impl Bucket {
 }
 
 impl Job {
-    fn annotation_mark<'a>(&'a self, source: Version<'a>, name: &'a str) -> Mark<'a> {
-        Mark::Annotation {
-            bucket: &self.destination.name,
-            key: source.key,
-            version: &source.entry.version,
-            name,
-        }
-    }
-
     /// Records the annotations that a restore must add to the version that it is about to write. Without that record, a
     /// rerun could not tell them from annotations that a client has removed.
     pub(crate) fn record_pending_annotations(&self, source: Version<'_>, original: &Description) {
         if let Some(journal) = &self.journal {
             let names = original.annotations.iter().flat_map(Annotations::keys);
-            journal.insert_all(names.map(|name| self.annotation_mark(source, name)));
+            journal.insert_all(names.map(|name| Mark::Annotation(&self.destination.name, source, name)));
         }
     }
 
     /// Whether the run may add an annotation that a copy lacks.
     fn may_add_annotation(&self, source: Version<'_>, name: &str) -> bool {
-        let is_pending = |journal: &Journal| journal.contains(self.annotation_mark(source, name));
+        let is_pending = |journal: &Journal| journal.contains(Mark::Annotation(&self.destination.name, source, name));
         !self.keeps_existing() || self.journal.as_ref().is_some_and(is_pending)
     }
 
     fn settle_annotation(&self, source: Version<'_>, name: &str) {
-        let mark = self.annotation_mark(source, name);
+        let mark = Mark::Annotation(&self.destination.name, source, name);
         if let Some(journal) = self.journal.as_ref().filter(|journal| journal.contains(mark)) {
             journal.remove(mark);
         }
@@ -192,9 +183,7 @@ impl Job {
                 call.document(text)
             }
         };
-        if !self.options().dry_run
-            && let Some(error) = self.destination.try_write(call).await?
-        {
+        if let Some(error) = self.try_write(call).await? {
             return Ok(Update::Impossible(format!("{name}: {error}")));
         }
         Ok(Update::Done)

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use hyper::Method;
 use trellis_locks::Mutex;
+use trellis_s3api::object::import::UNKNOWN_GRANTEE;
 
 use super::acl::Grants;
-use crate::error::{Error, Result};
+use crate::error::{Rejection, Result};
 use crate::job::Job;
 
 #[derive(Default)]
@@ -63,11 +64,7 @@ impl Job {
         let create = create
             .query("uploads", "")
             .header("x-amz-grant-read", format!("id=\"{id}\""));
-        let is_unknown_id = |error: &Error| {
-            error
-                .rejection()
-                .is_some_and(|found| found.message.contains("Invalid id"))
-        };
+        let is_unknown_id = |found: &Rejection| found.message.contains(UNKNOWN_GRANTEE);
         let exists = match destination.client.send(create).await {
             Ok(reply) => {
                 let document = reply.xml(&["InitiateMultipartUploadResult"])?;
@@ -76,7 +73,7 @@ impl Job {
                 destination.try_write(abort.query("uploadId", upload_id)).await?;
                 true
             }
-            Err(error) if is_unknown_id(&error) => false,
+            Err(error) if error.rejection().is_some_and(is_unknown_id) => false,
             // The write of the ACL reports any other obstacle.
             Err(error) if error.is_final_rejection() => true,
             Err(error) => return Err(error),

@@ -163,9 +163,7 @@ impl Job {
 
     /// Sends a write, and returns whether the destination accepted it. A rejection is reported as a loss.
     pub(super) async fn write_setting(&self, call: Call) -> Result<bool> {
-        if !self.options().dry_run
-            && let Some(error) = self.destination.try_write(call).await?
-        {
+        if let Some(error) = self.try_write(call).await? {
             self.lose(Loss::BucketSettings, None, error);
             return Ok(false);
         }

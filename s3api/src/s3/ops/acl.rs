@@ -16,6 +16,7 @@ use crate::http::headers;
 use crate::http::response::S3Response;
 use crate::http::xml::schema::{self, choice, token};
 use crate::http::xml::{self, Element, Schema, document, escape};
+use crate::object::import::UNKNOWN_GRANTEE;
 use crate::object::{InternalMetadataChange, Metadata};
 use crate::routing::headers::{FULL_CONTROL, READ, READ_ACP, WRITE, WRITE_ACP};
 use crate::routing::operation::Operation;
@@ -146,7 +147,7 @@ pub(super) async fn check(server: &ServerState, rules: &Rules, owner: &AccessKey
         if let Grantee::Key(key) = &grant.grantee
             && !server.store.has_key(key).await?
         {
-            return Err(S3Error::argument("CanonicalUser/ID", key.as_str(), "Invalid id"));
+            return Err(S3Error::argument("CanonicalUser/ID", key.as_str(), UNKNOWN_GRANTEE));
         }
     }
     Ok(())

@@ -12,9 +12,9 @@ use trellis_env::Boxed;
 use trellis_locks::Mutex;
 use trellis_s3api::object::hex;
 
+use crate::backup::Backup;
 use crate::backup::entry::{Details, Record, ranges};
 use crate::backup::repository::{Label, Run, Segment, Snapshot, Summary};
-use crate::backup::{Backup, unless_stopped};
 use crate::error::{Error, Result};
 
 /// The JSON size of a new range. A range is split at twice this size, and joins the next one below a quarter of it.
@@ -195,7 +195,7 @@ impl<'a> Catalogue<'a> {
             bytes += group.iter().map(Record::size).sum::<u64>();
             count > base_count || bytes > base_bytes
         };
-        let mut batch = unless_stopped(session, window.list(end.as_ref(), exceeds_base)).await?;
+        let mut batch = session.unless_stopped(window.list(end.as_ref(), exceeds_base)).await?;
         // Equal totals also show that the batch is the entire listing of the range.
         let may_reuse = (count, bytes) == (base_count, base_bytes)
             && window.new.is_empty()
@@ -209,7 +209,7 @@ impl<'a> Catalogue<'a> {
             return Ok(end.is_some());
         }
 
-        window.old = unless_stopped(session, read_base(backup, &range)).await?;
+        window.old = session.unless_stopped(read_base(backup, &range)).await?;
         remaining.pop_front();
         while let Some(last) = batch.last().map(|group| group[0].position()) {
             self.complete(window, batch).await?;
@@ -229,7 +229,7 @@ impl<'a> Catalogue<'a> {
                 bytes += json_bytes(group);
                 bytes >= BATCH_BYTES
             };
-            batch = unless_stopped(session, window.list(end.as_ref(), is_full)).await?;
+            batch = session.unless_stopped(window.list(end.as_ref(), is_full)).await?;
         }
         window.old.clear();
         Ok(end.is_some())
@@ -254,7 +254,8 @@ impl<'a> Catalogue<'a> {
                 );
             }
             let limit = self.checkpoint_due.saturating_sub(env.clock.monotonic());
-            match unless_stopped(session, env.timeout(limit, running.next()).map(Ok)).await? {
+            let next = env.timeout(limit, running.next()).map(Ok);
+            match session.unless_stopped(next).await? {
                 Ok(Some((position, count, result))) => {
                     let group = result?;
                     window.partial.lock().remove(&position);

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use super::entry::{Configuration, Details, Document, Recording, StoredBucket};
 use super::repository::{Bases, Run, Summary};
-use super::{Backup, gaps, unless_stopped};
+use super::{Backup, gaps};
 use crate::bucket::{BUCKET_ACL, Bucket, Reading, VERSIONING, Versioning};
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -55,11 +55,11 @@ impl Backup {
     async fn write_snapshot(&self, source: &Source) -> Result<Summary> {
         let (session, profile) = (&self.session, &source.profile);
         let (s3, k2v) = (Client::s3(session, profile)?, Client::k2v(session, profile)?);
-        let names = unless_stopped(session, self.select_buckets(source, &s3)).await?;
+        let names = session.unless_stopped(self.select_buckets(source, &s3)).await?;
         if let Some((client, bucket)) = k2v.as_ref().zip(names.first()) {
-            unless_stopped(session, items::check_endpoint(client, bucket)).await?;
+            session.unless_stopped(items::check_endpoint(client, bucket)).await?;
         }
-        let started = unless_stopped(session, self.repository.start()).await;
+        let started = session.unless_stopped(self.repository.start()).await;
         if matches!(started, Err(Error::Full(_))) {
             Box::pin(self.note_capacity()).await;
         }
@@ -194,13 +194,13 @@ impl Backup {
     ) -> Result<Option<StoredBucket>> {
         let session = &self.session;
         session.start_phase(name, Phase::Listing, 0);
-        let mut bucket = unless_stopped(session, Bucket::open(s3, name)).await?;
+        let mut bucket = session.unless_stopped(Bucket::open(s3, name)).await?;
         if !bucket.exists {
             return Ok(None);
         }
         bucket.lists_tokens = true;
-        let listing = unless_stopped(session, bucket.list()).await?;
-        let mut stored = unless_stopped(session, self.read_settings(&bucket)).await?;
+        let listing = session.unless_stopped(bucket.list()).await?;
+        let mut stored = session.unless_stopped(self.read_settings(&bucket)).await?;
         // The key may not read the versioning state, or versioning was enabled just now.
         if listing.has_version_ids && !bucket.is_versioned() {
             bucket.versioning = Versioning::Enabled;

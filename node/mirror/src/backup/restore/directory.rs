@@ -8,9 +8,8 @@ use tempfile::NamedTempFile;
 use trellis_s3api::checksum::{Algorithm, Checksum};
 use trellis_s3api::object::{hex, unhex};
 
-use super::{Change, Context, Restore};
+use super::{Context, Restore};
 use crate::backup::entry::{StoredItem, StoredVersion};
-use crate::backup::unless_stopped;
 use crate::error::{Error, Result};
 use crate::loss::Loss;
 
@@ -51,7 +50,7 @@ impl Restore {
                 })
                 .await
             };
-            self.conclude(bucket, unless_stopped(session, work).await);
+            self.conclude(bucket, session.unless_stopped(work).await);
             if !self.ranges::<StoredItem>(bucket).is_empty() {
                 session.note("K2V items can be restored only into a store.");
             }
@@ -194,8 +193,7 @@ impl File {
             };
             result.map_err(|error| self.error(&error.error))?;
         }
-        self.context
-            .preview(&self.bucket, &version.key, Change::Copy(&version.entry()));
+        session.preview(&self.bucket, &version.key, Some(&version.entry()));
         session.count(|counts| (counts.versions, counts.bytes) = (counts.versions + 1, counts.bytes + version.size));
         Ok(())
     }

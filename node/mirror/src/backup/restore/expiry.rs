@@ -9,25 +9,32 @@ use trellis_s3api::tags::{Tag, Tags};
 use super::Restore;
 use crate::backup::entry::{StoredVersion, ranges_with};
 use crate::error::{Error, Result};
+use crate::job::Job;
 use crate::xml::Element;
 
 /// The time by which the destination evaluates rules.
 #[derive(Clone, Copy)]
-pub(super) struct Calendar {
-    pub(super) now_ms: u64,
-    pub(super) day_ms: u64,
+struct Calendar {
+    now_ms: u64,
+    day_ms: u64,
     /// Whether the objects have the modification times of the snapshot.
-    pub(super) keeps_times: bool,
+    keeps_times: bool,
 }
 
 impl Restore {
     /// The indices of the rules that are due for a version with this prefix.
     pub(super) async fn due_rules(
         &self,
-        (bucket, prefix): (&str, &str),
+        job: &Job,
+        prefix: &str,
         rules: &Element,
-        calendar: Calendar,
+        keeps_times: bool,
     ) -> Result<BTreeSet<usize>> {
+        let calendar = Calendar {
+            now_ms: job.session.now_ms(),
+            day_ms: job.destination.day_ms,
+            keeps_times,
+        };
         let mut due = BTreeSet::new();
         let mut open = Vec::new();
         for (index, rule) in rules.all("Rule").enumerate().filter(|(_, rule)| may_delete(rule)) {
@@ -38,7 +45,7 @@ impl Restore {
                 None => drop(due.insert(index)),
             }
         }
-        for range in ranges_with::<StoredVersion>(&self.segments, bucket, prefix) {
+        for range in ranges_with::<StoredVersion>(&self.segments, &job.destination.name, prefix) {
             if open.is_empty() {
                 break;
             }

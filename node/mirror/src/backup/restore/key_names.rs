@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::Value;
+use trellis_s3api::object::import::REJECTED_PRINCIPAL;
 
 use crate::error::Error;
 use crate::principals;
@@ -85,6 +86,7 @@ impl KeyNames {
 
 /// The principal for which Trellis has rejected a policy.
 pub(super) fn rejected_principal(error: &Error) -> Option<&str> {
-    let reason = error.rejection()?.message.strip_prefix("Principal: ")?;
-    reason.split_once(" name \"")?.1.strip_suffix('"')
+    let [prefix, name] = REJECTED_PRINCIPAL;
+    let (_, quoted) = error.rejection()?.message.strip_prefix(prefix)?.split_once(name)?;
+    quoted.strip_prefix('"')?.strip_suffix('"')
 }

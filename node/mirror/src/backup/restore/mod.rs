@@ -3,10 +3,10 @@
 mod directory;
 mod expiry;
 mod items;
-mod journal;
 mod key_names;
 mod order;
 mod owners;
+mod plan;
 mod policy;
 mod selection;
 mod settings;
@@ -23,16 +23,15 @@ use super::Backup;
 use super::entry::{Configuration, Details, Record, StoredBucket, StoredItem, StoredVersion, ranges_with};
 use super::repository::{Label, Repository, RunId, Segment, Summary};
 use crate::error::{Error, Result};
-use crate::listing::{Entry, NULL_VERSION};
+use crate::listing::NULL_VERSION;
 use crate::report::Finding;
 use crate::session::Session;
 use crate::xml::format_time;
-pub use journal::{Journal, Mark};
 pub use key_names::ExportedKey;
 pub use owners::RecordedBucket;
+pub use plan::{RunStep, Stage, run_steps};
 pub use selection::Selector;
 pub(super) use selection::choose;
-pub(crate) use view::{StoredBody, View};
 
 /// The part of a snapshot to restore.
 #[derive(Debug, Clone, Default)]
@@ -60,14 +59,6 @@ pub struct Restore {
     segments: Vec<Segment>,
 }
 
-/// A change that a restore makes to an object.
-#[derive(Clone, Copy)]
-pub(crate) enum Change<'a> {
-    /// This version or delete marker is written.
-    Copy(&'a Entry),
-    Attributes,
-}
-
 /// The state that the tasks of a restore share.
 #[derive(Clone)]
 struct Context {
@@ -75,8 +66,6 @@ struct Context {
     repository: Repository,
     snapshot: RunId,
     log: fn(&Finding),
-    /// Receives each change that a dry run would make to an object.
-    preview: fn(&Finding),
 }
 
 impl Backup {
@@ -107,12 +96,12 @@ impl Backup {
             self.note("The snapshot is incomplete. An earlier one may have the missing data; choose it with --at.");
         }
         self.session.report().buckets = details.buckets.keys().cloned().collect();
+        *self.session.preview.lock() = Some(log);
         let context = Context {
             session: Arc::clone(&self.session),
             repository: self.repository.clone(),
             snapshot: id,
             log,
-            preview: log,
         };
         Ok(Restore {
             summary: snapshot.summary,
@@ -134,8 +123,8 @@ impl Restore {
     }
 
     /// Sends the changes that a dry run would make to objects to `preview`, instead of the log.
-    pub fn set_preview(&mut self, preview: fn(&Finding)) {
-        self.context.preview = preview;
+    pub fn set_preview(&self, preview: fn(&Finding)) {
+        *self.context.session.preview.lock() = Some(preview);
     }
 
     /// The names of the roles in the configuration, by their IDs. Snapshots of 0.3.0 and earlier have none.
@@ -211,30 +200,7 @@ impl Restore {
 
 impl Context {
     fn log(&self, bucket: &str, key: Option<&str>, detail: String) {
-        (self.log)(&Finding {
-            bucket: bucket.to_owned(),
-            key: key.map(str::to_owned),
-            detail,
-        });
-    }
-
-    /// In a dry run, reports a change that the restore would make to an object.
-    fn preview(&self, bucket: &str, key: &str, change: Change<'_>) {
-        if !self.session.options.dry_run {
-            return;
-        }
-        let detail = match change {
-            Change::Copy(entry) if entry.is_marker() => "would get a delete marker".to_owned(),
-            Change::Copy(entry) => format!("would be restored as of {}", format_time(entry.modified_ms)),
-            Change::Attributes => "would get its tags, ACL, lock or annotations back".to_owned(),
-        };
-        let finding = Finding {
-            bucket: bucket.to_owned(),
-            key: Some(key.to_owned()),
-            detail,
-        };
-        (self.preview)(&finding);
-        self.session.report().add_change(finding);
+        (self.log)(&Finding::new(bucket, key, detail));
     }
 
     /// Reports data that is not restored.

@@ -11,6 +11,7 @@ use trellis_s3api::object::import::{INSPECT, ResolvedPolicy};
 
 use super::Restore;
 use super::key_names::{KeyNames, rejected_principal};
+use super::plan::Stage;
 use super::statements::{absent_names, denials, interim, is_denial, only_denials, statements, without};
 use crate::backup::entry::StoredBucket;
 use crate::bucket::{Bucket, Reading};
@@ -33,15 +34,6 @@ pub(super) struct Policy {
     key_names: KeyNames,
     /// Whether the destination has reported the IDs of its policy, and so can also confirm those of a new one.
     has_current_ids: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
-    /// Before the objects. The grants are left out if possible, because each old version is current for a moment.
-    Restrictions,
-    /// After the objects, and before the website, which the grants limit.
-    Interim,
-    Final,
 }
 
 /// Why a bucket does not have the snapshot's policy.
@@ -154,10 +146,8 @@ impl Policy {
 
     /// The principals for which neither the snapshot nor the bucket has an ID.
     fn unresolved_names(&self) -> BTreeSet<String> {
-        let wanted = self.wanted.as_ref();
-        wanted
-            .map(|policy| self.key_names.unresolved(policy))
-            .unwrap_or_default()
+        let unresolved = |policy| self.key_names.unresolved(policy);
+        self.wanted.iter().flat_map(unresolved).collect()
     }
 
     /// The request that sets a policy. With `names`, it has those instead of their IDs, and the store must confirm all IDs.
@@ -180,10 +170,7 @@ impl Policy {
     }
 
     pub(super) fn has_denials(&self) -> bool {
-        self.wanted
-            .iter()
-            .flat_map(statements)
-            .any(|statement| is_denial(&statement))
+        !denials(self.wanted.as_ref()).is_empty()
     }
 
     /// Whether a bucket that blocks public policies might reject this one.
@@ -244,7 +231,7 @@ impl Policy {
         let is_equal = existing == self.wanted || existing == self.original;
         // Writing an unresolved name again could give its permissions to another key.
         let may_rewrite = overwrites && !job.options().dry_run && self.unresolved_names().is_empty();
-        if is_equal && may_rewrite && stage == Stage::Restrictions && self.has_denials() {
+        if is_equal && may_rewrite && stage == Stage::BeforeObjects && self.has_denials() {
             // A rerun without its journal must read the objects again. If the policy also denies its own replacement, it
             // stays, and the restore proceeds as far as it allows.
             let exempting = interim(self.wanted.as_ref(), None, key);
@@ -264,8 +251,8 @@ impl Policy {
         let policy = match stage {
             Stage::Final => self.wanted.clone(),
             _ if !is_own => interim(self.wanted.as_ref(), existing.as_ref(), key),
-            Stage::Restrictions if job.destination.read(WEBSITE, None).await?.document().is_none() => restrictions,
-            Stage::Restrictions | Stage::Interim => complete,
+            Stage::BeforeObjects if job.destination.read(WEBSITE, None).await?.document().is_none() => restrictions,
+            Stage::BeforeObjects | Stage::AfterObjects => complete,
         };
         if job.options().dry_run && stage != Stage::Final {
             return Ok(None);

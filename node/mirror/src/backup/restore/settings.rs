@@ -1,82 +1,198 @@
-//! The order in which a bucket gets its settings: restrictions before the objects, and rules that act on them afterwards.
+//! Executes the [plan](super::plan) for the settings of a bucket.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use super::expiry::{self, Calendar};
-use super::policy::{Obstacle, Policy, Stage};
+use super::Restore;
+use super::expiry;
+use super::plan::{Stage, Step};
+use super::policy::Obstacle;
 use super::store::Target;
-use super::{Journal, Mark, Restore};
-use crate::backup::entry::StoredBucket;
 use crate::bucket::{Bucket, Subresource, VERSIONING, Versioning};
 use crate::error::{Error, Result};
 use crate::job::Job;
+use crate::journal::{Journal, Mark};
 use crate::loss::Loss;
-use crate::settings::{COPIED, CORS, LIFECYCLE, POLICY, PUBLIC_ACCESS_BLOCK, WEBSITE};
+use crate::settings::{LIFECYCLE, POLICY, PUBLIC_ACCESS_BLOCK, WEBSITE};
 use crate::xml::Element;
 
 /// The settings of a public access block that deny public access. The others only reject changes.
 const DENYING_BLOCK_SETTINGS: [&str; 2] = ["IgnorePublicAcls", "RestrictPublicBuckets"];
 
-/// The settings that are applied after the objects.
-pub(super) struct Pending {
-    /// The policy, if the bucket has it in its interim or its final form.
-    pub(super) policy: Option<Policy>,
-    /// The public access block, if a [relaxed](relax_block) one applies until the end.
-    pub(super) block: Option<String>,
-}
-
-/// Creates the bucket if necessary, and applies the settings that restrict access. Returns whether the policy is in place.
-pub(super) async fn restrict(job: &mut Job, stored: &StoredBucket, policy: Option<&Policy>) -> Result<bool> {
-    // A later policy can deny the other requests, and a later website must not outlast it.
-    if job.destination.exists && job.options().overwrite {
-        let is_private = stored.settings.contains_key(WEBSITE.query) || remove(job, WEBSITE).await?.is_none();
-        if let Some(policy) = policy.filter(|_| is_private) {
-            policy.apply(job, Stage::Restrictions).await?;
-        }
-    }
-    for setting in [WEBSITE, CORS, LIFECYCLE] {
-        if stored.settings.contains_key(setting.query) {
-            continue;
-        } else if job.options().overwrite {
-            if let Some(error) = remove(job, setting).await? {
-                job.lose_setting(setting, &error);
+impl Restore {
+    /// Takes the steps of a stage.
+    pub(super) async fn apply(&self, target: &mut Target, stage: Stage, journal: &Journal) -> Result<()> {
+        // Only the objects and the bucket's ACL can leave gaps, and only the final stage depends on them.
+        target.plan.has_gaps = target.job.gaps.load(Ordering::Relaxed) > 0;
+        for index in 0..target.plan.steps(stage).len() {
+            let (step, is_due) = target.plan.steps(stage)[index];
+            if is_due && !Box::pin(self.execute(target, step, journal)).await? {
+                target.plan.record_obstacle(step);
             }
-        } else if job.destination.read(setting, None).await?.document().is_some() {
-            let detail = format!("{}: the snapshot does not have this setting", setting.query);
-            job.lose(Loss::Conflicts, None, detail);
         }
+        Ok(())
     }
-    job.prepare_destination().await?;
-    let Some(policy) = policy else { return Ok(false) };
-    match policy.apply(job, Stage::Restrictions).await? {
-        None => return Ok(true),
-        Some(Obstacle::Conflict) => job.conflict(None, POLICY.query),
-        Some(Obstacle::Rejection(cause)) if policy.has_denials() && !job.options().accepts(Loss::BucketSettings) => {
-            return Err(Error::Other(format!(
-                "not restored, because the policy that restricts the objects cannot be set: {cause}; to restore them \
-                 without it, pass --accept-loss {}",
-                Loss::BucketSettings
-            )));
-        }
-        Some(Obstacle::Rejection(cause)) => job.lose_setting(POLICY, &cause),
-    }
-    Ok(false)
-}
 
-/// Whether the bucket lacks a setting that restricted access to the snapshot's objects.
-pub(super) async fn lacks_restrictions(job: &Job, policy: Option<&Policy>) -> Result<bool> {
-    if job.options().accepts(Loss::BucketSettings) {
-        return Ok(false);
+    /// Returns `false` if the step has met an obstacle on which later steps can depend.
+    async fn execute(&self, target: &mut Target, step: Step, journal: &Journal) -> Result<bool> {
+        let job = &target.job;
+        let name = &job.destination.name;
+        let policy = || {
+            target
+                .policy
+                .as_ref()
+                .expect("the plan has a policy only if the snapshot does")
+        };
+        match step {
+            Step::ReportVersioning => job.conflict(None, VERSIONING.query),
+            Step::RecordSuspension => journal.insert(Mark::Suspension(name)),
+            Step::TryRemoveWebsite => return Ok(remove(job, WEBSITE).await?.is_none()),
+            Step::TryPolicy => return Ok(policy().apply(job, Stage::BeforeObjects).await?.is_none()),
+            Step::Remove(setting) if job.options().overwrite => {
+                if let Some(error) = remove(job, setting).await? {
+                    job.lose_setting(setting, &error);
+                }
+            }
+            Step::Remove(setting) => {
+                if job.destination.read(setting, None).await?.document().is_some() {
+                    let detail = format!("{}: the snapshot does not have this setting", setting.query);
+                    job.lose(Loss::Conflicts, None, detail);
+                }
+            }
+            Step::Prepare => target.job.prepare_destination().await?,
+            Step::Policy(stage) => {
+                let is_required = stage == Stage::BeforeObjects && target.plan.has_denials;
+                match policy().apply(job, stage).await? {
+                    None => return Ok(true),
+                    Some(Obstacle::Conflict) => job.conflict(None, POLICY.query),
+                    Some(Obstacle::Rejection(cause)) if is_required && !job.options().accepts(Loss::BucketSettings) => {
+                        return Err(Error::Other(format!(
+                            "not restored, because the policy that restricts the objects cannot be set: {cause}; to restore \
+                             them without it, pass --accept-loss {}",
+                            Loss::BucketSettings
+                        )));
+                    }
+                    Some(Obstacle::Rejection(cause)) => job.lose_setting(POLICY, &cause),
+                }
+                return Ok(false);
+            }
+            Step::CheckRestrictions => target.job.lacks_restrictions = self.lacks_restrictions(target).await?,
+            Step::CheckCurrentRules => self.check_current_rules(target).await?,
+            Step::ResumeVersioning => job.resume_versioning().await?,
+            Step::Acl => job.mirror_bucket_acl().await?,
+            Step::PostponeWebsite => job.postpone_website().await?,
+            Step::Copy(setting) if job.waits_for_objects(setting) => {}
+            Step::Copy(setting) if setting.query == LIFECYCLE.query => self.write_rules(target).await?,
+            Step::Copy(setting) => return job.mirror_setting(setting).await,
+            Step::PostponePolicy => job.session.note(&match policy().is_in_place(job).await? {
+                true => format!(
+                    "The policy of {name} may deny the restoring key. With --settings --overwrite, and without --dry-run, the \
+                     restore exempts that key while it runs."
+                ),
+                false => format!("The policy of {name} exempts the restoring key until all objects are restored."),
+            }),
+            Step::Block => {
+                let put = |block: &String| job.destination.put(PUBLIC_ACCESS_BLOCK, None, block.clone().into());
+                if let Some(call) = target.block.as_ref().map(put)
+                    && let Some(error) = job.try_write(call).await?
+                {
+                    job.lose_setting(PUBLIC_ACCESS_BLOCK, &error);
+                }
+            }
+            Step::RecordFinish => journal.finish(name),
+        }
+        Ok(true)
     }
-    if let Some(policy) = policy.filter(|policy| policy.has_denials())
-        && !policy.has_denials_in_place(job).await?
-    {
-        return Ok(true);
+
+    /// Reports and returns whether the bucket lacks a setting that restricted access to the snapshot's objects.
+    async fn lacks_restrictions(&self, target: &Target) -> Result<bool> {
+        let Target { job, plan, .. } = target;
+        let name = &job.destination.name;
+        if !plan.gets_settings && self.scope.prefix.is_empty() {
+            job.session
+                .note("Buckets that already existed keep their settings. --settings restores those of the snapshot.");
+        }
+        let unapplied = target.policy.as_ref().filter(|_| !plan.has_policy);
+        if let Some(policy) = unapplied
+            && policy.has_exemption_in_place(job).await?
+        {
+            job.session.note(&format!(
+                "Each Deny in the policy of {name} exempts the restoring key. If an interrupted restore has left that, run it \
+                 again with its original options."
+            ));
+        }
+        // A dry run has not written the settings.
+        if (plan.gets_settings && job.options().dry_run) || job.options().accepts(Loss::BucketSettings) {
+            return Ok(false);
+        }
+        let lacks_any = match unapplied {
+            Some(policy) if plan.has_denials && !policy.has_denials_in_place(job).await? => true,
+            Some(_) | None => !(blocked_access(&job.source).await?).is_subset(&blocked_access(&job.destination).await?),
+        };
+        if lacks_any {
+            job.session.note(&format!(
+                "The bucket {name} lacks a Deny statement or the public access block of the snapshot. Its current policy and \
+                 permissions also apply to the restored objects, so review them."
+            ));
+        }
+        Ok(lacks_any)
     }
-    Ok(!blocked_access(&job.source)
-        .await?
-        .is_subset(&blocked_access(&job.destination).await?))
+
+    /// Keeps the bucket's current lifecycle rules from deleting restored objects if they are overwritten anyway, and
+    /// warns of them otherwise.
+    async fn check_current_rules(&self, target: &Target) -> Result<()> {
+        let job = &target.job;
+        let destination = &job.destination;
+        let reading = destination.read(LIFECYCLE, None).await?;
+        let Some(rules) = reading.document() else { return Ok(()) };
+        let due = self.due_rules(job, &self.scope.prefix, rules, job.keeps_times).await?;
+        if due.is_empty() {
+            return Ok(());
+        }
+        let may_remove = target.plan.gets_settings && job.options().overwrite;
+        if may_remove && job.try_write(destination.remove(LIFECYCLE)).await?.is_none() {
+            return Ok(());
+        }
+        for name in expiry::names(rules, &due) {
+            job.session.note(&format!(
+                "The lifecycle rule {name} of {} will expire restored objects within hours. Disable it, and run the restore \
+                 again.",
+                destination.name
+            ));
+        }
+        Ok(())
+    }
+
+    /// Restores the lifecycle rules, and disables those that are already due.
+    async fn write_rules(&self, target: &Target) -> Result<()> {
+        let job = &target.job;
+        let bucket = job.destination.name.as_str();
+        let stored = job.source.read(LIFECYCLE, None).await?;
+        let Some(rules) = stored.document() else { return Ok(()) };
+        // The objects that a bucket already had have their original times.
+        let keeps_times = job.keeps_times || !target.is_created;
+        let due = self.due_rules(job, "", rules, keeps_times).await?;
+        let wanted = expiry::disable(rules, &due);
+        let reading = job.destination.read(LIFECYCLE, None).await?;
+        let existing = reading.document();
+        let is_present = existing.is_some_and(|existing| expiry::disable(existing, &due) == wanted);
+        if !due.is_empty()
+            && let Some(document) = target.view.bucket.lock().settings.get_mut(LIFECYCLE.query)
+        {
+            document.body = wanted.to_document();
+        }
+        let is_disabled = match is_present {
+            true => existing == Some(&wanted),
+            false => job.mirror_setting(LIFECYCLE).await?,
+        };
+        for name in expiry::names(rules, &due).into_iter().filter(|_| is_disabled) {
+            job.session.note(&format!(
+                "The lifecycle rule {name} of {bucket} is disabled, because it would expire restored objects at once. Copy \
+                 what you need, and then enable it in the console, or with `aws s3api put-bucket-lifecycle-configuration`."
+            ));
+        }
+        Ok(())
+    }
 }
 
 /// The settings of a bucket's public access block that deny public access.
@@ -92,9 +208,7 @@ async fn remove(job: &Job, setting: Subresource) -> Result<Option<String>> {
     if destination.read(setting, None).await?.document().is_none() {
         return Ok(None);
     }
-    if !job.options().dry_run
-        && let Some(error) = destination.try_write(destination.remove(setting)).await?
-    {
+    if let Some(error) = job.try_write(destination.remove(setting)).await? {
         return Ok(Some(error));
     }
     job.session.note(&format!(
@@ -127,26 +241,6 @@ pub(super) async fn relax_block(document: &mut String, destination: &Bucket) -> 
     Ok(is_applicable.then(|| std::mem::replace(document, relaxed.to_document())))
 }
 
-/// Records whether the versioning must end up suspended. Versions can be written only while it is enabled.
-pub(super) fn plan_versioning(job: &Job, gets_settings: bool, journal: &Journal) {
-    let mark = Mark::Suspension(&job.destination.name);
-    let wanted = job.source.versioning;
-    let may_change = gets_settings && job.options().overwrite;
-    let (needs_suspension, differs) = match job.destination.versioning {
-        Versioning::Suspended if wanted == Versioning::Enabled => (!may_change, true),
-        Versioning::Suspended => (true, false),
-        Versioning::Off => (gets_settings && wanted == Versioning::Suspended, false),
-        Versioning::Enabled if wanted == Versioning::Suspended => (may_change, !journal.contains(mark)),
-        Versioning::Enabled | Versioning::Unknown => (false, false),
-    };
-    if differs && gets_settings && !may_change {
-        job.conflict(None, VERSIONING.query);
-    }
-    if needs_suspension && job.destination.has_lock != Some(true) {
-        journal.insert(mark);
-    }
-}
-
 /// Suspends the versioning if that was planned, even by an interrupted run.
 pub(super) async fn suspend_versioning(job: &Job, journal: &Journal) -> Result<()> {
     let destination = &job.destination;
@@ -154,159 +248,10 @@ pub(super) async fn suspend_versioning(job: &Job, journal: &Journal) -> Result<(
     let is_enabled = destination.versioning == Versioning::Enabled || job.resumption.initialized();
     if journal.contains(mark)
         && is_enabled
-        && !job.options().dry_run
-        && let Some(error) = destination.try_write(destination.put_versioning("Suspended")).await?
+        && let Some(error) = job.try_write(destination.put_versioning("Suspended")).await?
     {
         job.lose_setting(VERSIONING, &error);
     }
     journal.remove(mark);
     Ok(())
-}
-
-impl Restore {
-    /// Keeps the bucket's current lifecycle rules from deleting restored objects if they are overwritten anyway, and
-    /// warns of them otherwise.
-    pub(super) async fn check_current_rules(&self, target: &Target) -> Result<()> {
-        let job = &target.job;
-        let destination = &job.destination;
-        let reading = destination.read(LIFECYCLE, None).await?;
-        let Some(rules) = reading.document() else { return Ok(()) };
-        let scope = (destination.name.as_str(), self.scope.prefix.as_str());
-        let due = self.due_rules(scope, rules, calendar(job, job.keeps_times)).await?;
-        if due.is_empty() {
-            return Ok(());
-        }
-        let may_remove = target.pending.is_some() && job.options().overwrite;
-        if may_remove
-            && (job.options().dry_run || destination.try_write(destination.remove(LIFECYCLE)).await?.is_none())
-        {
-            return Ok(());
-        }
-        for name in expiry::names(rules, &due) {
-            job.session.note(&format!(
-                "The lifecycle rule {name} of {} will expire restored objects within hours. Disable it, and run the restore \
-                 again.",
-                destination.name
-            ));
-        }
-        Ok(())
-    }
-
-    /// Applies the remaining settings.
-    pub(super) async fn write_settings(&self, target: &Target, pending: &Pending, journal: &Journal) -> Result<()> {
-        let job = &target.job;
-        if job.source.versioning == Versioning::Enabled && job.options().overwrite {
-            job.resume_versioning().await?;
-        }
-        let mut policy = pending.policy.as_ref();
-        if !apply(job, policy, Stage::Interim).await? {
-            policy = None;
-        }
-        // Both can publish objects that the policy withholds.
-        match policy {
-            Some(_) => job.mirror_bucket_acl().await?,
-            None => job.postpone_website().await?,
-        }
-        for setting in COPIED {
-            let is_skipped = setting.query == POLICY.query || (setting.query == WEBSITE.query && policy.is_none());
-            if is_skipped || job.waits_for_objects(setting) {
-                continue;
-            } else if setting.query == LIFECYCLE.query {
-                self.write_rules(target).await?;
-            } else {
-                job.mirror_setting(setting).await?;
-            }
-        }
-        finish(job, policy, pending.block.as_deref(), journal).await
-    }
-
-    /// Restores the lifecycle rules, and disables those that are already due.
-    async fn write_rules(&self, target: &Target) -> Result<()> {
-        let job = &target.job;
-        let bucket = job.destination.name.as_str();
-        let stored = job.source.read(LIFECYCLE, None).await?;
-        let Some(rules) = stored.document() else { return Ok(()) };
-        // The objects that a bucket already had have their original times.
-        let calendar = calendar(job, job.keeps_times || !target.is_created);
-        let due = self.due_rules((bucket, ""), rules, calendar).await?;
-        let wanted = expiry::disable(rules, &due);
-        let reading = job.destination.read(LIFECYCLE, None).await?;
-        let existing = reading.document();
-        let is_present = existing.is_some_and(|existing| expiry::disable(existing, &due) == wanted);
-        if !due.is_empty() {
-            target.view.replace_setting(LIFECYCLE, wanted.to_document());
-        }
-        let is_disabled = match is_present {
-            true => existing == Some(&wanted),
-            false => job.mirror_setting(LIFECYCLE).await?,
-        };
-        for name in expiry::names(rules, &due).into_iter().filter(|_| is_disabled) {
-            job.session.note(&format!(
-                "The lifecycle rule {name} of {bucket} is disabled, because it would expire restored objects at once. Copy \
-                 what you need, and then enable it in the console, or with `aws s3api put-bucket-lifecycle-configuration`."
-            ));
-        }
-        Ok(())
-    }
-}
-
-/// Applies the final policy and the public access block, after which the restoring key may have no access.
-pub(super) async fn finish(job: &Job, policy: Option<&Policy>, block: Option<&str>, journal: &Journal) -> Result<()> {
-    let name = &job.destination.name;
-    let has_denials = policy.is_some_and(Policy::has_denials);
-    if let Some(policy) = policy.filter(|_| has_denials && job.gaps.load(Ordering::Relaxed) > 0) {
-        let note = match policy.is_in_place(job).await? {
-            true => format!(
-                "The policy of {name} may deny the restoring key. With --settings --overwrite, and without --dry-run, the \
-                 restore exempts that key while it runs."
-            ),
-            false => format!("The policy of {name} exempts the restoring key until all objects are restored."),
-        };
-        job.session.note(&note);
-        return Ok(());
-    }
-    // The block can reject a public policy, and the policy can deny setting the block.
-    let is_block_last = policy.is_some_and(Policy::may_be_public);
-    if !is_block_last {
-        write_block(job, block).await?;
-    }
-    if has_denials {
-        journal.finish(name);
-    }
-    apply(job, policy, Stage::Final).await?;
-    if is_block_last {
-        write_block(job, block).await?;
-    }
-    Ok(())
-}
-
-/// Applies a stage of the policy, and returns whether that has succeeded. Reports the obstacle otherwise.
-async fn apply(job: &Job, policy: Option<&Policy>, stage: Stage) -> Result<bool> {
-    let Some(policy) = policy else { return Ok(false) };
-    match policy.apply(job, stage).await? {
-        None => return Ok(true),
-        Some(Obstacle::Conflict) => job.conflict(None, POLICY.query),
-        Some(Obstacle::Rejection(cause)) => job.lose_setting(POLICY, &cause),
-    }
-    Ok(false)
-}
-
-async fn write_block(job: &Job, block: Option<&str>) -> Result<()> {
-    let destination = &job.destination;
-    if let Some(block) = block.filter(|_| !job.options().dry_run)
-        && let Some(error) = destination
-            .try_write(destination.put(PUBLIC_ACCESS_BLOCK, None, block.into()))
-            .await?
-    {
-        job.lose_setting(PUBLIC_ACCESS_BLOCK, &error);
-    }
-    Ok(())
-}
-
-fn calendar(job: &Job, keeps_times: bool) -> Calendar {
-    Calendar {
-        now_ms: job.session.now_ms(),
-        day_ms: job.destination.day_ms,
-        keeps_times,
-    }
 }

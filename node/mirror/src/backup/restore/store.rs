@@ -7,16 +7,17 @@ use futures_util::future::join_all;
 use hyper::Method;
 use trellis_locks::Mutex;
 
+use super::Restore;
+use super::plan::{Plan, Stage};
 use super::policy::Policy;
-use super::settings::{self, Pending};
+use super::settings;
 use super::view::{Content, History, View};
-use super::{Journal, Mark, Restore};
 use crate::backup::entry::{StoredBucket, StoredVersion};
-use crate::backup::unless_stopped;
 use crate::bucket::{Bucket, Versioning};
-use crate::client::Client;
+use crate::client::{Call, Client};
 use crate::error::{Error, Result};
 use crate::job::Job;
+use crate::journal::{Journal, Mark};
 use crate::listing::{KeyVersions, VERSION_ROOTS};
 use crate::profile::Profile;
 use crate::run::list_buckets;
@@ -29,8 +30,11 @@ pub(super) struct Target {
     pub(super) view: Arc<View>,
     /// Whether this run, or an interrupted one, has created the bucket.
     pub(super) is_created: bool,
-    /// `None` if the bucket keeps its settings.
-    pub(super) pending: Option<Pending>,
+    pub(super) plan: Plan,
+    /// `None` if the backup could not read the policy.
+    pub(super) policy: Option<Policy>,
+    /// The public access block, if a [relaxed](settings::relax_block) one applies until the end.
+    pub(super) block: Option<String>,
     /// Whether the scope was empty in the store, so that keys need no lookup.
     was_empty: bool,
     /// The owner of the bucket in the snapshot.
@@ -46,6 +50,14 @@ struct Store<'a> {
 }
 
 impl Restore {
+    /// Opens the journal of this restore into a store.
+    pub fn journal(&self, profile: &Profile) -> Journal {
+        let authority = profile.s3_endpoint().authority;
+        let bucket = self.scope.bucket.as_deref().unwrap_or_default();
+        let identity = format!("{} {authority} {bucket}/{}", self.summary.id, self.scope.prefix);
+        Journal::open(Arc::clone(&self.context.session), &identity)
+    }
+
     /// Restores into a store. Returns whether the store has all intact objects, so that rules and quotas may take effect.
     pub async fn write_store(&self, profile: &Profile, journal: &Journal) -> bool {
         let result = Box::pin(self.write_buckets(profile, journal)).await;
@@ -59,14 +71,15 @@ impl Restore {
         let s3 = Client::s3(session, profile)?;
         let store = Store {
             k2v: Client::k2v(session, profile)?,
-            keeps_times: unless_stopped(session, list_buckets(&s3, false)).await?.keeps_times,
+            keeps_times: session.unless_stopped(list_buckets(&s3, false)).await?.keeps_times,
             s3,
             journal,
         };
         let mut is_finished = true;
         for (name, stored) in self.buckets() {
-            let result = match unless_stopped(session, Box::pin(self.prepare(&store, name, stored))).await {
-                Ok(Some(target)) => Box::pin(self.write_bucket(&Arc::new(target), &store)).await,
+            let preparation = Box::pin(self.prepare(&store, name, stored));
+            let result = match session.unless_stopped(preparation).await {
+                Ok(Some(target)) => Box::pin(self.write_bucket(Arc::new(target), &store)).await,
                 Ok(None) => Ok(true),
                 Err(error) => Err(error),
             };
@@ -122,7 +135,9 @@ impl Restore {
             keys: Mutex::default(),
         });
         let mut source = store.s3.clone();
-        (source.snapshot, source.profile.name) = (Some(Arc::clone(&view)), "the snapshot".to_owned());
+        let snapshot = Arc::clone(&view);
+        source.snapshot = Some(Arc::new(move |call: &Call| snapshot.respond(call)));
+        source.profile.name = "the snapshot".to_owned();
         let source = Bucket::open(&source, name).await?;
         if destination.versioning == Versioning::Unknown {
             destination.versioning = if source.is_versioned() {
@@ -136,82 +151,68 @@ impl Restore {
         job.journal = Some(journal.clone());
         job.grantees.new_ids.clone_from(&self.new_ids);
         let policy = Box::pin(Policy::new(self, stored, &job.destination)).await?;
-        if journal.contains(Mark::Finished(name)) {
-            journal.repeat_findings(name);
-            if job.destination.read(POLICY, None).await?.obstacle().is_none() {
-                Box::pin(settings::finish(&job, policy.as_ref(), block.as_deref(), journal)).await?;
-            }
-            return Ok(None);
-        }
-        let was_empty = !job.destination.exists || has_no_versions(&job.destination, &self.scope.prefix).await?;
-        settings::plan_versioning(&job, gets_settings, journal);
-        let mut has_policy = false;
-        if gets_settings {
-            has_policy = Box::pin(settings::restrict(&mut job, stored, policy.as_ref())).await?;
-        } else if self.scope.prefix.is_empty() {
-            job.session
-                .note("Buckets that already existed keep their settings. --settings restores those of the snapshot.");
-        }
-        if let Some(policy) = policy.as_ref().filter(|_| !has_policy)
-            && Box::pin(policy.has_exemption_in_place(&job)).await?
-        {
-            job.session.note(&format!(
-                "Each Deny in the policy of {name} exempts the restoring key. If an interrupted restore has left that, run it \
-                 again with its original options."
-            ));
-        }
-        // A dry run has not written the settings.
-        if !(gets_settings && job.options().dry_run) {
-            let unapplied = policy.as_ref().filter(|_| !has_policy);
-            job.lacks_restrictions = Box::pin(settings::lacks_restrictions(&job, unapplied)).await?;
-        }
-        if job.lacks_restrictions {
-            job.session.note(&format!(
-                "The bucket {name} lacks a Deny statement or the public access block of the snapshot. Its current policy and \
-                 permissions also apply to the restored objects, so review them."
-            ));
-        }
-        let pending = gets_settings.then(|| Pending {
-            policy: policy.filter(|_| has_policy),
-            block,
-        });
-        // The mirror would report the objects of other owners as a loss, even those that still have their owner.
-        let owner = job.source.owner.take();
-        let target = Target {
+        let is_finished = journal.contains(Mark::Finished(name));
+        let plan = Plan {
+            gets_settings,
+            overwrites: options.overwrite,
+            exists: job.destination.exists,
+            stored: stored.settings.keys().cloned().collect(),
+            versioning: (job.destination.versioning, job.source.versioning),
+            has_lock: job.destination.has_lock == Some(true),
+            is_suspension_recorded: journal.contains(Mark::Suspension(name)),
+            has_policy: policy.is_some() && (gets_settings || is_finished),
+            has_denials: policy.as_ref().is_some_and(Policy::has_denials),
+            may_be_public: policy.as_ref().is_some_and(Policy::may_be_public),
+            keeps_website: false,
+            has_gaps: false,
+        };
+        let mut target = Target {
+            // The mirror would report the objects of other owners as a loss, even those that still have their owner.
+            owner: job.source.owner.take(),
             job,
             view,
             is_created,
-            pending,
-            was_empty,
-            owner,
+            plan,
+            policy,
+            block,
+            was_empty: false,
         };
-        self.check_current_rules(&target).await?;
+        let destination = &target.job.destination;
+        if is_finished {
+            journal.repeat_findings(name);
+            if destination.read(POLICY, None).await?.obstacle().is_none() {
+                self.apply(&mut target, Stage::Final, journal).await?;
+            }
+            return Ok(None);
+        }
+        target.was_empty = !destination.exists || has_no_versions(destination, &self.scope.prefix).await?;
+        self.apply(&mut target, Stage::BeforeObjects, journal).await?;
         Ok(Some(target))
     }
 
     /// Returns whether the bucket has all intact objects.
-    async fn write_bucket(&self, target: &Arc<Target>, store: &Store<'_>) -> Result<bool> {
+    async fn write_bucket(&self, mut target: Arc<Target>, store: &Store<'_>) -> Result<bool> {
+        let session = &self.context.session;
         let job = &target.job;
-        let has_all = || job.gaps.load(Ordering::Relaxed) == 0;
         let work = async {
             let keys = self.sort_keys(&job.destination.name, |_| ()).await?;
-            self.run_keys(keys, |versions, ()| Box::pin(Arc::clone(target).write_key(versions)))
+            self.run_keys(keys, |versions, ()| Box::pin(Arc::clone(&target).write_key(versions)))
                 .await?;
-            if has_all() && self.scope.prefix.is_empty() {
+            if job.gaps.load(Ordering::Relaxed) == 0 && self.scope.prefix.is_empty() {
                 job.abort_labelled_uploads().await?;
             }
             self.write_items(job, store.k2v.as_ref()).await
         };
-        let result = unless_stopped(&job.session, work).await;
+        let result = session.unless_stopped(work).await;
         let uploads = std::mem::take(&mut *job.uploads.lock());
         join_all(uploads.iter().map(|upload| job.abort_upload(upload))).await;
         settings::suspend_versioning(job, store.journal).await?;
         result?;
-        if let Some(pending) = &target.pending {
-            let settings = Box::pin(self.write_settings(target, pending, store.journal));
-            unless_stopped(&job.session, settings).await?;
+        let target = Arc::get_mut(&mut target).expect("each key has released the target before it returned its result");
+        for stage in [Stage::AfterObjects, Stage::Final] {
+            session.unless_stopped(self.apply(target, stage, store.journal)).await?;
         }
-        Ok(has_all())
+        Ok(target.job.gaps.load(Ordering::Relaxed) == 0)
     }
 }
 

@@ -11,11 +11,11 @@ use trellis_env::Boxed;
 use trellis_locks::Mutex;
 use trellis_s3api::object::import::{HAS_ACL, HAS_ANNOTATIONS, INSPECT, NONE};
 
-use super::{Change, Context};
+use super::Context;
 use crate::backup::entry::{Annotation, Document, Headers, StoredBucket, StoredVersion, header_map};
 use crate::backup::repository::{BodyReader, Extent};
-use crate::bucket::{CONTENT_ADDRESSED, Subresource};
-use crate::client::{Call, Download, header};
+use crate::bucket::CONTENT_ADDRESSED;
+use crate::client::{Call, Download, StoredBody, header};
 use crate::error::{Error, Rejection, Result};
 use crate::listing::NULL_VERSION;
 use crate::xml::{Element, format_time};
@@ -25,7 +25,7 @@ const CUSTOMER_KEY_MD5: &str = "x-amz-server-side-encryption-customer-key-md5";
 const PAGE_ENTRIES: usize = if cfg!(test) { 3 } else { 1000 };
 
 /// The bucket. It contains only the keys that are being restored at the moment.
-pub(crate) struct View {
+pub(super) struct View {
     pub(super) context: Context,
     pub(super) bucket: Mutex<StoredBucket>,
     pub(super) keys: Mutex<HashMap<String, Arc<History>>>,
@@ -47,7 +47,7 @@ pub(super) struct Content {
 }
 
 /// The body of a response that is read from the repository.
-pub(crate) struct StoredBody {
+struct Body {
     context: Context,
     reader: BodyReader,
     history: Arc<History>,
@@ -69,39 +69,25 @@ impl History {
     }
 }
 
-impl StoredBody {
-    /// The next bytes; `None` at the end. The mirror retries none of the errors.
-    pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>> {
-        match read(&mut self.reader).await {
-            Ok(chunk) => Ok(chunk),
-            Err(Error::Corrupt(cause)) => {
-                require_snapshot(&self.context).await?;
-                let _ = self.history.damage.set((self.content.clone(), cause.clone()));
-                Err(Error::Other(cause))
+impl StoredBody for Body {
+    fn chunk(&mut self) -> Boxed<'_, Result<Option<Bytes>>> {
+        Box::pin(async move {
+            match self.reader.chunk().await {
+                Ok(chunk) => Ok(chunk),
+                Err(Error::Corrupt(cause)) => {
+                    self.context.require_snapshot().await?;
+                    let _ = self.history.damage.set((self.content.clone(), cause.clone()));
+                    Err(Error::Other(cause))
+                }
+                Err(error) => Err(self.context.halt(&error)),
             }
-            Err(error) => Err(self.context.halt(&error)),
-        }
+        })
     }
 }
 
 impl View {
-    /// Changes the document of a setting, and keeps its headers.
-    pub(super) fn replace_setting(&self, setting: Subresource, body: String) {
-        self.bucket
-            .lock()
-            .settings
-            .entry(setting.query.to_owned())
-            .or_default()
-            .body = body;
-    }
-
-    /// In a dry run, reports a change that the mirror would make to an object.
-    pub(crate) fn preview(&self, bucket: &str, key: &str, change: Change<'_>) {
-        self.context.preview(bucket, key, change);
-    }
-
     /// Serves the requests that a mirror sends to its source.
-    pub(crate) fn respond(&self, call: &Call) -> Result<Download> {
+    pub(super) fn respond(&self, call: &Call) -> Result<Download> {
         if call.key.is_empty() {
             return Ok(match call.operation {
                 "HeadBucket" => {
@@ -127,7 +113,7 @@ impl View {
             .ok_or(Error::Changed)?;
         let version = &history.versions[index];
         let annotation = parameter(call, "annotationName");
-        let body = |extents: &[Extent], range: Range<u64>| StoredBody {
+        let body = |extents: &[Extent], range: Range<u64>| Body {
             context: self.context.clone(),
             reader: self.context.repository.body(extents, range),
             history: Arc::clone(&history),
@@ -190,24 +176,10 @@ impl View {
         self.response(&Headers::new(), Element::group(root, children).to_document(), None)
     }
 
-    fn response(&self, headers: &Headers, document: String, body: Option<StoredBody>) -> Download {
-        Download::stored(
-            &self.context.session,
-            header_map(headers),
-            document.into(),
-            body.map(Box::new),
-        )
+    fn response(&self, headers: &Headers, document: String, body: Option<Body>) -> Download {
+        let body = body.map(|body| Box::new(body) as Box<dyn StoredBody>);
+        Download::stored(&self.context.session, header_map(headers), document.into(), body)
     }
-}
-
-/// The box breaks a cycle of future types, because the repository itself reads through a [`Download`].
-fn read(reader: &mut BodyReader) -> Boxed<'_, Result<Option<Bytes>>> {
-    Box::pin(reader.chunk())
-}
-
-/// Boxed for the same reason.
-fn require_snapshot(context: &Context) -> Boxed<'_, Result<()>> {
-    Box::pin(context.require_snapshot())
 }
 
 fn parameter(call: &Call, name: &str) -> Option<String> {

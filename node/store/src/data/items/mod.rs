@@ -17,6 +17,7 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
+use trellis_s3api::object::import::CORRUPT_ITEM;
 use trellis_s3api::settings::quota::Usage;
 use trellis_s3api::store::items::{
     ChangesPage, Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
@@ -265,12 +266,14 @@ impl Items {
                     false => StoreError::Unavailable(format!("{reason}. Some replicas may have stored this value")),
                 }
             }
-            ItemError::Unreadable(key, token) => StoreError::Unavailable(format!(
-                "a value of the item with sort key {:?} is corrupt on every replica; overwrite or delete the item with the \
-                 causality token {}",
-                names_in(&key).1,
-                token.encode()
-            )),
+            ItemError::Unreadable(key, token) => {
+                let [item, is_corrupt, with_token] = CORRUPT_ITEM;
+                StoreError::Unavailable(format!(
+                    "a value of {item}{:?}{is_corrupt}; overwrite or delete the item with the {with_token}{}",
+                    names_in(&key).1,
+                    token.encode()
+                ))
+            }
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::error::StoreError;
 use crate::http::error::{Code, S3Error};
 use crate::http::response::{Content, S3Response};
 use crate::http::xml::document;
-use crate::object::import::{INSPECT, ResolvedPolicy};
+use crate::object::import::{INSPECT, REJECTED_PRINCIPAL, ResolvedPolicy};
 use crate::routing::operation::Operation;
 use crate::s3::ops::import::is_inspecting;
 use crate::s3::ops::required_grant;
@@ -209,14 +209,15 @@ async fn resolve_key_names(
             true => vec![as_id],
             false => store.keys_named_in(bucket, key).await?,
         };
-        let invalid = |reason: &str| S3Error::with(Code::MalformedPolicy, format!("Principal: {reason} \"{key}\""));
+        let [prefix, name] = REJECTED_PRINCIPAL;
+        let invalid = |reason: &str| S3Error::with(Code::MalformedPolicy, format!("{prefix}{reason}{name}\"{key}\""));
         let id = match ids.as_slice() {
             [id] => id.as_str(),
-            [] => return Err(invalid("no access key has the id or name")),
-            [_, ..] => return Err(invalid("use an access key id, because several keys have the name")),
+            [] => return Err(invalid("no access key has the id or")),
+            [_, ..] => return Err(invalid("use an access key id, because several keys have the")),
         };
         if expected_ids.get(key).is_some_and(|expected| expected != id) {
-            return Err(invalid("another access key has the name"));
+            return Err(invalid("another access key has the"));
         }
         if id != key {
             names.push(Tag {

@@ -12,9 +12,8 @@ use trellis_locks::Mutex;
 use trellis_s3api::checksum::{Algorithm, Checksum};
 use trellis_s3api::object::hex;
 
-use super::Restore;
+use crate::bucket::Version;
 use crate::loss::Loss;
-use crate::profile::Profile;
 use crate::session::Session;
 
 /// A step of a restore. It is recorded before the step is taken.
@@ -31,37 +30,13 @@ pub enum Mark<'a> {
     Finished(&'a str),
     /// The run that finished this bucket reported this kind of loss in it, or a failure if there is none.
     Finding(&'a str, Option<Loss>),
-    /// A version is being written, and still lacks this annotation, which S3 cannot send with the content.
-    Annotation {
-        /// The bucket of the object.
-        bucket: &'a str,
-        /// The key of the object.
-        key: &'a str,
-        /// The ID of the version in the snapshot.
-        version: &'a str,
-        /// The name of the annotation.
-        name: &'a str,
-    },
-    /// A version is being written without its grants, which follow once it is no longer current.
-    Acl {
-        /// The bucket of the object.
-        bucket: &'a str,
-        /// The key of the object.
-        key: &'a str,
-        /// The ID of the version in the snapshot.
-        version: &'a str,
-    },
-    /// A version has been written without its grants, which wait for the bucket's restrictions.
-    WithheldAcl {
-        /// The bucket of the object.
-        bucket: &'a str,
-        /// The key of the object.
-        key: &'a str,
-        /// The ID of the copy.
-        version: &'a str,
-        /// The time of the copy, which distinguishes it from a client's later upload of the same content.
-        modified_ms: u64,
-    },
+    /// In this bucket, a version of the snapshot still lacks this annotation, which S3 cannot send with the content.
+    Annotation(&'a str, Version<'a>, &'a str),
+    /// In this bucket, a version of the snapshot is being written without its grants, which follow once it is noncurrent.
+    Acl(&'a str, Version<'a>),
+    /// In this bucket, a copy has been written without its grants, which wait for the bucket's restrictions. The time of
+    /// the copy distinguishes it from a client's later upload of the same content.
+    WithheldAcl(&'a str, Version<'a>),
 }
 
 /// The marks of the restores of one snapshot and scope into one store.
@@ -80,13 +55,10 @@ fn finding_kinds() -> impl Iterator<Item = Option<Loss>> {
     Loss::ALL.into_iter().map(Some).chain([None])
 }
 
-impl Restore {
-    /// Opens the journal of this restore into a store.
-    pub fn journal(&self, profile: &Profile) -> Journal {
-        let session = Arc::clone(&self.context.session);
-        let (id, authority) = (self.summary.id, profile.s3_endpoint().authority);
-        let bucket = self.scope.bucket.as_deref().unwrap_or_default();
-        let name = digest(&format!("{id} {authority} {bucket}/{}", self.scope.prefix));
+impl Journal {
+    /// Opens the journal of the restore that this text identifies.
+    pub(crate) fn open(session: Arc<Session>, identity: &str) -> Journal {
+        let name = digest(identity);
         let parent = session.options.ledger_directory.as_ref();
         let directory = parent.map(|parent| parent.join(format!("restore-{name}")));
         let files = directory.iter().flat_map(fs::read_dir).flatten().flatten();
@@ -97,9 +69,7 @@ impl Restore {
             marks: Arc::new(Mutex::new(marks)),
         }
     }
-}
 
-impl Journal {
     fn name(&self, mark: Mark<'_>) -> String {
         match mark {
             Mark::Configuration => "configuration".to_owned(),
@@ -111,26 +81,16 @@ impl Journal {
                 let finished = self.name(Mark::Finished(bucket));
                 format!("{finished}-{}", loss.map_or("failure", Loss::name))
             }
-            Mark::Annotation {
-                bucket,
-                key,
-                version,
-                name,
-            } => {
-                let address = format!("{bucket}/{}/{}/{name}", digest(key), digest(version));
+            Mark::Annotation(bucket, Version { key, entry }, name) => {
+                let address = format!("{bucket}/{}/{}/{name}", digest(key), digest(&entry.version));
                 format!("annotation-{}", digest(&address))
             }
-            Mark::Acl { bucket, key, version } => {
-                let address = format!("{bucket}/{}/{version}", digest(key));
+            Mark::Acl(bucket, Version { key, entry }) => {
+                let address = format!("{bucket}/{}/{}", digest(key), entry.version);
                 format!("acl-{}", digest(&address))
             }
-            Mark::WithheldAcl {
-                bucket,
-                key,
-                version,
-                modified_ms,
-            } => {
-                let address = format!("{bucket}/{}/{modified_ms}/{version}", digest(key));
+            Mark::WithheldAcl(bucket, Version { key, entry }) => {
+                let address = format!("{bucket}/{}/{}/{}", digest(key), entry.modified_ms, entry.version);
                 format!("withheld-acl-{}", digest(&address))
             }
         }
@@ -177,7 +137,7 @@ impl Journal {
     }
 
     /// Marks a bucket as finished. A rerun may be denied access to it, so the marks include what this run has reported.
-    pub(super) fn finish(&self, bucket: &str) {
+    pub(crate) fn finish(&self, bucket: &str) {
         for loss in finding_kinds() {
             let mark = Mark::Finding(bucket, loss);
             if self.session.has_reported(bucket, loss) {
@@ -190,7 +150,7 @@ impl Journal {
     }
 
     /// Reports again what the run that finished a bucket has reported, so that the rerun is not taken for complete.
-    pub(super) fn repeat_findings(&self, bucket: &str) {
+    pub(crate) fn repeat_findings(&self, bucket: &str) {
         for loss in finding_kinds().filter(|loss| self.contains(Mark::Finding(bucket, *loss))) {
             let detail = "see the report of the interrupted run, which restored this bucket";
             match loss {
