@@ -1,71 +1,134 @@
-# Creates a draft release for each tag vX.Y.Z. See docs/development/building-and-testing.md#releases.
+# A pushed tag vX.Y.Z publishes the image and creates a draft release. A manual run is a rehearsal, which publishes nothing.
+# See docs/development/building-and-testing.md#releases.
 name: Release
 
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 jobs:
+  settings:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      version: ${{ steps.read.outputs.version }}
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - id: read
+        run: |
+          sed -n 's/^version: /version=/p' deploy/helm/Chart.yaml >>"$GITHUB_OUTPUT"
+      # The chart and the console name this address, and the workflow can push only to its own repository's registry.
+      - name: Check the repository's address
+        run: |
+          address=$(deploy/repository) expected=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY
+          if [[ ${address,,} != "${expected,,}" ]]; then
+            echo "::warning::A release requires repository = \"$expected\" in Cargo.toml."
+            [[ $GITHUB_EVENT_NAME != push ]]
+          fi
+
   checks:
+    needs: settings
     uses: ./.github/workflows/ci.yaml
 
   build:
+    needs: settings
     # Profile-guided optimisation runs the binary, so each architecture builds on its own machine.
     strategy:
+      fail-fast: false
       matrix:
         include:
           - { architecture: x86_64, runner: ubuntu-24.04 }
           - { architecture: aarch64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    timeout-minutes: 180
     env:
       ARCHITECTURE: ${{ matrix.architecture }}
+      VERSION: ${{ needs.settings.outputs.version }}
+      TAG: ${{ github.event_name == 'push' && github.ref_name || '' }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
           micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
       - run: rustup toolchain install 1.95.0 --profile minimal --component llvm-tools && rustup default 1.95.0
       - run: sudo apt-get update && sudo apt-get install --yes qemu-user
-      - run: PATH="$RUNNER_TEMP/bin:$PATH" deploy/release --pgo --portable --tag "$GITHUB_REF_NAME"
+      - run: PATH="$RUNNER_TEMP/bin:$PATH" deploy/release --pgo --portable --tag "$TAG"
       - run: .ci/check-release target/artifacts
       - run: .ci/old-cpu target/dist/trellis
+      # The registry links the image to the repository by its label. An attestation would appear as a third architecture.
       - name: Build and test the image, with the same binary
         run: |
-          version=${GITHUB_REF_NAME#v}
-          docker build -f deploy/container/Containerfile --build-context binary=target/dist -t trellis -t "trellis:$version" .
+          docker build -f deploy/container/Containerfile --build-context binary=target/dist --provenance=false \
+            --label "org.opencontainers.image.source=$(deploy/repository)" -t trellis -t "trellis:$VERSION" .
           deploy/container/try
-          docker save --output image.tar trellis:latest "trellis:$version"
-          gzip --stdout image.tar >"target/artifacts/trellis-$version-image-$ARCHITECTURE.tar.gz"
-      - uses: actions/upload-artifact@v4
+          docker save --output image.tar trellis:latest "trellis:$VERSION"
+          gzip --stdout image.tar >"target/artifacts/trellis-$VERSION-image-$ARCHITECTURE.tar.gz"
+      - uses: actions/upload-artifact@v7
         with:
-          name: ${{ matrix.architecture }}
+          name: build-${{ matrix.architecture }}
           path: target/artifacts
           if-no-files-found: error
+          overwrite: true
 
-  draft:
-    needs: [checks, build]
+  downloads:
+    needs: [settings, build]
     runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    env:
+      VERSION: ${{ needs.settings.outputs.version }}
+    services:
+      registry:
+        image: registry:3
+        ports: ["5000:5000"]
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: build-*
+          path: builds
+      - run: deploy/downloads downloads builds/*
+      - name: Push the image to a temporary registry, and run it from there
+        run: |
+          deploy/container/push downloads localhost:5000/trellis "$VERSION"
+          docker run --rm --pull always "localhost:5000/trellis:$VERSION" --version
+      - uses: actions/upload-artifact@v7
+        with:
+          name: downloads
+          path: downloads
+          if-no-files-found: error
+          overwrite: true
+
+  # Only this job has permission to write.
+  publish:
+    if: github.event_name == 'push'
+    needs: [settings, checks, downloads]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
     permissions:
       contents: write
+      packages: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+      VERSION: ${{ needs.settings.outputs.version }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
         with:
-          path: builds
-      # Both builds contain the same Helm chart.
-      - name: Merge the files of both architectures
-        run: |
-          mkdir release
-          for build in builds/*; do cp "$build"/trellis* release; done
-          cd release
-          sha256sum trellis* >SHA256SUMS
-      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "Trellis ${GITHUB_REF_NAME#v}" release/*
-        env:
-          GH_REPO: ${{ github.repository }}
-          GH_TOKEN: ${{ github.token }}
+          persist-credentials: false
+      - uses: actions/download-artifact@v8
+        with:
+          name: downloads
+          path: downloads
+      - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+      - run: deploy/container/push downloads "$(deploy/repository --image)" "$VERSION"
+      - run: gh release create "v$VERSION" --draft --verify-tag --title "Trellis $VERSION" downloads/*

@@ -16,7 +16,7 @@
 name: trellis-disks
 
 x-node: &node
-  image: trellis
+  image: ${TRELLIS_IMAGE:-trellis}
   restart: unless-stopped
   stop_grace_period: 60s
   healthcheck:

@@ -6,7 +6,7 @@ name: trellis-single
 
 services:
   trellis:
-    image: trellis
+    image: ${TRELLIS_IMAGE:-trellis}
     build:
       context: ../..
       dockerfile: deploy/container/Containerfile

@@ -6,7 +6,7 @@
 name: trellis
 
 x-node: &node
-  image: trellis
+  image: ${TRELLIS_IMAGE:-trellis}
   volumes: [cluster:/var/lib/trellis]
   # Succeeds as /health/serving does. Older images have no --brief, and report only the verdict.
   healthcheck:
@@ -21,7 +21,7 @@ x-node: &node
 
 services:
   files:
-    image: trellis
+    image: ${TRELLIS_IMAGE:-trellis}
     build:
       context: ../..
       dockerfile: deploy/container/Containerfile

@@ -1,7 +1,8 @@
 # docs/deploy/kubernetes.md explains installation, scaling and recovery.
 
 image:
-  # Build the image from deploy/container/Containerfile, and push it to a registry that your cluster can reach.
+  # The chart of a release names the released image here. Otherwise, build deploy/container/Containerfile, and push the
+  # image to a registry that your cluster can reach.
   repository: trellis
   # The default is the chart's appVersion.
   tag: ""
