@@ -35,6 +35,8 @@ export async function newTab(browser, address) {
     // Pages as they are in the tree, for work on them without a build.
     await context.route(/\/console\//, async (route) => {
       const name = new URL(route.request().url()).pathname.split("/console/")[1] || "index.html";
+      // The node generates this file.
+      if (name === "repository.txt") return route.fallback();
       // The page keeps the node's headers, which include its Content-Security-Policy.
       const response = name === "index.html" ? await route.fetch() : undefined;
       return route.fulfill({ response, path: `${process.env.FILES}/${name}` });

@@ -295,6 +295,23 @@ const checks = {
     await page.getByRole("alert").waitFor();
   },
 
+  "find the manual, with and without the repository's address": async () => {
+    for (const repository of ["", "https://example.org/trellis"]) {
+      await page.route(`${CONSOLE}repository.txt`, (route) => route.fulfill({ body: repository }), { times: 1 });
+      await Promise.all([page.waitForResponse(`${CONSOLE}repository.txt`), button("Manual").click()]);
+      await dialog.getByText("/usr/share/doc/trellis").waitFor();
+      const link = dialog.getByRole("link");
+      if (repository) {
+        assert.equal(await link.getAttribute("href"), `${repository}/blob/HEAD/docs/README.md`);
+        await portray(page, "manual");
+      } else {
+        assert.equal(await link.count(), 0);
+      }
+      await button("Close", dialog).click();
+    }
+    assert.ok((await fetch(`${CONSOLE}repository.txt`)).ok);
+  },
+
   "scripts without errors": async () => assert.deepEqual(errors, []),
 
   "an outage, stale data, and the replacement of a failed node": () => loseAndReplace(browser, TRELLIS),

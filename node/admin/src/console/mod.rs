@@ -12,10 +12,13 @@ use hyper::header::{
 };
 use hyper::{Response, StatusCode};
 
-/// Embeds files from the `files` directory as pairs of name and content.
+/// The address of the project's repository, for the link to the manual. It is empty unless `Cargo.toml` sets it.
+const REPOSITORY: (&str, &[u8]) = ("repository.txt", env!("CARGO_PKG_REPOSITORY").as_bytes());
+
+/// Embeds files from the `files` directory as pairs of name and content, followed by [`REPOSITORY`].
 macro_rules! files {
     ($($name:literal)*) => {
-        &[$(($name, include_bytes!(concat!("files/", $name)))),*]
+        &[$(($name, include_bytes!(concat!("files/", $name))),)* REPOSITORY]
     };
 }
 
@@ -62,6 +65,7 @@ const FILES: &[(&str, &[u8])] = files![
     "pages/keys.js"
     "pages/lifecycle.js"
     "pages/lock.js"
+    "pages/manual.js"
     "pages/notifications.js"
     "pages/object.js"
     "pages/objects.js"
@@ -185,7 +189,7 @@ mod tests {
 
     #[test]
     fn every_console_file_is_embedded() {
-        let mut files = BTreeSet::new();
+        let mut files = BTreeSet::from([REPOSITORY.0.to_owned()]);
         collect_names(
             &Path::new(env!("CARGO_MANIFEST_DIR")).join("src/console/files"),
             "",

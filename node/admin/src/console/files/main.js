@@ -7,6 +7,7 @@ import { Cluster } from "./pages/cluster.js";
 import { CredentialsDialog } from "./pages/credentials.js";
 import { Identity } from "./pages/identity.js";
 import { Keys } from "./pages/keys.js";
+import { Manual } from "./pages/manual.js";
 import { Notifications } from "./pages/notifications.js";
 import { Overview } from "./pages/overview.js";
 import { Renewal } from "./pages/renewal.js";
@@ -125,6 +126,7 @@ function Console() {
       ${(status.value || status.error) && me.operator && html`<${Health} status=${status} />`}
       <span class="me" title=${session ? `${session.subject} at ${session.provider.name}` : me.id}><${Name} text=${session?.name || me.name || me.id} /></span>
       ${session && html`<button type="button" class="quiet" onClick=${() => showCredentials(true)}>Credentials</button>`}
+      <${Manual} />
       <${SignOut} />
     </header>
     ${session && showsCredentials && html`<${CredentialsDialog} me=${me} onClose=${() => showCredentials(false)} />`}
