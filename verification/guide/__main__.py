@@ -283,6 +283,22 @@ class Journey:
         new.run(restore)
         self.require_picture_and_item(new, key)
 
+    def declare_keys_in_a_container(self) -> None:
+        host, owner = self.add_host("server"), {"KEY": "app", "SECRET": "secret-of-the-app"}
+        variables = {"TRELLIS_ACCESS_KEY_ID": owner["KEY"], "TRELLIS_SECRET_ACCESS_KEY": owner["SECRET"]}
+        start_container(host, self.directory / "binary", variables)
+        page = Section("deploy/containers.md", "Declare buckets, keys and policies")
+        (declaration,), (commands,) = page.blocks("toml"), page.blocks()
+        host.save("cluster.toml", declaration)
+        # The exit status of --diff is 2 if there are changes, and 0 afterwards.
+        output = host.run(commands.replace("apply --diff", "apply --diff || test $? = 2") + "apply --diff")
+        gallery = {"KEY": "gallery", "SECRET": (host.home / "gallery.secret").read_text().strip()}
+        self.send(host, owner, PICTURE, "PUT", "cat")
+        require(self.send(host, gallery, PICTURE) == "cat", "the declared key cannot read")
+        require("AccessDenied" in self.send(host, gallery, PICTURE, "PUT", "dog"), "the declared key can write")
+        require(gallery["SECRET"] not in output, "the secret was printed")
+        require(not any(host.path("/dev/shm").iterdir()), "the secret was left in the container")
+
 
 STEPS = (
     Journey.start_one_machine,
@@ -297,6 +313,7 @@ STEPS = (
     Journey.grow_to_two_machines,
     Journey.lose_one_of_two,
     Journey.back_up_and_restore_a_container,
+    Journey.declare_keys_in_a_container,
 )
 
 

@@ -1,4 +1,4 @@
-"""The layout of the container image on a machine without systemd, and a stand-in for `docker exec`."""
+"""The layout of the container image on a machine without systemd, and a stand-in for `docker exec` and `docker compose exec`."""
 
 import shlex
 import shutil
@@ -13,8 +13,12 @@ USER_ID = 390
 VOLUME = "/var/lib/trellis"
 # Like a container, this has the user and the variables of the image, and a terminal only with -t.
 DOCKER = """#!/bin/sh
-[ "$1" = exec ] && shift || exit 125
-case $1 in -i | -it) shift ;; *) exec </dev/null ;; esac
+case "$1 $2 $3" in
+  'compose exec -T') shift 3 ;;
+  'exec -i '* | 'exec -it '*) shift 2 ;;
+  'exec '*) shift && exec </dev/null ;;
+  *) exit 125 ;;
+esac
 [ "$1" = trellis ] && shift || exit 125
 exec {launcher} "$@"
 """
@@ -28,6 +32,7 @@ def start_container(host: Host, binary: Path, variables: dict[str, str]) -> None
     shutil.chown(host.path(VOLUME), USER_ID, USER_ID)
     shutil.copy(REPOSITORY / "deploy/container/start", host.path("/usr/local/bin/start-trellis"))
     host.path("/usr/local/bin/start-trellis").chmod(0o755)
+    subprocess.run(host.command("mount", "-t", "tmpfs", "tmpfs", "/dev/shm"), check=True)
     host.path("/usr/local/bin/trellis").touch()
     subprocess.run(host.command("mount", "--bind", str(binary), "/usr/local/bin/trellis"), check=True)
 

@@ -22,6 +22,7 @@ class Host:
         self.work = work
         self.records: dict[str, str] = {}
         run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", "/run")
+        run("mount", "-t", "tmpfs", "tmpfs", "/dev/shm")
         BIN.mkdir()
         shutil.copy(binary, BIN / "trellis")
         self.write_hosts()

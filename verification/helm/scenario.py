@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 import backup
+import declaration
 from control_plane import CORE, NAMESPACE, ControlPlane, Json, run, until
 from pod import Host, Pod, selects
 from web_identity import WebIdentity
@@ -179,6 +180,13 @@ class Scenario:
     def backup_job_completes_and_is_recorded(self) -> None:
         backup.run_job(self.api, self.pods[2])
 
+    def declared_key_reads_through_another_pod(self) -> None:
+        secret = declaration.apply(self.pods[0])
+        path, content = next(iter(self.objects.items()))
+        assert self.s3(1, path, "--user", f"gallery:{secret}") == content
+        denied = self.s3(1, path, "--user", f"gallery:{secret}", "--request", "DELETE", "--no-fail-with-body")
+        assert "AccessDenied" in denied, denied
+
     def pods_reconnect_after_they_swap_addresses(self) -> None:
         ids = {node["id"] for node in self.nodes()}
         self.delete_pods()
@@ -267,6 +275,7 @@ def main(binary: Path, work: Path, sdk_python: Path) -> None:
             scenario.pods_form_a_cluster_once_all_are_running,
             scenario.ingress_monitor_and_budget_select_the_pods,
             scenario.backup_job_completes_and_is_recorded,
+            scenario.declared_key_reads_through_another_pod,
             scenario.pods_reconnect_after_they_swap_addresses,
             scenario.first_pod_with_an_empty_volume_replaces_its_predecessor,
             scenario.scaling_restarts_no_pod,
