@@ -112,12 +112,12 @@ def losses(results: Results) -> Iterator[list[str]]:
         for figure in workload.figures:
             own, sign = median(stores["trellis"], figure), 1 if figure == "rate" else -1
             winners = [
-                f"{STORES[store][0]} {number(median(rounds, figure))}"
+                STORES[store][0]
                 for store, rounds in stores.items()
                 if sign * median(rounds, figure) > sign * own
             ]
             if winners:
-                yield [f"{workload.cluster}: {workload.name}", FIGURES[figure], number(own), ", ".join(winners)]
+                yield [f"{workload.cluster}: {workload.name}", FIGURES[figure], ", ".join(winners)]
 
 
 def hard_disk_losses(page: str) -> Iterator[list[str]]:
@@ -125,8 +125,17 @@ def hard_disk_losses(page: str) -> Iterator[list[str]]:
     for row in rows:
         cells = {name: row[header.index(name)] for name in ("Trellis", "Garage", "MinIO")}
         values = {name: float(text.replace(",", "")) for name, text in cells.items() if text}
-        if winners := [f"{name} {cells[name]}" for name, value in values.items() if value < values["Trellis"]]:
-            yield ["Emulated hard disk", row[0], cells["Trellis"], ", ".join(winners)]
+        if winners := [name for name, value in values.items() if value < values["Trellis"]]:
+            yield ["Emulated hard disk", row[0], ", ".join(winners)]
+
+
+def loss_table(all_losses: Sequence[Sequence[str]]) -> str:
+    """Names the figures of each case, without repeating their values."""
+    figures: dict[tuple[str, str], list[str]] = {}
+    for case, figure, winners in all_losses:
+        figures.setdefault((case, winners), []).append(figure)
+    rows = [[case, "; ".join(names), winners] for (case, winners), names in figures.items()]
+    return table([["Case", "Figures", "Better stores"], *rows])
 
 
 def text(x: float, y: float, content: str, style: str = "") -> str:
@@ -180,7 +189,7 @@ def update_manual(results: Results, docs: Path) -> None:
     tables = {
         "Comparison with other stores": throughput_table(rates),
         "K2V": latency_table(latencies),
-        "Where Trellis is slower": table([["Case", "Figure", "Trellis", "Better stores"], *all_losses]),
+        "Where Trellis is slower": loss_table(all_losses),
     }
     path = docs / "reference/benchmarks.md"
     page = path.read_text()
