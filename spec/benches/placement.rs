@@ -1,7 +1,6 @@
 //! Measures the time to compute and to check a placement: `cargo bench -p trellis-spec`.
 //!
-//! Prints the table of `docs/reference/benchmarks.md`. Times are the shortest of a few runs: a busy machine makes them
-//! longer, and nothing makes them shorter.
+//! Times are the shortest of a few runs: a busy machine makes them longer, and nothing makes them shorter.
 
 #![expect(clippy::print_stdout, reason = "the benchmark prints a table")]
 #![expect(clippy::unwrap_used, reason = "a benchmark fails like a test")]
