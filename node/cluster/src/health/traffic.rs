@@ -75,11 +75,10 @@ impl Calls {
 /// Queries the other nodes of the newest layout concurrently.
 pub async fn traffic_of_peers(coordinator: &Coordinator) -> Vec<(Member, TrafficReply)> {
     let snapshot = coordinator.layouts().now();
-    let members = snapshot.newest_layout().map(|newest| newest.members.clone());
-    let peers = members
-        .into_iter()
-        .flatten()
-        .filter(|member| member.id != snapshot.peer.me);
+    let peers = snapshot
+        .members()
+        .filter(|member| member.id != snapshot.peer.me)
+        .cloned();
     let queries = peers.map(|member| async move {
         let query = coordinator.calls.traffic_at(member.id);
         let reply = coordinator.env.timeout(REPLY_TIMEOUT, query).await;

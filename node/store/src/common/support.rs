@@ -1,6 +1,6 @@
 //! Helpers that all parts of the store share, and that need only the coordinator.
 
-use trellis_cluster::{Coordinator, Found, Span, Target, Workers, nodes_unready_for_format};
+use trellis_cluster::{Coordinator, Found, Target, Workers, nodes_unready_for_format};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
@@ -134,14 +134,7 @@ async fn read_table(
     let mut from = prefix.to_vec();
     let mut rows = Vec::new();
     loop {
-        let limit = coordinator.limits.scan_max_rows;
-        let span = Span {
-            placement: Placement::System,
-            from,
-            to: to.clone(),
-            limit,
-            gate: None,
-        };
+        let span = coordinator.span(Placement::System, from, to.clone());
         let listing = match needs_deleted_buckets {
             true => coordinator.list_rows(&span, ReplyFilter::All),
             false => coordinator.list_live_rows(&span),

@@ -39,6 +39,14 @@ use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
 use crate::status::{BucketSummary, NewAlias, NewBucket, RightSummary};
 
+/// The origin of a request that is made on behalf of `caller`, and that no client retries.
+fn origin_of(caller: AccessKey) -> Origin {
+    Origin {
+        caller,
+        invocation: None,
+    }
+}
+
 /// The names of access keys, by ID.
 struct KeyNames(BTreeMap<String, String>);
 
@@ -244,10 +252,7 @@ pub(super) async fn create(context: &AdminContext, request: NewBucket) -> Result
     let keys = context.store().list_keys().await?;
     let owner = key_names::find(&keys, &request.owner, None)?;
     owner.require_independent()?;
-    let origin = Origin {
-        caller: AccessKey(owner.id.clone()),
-        invocation: None,
-    };
+    let origin = origin_of(AccessKey(owner.id.clone()));
     let store = context.store();
     let (created, settings) = if request.content_addressed {
         let addressing = ContentAddressing {
@@ -263,10 +268,7 @@ pub(super) async fn create(context: &AdminContext, request: NewBucket) -> Result
 
 pub(super) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
     let bucket = require_bucket(context, &bucket_name(name)?).await?;
-    let origin = Origin {
-        caller: bucket.owner.clone(),
-        invocation: None,
-    };
+    let origin = origin_of(bucket.owner.clone());
     let deleted = context.store().delete_bucket(&origin, &bucket).await;
     if deleted == Err(StoreError::BucketNotEmpty)
         && context.store().settings_uncached(&bucket).await?.forbids_deletion()

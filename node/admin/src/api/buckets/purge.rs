@@ -27,6 +27,7 @@ use trellis_s3api::store::scan::Scan;
 use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_store::ClusterStore;
 
+use super::origin_of;
 use crate::api::actor::Actor;
 use crate::api::{parse_body, to_json};
 use crate::error::{AdminError, admin_error};
@@ -79,10 +80,7 @@ pub(crate) async fn purge(
     if !settings.forbids_deletion() {
         return Err(admin_error(StatusCode::CONFLICT, not_purgeable_message(name.as_str())));
     }
-    let origin = Origin {
-        caller: bucket.owner.clone(),
-        invocation: None,
-    };
+    let origin = origin_of(bucket.owner.clone());
     store.require_reconciled().await?;
     require_no_items(store, bucket).await?;
     if cursor.is_none() {

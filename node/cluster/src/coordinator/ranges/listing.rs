@@ -12,7 +12,7 @@ use trellis_spec::listing::abridge::{Omissions, is_dead};
 use trellis_spec::listing::unreadable::listed_instead;
 use trellis_spec::listing::{ListingStep, Page, ReplyFilter};
 use trellis_spec::register::{Content, Fetch};
-use trellis_spec::row::{Address, Object, Row, RowKey};
+use trellis_spec::row::{Address, Object, Placement, Row, RowKey};
 use trellis_spec::shard::relocate;
 use trellis_spec::trace::ListingEvent;
 
@@ -50,6 +50,17 @@ enum Scan<V> {
 }
 
 impl Coordinator {
+    /// The rows from `from` to `to`, in pages of the largest size and without a check of their gate.
+    pub fn span(&self, placement: Placement, from: RowKey, to: RowKey) -> Span {
+        Span {
+            placement,
+            from,
+            to,
+            limit: self.limits.scan_max_rows,
+            gate: None,
+        }
+    }
+
     /// Reads one page of a range from a majority. Rows on which the replicas differ are repaired first.
     #[boxed]
     pub async fn list_rows(&self, span: &Span, filter: ReplyFilter) -> Result<Listed, ClusterError> {

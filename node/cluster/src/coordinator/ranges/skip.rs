@@ -118,13 +118,11 @@ impl Coordinator {
     /// versions below `below`. The result only guides a repair, so each shard of a joint place is queried separately.
     #[boxed]
     pub(in crate::coordinator) async fn skip_in_key(&self, key: &VersionedKey, below: Stamp) -> (Stamp, bool) {
-        let span = Span {
-            placement: key.placement(),
-            from: after_version(key, below),
-            to: after_version(key, Stamp::ZERO),
-            limit: self.limits.scan_max_rows,
-            gate: None,
-        };
+        let span = self.span(
+            key.placement(),
+            after_version(key, below),
+            after_version(key, Stamp::ZERO),
+        );
         let places = self.separate_shards(self.place_key(key.bucket, &key.key, Spread::Majorities));
         let shards = join_all(places.iter().map(|place| self.skip_at(place, &span))).await;
         let shards: Option<Vec<Skipped>> = shards.into_iter().collect();

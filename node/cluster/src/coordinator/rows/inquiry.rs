@@ -22,7 +22,6 @@ use super::operations::ClusterError;
 use crate::coordinator::quorum::replies::Rejections;
 use crate::coordinator::routing::place::Target;
 use crate::coordinator::{AttemptResult, Contention, Coordinator};
-use crate::replica::cells::summary::Span;
 
 impl Coordinator {
     /// Determines whether a version is dead. `owner` is the row that would refer to it, and `until_us` is the deadline
@@ -98,13 +97,7 @@ impl Coordinator {
             single_row(key.version(Null)),
             stamped_versions,
         ] {
-            let mut span = Span {
-                placement: key.placement(),
-                from,
-                to,
-                limit: self.limits.scan_max_rows,
-                gate: None,
-            };
+            let mut span = self.span(key.placement(), from, to);
             loop {
                 let page = self.list_unrepaired(&span, ReplyFilter::All).await?.page;
                 for (row_key, row) in page.live().filter(|(_, row)| row.names(object)) {

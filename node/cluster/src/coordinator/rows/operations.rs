@@ -12,7 +12,7 @@ use trellis_spec::quorum::{Verdict, Vote};
 use trellis_spec::register::{
     Accepted, Content, Fetch, OpId, Read, ReadOutcome, Reply, Request, Write, WriteMode, WriteOutcome,
 };
-use trellis_spec::row::{Row, gate_of};
+use trellis_spec::row::{Address, BucketId, Row, gate_of};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::StorageFault;
 
@@ -97,6 +97,18 @@ impl Coordinator {
     /// A linearizable read.
     pub async fn read_row(&self, target: &Target, fetch: Fetch) -> Result<Found, ClusterError> {
         self.read_row_holding(target, fetch, &Hold::new(self)).await
+    }
+
+    /// A linearizable read of a row's live value, without its inline body.
+    #[boxed]
+    pub(crate) async fn read_live(&self, address: Address) -> Result<Option<Row>, ClusterError> {
+        Ok(self.read_row(&Target::of(address), Fetch::Head).await?.into_live())
+    }
+
+    /// The name in a bucket's row, for messages. `None` if the row cannot be read.
+    pub(crate) async fn read_bucket_name(&self, id: BucketId) -> Option<String> {
+        let row = self.read_live(Address::bucket(id)).await.ok()??;
+        Some(row.bucket()?.name.clone())
     }
 
     /// Like [`Self::read_row`], for an operation that keeps its *hold*, which delays other writes of the key, across

@@ -143,8 +143,7 @@ pub(crate) async fn is_live_reference(coordinator: &Coordinator, reference: &Blo
         .await
     {
         Ok(found) => {
-            let live = found.accepted.as_ref().and_then(|accepted| accepted.content.live());
-            live.is_some_and(|row| row.names(reference.version))
+            found.live().is_some_and(|row| row.names(reference.version))
                 || (must_read_log::<NodeRules>(found.gate) && is_restored(coordinator, reference).await)
         }
         // The row cannot be written back to a majority while its bucket is being deleted, but that deletion may be
@@ -182,13 +181,9 @@ async fn is_bucket_deleted(coordinator: &Coordinator, object: &Address) -> bool 
     let Placement::Index(bucket, _) = object.placement else {
         return false;
     };
-    let Ok(found) = coordinator
-        .read_row(&Target::of(Address::bucket(bucket)), Fetch::Head)
-        .await
-    else {
+    let Ok(row) = coordinator.read_live(Address::bucket(bucket)).await else {
         return false;
     };
-    let row = found.accepted.as_ref().and_then(|accepted| accepted.content.live());
-    let bucket = row.and_then(Row::bucket);
+    let bucket = row.as_ref().and_then(Row::bucket);
     bucket.is_none_or(|bucket| bucket.state == BucketState::Deleted)
 }

@@ -20,7 +20,6 @@ use trellis_spec::version::VersionId::Null;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Target;
 use crate::coordinator::rows::operations::ClusterError;
-use crate::replica::cells::summary::Span;
 
 /// The number of references or recorded keys that are read at once.
 const PAGE_ROWS: usize = 256;
@@ -122,7 +121,7 @@ async fn record_if_missing(coordinator: &Coordinator, owner: &Address) -> Result
     let (owner, key) = match owner.versioned_key() {
         Some(key) => (owner.clone(), Some(key)),
         None => {
-            let part = live_row(coordinator, owner.clone()).await?;
+            let part = coordinator.read_live(owner.clone()).await?;
             let Some(upload) = part.as_ref().and_then(Row::part).map(|part| part.upload.clone()) else {
                 return Ok(());
             };
@@ -163,12 +162,12 @@ pub(crate) async fn is_missing(coordinator: &Coordinator, key: &VersionedKey) ->
 /// The name of a bucket; `None` if it was deleted, or if its row or its name is lost.
 #[boxed]
 pub(crate) async fn bucket_name(coordinator: &Coordinator, id: BucketId) -> Result<Option<String>, ClusterError> {
-    let row = live_row(coordinator, Address::bucket(id)).await?;
+    let row = coordinator.read_live(Address::bucket(id)).await?;
     let bucket = row.as_ref().and_then(Row::bucket);
     let Some(bucket) = bucket.filter(|bucket| bucket.state != BucketState::Deleted) else {
         return Ok(None);
     };
-    let name_row = live_row(coordinator, Address::name(&bucket.name)).await?;
+    let name_row = coordinator.read_live(Address::name(&bucket.name)).await?;
     Ok(matches!(name_row, Some(Row::Name(name)) if name.bucket == id).then(|| bucket.name.clone()))
 }
 
@@ -182,13 +181,11 @@ pub(crate) async fn is_unwritten(coordinator: &Coordinator, address: Address) ->
 
 #[boxed]
 async fn has_versions(coordinator: &Coordinator, key: &VersionedKey) -> Result<bool, ClusterError> {
-    let mut span = Span {
-        placement: key.placement(),
-        from: key.versions(),
-        to: successor(&key.versions()).unwrap_or_default(),
-        limit: coordinator.limits.scan_max_rows,
-        gate: None,
-    };
+    let mut span = coordinator.span(
+        key.placement(),
+        key.versions(),
+        successor(&key.versions()).unwrap_or_default(),
+    );
     loop {
         let page = coordinator.list_unrepaired(&span, ReplyFilter::All).await?.page;
         let is_found = page.live().next().is_some();
@@ -197,12 +194,4 @@ async fn has_versions(coordinator: &Coordinator, key: &VersionedKey) -> Result<b
             Some(_) | None => return Ok(is_found),
         }
     }
-}
-
-#[boxed]
-async fn live_row(coordinator: &Coordinator, address: Address) -> Result<Option<Row>, ClusterError> {
-    Ok(coordinator
-        .read_row(&Target::of(address), Fetch::Head)
-        .await?
-        .into_live())
 }

@@ -234,8 +234,7 @@ pub async fn report_versioned_losses(coordinator: &Coordinator, max: usize) -> V
 /// The keys that the reachable members have recorded. There are more than [`KEYS_MAX`] if any were omitted.
 async fn recorded_keys(coordinator: &Coordinator) -> BTreeSet<VersionedKey> {
     let snapshot = coordinator.layouts().now();
-    let members = snapshot.newest_layout().map(|newest| newest.members.clone());
-    let queries = members.into_iter().flatten().map(|member| async move {
+    let queries = snapshot.members().cloned().map(|member| async move {
         let mut keys: Vec<VersionedKey> = Vec::new();
         while keys.len() <= KEYS_MAX {
             let page = coordinator.calls.missing_keys_at(member.id, keys.last().cloned());

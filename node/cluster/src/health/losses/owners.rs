@@ -6,13 +6,11 @@ use std::time::Duration;
 use trellis_env::{Boxed, boxed};
 use trellis_s3api::object::hex;
 use trellis_spec::block::RefersToBlocks;
-use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, NeededBy, Part, Placement, Row, UploadId, UploadState, VersionId};
 use trellis_spec::version::{self, RowId};
 
 use super::objects::{CONCURRENT_READS, Loss, LostObject, LostVersion, check_until};
 use crate::coordinator::Coordinator;
-use crate::coordinator::routing::place::Target;
 use crate::coordinator::rows::operations::ClusterError;
 
 /// Describes the affected object of the row `owner`. Returns `None` if it no longer exists.
@@ -71,10 +69,8 @@ async fn describe_versions(
     let Some(key) = owner.versioned_key().filter(|_| !ids.is_empty()) else {
         return Vec::new();
     };
-    let current = coordinator
-        .read_row(&Target::of(key.row(RowId::Current)), Fetch::Head)
-        .await;
-    let current = current.map(|found| found.live().and_then(Row::version).map(|version| version.id));
+    let current = coordinator.read_live(key.row(RowId::Current)).await;
+    let current = current.map(|row| row.as_ref().and_then(Row::version).map(|version| version.id));
     if ids == [version::VersionId::Null] && !matches!(current, Ok(Some(_))) {
         return Vec::new();
     }
@@ -133,10 +129,7 @@ async fn storing_versions(
     owner: &Address,
     object: VersionId,
 ) -> Result<Vec<version::VersionId>, ClusterError> {
-    let read = |address| async move {
-        let found = coordinator.read_row(&Target::of(address), Fetch::Head).await?;
-        Ok::<_, ClusterError>(found.into_live())
-    };
+    let read = |address| coordinator.read_live(address);
     let stores = |row: &Row| row.attempt_log().is_none() && row.names(object);
     let mut ids = BTreeSet::new();
     if let Some(row) = read(owner.clone()).await?.filter(stores) {
@@ -172,10 +165,8 @@ async fn identify_object(coordinator: &Coordinator, row: &Address) -> Option<Los
         },
     };
     let key = String::from_utf8_lossy(&key).into_owned();
-    let bucket = read_row(coordinator, Address::bucket(bucket)).await;
-    let bucket = bucket.as_ref().and_then(Row::bucket);
     Some(LostObject {
-        bucket: bucket.map(|bucket| bucket.name.clone()),
+        bucket: coordinator.read_bucket_name(bucket).await,
         key,
         upload_id: None,
         parts: Vec::new(),
@@ -183,6 +174,5 @@ async fn identify_object(coordinator: &Coordinator, row: &Address) -> Option<Los
 }
 
 async fn read_row(coordinator: &Coordinator, address: Address) -> Option<Row> {
-    let found = coordinator.read_row(&Target::of(address), Fetch::Head).await.ok()?;
-    found.accepted?.content.live().cloned()
+    coordinator.read_live(address).await.ok()?
 }

@@ -82,8 +82,7 @@ impl Calls {
 #[boxed]
 pub(super) async fn recorded_rows(coordinator: &Coordinator) -> LostRows {
     let snapshot = coordinator.layouts().now();
-    let members = snapshot.newest_layout().map(|newest| newest.members.clone());
-    let queries = members.into_iter().flatten().map(|member| async move {
+    let queries = snapshot.members().cloned().map(|member| async move {
         let mut rows = LostRows::new();
         for _ in 0..=LOST_ROWS_MAX / PAGE_ROWS {
             let page = (coordinator.calls).lost_rows_at(member.id, rows.keys().next_back().cloned());

@@ -3,12 +3,10 @@
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::recovery::Recovery;
-use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, Manifest, PageRef, Row, VersionId};
 use trellis_spec::upload::{UsedParts, is_sole_manifest};
 
 use super::Collector;
-use crate::coordinator::routing::place::Target;
 use crate::coordinator::rows::operations::ClusterError;
 
 /// The manifest of a completed upload.
@@ -75,8 +73,7 @@ impl Collector {
 
     async fn read_live(&self, address: Address) -> Result<Option<Row>, ClusterError> {
         self.state.lock().steps += 1;
-        let found = self.coordinator.read_row(&Target::of(address), Fetch::Head).await?;
-        Ok(found.into_live())
+        self.coordinator.read_live(address).await
     }
 }
 

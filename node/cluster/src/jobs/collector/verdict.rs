@@ -258,11 +258,8 @@ impl Collector {
     /// The upload's row and the proposal deadline of its object, if no further completion can propose it.
     async fn finished_upload(&self, upload: &Address) -> Result<Option<(Upload, u64)>, ClusterError> {
         self.state.lock().steps += 1;
-        let found = self
-            .coordinator
-            .read_row(&Target::of(upload.clone()), Fetch::Head)
-            .await?;
-        let Some(row) = found.live().and_then(Row::upload) else {
+        let found = self.coordinator.read_live(upload.clone()).await?;
+        let Some(row) = found.as_ref().and_then(Row::upload) else {
             return Ok(None);
         };
         let verdict = upload_verdict::<NodeRules>(row);
@@ -366,9 +363,7 @@ async fn bucket_proof(
     let Some(id) = bucket_of(&owner.key) else {
         return Ok(None);
     };
-    let found = coordinator
-        .read_row(&Target::of(Address::bucket(id)), Fetch::Head)
-        .await?;
-    let bucket = found.live().and_then(Row::bucket);
+    let row = coordinator.read_live(Address::bucket(id)).await?;
+    let bucket = row.as_ref().and_then(Row::bucket);
     Ok(bucket.and_then(|bucket| Dead::with_bucket::<NodeRules>(owner.clone(), version, bucket)))
 }

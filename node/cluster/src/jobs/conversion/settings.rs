@@ -12,7 +12,6 @@ use crate::blocks::conversions::SettingsHash;
 use crate::coordinator::Coordinator;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::coordinator::shares::{Storage, storage_in};
-use crate::replica::cells::summary::Span;
 use crate::replica::shares::ShareRequest;
 
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,13 +27,7 @@ impl Settings {
     pub(super) async fn read(coordinator: &Coordinator) -> Result<Self, ClusterError> {
         let (mut coded, mut next) = (BTreeSet::new(), Some(b"b".to_vec()));
         while let Some(from) = next {
-            let span = Span {
-                placement: Placement::System,
-                from,
-                to: b"c".to_vec(),
-                limit: coordinator.limits.scan_max_rows,
-                gate: None,
-            };
+            let span = coordinator.span(Placement::System, from, b"c".to_vec());
             let page = coordinator.list_live_rows(&span).await?.page;
             let rows = page.live().filter(|(_, row)| storage_in(row) == Storage::Coded);
             coded.extend(rows.filter_map(|(key, _)| key[1..].try_into().ok().map(BucketId)));

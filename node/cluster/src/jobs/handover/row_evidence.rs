@@ -22,7 +22,7 @@ use crate::bandwidth::ReadKind;
 use crate::common::item_keys::bucket_in;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::common::row_names::{describe, describe_item};
-use crate::coordinator::routing::place::{Place, Spread, Target};
+use crate::coordinator::routing::place::{Place, Spread};
 use crate::health::losses::keys::bucket_name;
 use crate::replica::handover::{ContentId, HandoverRequest, Report, Subject, fingerprint};
 use crate::replica::rows::lost::stands_for_lost_metadata;
@@ -150,9 +150,8 @@ impl Pass<'_> {
         for mut candidate in candidates {
             if let (Some(bucket), Subject::Row(key)) = (candidate.moved_in.take(), &mut candidate.subject) {
                 if let Entry::Vacant(entry) = buckets.entry(bucket) {
-                    let target = Target::of(Address::bucket(bucket));
-                    let found = self.coordinator.read_row(&target, Fetch::Head).await;
-                    entry.insert(found.ok().and_then(|found| found.into_live()));
+                    let row = self.coordinator.read_live(Address::bucket(bucket)).await;
+                    entry.insert(row.ok().flatten());
                 }
                 let Some(row) = &buckets[&bucket] else {
                     self.report.lock().is_checking = true;

@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_spec::peer::CallReply;
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::Fetch;
-use trellis_spec::row::{Address, RowKey, bucket_of};
+use trellis_spec::row::{RowKey, bucket_of};
 
 use super::Interrupted;
 use super::unavailable::names;
 use crate::common::row_names::describe;
 use crate::coordinator::Coordinator;
-use crate::coordinator::routing::place::{Place, Target};
+use crate::coordinator::routing::place::Place;
 use crate::inventory::retries::Cause;
 use crate::replica::fencing::CORRUPT_ROW;
 
@@ -123,10 +122,7 @@ impl SetAside {
         let key = coordinator.logical_key(place.partition, key);
         let mut bucket_name = None;
         if let Some(bucket) = bucket_of(&key) {
-            let found = coordinator
-                .read_row(&Target::of(Address::bucket(bucket)), Fetch::Head)
-                .await;
-            bucket_name = found.ok().and_then(|found| Some(found.live()?.bucket()?.name.clone()));
+            bucket_name = coordinator.read_bucket_name(bucket).await;
         }
         let row = describe(Some(&key), bucket_name.as_deref());
         let others = match self.count - 1 {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use trellis_env::boxed;
 use trellis_spec::register::{Fetch, SettleOutcome};
-use trellis_spec::row::{Address, RowKey, bucket_of};
+use trellis_spec::row::{RowKey, bucket_of};
 use trellis_spec::shard::{Fence, shard_of_row};
 use trellis_spec::stamp::Stamp;
 
@@ -21,7 +21,7 @@ use crate::common::item_keys::bucket_in;
 use crate::common::job::Job;
 use crate::common::keyspace::{CellsError, PartitionEpoch, epoch_of};
 use crate::common::row_names::{describe, describe_item};
-use crate::coordinator::routing::place::{Place, Spread, Target};
+use crate::coordinator::routing::place::{Place, Spread};
 use crate::coordinator::{Contention, Coordinator};
 use crate::health::absence::absent_nodes;
 use crate::inventory::corrupt::{CorruptRows, LOST_ROWS_MAX, LostRows};
@@ -278,12 +278,7 @@ async fn describe_row(coordinator: &Coordinator, physical_key: &[u8]) -> String 
     let register_bucket =
         register_of(physical_key).and_then(|(epoch, key)| bucket_of(&coordinator.logical_key(epoch.partition, key)));
     if let Some(bucket) = register_bucket.or_else(|| item_of(physical_key).map(bucket_in)) {
-        let bucket_row = coordinator
-            .read_row(&Target::of(Address::bucket(bucket)), Fetch::Head)
-            .await;
-        bucket_name = bucket_row
-            .ok()
-            .and_then(|bucket_row| Some(bucket_row.live()?.bucket()?.name.clone()));
+        bucket_name = coordinator.read_bucket_name(bucket).await;
     }
     match item_of(physical_key) {
         Some(item) => describe_item(item, bucket_name.as_deref()),

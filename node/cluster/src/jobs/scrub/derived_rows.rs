@@ -18,7 +18,6 @@ use trellis_spec::shard::ShardId;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Spread, Target};
-use crate::replica::cells::summary::Span;
 use crate::replica::shards::row_of;
 use crate::replica::versions::GATE_OP;
 use crate::wire::{shard_map_in, versioning_in};
@@ -77,13 +76,7 @@ async fn read_bucket(coordinator: &Coordinator, id: BucketId) -> Option<Accepted
 
 /// Searches the shard maps of all buckets.
 async fn find_bucket(coordinator: &Coordinator, shard: ShardId) -> Option<BucketId> {
-    let mut span = Span {
-        placement: Placement::System,
-        from: b"b".to_vec(),
-        to: b"c".to_vec(),
-        limit: coordinator.limits.scan_max_rows,
-        gate: None,
-    };
+    let mut span = coordinator.span(Placement::System, b"b".to_vec(), b"c".to_vec());
     loop {
         let page = coordinator.list_rows(&span, ReplyFilter::All).await.ok()?.page;
         let mut maps = page.live().filter_map(|(_, row)| shard_map_in(row));

@@ -6,14 +6,13 @@ use std::ops::Range;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use trellis_env::boxed;
 use trellis_spec::layout::Partition;
-use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, Row, RowKey};
 
 use crate::common::item_keys::bucket_in;
 use crate::common::job::Job;
 use crate::coordinator::Coordinator;
 use crate::coordinator::items::{ItemClient, ItemError};
-use crate::coordinator::routing::place::{Spread, Target};
+use crate::coordinator::routing::place::Spread;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::permit::Removal;
 use crate::replica::fencing::ReplicaError;
@@ -69,13 +68,8 @@ async fn collect_ranges(
             .permit(Job::TombstoneGc, Removal::Rows)
             .ok_or(ClusterError::Unreached)?;
         for keys in page.gated.chunk_by(|a, b| bucket_in(a) == bucket_in(b)) {
-            let bucket = Target::of(Address::bucket(bucket_in(&keys[0])));
-            if let Some(bucket) = coordinator
-                .read_row(&bucket, Fetch::Head)
-                .await?
-                .live()
-                .and_then(Row::bucket)
-            {
+            let row = coordinator.read_live(Address::bucket(bucket_in(&keys[0]))).await?;
+            if let Some(bucket) = row.as_ref().and_then(Row::bucket) {
                 // A closed gate can reopen, so only the bucket's row, read from a quorum, shows that its items are dead.
                 replica
                     .items()

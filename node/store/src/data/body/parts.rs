@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use trellis_cluster::{Coordinator, Span};
+use trellis_cluster::Coordinator;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{Etag, Timestamp};
@@ -55,14 +55,7 @@ pub(crate) async fn parts_between(
     let placement = Placement::Upload(upload);
     let mut parts: BTreeMap<u16, Vec<StoredPart>> = BTreeMap::new();
     loop {
-        let max_rows = coordinator.limits.scan_max_rows;
-        let span = Span {
-            placement,
-            from,
-            to: to.clone(),
-            limit: max_rows,
-            gate: None,
-        };
+        let span = coordinator.span(placement, from, to.clone());
         let page = coordinator
             .list_rows(&span, ReplyFilter::All)
             .await

@@ -214,10 +214,7 @@ impl Objects {
         if self.buckets.versioning(bucket).await?.is_some() {
             return Box::pin(self.check_version_early(origin, bucket, key, condition)).await;
         }
-        let found = self
-            .coordinator
-            .read_row(&BucketIndex::of(bucket).object(key), Fetch::Head)
-            .await;
+        let found = self.coordinator.read_head(&BucketIndex::of(bucket).object(key)).await;
         let Some(found) = found.ok().filter(|found| found.gate == Gate::Open) else {
             return Ok(());
         };

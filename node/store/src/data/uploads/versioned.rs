@@ -19,9 +19,9 @@ use trellis_spec::version::VersionId;
 use super::Uploads;
 use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
+use crate::common::support::CoordinatorExt;
 use crate::data::commit::{Commit, CommitMode, CommitResult, VersionMode};
 use crate::data::versions::reservation::take_reserved_stamp;
-use crate::read_failed;
 
 /// The outcome of all earlier attempts to complete an upload.
 pub(super) enum EarlierAttempts {
@@ -81,11 +81,7 @@ impl Uploads {
         object: row::VersionId,
     ) -> Result<EarlierAttempts, StoreError> {
         let address = BucketIndex::of(bucket).versioned(key).attempt_log(object);
-        let found = self
-            .coordinator
-            .read_row(&Target::of(address.clone()), Fetch::Head)
-            .await;
-        let found = found.map_err(read_failed)?;
+        let found = self.coordinator.read_head(&Target::of(address.clone())).await?;
         let Some(log) = found.live().and_then(Row::attempt_log) else {
             return Ok(EarlierAttempts::Void(found.accepted));
         };
