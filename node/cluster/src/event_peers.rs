@@ -1,6 +1,5 @@
 //! Queries between nodes about whether older events for a key are still queued ([`crate::events`]).
 
-use bytes::Bytes;
 use trellis_env::Boxed;
 use trellis_env::tags::message::EVENTS;
 use trellis_link::{Message, SINCE_EVENTS};
@@ -12,7 +11,7 @@ use crate::coordinator::quorum::calls::Calls;
 use crate::events::{EventQuery, Nodes, QueryOutcome};
 use crate::health::format::in_use;
 use crate::replica::Replica;
-use crate::wire::{decode, encode};
+use crate::wire::{decode, message_of, tagged};
 
 /// Serves a peer's query about events, given without its tag.
 pub(crate) fn serve_events(replica: &Replica, encoded: &[u8]) -> Message {
@@ -23,10 +22,7 @@ pub(crate) fn serve_events(replica: &Replica, encoded: &[u8]) -> Message {
         (Ok(queries), Some(events)) if replica.cells.check().is_ok() => events.serve_peer(&queries),
         (Ok(_) | Err(_), _) => Vec::new(),
     };
-    Message {
-        head: encode(&replies),
-        body: Bytes::new(),
-    }
+    message_of(&replies)
 }
 
 /// Gives the webhook sender access to the other nodes of the cluster.
@@ -61,10 +57,7 @@ impl Nodes for EventPeers {
             if !self.calls.supports(node, SINCE_EVENTS) {
                 return QueryOutcome::Unsupported;
             }
-            let message = Message {
-                head: [&[EVENTS], &encode(&queries)[..]].concat().into(),
-                body: Bytes::new(),
-            };
+            let message = tagged(EVENTS, &queries);
             let reply = self.calls.send_once(node, message).await;
             let replies = reply.and_then(|reply| decode(&reply.head).ok());
             replies.map_or(QueryOutcome::NoReply, QueryOutcome::Replies)

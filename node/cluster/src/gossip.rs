@@ -9,7 +9,6 @@
 
 mod rounds;
 
-use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_env::tags::message::GOSSIP;
@@ -25,7 +24,7 @@ use crate::layouts::format::{candidate, needs_shares_format};
 use crate::layouts::{LayoutSnapshot, Layouts, LayoutsError};
 use crate::peers::trust::PeerTrust;
 use crate::replica::Replica;
-use crate::wire::{SINCE_SHARES, decode, encode};
+use crate::wire::{SINCE_SHARES, decode, encode, message_of, tagged};
 pub use rounds::gossip_layouts;
 
 /// A request between nodes about layouts.
@@ -286,10 +285,7 @@ impl LayoutServer<'_> {
         } else {
             response
         };
-        Message {
-            head: encode(&response),
-            body: Bytes::new(),
-        }
+        message_of(&response)
     }
 
     async fn serve_request(&self, request: LayoutRequest) -> Result<LayoutResponse, LayoutsError> {
@@ -437,12 +433,7 @@ impl Calls {
         }
         // A crash must not undo knowledge that has been sent.
         self.layouts().durable().await.ok()?;
-        let mut head = BytesMut::from(&[GOSSIP][..]);
-        head.put(encode(request));
-        let message = Message {
-            head: head.freeze(),
-            body: Bytes::new(),
-        };
+        let message = tagged(GOSSIP, request);
         let proposes_shares =
             matches!(request, LayoutRequest::Elect(_, _, vote) if candidate(vote).is_some_and(needs_shares_format));
         let since = match proposes_shares || self.replica.may_know_shares() {

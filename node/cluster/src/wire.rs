@@ -261,8 +261,18 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 
 /// A message that consists of a tag and an encoded value.
 pub(crate) fn tagged(tag: u8, value: &impl Serialize) -> Message {
+    head_only([&[tag][..], &encode(value)[..]].concat().into())
+}
+
+/// A message that consists of an encoded value.
+pub(crate) fn message_of(value: &impl Serialize) -> Message {
+    head_only(encode(value))
+}
+
+/// A message without a body.
+pub(crate) fn head_only(head: Bytes) -> Message {
     Message {
-        head: [&[tag][..], &encode(value)[..]].concat().into(),
+        head,
         body: Bytes::new(),
     }
 }

@@ -5,7 +5,7 @@ use trellis_env::boxed;
 use trellis_link::Message;
 use trellis_spec::quorum::NodeId;
 
-use super::condition::{Inquiry, StatusServer, encode_status};
+use super::condition::{Inquiry, StatusServer, encode_status, status_with_body};
 use crate::coordinator::Coordinator;
 
 impl StatusServer<'_> {
@@ -14,10 +14,7 @@ impl StatusServer<'_> {
         if reload {
             board.reload.notify_one();
         }
-        Message {
-            body: board.read(&self.replica.env),
-            ..encode_status(&())
-        }
+        status_with_body(&(), board.read(&self.replica.env))
     }
 }
 

@@ -24,6 +24,7 @@ use crate::inventory::repair_state::assigned_partitions;
 use crate::inventory::workers::WorkProgress;
 use crate::peers::trust::PeerTrust;
 use crate::replica::Replica;
+use crate::wire::head_only;
 
 /// A status request to another node. The reply is that node's [`Condition`], unless noted otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -228,11 +229,14 @@ pub(crate) fn decode_status<T: DeserializeOwned>(message: &Message) -> Option<T>
     serde_json::from_slice(message.head.strip_prefix(&[CONDITION])?).ok()
 }
 
+/// A status message whose data does not fit into its head.
+pub(super) fn status_with_body(head: &impl Serialize, body: Bytes) -> Message {
+    let head = encode_status(head).head;
+    Message { head, body }
+}
+
 pub fn encode_status(value: &impl Serialize) -> Message {
     let mut head = vec![CONDITION];
     serde_json::to_writer(&mut head, value).expect("status messages have only string keys");
-    Message {
-        head: head.into(),
-        body: Bytes::new(),
-    }
+    head_only(head.into())
 }

@@ -17,7 +17,7 @@ use trellis_spec::layout::Member;
 use trellis_spec::quorum::NodeId;
 use trellis_storage::{Change, RowsError, SpaceClass};
 
-use super::condition::{Inquiry, StatusServer, encode_status};
+use super::condition::{Inquiry, StatusServer, encode_status, status_with_body};
 use crate::coordinator::Coordinator;
 use crate::inventory::disks::{DiskContents, DiskReport, DiskState};
 use crate::peers::trust::PeerTrust;
@@ -163,10 +163,7 @@ impl StatusServer<'_> {
         let state = &self.replica.repairs().healing;
         state.was_queried.store(true, Ordering::Relaxed);
         let body = serde_json::to_vec(&observe(self.replica).await).expect("an observation has only numeric keys");
-        Message {
-            body: body.into(),
-            ..encode_status(&())
-        }
+        status_with_body(&(), body.into())
     }
 }
 

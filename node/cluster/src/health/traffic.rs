@@ -8,7 +8,7 @@ use trellis_link::Message;
 use trellis_spec::layout::Member;
 use trellis_spec::quorum::NodeId;
 
-use super::condition::{Inquiry, StatusServer, encode_status};
+use super::condition::{Inquiry, StatusServer, encode_status, status_with_body};
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::inventory::traffic::Sample;
@@ -55,10 +55,7 @@ impl NodeHistory {
 impl StatusServer<'_> {
     pub(super) fn traffic_reply(&self) -> Message {
         let body = serde_json::to_vec(&NodeHistory::of(self.replica)).expect("a history has only string keys");
-        Message {
-            body: body.into(),
-            ..encode_status(&())
-        }
+        status_with_body(&(), body.into())
     }
 }
 

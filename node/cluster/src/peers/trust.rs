@@ -20,7 +20,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_env::tags::message::GREETING;
@@ -34,7 +33,7 @@ use super::logs::{Greeting, PeerLogs, PeerLogsLock, locked};
 use super::refusal::Refusal;
 use crate::changes::Signal;
 use crate::common::limits::Limits;
-use crate::wire::{decode, encode};
+use crate::wire::{decode, message_of, tagged};
 pub(crate) use acceptance::{Standing, decode_recall, recall_query};
 use activity::Activity;
 pub use connections::TrustSnapshot;
@@ -321,21 +320,13 @@ impl PeerTrust {
                 .last_served
                 .was_within(CLIENT_ACTIVITY_WINDOW, self.env.clock.monotonic()),
         };
-        Some(Message {
-            head: encode(&greeting_reply),
-            body: Bytes::new(),
-        })
+        Some(message_of(&greeting_reply))
     }
 
     async fn greet_once(&self, network: Arc<dyn Network>, peer: PeerId, report: Report) -> Option<()> {
         let greeting = self.record_report(peer, report.commits);
-        let mut head = BytesMut::from(&[GREETING][..]);
         // Earlier releases ignore the flag that follows the greeting.
-        head.put(encode(&(greeting, report.is_active)));
-        let message = Message {
-            head: head.freeze(),
-            body: Bytes::new(),
-        };
+        let message = tagged(GREETING, &(greeting, report.is_active));
         let sent_at = self.env.clock.monotonic();
         let pending_reply = network.call(peer, Lane::Control, message);
         // This background call must not keep the network alive.

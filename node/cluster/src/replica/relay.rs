@@ -17,7 +17,7 @@ use trellis_storage::{Block, Urgency};
 use super::Replica;
 use super::fencing::{ReplicaError, RequestContext};
 use crate::coordinator::quorum::calls::Calls;
-use crate::wire::{decode, encode};
+use crate::wire::{decode, encode, tagged};
 
 /// A request to store a block, without the data. The reply is a [`CallReply`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,10 +31,7 @@ pub struct StoreFrom {
 impl StoreFrom {
     /// Encodes the request, with its tag.
     pub fn to_message(&self) -> Message {
-        Message {
-            head: [&[STORE_FROM][..], &encode(self)[..]].concat().into(),
-            body: Bytes::new(),
-        }
+        tagged(STORE_FROM, self)
     }
 
     /// Serves the request. The reply is [`CallReply::NeedData`] if the fetch fails, and nothing is stored in that case.

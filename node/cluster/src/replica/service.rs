@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use serde::Serialize;
 use trellis_env::Boxed;
 use trellis_env::tags::message::{
     BANDWIDTH, CHANGES, CONDITION, EVENTS, GARBAGE, GOSSIP, GREETING, HANDOVER, HOLD, RECALL, RELEASE, SECRET, SHARES,
@@ -21,7 +19,7 @@ use crate::event_peers::serve_events;
 use crate::gossip::LayoutServer;
 use crate::health::condition::StatusServer;
 use crate::jobs::collector::notices;
-use crate::wire::{DecodeError, decode, encode, readable_format};
+use crate::wire::{DecodeError, decode, encode, message_of, readable_format};
 
 /// Serves a request of a peer that reads formats up to `readable`. The futures of rare requests are boxed, because this
 /// one is allocated for every request.
@@ -136,14 +134,6 @@ async fn may_serve(replica: &Replica, peer: PeerId, readable: u32) -> bool {
 fn reject_malformed(from: PeerId, error: &DecodeError) -> Message {
     tracing::warn!(?from, %error, "cannot decode a peer's request");
     message_of(&CallReply::Failed)
-}
-
-/// A reply without a body.
-fn message_of(reply: &impl Serialize) -> Message {
-    Message {
-        head: encode(reply),
-        body: Bytes::new(),
-    }
 }
 
 /// Serves a replica over peer connections.

@@ -7,16 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::sync::oneshot;
 use trellis_env::tags::message::WATCHES;
-use trellis_link::{Message, SINCE_ITEM_CALLS};
+use trellis_link::SINCE_ITEM_CALLS;
 use trellis_locks::Mutex;
 use trellis_spec::quorum::NodeId;
 
 use crate::coordinator::quorum::calls::Calls;
 use crate::replica::items::watches::{Fired, LISTED_MAX, Listen, WatchId};
-use crate::wire::{decode, encode};
+use crate::wire::{decode, tagged};
 
 /// The interval between two attempts to reach a replica that is offline.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -164,10 +163,7 @@ impl Listeners {
         if !self.calls.supports(node, SINCE_ITEM_CALLS) {
             return None;
         }
-        let message = Message {
-            head: [&[WATCHES], &encode(&listen)[..]].concat().into(),
-            body: Bytes::new(),
-        };
+        let message = tagged(WATCHES, &listen);
         decode(&self.calls.send_once(node, message).await?.head).ok()
     }
 

@@ -24,7 +24,7 @@ use trellis_spec::row::{BucketId, VersionedKey};
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
-use crate::health::condition::{Inquiry, StatusServer, decode_status, encode_status};
+use crate::health::condition::{Inquiry, StatusServer, decode_status, encode_status, status_with_body};
 use crate::inventory::corrupt::{LOST_ROWS_MAX, LostKey};
 use crate::inventory::lost::PossibleHolders;
 use crate::layouts::losses::{BucketDamage, LossRecords};
@@ -136,10 +136,7 @@ impl StatusServer<'_> {
         let head = PageHead {
             missing_keys: keys.len(),
         };
-        Message {
-            body: encode(&keys),
-            ..encode_status(&head)
-        }
+        status_with_body(&head, encode(&keys))
     }
 }
 

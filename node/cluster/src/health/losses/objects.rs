@@ -25,7 +25,7 @@ use super::owners::{lost_object, lost_upload};
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::coordinator::rows::operations::ClusterError;
-use crate::health::condition::{Inquiry, StatusServer, decode_status, encode_status};
+use crate::health::condition::{Inquiry, StatusServer, decode_status, status_with_body};
 use crate::inventory::lost::{LostBlocks, PossibleHolders};
 use crate::wire::{decode, encode, encoded_bytes};
 
@@ -176,10 +176,7 @@ fn page_of(records: &[&LostBlocks], from: u64) -> Message {
         next: (later > 0).then(|| from + page.len() as u64),
         remaining: later + omitted,
     };
-    Message {
-        body: encode(&page),
-        ..encode_status(&head)
-    }
+    status_with_body(&head, encode(&page))
 }
 
 impl Calls {

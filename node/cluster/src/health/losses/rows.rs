@@ -18,7 +18,7 @@ use crate::common::item_keys::{bucket_in, names_in};
 use crate::common::row_names::{describe, describe_item};
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
-use crate::health::condition::{Inquiry, StatusServer, decode_status, encode_status};
+use crate::health::condition::{Inquiry, StatusServer, decode_status, encode_status, status_with_body};
 use crate::inventory::corrupt::{LOST_ROWS_MAX, LostKey, LostRows};
 use crate::wire::{decode, encode};
 
@@ -56,10 +56,7 @@ struct PageHead {
 impl StatusServer<'_> {
     pub(in crate::health) fn lost_rows_page(&self, after: Option<&LostKey>) -> Message {
         let rows = self.replica.repairs().corrupt.lost_after(after, PAGE_ROWS);
-        Message {
-            body: encode(&rows),
-            ..encode_status(&PageHead { lost_rows: rows.len() })
-        }
+        status_with_body(&PageHead { lost_rows: rows.len() }, encode(&rows))
     }
 }
 

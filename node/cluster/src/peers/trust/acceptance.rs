@@ -21,7 +21,7 @@ use crate::common::limits::Limits;
 use crate::peers::history;
 use crate::peers::logs::{PeerLogs, locked, persist_duplicate};
 use crate::peers::refusal::{Cause, Refusal};
-use crate::wire::{decode, encode};
+use crate::wire::{decode, head_only, tagged};
 
 /// The number of starts that the history always keeps. A restored snapshot may not know the newer nodes that would
 /// detect it, so acceptance by all known nodes does not prove that the data directory is current.
@@ -38,10 +38,7 @@ pub(crate) struct Standing {
 
 /// The query for the position that a peer has stored for this node.
 pub(crate) fn recall_query() -> Message {
-    Message {
-        head: Bytes::from_static(&[RECALL]),
-        body: Bytes::new(),
-    }
+    head_only(Bytes::from_static(&[RECALL]))
 }
 
 pub(crate) fn decode_recall(reply: &Message) -> Option<(Option<Position>, Option<Standing>)> {
@@ -112,10 +109,7 @@ impl PeerTrust {
         // An adoption clears the positions, so one that is read later is never from before the reported adoption.
         let standing = self.standing();
         let position = self.peer_logs().position_of(from);
-        Some(Message {
-            head: [&[RECALL][..], &encode(&(position, standing))[..]].concat().into(),
-            body: Bytes::new(),
-        })
+        Some(tagged(RECALL, &(position, standing)))
     }
 
     pub(crate) fn standing(&self) -> Standing {
