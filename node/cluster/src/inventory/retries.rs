@@ -185,19 +185,19 @@ impl Backoff {
     }
 }
 
-/// The partitions whose last attempt has failed, each with a description of the failure.
+/// The partitions, or their epochs, whose last attempt has failed, each with a description of the failure.
 #[derive(Debug)]
-pub(crate) struct RetrySchedule<T>(Mutex<BTreeMap<Partition, (Backoff, T)>>);
+pub(crate) struct RetrySchedule<T, K = Partition>(Mutex<BTreeMap<K, (Backoff, T)>>);
 
-impl<T> Default for RetrySchedule<T> {
+impl<T, K> Default for RetrySchedule<T, K> {
     fn default() -> Self {
         RetrySchedule(Mutex::default())
     }
 }
 
-impl<T: Clone> RetrySchedule<T> {
+impl<T: Clone, K: Ord> RetrySchedule<T, K> {
     /// Returns the last failure instead, unless this attempt should be made.
-    pub(crate) fn check(&self, partition: Partition, attempt: &Attempt) -> Result<(), T> {
+    pub(crate) fn check(&self, partition: K, attempt: &Attempt) -> Result<(), T> {
         match self.0.lock().get(&partition) {
             Some((backoff, failure)) if !backoff.allows(attempt) => Err(failure.clone()),
             Some(_) | None => Ok(()),
@@ -205,7 +205,7 @@ impl<T: Clone> RetrySchedule<T> {
     }
 
     /// Records the result of an attempt. `failure` is `None` unless its cause can last.
-    pub(crate) fn record(&self, partition: Partition, attempt: Attempt, failure: Option<(Cause, T)>, now: Duration) {
+    pub(crate) fn record(&self, partition: K, attempt: Attempt, failure: Option<(Cause, T)>, now: Duration) {
         let mut failures = self.0.lock();
         let previous = failures.remove(&partition).map(|(backoff, _)| backoff);
         if let Some((cause, failure)) = failure {
@@ -213,8 +213,25 @@ impl<T: Clone> RetrySchedule<T> {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
+    pub(crate) fn last_failure(&self, partition: K) -> Option<T> {
+        self.0.lock().get(&partition).map(|(_, failure)| failure.clone())
+    }
+
+    pub(crate) fn is_any_due(&self, attempt: &Attempt) -> bool {
+        self.0.lock().values().any(|(backoff, _)| backoff.allows(attempt))
+    }
+
+    /// Discards the failures of all other partitions.
+    pub(crate) fn retain(&self, partitions: &[K]) {
+        self.0.lock().retain(|partition, _| partitions.contains(partition));
+    }
+
     /// See [`Backoff::hasten`].
-    pub(crate) fn hasten(&self, partition: Partition) {
+    pub(crate) fn hasten(&self, partition: K) {
         if let Some((backoff, _)) = self.0.lock().get_mut(&partition) {
             backoff.hasten();
         }

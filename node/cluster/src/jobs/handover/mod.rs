@@ -11,7 +11,6 @@ mod pass;
 mod report;
 mod row_evidence;
 mod rows;
-mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,25 +27,26 @@ use super::runner::Runner;
 use crate::common::job::Job;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::coordinator::Coordinator;
+use crate::inventory::retries::{Attempt, Cause, RetrySchedule};
 use crate::layouts::LayoutSnapshot;
 use crate::permit::{Permit, Removal, is_left, may_run};
 pub use departed::remove_departed_rows;
 use pass::Pass;
 use report::HandoverState;
 pub use report::{HandoverReport, handover_of};
-use schedule::Rechecks;
 
 /// The job that removes the data of partitions that this node has left.
 pub(super) struct Handover {
     coordinator: Arc<Coordinator>,
     state: Arc<HandoverState>,
-    rechecks: Rechecks,
+    /// The epochs whose last check has kept data.
+    rechecks: RetrySchedule<HandoverReport, PartitionEpoch>,
 }
 
 impl Handover {
     pub(super) fn new(coordinator: Arc<Coordinator>) -> Self {
         let state = coordinator.replica.private.get();
-        let rechecks = Rechecks::default();
+        let rechecks = RetrySchedule::default();
         Handover {
             coordinator,
             state,
@@ -69,7 +69,9 @@ impl Handover {
             };
             let remaining = |waited: Duration| match self.rechecks.is_empty() {
                 true => delay.saturating_sub(waited),
-                false if waited >= delay || waited >= retry_delay && self.rechecks.is_any_due(coordinator) => {
+                false
+                    if waited >= delay || waited >= retry_delay && self.rechecks.is_any_due(&coordinator.attempt()) =>
+                {
                     Duration::ZERO
                 }
                 false => retry_delay,
@@ -118,7 +120,7 @@ impl Handover {
             if self.may_leave(&snapshot, epoch) {
                 report = self
                     .rechecks
-                    .last_report(epoch)
+                    .last_failure(epoch)
                     .unwrap_or_else(HandoverReport::checking);
                 due.push(epoch);
             } else if retains_permanently(&snapshot.peer.knowledge, snapshot.peer.me, epoch.partition) {
@@ -129,7 +131,9 @@ impl Handover {
             reports.insert(epoch, report);
         }
         state.set_all(snapshot.newest(), reports);
-        self.rechecks.retain_due(coordinator, &mut due);
+        self.rechecks.retain(&due);
+        let attempt = coordinator.attempt();
+        due.retain(|epoch| self.rechecks.check(*epoch, &attempt).is_ok());
         if due.is_empty() {
             if self.rechecks.is_empty() {
                 coordinator.progress(Job::Handover).set_paused(None);
@@ -170,11 +174,28 @@ impl Handover {
                     result = Err(error);
                 }
             }
-            (self.rechecks).record(epoch, attempt, &report, coordinator.env.clock.monotonic());
+            self.record_check(epoch, attempt, &report);
             self.state.set(epoch, report);
             coordinator.progress(Job::Handover).step();
         }
         result
+    }
+
+    /// Schedules another check if this one has kept data, and logs a new loss.
+    fn record_check(&self, epoch: PartitionEpoch, attempt: Attempt, report: &HandoverReport) {
+        let kept = report.needed + report.unidentified;
+        let previous = self.rechecks.last_failure(epoch);
+        if !report.is_complete() && kept > 0 && previous.is_none_or(|previous| previous.example != report.example) {
+            tracing::warn!(
+                partition = epoch.partition.0,
+                kept,
+                example = report.example,
+                "keeping data that the partition's owners do not have intact; do not erase this node"
+            );
+        }
+        let failure = (!report.is_complete()).then(|| (Cause::Unknown, report.clone()));
+        let now = self.coordinator.env.clock.monotonic();
+        self.rechecks.record(epoch, attempt, failure, now);
     }
 
     /// The epochs that have data, although the newest layout does not assign them to this node.
