@@ -4,8 +4,6 @@
 //! All nodes are queried concurrently, so that writes in flight rarely appear as differences. Each node returns the
 //! root of its digest tree, and leaves are requested only if the roots are inconclusive.
 //! [`trellis_spec::digest::comparison`] evaluates the result for repairs, and [`Sources::compare`] for syncs.
-//!
-//! A *sync* copies a partition to a node that owns it in a new layout (`docs/design/layouts.md`).
 
 use std::time::Duration;
 

@@ -5,9 +5,6 @@
 //!
 //! The digest tree of a partition's references, which replicas compare, is updated in the same step that adds or
 //! removes a reference (`RunningTotal`).
-//!
-//! A *reference* records that an object version uses a block. A *deletion mark* starts the grace period after which
-//! garbage collection deletes the block's data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,4 @@
 //! Digests of the sync announcements that a node knows, from which gossip determines which ones to send.
-//!
-//! An *announcement* states that a node has synced a partition for a layout.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 

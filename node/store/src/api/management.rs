@@ -1,9 +1,5 @@
 //! The operations of [`ClusterStore`] that S3 does not have. Each returns the future of the component that implements
 //! it.
-//!
-//! A [shard](trellis_spec::shard) is a range of a bucket's keys whose rows are stored in one partition.
-//!
-//! A *child* access key is one that the owner of a bucket, its *parent*, has created for that bucket.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

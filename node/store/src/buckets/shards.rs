@@ -1,6 +1,4 @@
 //! Reads and changes the shard map in a bucket's row.
-//!
-//! The *shard map* assigns each range of the bucket's keys to a [shard](trellis_spec::shard).
 
 use trellis_cluster::SINCE_SHARDS;
 use trellis_env::boxed;

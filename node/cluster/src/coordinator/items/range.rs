@@ -1,7 +1,4 @@
 //! Reads and polls of a range of K2V items.
-//!
-//! A *marker* records which writes to the range a client has seen (`docs/design/k2v.md`). A *suspect* is an item on
-//! which the replicas differ.
 
 use std::time::Duration;
 

@@ -1,7 +1,4 @@
 //! Range reads over the rows of one placement, such as the objects of a bucket.
-//!
-//! A *suspect* is a row on which the replicas' pages differ, so that it must be read from a quorum
-//! (`docs/design/listing.md`).
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;

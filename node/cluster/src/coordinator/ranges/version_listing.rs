@@ -1,8 +1,4 @@
 //! Listings of a versioned bucket ([`trellis_spec::version::page`]).
-//!
-//! A *suspect* is a row on which the replicas' pages differ, so that it must be read from a quorum
-//! (`docs/design/listing.md`). In a versioned bucket, each key has one row per version, and a *current row* that points
-//! to the newest one (`docs/design/versioning.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

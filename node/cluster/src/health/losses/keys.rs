@@ -1,8 +1,5 @@
 //! Finds the objects whose rows a forced layout has lost, from the references of their surviving blocks.
 //!
-//! A *reference* is stored with a block, and names its *owner*: the row of the object or upload part that uses the
-//! block.
-//!
 //! A deleted object leaves a tombstone, so a reference to a key without any row shows a loss. An interrupted upload of
 //! a new key looks the same, and an object without surviving blocks leaves no evidence. The findings are only reported,
 //! and decide nothing.

@@ -1,6 +1,4 @@
 //! Drives the [sync of K2V items](trellis_spec::causal::sync), for a layout transition and for anti-entropy.
-//!
-//! The *sources* are the replicas that this node copies from.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

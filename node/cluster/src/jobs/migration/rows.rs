@@ -1,6 +1,4 @@
 //! Drives [`trellis_spec::layout::Sync`] for one partition of rows.
-//!
-//! The *sources* are the replicas that this node copies from.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,4 @@
 //! The scope of a sync: the part of a partition that it covers, and whether it produces an announcement.
-//!
-//! An *announcement* states that this node has synced an entire partition for a layout.
 
 use trellis_spec::digest::leaves::{Extent, LeafSet};
 use trellis_spec::layout::Announcement;

@@ -3,9 +3,6 @@
 //!
 //! It reads one page at a time while writes continue. The sums of the partition key and the bucket that it has only
 //! partly read are kept in memory, and include the changes to the items that it has passed.
-//!
-//! Each write has a unique name, its *dot*, and the *vector* lists the dots that this replica has received. An *offer*
-//! sends existing values to a replica (`docs/design/k2v.md`).
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,4 @@
 //! The bodies of [`Call::Items`](trellis_spec::peer::Call::Items) and its reply.
-//!
-//! *Items* are the entries of the K2V API (`docs/design/k2v.md`). A *marker* records which writes to a range a client
-//! has seen, and a *watch* is the registration of a client's poll.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,5 @@
 //! Reads of ranges of K2V items: pages of items, pages of the index of partition keys, and the search that precedes the
 //! watch of a range.
-//!
-//! A *watch* is the registration of a client's poll, and a *marker* records which writes to the range that client has
-//! seen (`docs/design/k2v.md`).
 
 use std::time::Duration;
 

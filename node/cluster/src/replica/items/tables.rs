@@ -7,9 +7,6 @@
 //! | `ITEM_VECTORS` | The first dot of a run | Its last number |
 //! | `ITEM_VECTORS` | Empty | The generation |
 //! | `PARTITION_KEY_SUMS`, `BUCKET_ITEM_SUMS` | A prefix of item keys | [`Sums`] |
-//!
-//! The *vector* lists the dots that this replica has received, as *runs* of consecutive numbers, and the *generation*
-//! rises when it removes dots (`docs/design/k2v.md`).
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,4 @@
 //! All changes to K2V items, which are made under the lock of their partition.
-//!
-//! The *vector* lists the dots that this replica has received, as *runs* of consecutive numbers, and the *generation*
-//! rises when it removes dots (`docs/design/k2v.md`). *Sums* are the counts and digests of a partition key or a bucket.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,6 +1,4 @@
 //! The keys under which a replica stores the [marks](trellis_spec::replica#marks) and the versions of an object key.
-//!
-//! A *mark* records that a key's current row may not point to its newest version.
 
 use trellis_spec::row::VersionedKey;
 use trellis_spec::stamp::Stamp;

@@ -6,8 +6,6 @@
 //!
 //! On a slow link, the next block is read from the client only when the previous one has been *admitted*, that is,
 //! allowed to use the link. Few blocks are then queued, so the response follows the client's last byte closely.
-//!
-//! The *manifest* of a large object lists its blocks or parts, and is stored in separate rows, its *pages*.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,6 +1,4 @@
 //! Builds the row and the manifest of a multipart object from the parts that the client lists.
-//!
-//! The *manifest* lists the parts, and is stored in separate rows, its *pages*.
 
 use std::collections::BTreeMap;
 

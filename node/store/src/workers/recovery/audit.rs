@@ -3,8 +3,6 @@
 //! Anti-entropy repair finds lost blocks through their references, which are lost together with a block's partition.
 //! The audit starts from the rows of objects instead, and also finds lost parts and lost pages of manifests. It restores
 //! the references of missing blocks, because repairs and imports from old disks accept only referenced blocks.
-//!
-//! The *manifest* of a large object lists its blocks or parts, and is stored in separate rows, its *pages*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
