@@ -19,7 +19,7 @@ use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
 use trellis_s3api::settings::{Setting, Settings, SettingsChange};
 use trellis_spec::block::RefersToBlocks;
 use trellis_spec::gate::Gate;
-use trellis_spec::register::{Accepted, Cell, Content, OpId};
+use trellis_spec::register::{Cell, Content, OpId};
 use trellis_spec::row::{
     self, BlockName, BucketId, BucketName, BucketState, Document, Inline, Row, VersionedKey, bucket_of,
 };
@@ -32,7 +32,7 @@ use trellis_storage::salvage::{Remains, Remnant};
 use trellis_storage::{CORRUPT_VALUE, OpenError, RowsError, corrupt_key};
 
 use crate::common::item_keys::bucket_in;
-use crate::common::keyspace::{PREFIX_BYTES, PartitionEpoch, physical};
+use crate::common::keyspace::{PREFIX_BYTES, PartitionEpoch, physical, unconditional};
 use crate::common::row_names::{describe, describe_item};
 use crate::layouts::corrupt::is_knowledge;
 use crate::replica::cells::counters::COUNTED_AT;
@@ -154,12 +154,7 @@ fn content_addressing_in(row: &Row) -> Option<SettingsChange> {
 /// The stored form of a rebuilt row. Its ballot is below that of any intact replica.
 fn rebuilt(row: Row) -> Bytes {
     let ballot = Stamp::new(1, 0);
-    let accepted = Some(Accepted {
-        ballot,
-        op: OpId::default(),
-        base: None,
-        content: Content::Value(row),
-    });
+    let accepted = Some(unconditional(ballot, OpId::default(), Content::Value(row)));
     let promised = ballot;
     encode(&Cell { promised, accepted })
 }

@@ -4,7 +4,9 @@
 
 use bytes::Bytes;
 use trellis_spec::layout::{Admitted, LayoutVersion, Partition};
+use trellis_spec::register::{Accepted, Content, OpId};
 use trellis_spec::row::successor;
+use trellis_spec::stamp::Stamp;
 use trellis_storage::RowsError;
 
 use crate::wire::DecodeError;
@@ -100,3 +102,13 @@ pub fn epoch_of(physical: &[u8]) -> Option<PartitionEpoch> {
 
 /// The key of the row that records the progress of the scrub.
 pub(crate) const SCRUB: &[u8] = &[trellis_env::tags::table::SCRUB];
+
+/// A value as an unconditional write stores it: without a base.
+pub(crate) fn unconditional<V>(ballot: Stamp, op: OpId, content: Content<V>) -> Accepted<V> {
+    Accepted {
+        ballot,
+        op,
+        base: None,
+        content,
+    }
+}

@@ -18,7 +18,7 @@ use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::hold::{Escalation, Retry};
 use trellis_spec::machine::Machine;
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::register::{Accepted, Audience, Content, OpId, Reply, Request as RowRequest};
+use trellis_spec::register::{Audience, Content, OpId, Reply, Request as RowRequest};
 use trellis_spec::row::{Object, ObjectChange, VersionedKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::pin::Clause;
@@ -34,6 +34,7 @@ use super::rows::driver::request_for;
 use super::rows::operations::ClusterError;
 use super::versions::attempt_log::AttemptLogs;
 use super::{Contention, Coordinator};
+use crate::common::keyspace::unconditional;
 
 /// An operation on a key of a versioned bucket.
 pub type KeyCommand = version::Command<Object, ObjectChange>;
@@ -188,12 +189,11 @@ impl Coordinator {
         let (timeout, mut above) = (Duration::from_millis(self.limits.request_deadline_ms), Stamp::ZERO);
         // The replica rejects the first write, and thereby reports the stamp that the second one must exceed.
         for _ in 0..2 {
-            let tombstone = RowRequest::Write(Accepted {
-                ballot: self.stamp(above),
-                op: OpId(self.env.random_id()),
-                base: None,
-                content: Content::Tombstone,
-            });
+            let tombstone = RowRequest::Write(unconditional(
+                self.stamp(above),
+                OpId(self.env.random_id()),
+                Content::Tombstone,
+            ));
             let (key, gate, request) = (
                 target.key.clone(),
                 target.gate,

@@ -129,17 +129,17 @@ async fn storing_versions(
     owner: &Address,
     object: VersionId,
 ) -> Result<Vec<version::VersionId>, ClusterError> {
-    let read = |address| coordinator.read_live(address);
     let stores = |row: &Row| row.attempt_log().is_none() && row.names(object);
     let mut ids = BTreeSet::new();
-    if let Some(row) = read(owner.clone()).await?.filter(stores) {
+    if let Some(row) = coordinator.read_live(owner.clone()).await?.filter(stores) {
         ids.insert(row.version().map_or(version::VersionId::Null, |version| version.id));
     }
     if let Some(key) = owner.versioned_key() {
-        let log = read(key.attempt_log(object)).await?;
+        let log = coordinator.read_live(key.attempt_log(object)).await?;
         let attempts = log.as_ref().and_then(Row::attempt_log).map(|log| log.attempts.clone());
         for attempt in attempts.unwrap_or_default() {
-            if read(key.version(attempt.id)).await?.as_ref().is_some_and(stores) {
+            let row = coordinator.read_live(key.version(attempt.id)).await?;
+            if row.as_ref().is_some_and(stores) {
                 ids.insert(attempt.id);
             }
         }

@@ -15,7 +15,7 @@ use trellis_spec::register::{Accepted, Content, Fetch};
 use trellis_spec::row::{Address, BucketId, Placement, Row, RowKey};
 use trellis_spec::shard::ShardId;
 
-use crate::common::keyspace::{CellsError, PartitionEpoch};
+use crate::common::keyspace::{CellsError, PartitionEpoch, unconditional};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Spread, Target};
 use crate::replica::shards::row_of;
@@ -96,10 +96,5 @@ fn gate_of(bucket: &Accepted<Row>, is_item_gate: bool) -> Option<Accepted<Row>> 
         Versioning::Unversioned | Versioning::Enabled | Versioning::Suspended => Gate::Open,
     };
     let gate = derived::gate::<NodeRules>(&row.bucket()?.state, open_gate);
-    Some(Accepted {
-        ballot: bucket.ballot,
-        op: GATE_OP,
-        base: None,
-        content: Content::Value(Row::Gate(gate)),
-    })
+    Some(unconditional(bucket.ballot, GATE_OP, Content::Value(Row::Gate(gate))))
 }

@@ -2,14 +2,14 @@
 
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_env::tags::table::HEADS;
-use trellis_spec::register::{Accepted, Cell, Content, OpId};
+use trellis_spec::register::{Cell, Content, OpId};
 use trellis_spec::row::{Manifest, Row, gate_and_fence_keys};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::Versioned;
 
 use super::summary::Listable;
 use super::{Cells, Range};
-use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical};
+use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical, unconditional};
 
 /// Stands for a corrupt row in a page of a sync. Its open promise makes a sync of any release settle the row, from which
 /// this replica abstains.
@@ -23,12 +23,11 @@ pub(in crate::replica) fn unsettled_row() -> Cell<Row> {
 /// Stands for a corrupt row in a digest. It matches no intact row, and no absent one.
 pub(super) fn unmatched_row() -> Cell<Row> {
     Cell {
-        accepted: Some(Accepted {
-            ballot: Stamp::ZERO,
-            op: OpId([0xff; 16]),
-            base: None,
-            content: Content::Value(Row::Manifest(Manifest::Blocks(Vec::new()))),
-        }),
+        accepted: Some(unconditional(
+            Stamp::ZERO,
+            OpId([0xff; 16]),
+            Content::Value(Row::Manifest(Manifest::Blocks(Vec::new()))),
+        )),
         ..unsettled_row()
     }
 }

@@ -3,6 +3,8 @@
 //!
 //! It reads one page at a time while writes continue. The sums of the partition key and the bucket that it has only
 //! partly read are kept in memory, and include the changes to the items that it has passed.
+//!
+//! An *offer* sends existing values to a replica (`docs/design/k2v.md`).
 
 use std::collections::BTreeMap;
 

@@ -16,7 +16,7 @@ use trellis_spec::version::{RowId, Version};
 use trellis_storage::{Change, Position, SpaceClass, cold, corrupt_key};
 
 use super::corrupt::RowRepair;
-use crate::common::keyspace::{CellsError, PartitionEpoch, physical};
+use crate::common::keyspace::{CellsError, PartitionEpoch, physical, unconditional};
 use crate::replica::cells::loss_marker;
 use crate::replica::cells::writer::{Mark, RowChange};
 use crate::replica::fencing::{ReplicaError, RequestContext};
@@ -48,12 +48,7 @@ pub(crate) fn placeholder(key: &[u8], ballot: Stamp, now_ms: u64) -> Option<Acce
         stamp: id.stamp().unwrap_or_default(),
         ..Version::legacy(unknown_object(now_ms))
     };
-    Some(Accepted {
-        ballot,
-        op: PLACEHOLDER,
-        base: None,
-        content: Content::Value(row_of(version)),
-    })
+    Some(unconditional(ballot, PLACEHOLDER, Content::Value(row_of(version))))
 }
 
 /// Whether the value stands for lost metadata. A client may have changed the tags or the lock of the placeholder.

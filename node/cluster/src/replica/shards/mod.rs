@@ -26,7 +26,7 @@ use super::fencing::{ReplicaError, RequestContext};
 use super::step::{Location, StepRequest};
 use super::versions::GATE_OP;
 use crate::changes::Signal;
-use crate::common::keyspace::{CellsError, PartitionEpoch};
+use crate::common::keyspace::{CellsError, PartitionEpoch, unconditional};
 use crate::wire::SINCE_SHARDS;
 
 /// What a replica keeps in memory about its shards.
@@ -157,10 +157,5 @@ impl ShardReplica<'_> {
 
 /// The row that stores a fence. It is identical on all replicas, so that their digests agree.
 pub(crate) fn row_of(fence: &Fence) -> Accepted<Row> {
-    Accepted {
-        ballot: fence.ballot(),
-        op: GATE_OP,
-        base: None,
-        content: Content::Value(Row::Fence(fence.clone())),
-    }
+    unconditional(fence.ballot(), GATE_OP, Content::Value(Row::Fence(fence.clone())))
 }

@@ -6,7 +6,7 @@
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{DISAGREEMENTS, INLINE_BODIES};
 use trellis_spec::derived;
-use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
+use trellis_spec::register::{Cell, Content, Fetch, OpId};
 use trellis_spec::row::{Blob, BlockName, Row, RowKey, VersionedKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::RowId;
@@ -15,7 +15,7 @@ use trellis_storage::SpaceClass;
 use super::VersionReplica;
 use super::convert::{row_of, version_of};
 use super::keys::mark_of;
-use crate::common::keyspace::{CellsError, PartitionEpoch, physical};
+use crate::common::keyspace::{CellsError, PartitionEpoch, physical, unconditional};
 use crate::replica::cells::body_digest;
 use crate::replica::cells::writer::{Mark, RowChange, Writer};
 
@@ -33,12 +33,7 @@ pub(crate) fn row_with_copy(row: &[u8], head: &Row) -> Option<RowKey> {
 fn cell_under(ballot: Stamp, content: Content<Row>) -> Cell<Row> {
     Cell {
         promised: ballot,
-        accepted: Some(Accepted {
-            ballot,
-            op: OpId::default(),
-            base: None,
-            content,
-        }),
+        accepted: Some(unconditional(ballot, OpId::default(), content)),
     }
 }
 

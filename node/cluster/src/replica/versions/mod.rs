@@ -22,7 +22,7 @@ use trellis_storage::Versioned;
 use super::Replica;
 use super::fencing::{ReplicaError, RequestContext};
 use super::step::{Location, StepRequest};
-use crate::common::keyspace::PartitionEpoch;
+use crate::common::keyspace::{PartitionEpoch, unconditional};
 
 /// The operation ID of every versioned gate. Digests include it, and any coordinator or replica may write the same
 /// gate.
@@ -30,12 +30,7 @@ pub const GATE_OP: OpId = OpId([0; 16]);
 
 /// The row that stores an adopted gate.
 pub(super) fn gate_row(gate: GateState) -> Accepted<Row> {
-    Accepted {
-        ballot: gate.ballot,
-        op: GATE_OP,
-        base: None,
-        content: Content::Value(Row::Gate(gate.gate)),
-    }
+    unconditional(gate.ballot, GATE_OP, Content::Value(Row::Gate(gate.gate)))
 }
 
 /// Serves the requests about a replica's versioned keys.
