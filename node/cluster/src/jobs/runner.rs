@@ -139,7 +139,7 @@ impl<'a> Runner<'a> {
 pub(crate) async fn pause_until_reconciled(coordinator: &Coordinator, job: Job) {
     if !is_reconciled(coordinator) {
         let reason = "buckets are being reconciled after a forced layout; `trellis status` shows the progress";
-        coordinator.progress(job).end(Some(reason.to_owned()));
+        coordinator.progress(job).set_paused(Some(reason.to_owned()));
         coordinator.until_reconciled().await;
         coordinator.progress(job).set_paused(None);
     }
@@ -173,6 +173,6 @@ pub(super) async fn check_clock(coordinator: &Coordinator, job: Job, clock: Cloc
             "this node's clock has jumped; `trellis status` shows the next step"
         }
     };
-    coordinator.progress(job).end(Some(reason.to_owned()));
+    coordinator.progress(job).set_paused(Some(reason.to_owned()));
     false
 }

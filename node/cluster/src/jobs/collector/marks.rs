@@ -62,6 +62,8 @@ impl Collector {
             }
             self.throttle_removals(1 + count).await;
         }
+        // The remaining marks have not been read.
+        self.idle_at = None;
         Ok(())
     }
 }

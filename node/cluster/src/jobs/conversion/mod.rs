@@ -29,6 +29,7 @@ use crate::coordinator::routing::place::{Place, Spread};
 use crate::inventory::conversion::ConversionPause;
 use crate::inventory::due::Priority;
 use crate::inventory::retries::{Backoff, Cause};
+use crate::inventory::workers::WorkerState;
 use crate::replica::digest::BETWEEN_STEPS;
 pub use import::{Imported, import_block};
 use settings::Settings;
@@ -87,7 +88,11 @@ impl Conversion {
                 changed = self.changed_settings(Some(&settings)) => changed,
                 () = self.convert_forever(&settings) => unreachable!("the rounds never end"),
             };
-            self.coordinator.progress(Job::Conversion).end(None);
+            // The change may have interrupted a round.
+            let progress = self.coordinator.progress(Job::Conversion);
+            if progress.report().state == WorkerState::Working {
+                progress.end(None);
+            }
         }
     }
 

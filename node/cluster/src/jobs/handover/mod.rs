@@ -96,6 +96,7 @@ impl Handover {
             && !matches!(error, Interrupted::Unreached | Interrupted::ViewChanged)
         {
             tracing::warn!(%error, "cannot yet remove the data of partitions that this node has left");
+            self.coordinator.progress(Job::Handover).failed(error);
         }
         result.is_ok()
     }
@@ -147,9 +148,7 @@ impl Handover {
         let progress = coordinator.progress(Job::Handover);
         progress.begin(due.len() as u64);
         let result = self.hand_over(due).await;
-        if let Err(error) = &result {
-            progress.failed(error);
-        }
+
         let is_complete = self.rechecks.is_empty() && result.is_ok();
         progress.end((!is_complete).then(|| "some data is still kept; `trellis status` shows why".to_owned()));
         result

@@ -92,7 +92,7 @@ impl Handover {
             .newest()
             .is_some_and(|newest| newest.holds(*me, epoch.partition));
         assert!(
-            !is_owner || knowledge.entered(*me, epoch.partition) != Some(epoch.entered),
+            !permit.is_left(&snapshot) || !is_owner || knowledge.entered(*me, epoch.partition) != Some(epoch.entered),
             "the rows that the newest layout assigns to this node are never handed over"
         );
         Ok(permit)
