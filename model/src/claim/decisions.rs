@@ -153,7 +153,7 @@ pub(super) fn grace() -> Claim {
         sizes: vec![
             size(Topic::Grace, "1:VSTR", 15_605),
             size(Topic::Grace, "2:SSTR", 4_285),
-            size(Topic::Grace, "j:TJRG", 1),
+            size(Topic::Grace, "j:TJRG", 11_923),
         ],
         mutants: vec![
             mutant(Flaw::DependentRowWithoutGrace, "1:VST"),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trellis_cluster::{Scrub, Worker};
+use trellis_cluster::Worker;
 use trellis_env::simulation::Simulation;
 use trellis_s3api::error::StoreError;
 use trellis_spec::date::Trust;
@@ -71,8 +71,6 @@ fn scrub_that_is_due_starts_within_a_minute_of_waking() {
     Simulation::run(14, |simulation| async move {
         let cluster = start(&simulation, 1).await;
         let node = &cluster.nodes[0];
-        let scrub = Scrub::new(node.coordinator.clone()).run();
-        node.process.env().spawner.spawn("scrub", Box::pin(scrub));
         for (suspended_us, passes) in [(0, 1), (WEEK_US, 1), (4 * WEEK_US, 2)] {
             node.process.jump_clock(suspended_us);
             simulation.sleep(Duration::from_secs(60)).await;
