@@ -136,7 +136,7 @@ fn dead_node_fails_only_the_strict_probe_and_lowers_the_stated_tolerance() {
         let lines = status_on_terminal(&servers.config(1), "");
         lines
             .iter()
-            .any(|line| line.contains("is unreachable; no response for "))
+            .any(|line| line.contains("is unreachable (no response for "))
     });
 }
 

@@ -235,7 +235,7 @@ mod tests {
     #[test]
     fn shell_lines_and_wide_tables_are_unchanged() {
         for line in [
-            "  set -a; . /home/anna/trellis/credentials.env; set +a",
+            "  set -a; . /srv/data/trellis/credentials.env; set +a",
             "0 2 * * * flock -n profiles /usr/bin/trellis backup create",
             "ce4c4808d3024c70  garden  garden  connected  28.2 ms  11.5 GiB",
             &" ".repeat(50),
