@@ -104,7 +104,8 @@ fn settings(plan: &ReplayPlan) -> String {
     let collecting = match plan.block {
         None => String::new(),
         Some(_) => format!(
-            "upload_least_s = {}\ncollect_pause_ms = 10\ncollect_grace_ms = 0\ncollect_steps_per_s = 1000000\n",
+            "upload_least_s = {}\nupload_slowest_kib_s = 64\n\
+             collect_pause_ms = 10\ncollect_grace_ms = 0\ncollect_steps_per_s = 1000000\n",
             UPLOAD_DEADLINE.as_secs()
         ),
     };
