@@ -31,7 +31,7 @@ fn coding_needs_a_code_and_confirmation_and_excludes_offline_reads() {
 
     run("layout config --erasure-code 2+1");
     run("layout apply --wait");
-    assert_fails("bucket redundancy photos coded", "1 node instead of 2");
+    assert_fails("bucket redundancy photos coded", "2 of its 3 nodes instead of 1");
     let allow_offline_reads = "bucket consistency photos --mode bounded --offline 1h";
     let files = tempfile::tempdir().unwrap();
     let assert_diff_states = |bucket: &str, expected: &str| {
@@ -43,7 +43,7 @@ fn coding_needs_a_code_and_confirmation_and_excludes_offline_reads() {
         );
         assert!(effects.contains(expected), "{bucket}: {effects}");
     };
-    assert_diff_states("name = 'photos'\nredundancy = 'coded'", "1 node instead of 2");
+    assert_diff_states("name = 'photos'\nredundancy = 'coded'", "2 of its 3 nodes instead of 1");
     assert_diff_states("name = 'new'\nredundancy = 'coded'", "the loss of any 1 node");
     run(allow_offline_reads);
     assert_fails("bucket redundancy photos coded --yes", "offline reads");
@@ -55,7 +55,10 @@ fn coding_needs_a_code_and_confirmation_and_excludes_offline_reads() {
     run("bucket consistency photos --offline none");
     run("bucket redundancy photos coded --yes");
     assert_fails(allow_offline_reads, "cannot be coded");
-    assert_diff_states("name = 'photos'\nredundancy = 'copies'", "2 nodes instead of 1");
+    assert_diff_states(
+        "name = 'photos'\nredundancy = 'copies'",
+        "1 of its 3 nodes instead of 2",
+    );
 
     // Other changes to the bucket's row keep the setting.
     run("bucket consistency photos --mode linearizable");

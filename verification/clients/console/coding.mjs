@@ -30,7 +30,7 @@ export async function checkCoding(page, address) {
   await page.getByRole("link", { name: "Settings", exact: true }).click();
   await tools(page, address).unfold("Redundancy");
   await button("Use erasure coding…").click();
-  await dialog.getByText("the loss of 1 node instead of 2").waitFor();
+  await dialog.getByText("2 of its 3 nodes instead of 1").waitFor();
   await portray(page, "coding");
   await button("Convert", dialog).click();
   await page.getByText("Coded 2+1").waitFor();

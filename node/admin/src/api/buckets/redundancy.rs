@@ -204,13 +204,13 @@ impl Conversion<'_> {
 
     fn effects_of_coding(&self, compresses: bool) -> Vec<String> {
         let ([copies, coded], code) = (self.space(), self.code);
-        let nodes = if code.parity() == 1 { "node" } else { "nodes" };
+
         let mut effects = vec![
             format!("With {code}, the bucket will use about {coded} instead of {copies}."),
             format!(
-                "It will survive the loss of {} {nodes} instead of {}.",
-                code.parity(),
-                code.width() - 1
+                "Recovering a block will need {} of its {} nodes instead of 1.",
+                code.data(),
+                code.width()
             ),
         ];
         if compresses {
@@ -249,9 +249,9 @@ impl Conversion<'_> {
         let mut effects = vec![
             format!("The bucket will use about {copies} instead of {coded}."),
             format!(
-                "Once its copies are rebuilt, it will survive the loss of {} nodes instead of {}.",
-                code.width() - 1,
-                code.parity()
+                "Once its copies are rebuilt, recovering a block will need 1 of its {} nodes instead of {}.",
+                code.width(),
+                code.data()
             ),
             format!(
                 "The nodes will download about {} from each other.",
@@ -342,7 +342,7 @@ mod tests {
         let spread = text(["a", "b", "c"]);
         for expected in [
             "3.0 GiB instead of 6.0 GiB",
-            "1 node instead of 2",
+            "2 of its 3 nodes instead of 1",
             "also exists elsewhere",
         ] {
             assert!(spread.contains(expected), "{spread}");
