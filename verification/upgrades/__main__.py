@@ -27,7 +27,7 @@ from feature import Feature
 from harness import Stuck
 from keys import DisabledKeys, KeyPolicies, Sessions
 from nodes import Binary, Cluster, Node, Violation, until
-from objects import Encryption, Items, LayoutChanges, ReadModes, Search, Shards
+from objects import Encryption, InternationalAlias, Items, LayoutChanges, ReadModes, Search, Shards
 from versions import Lifecycle, Locks, VersionLifecycle, Versions
 
 # The pause between two steps of each client, which limits the CPU time.
@@ -50,7 +50,7 @@ class Run:
         self.layouts, self.shards = LayoutChanges(self.client), Shards(self.client)
         self.encryption, self.locks, self.items = Encryption(self.client), Locks(self.client), Items(self.client)
         self.bystander, self.policies = Bystander(self.client), KeyPolicies(self.client)
-        kinds = (Versions, Lifecycle, VersionLifecycle, ReadModes, Search, DisabledKeys, Sessions)
+        kinds = (Versions, Lifecycle, VersionLifecycle, ReadModes, Search, DisabledKeys, Sessions, InternationalAlias)
         others = [self.policies, *(kind(self.client) for kind in kinds)]
         self.features: list[Feature] = [self.layouts, self.shards, self.encryption, self.locks, self.items, *others]
         self.rounds = itertools.count()

@@ -261,3 +261,24 @@ class Items(Feature):
         self.send(node, "DELETE").expect(409)
         for key in list(self.items)[node.number - 1 :: len(self.cluster.nodes)]:
             self.read(node, key)
+
+
+class InternationalAlias(Feature):
+    """An alias that older versions consider invalid does not keep them from serving and listing its bucket."""
+
+    name = "international alias"
+
+    def is_in(self, binary: Binary) -> bool:
+        return binary == self.cluster.new
+
+    def enable(self, node: Node) -> bool:
+        if self.is_in(node.binary):
+            node.must("bucket", "alias", self.bucket[1:], "xn--mller-kva.example")
+        return self.is_in(node.binary)
+
+    def step(self, node: Node) -> None:
+        _, response = self.put_and_get(node)
+        listing = self.client.send(node, Request("GET", "/")).expect(200)
+        if self.bucket[1:] not in listing.texts("Buckets/Bucket/Name"):
+            raise Violation(f"ListBuckets through {node} omits {self.bucket}")
+        self.record_use(response.is_old)
