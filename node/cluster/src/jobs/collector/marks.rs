@@ -30,7 +30,7 @@ impl Collector {
             if !are_future_due && page.found.iter().any(is_future) {
                 self.future_marks_found_at = first_found_at.or(Some(started));
             }
-            let now_us = self.collection_us();
+            let now_us = self.collection_us(grace_us);
             let mut due = Vec::new();
             for marks in page.found.chunk_by(|first, second| first.partition == second.partition) {
                 let permit = self

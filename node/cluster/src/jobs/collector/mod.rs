@@ -280,19 +280,19 @@ impl Collector {
         u64::try_from(self.grace().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// The time with which the end of a grace period is compared.
-    fn collection_us(&self) -> u64 {
+    /// The time with which the end of a grace period of `grace_us` is compared.
+    fn collection_us(&self, grace_us: u64) -> u64 {
         match self.coordinator.replica.peer_trust() {
-            Some(peer_trust) => peer_trust.clock().collection_us(self.grace_us()),
+            Some(peer_trust) => peer_trust.clock().collection_us(grace_us),
             None => self.coordinator.due_us(),
         }
     }
 
     /// The time with which the deadline of a version is compared. A version that a row has dropped has no upload in
-    /// progress. Any other may have one, which a clock that has jumped must not end.
+    /// progress, so it need not wait after a jump. Any other may have one, which a clock that has jumped must not end.
     fn deadline_clock_us(&self, is_dropped: bool) -> u64 {
         match is_dropped {
-            true => self.collection_us(),
+            true => self.collection_us(0),
             false => self.coordinator.due_us(),
         }
     }

@@ -187,7 +187,7 @@ impl Collector {
             self.idle_at = None;
         }
         if let Some(bytes) = bytes {
-            let check_us = wait.retry_us.max(self.collection_us());
+            let check_us = wait.retry_us.max(self.collection_us(0));
             let grace_end_us = wait.grace_end_us.unwrap_or(check_us.saturating_add(self.grace_us()));
             self.reclaimable
                 .add_bytes(wait.reason, grace_end_us.max(check_us), bytes);

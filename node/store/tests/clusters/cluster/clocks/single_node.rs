@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use trellis_cluster::Worker;
+use trellis_cluster::inventory::reclaimable::WaitReason;
 use trellis_env::simulation::Simulation;
 use trellis_s3api::error::StoreError;
 use trellis_spec::date::Trust;
@@ -64,6 +65,23 @@ fn single_node_that_is_often_off_frees_deleted_objects_but_expires_none() {
             assert_eq!(cluster.get(0, "kept").await, Ok(large(0)));
         });
     }
+}
+
+#[test]
+fn grace_period_starts_with_the_first_round_after_a_long_shutdown() {
+    Simulation::run(15, |simulation| async move {
+        let mut cluster = start(&simulation, 1).await;
+        cluster.put(0, "object", &large(1)).await.unwrap();
+        cluster.delete(0, "object").await.unwrap();
+        cluster.restart_with_clock(0, WEEK_US);
+        // The first round is after 2 s, and the grace period lasts for 5 s.
+        simulation.sleep(Duration::from_secs(4)).await;
+        let reclaimable = &cluster.nodes[0].coordinator.repairs().reclaimable;
+        assert!(reclaimable.waiting_for(WaitReason::Grace) > 0);
+        assert!(!cluster.stored_blocks().is_empty());
+        simulation.sleep(Duration::from_secs(6)).await;
+        assert!(cluster.stored_blocks().is_empty());
+    });
 }
 
 #[test]
