@@ -19,7 +19,7 @@ pub(super) enum Worker {
 #[command(after_help = "\
 Examples:
   trellis worker list --data /var/lib/trellis
-  trellis worker list --json | jq '.[] | select(.state == \"paused\")'")]
+  trellis worker list --json | jq '.[] | ., .jobs[] | select(.state == \"paused\")'")]
 pub(super) struct List {
     #[command(flatten)]
     admin: AdminArgs,

@@ -80,7 +80,7 @@ impl Loss {
             Loss::Keys => ("keys", "The destination rejects, changes or does not list these keys."),
             Loss::UnlistedKeys => (
                 "unlisted-keys",
-                "A listing omits keys, which may be missing. MinIO omits a/b/c if a/b is also a key.",
+                "A listing may omit keys, which are then missing. MinIO omits a/b/c if a/b is also a key.",
             ),
             Loss::Headers => ("headers", "Headers such as Content-Type differ."),
             Loss::Metadata => ("metadata", "User metadata differs."),

@@ -68,8 +68,8 @@ pub struct SetupOptions {
 pub enum SetupError {
     /// The configuration file already exists.
     #[error(
-        "{0} already exists and was not overwritten: start its node with `trellis server --config {0}`, or choose \
-         other paths with --config and --data"
+        "{0} already exists and was not overwritten: edit it if a setting is wrong, and start its node with \
+         `trellis server --config {0}`, or choose other paths with --config and --data"
     )]
     Exists(PathBuf),
     /// A file of another node, or of an earlier attempt, already exists.
