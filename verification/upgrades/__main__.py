@@ -27,7 +27,15 @@ from feature import Feature
 from harness import Stuck
 from keys import DisabledKeys, KeyPolicies, Sessions
 from nodes import Binary, Cluster, Node, Violation, until
-from objects import Encryption, InternationalAlias, Items, LayoutChanges, ReadModes, Search, Shards
+from objects import (
+    Encryption,
+    InternationalAlias,
+    Items,
+    LayoutChanges,
+    ReadModes,
+    Search,
+    Shards,
+)
 from versions import Lifecycle, Locks, VersionLifecycle, Versions
 
 # The pause between two steps of each client, which limits the CPU time.

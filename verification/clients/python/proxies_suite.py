@@ -171,7 +171,11 @@ def rclone_round_trip(port: int) -> None:
 def rejected_uploads_return_their_error(port: int) -> None:
     """The store rejects these uploads by their headers, while the proxy is still sending their bodies."""
     s3 = client(port, aws_access_key_id=os.environ["AWS_ACCESS_KEY_ID"], aws_secret_access_key="wrong")
-    codes = [error_of(s3.put_object, Key="rejected", Body=bytes(3_000_000))["Code"] for _ in range(20)]
+    codes = []
+    for _ in range(20):
+        codes.append(error_of(s3.put_object, Key="rejected", Body=bytes(3_000_000))["Code"])
+        # nginx announces keep-alive, but then closes a connection with an unread body. Reusing it would be a race.
+        s3.close()
     assert set(codes) == {"SignatureDoesNotMatch"}, codes
 
 
