@@ -73,7 +73,7 @@ const TABLE: &[(&str, [Growth; 3])] = &[
         [Growth { traffic: 2, ..READS }, Growth { traffic: 2, ..ROWS }, FLAT],
     ),
     // Its purpose is to read everything.
-    ("scrub", [READS, ROWS, ROWS]),
+    ("requested scrub", [READS, ROWS, ROWS]),
     // It finds the garbage that was never reported, so it looks up the row of every block once a month.
     (
         "sweep",

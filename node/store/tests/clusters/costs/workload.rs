@@ -129,7 +129,16 @@ impl Cluster {
         let (node, ()) = builder.connect(SecretWrapping::new(&[7; 32]), attach).unwrap();
         for (name, worker) in node.workers(Arc::new(|_| {})) {
             self.costs.insert(name.to_owned(), Cost::default());
-            env.spawner.spawn(name, Box::pin(charged_to(name.to_owned(), worker)));
+            // Rival expiries of one key can leave its replicas different, which would add the cost of catching up.
+            let delay = (name == "lifecycle").then(|| env.clock.sleep(self.stores.len() as u32 * SECOND));
+            let staggered = Box::pin(async move {
+                if let Some(delay) = delay {
+                    delay.await;
+                }
+                worker.await;
+            });
+            env.spawner
+                .spawn(name, Box::pin(charged_to(name.to_owned(), staggered)));
         }
         self.processes.push(process);
         self.stores.push(node.store);
@@ -327,7 +336,7 @@ impl Cluster {
         }
         self.simulation.sleep(2 * MINUTE).await;
         let costs = self.meter.take();
-        for (name, account) in [("scrub", "scrub"), ("sweep", "collector")] {
+        for (name, account) in [("requested scrub", "scrub"), ("sweep", "collector")] {
             self.costs.insert(name.to_owned(), costs[account]);
         }
     }
