@@ -1,6 +1,6 @@
 //! Decides whether a background job may remove data now.
 //!
-//! Each job proves by its own protocol that some data is not needed. The [`conditions`] say when such a proof may be acted
+//! Each job proves by its own protocol that some data is not needed. The `conditions` say when such a proof may be acted
 //! on. The functions through which jobs remove data take a [`Permit`], which only this module can issue.
 
 use std::collections::BTreeSet;

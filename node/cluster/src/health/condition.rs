@@ -40,7 +40,7 @@ pub enum Inquiry {
     MissedBy(NodeId, Vec<Partition>),
     /// A query for the references to lost blocks, from this index on, which has a separate reply ([`super::losses::objects`]).
     Lost(u64),
-    /// A query for the possible holders of unavailable blocks, which has a separate reply ([`super::losses::unreadable`]).
+    /// A query for the possible holders of unavailable blocks, which has a separate reply (`super::losses::unreadable`).
     PossibleHolders,
     /// Like `Lost`, for the blocks that only these nodes may have.
     Unavailable(PossibleHolders, u64),
@@ -58,7 +58,7 @@ pub enum Inquiry {
     /// ([`super::losses`]).
     MissingKeys(Option<VersionedKey>),
     /// A query for the node's corrupt rows without an intact copy after this one, which has a separate reply
-    /// ([`super::losses::rows`]).
+    /// (`super::losses::rows`).
     LostRows(Option<LostKey>),
     /// A query for the node's bulletin, which has a separate reply ([`super::bulletin`]).
     Bulletin {

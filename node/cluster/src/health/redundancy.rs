@@ -1,7 +1,7 @@
 //! Assesses whether all acknowledged data is at full redundancy, and if not, which data is missing, why, and for how
 //! long.
 //!
-//! Every node reports the results of its own [anti-entropy repair](crate::jobs::comparison). A replica does not count as in
+//! Every node reports the results of its own anti-entropy repair. A replica does not count as in
 //! sync if its node does not reply, if it was last verified before the newest layout or before a peer was unreachable,
 //! or if it missed a write that this node coordinated. The assessment rests on these verifications, never on an empty
 //! repair queue.

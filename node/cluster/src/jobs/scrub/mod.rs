@@ -4,7 +4,7 @@
 //! restores rows that differ from what was written, as if the writes had been missed.
 //!
 //! Each pass also verifies the checksums of the commit log, which holds the bodies of small objects, and repairs its
-//! [corrupt rows](corrupt_rows).
+//! corrupt rows (`corrupt_rows`).
 //!
 //! The block store quarantines a corrupt block. It then counts as missing, and anti-entropy repair copies it again. A
 //! block that is not on its assigned disk, because that disk was full, unavailable or added later, is moved there.
