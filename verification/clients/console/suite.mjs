@@ -284,17 +284,6 @@ const checks = {
     await page.setViewportSize(viewport);
   },
 
-  "forget the key at sign-out": async () => {
-    await button("Sign out").click();
-    await button("Sign in").waitFor();
-    assert.equal(await page.evaluate(() => sessionStorage.length + localStorage.length), 0);
-    await portray(page, "sign-in");
-    await page.getByLabel("Access key").fill(key);
-    await page.getByLabel("Secret key").fill("wrong");
-    await button("Sign in").click();
-    await page.getByRole("alert").waitFor();
-  },
-
   "find the manual, with and without the repository's address": async () => {
     for (const repository of ["", "https://example.org/trellis"]) {
       await page.route(`${CONSOLE}repository.txt`, (route) => route.fulfill({ body: repository }), { times: 1 });
@@ -310,6 +299,17 @@ const checks = {
       await button("Close", dialog).click();
     }
     assert.ok((await fetch(`${CONSOLE}repository.txt`)).ok);
+  },
+
+  "forget the key at sign-out": async () => {
+    await button("Sign out").click();
+    await button("Sign in").waitFor();
+    assert.equal(await page.evaluate(() => sessionStorage.length + localStorage.length), 0);
+    await portray(page, "sign-in");
+    await page.getByLabel("Access key").fill(key);
+    await page.getByLabel("Secret key").fill("wrong");
+    await button("Sign in").click();
+    await page.getByRole("alert").waitFor();
   },
 
   "scripts without errors": async () => assert.deepEqual(errors, []),
