@@ -90,6 +90,7 @@ def run(workspace: Workspace) -> None:
     # Only a prune needs the permission to delete.
     add_operator(cluster, "append", "s3:GetObject", "s3:PutObject", "s3:ListBucket")
     cluster.run(f"backup init restore/vault {KEY_FILE}")
+    assert "Nothing can be restored" in cluster.run(f"backup check restore/vault {KEY_FILE}")
     for _ in range(2):
         cluster.run(f"backup create cluster/locked append/vault {KEY_FILE}")
     cluster.run(f"backup prune append/vault --keep-daily 1 {KEY_FILE}", status=1)

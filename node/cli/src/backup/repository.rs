@@ -207,6 +207,9 @@ impl Check {
             lines.extend((!affected.is_empty()).then(|| format!("  affects {}", affected.join(", "))));
         }
         let verdict = match (report.problems.is_empty(), self.read_data) {
+            (true, _) if report.snapshots == 0 => {
+                "Nothing can be restored: no backup has completed, or its files were deleted. Run `trellis backup create`."
+            }
             (true, 100) => "No problem was found.",
             (true, _) => "No problem was found. --read-data 100 also verifies all of the objects' data.",
             (false, _) => "The repository is damaged. Check its disk, and follow the steps above.",
