@@ -289,10 +289,11 @@ class Journey:
         start_container(host, self.directory / "binary", variables)
         page = Section("deploy/containers.md", "Declare buckets, keys and policies")
         (declaration,), (commands,) = page.blocks("toml"), page.blocks()
-        host.save("cluster.toml", declaration)
+        host.run("mkdir cluster")
+        host.save("cluster/cluster.toml", declaration)
         # The exit status of --diff is 2 if there are changes, and 0 afterwards.
-        output = host.run(commands.replace("apply --diff", "apply --diff || test $? = 2") + "apply --diff")
-        gallery = {"KEY": "gallery", "SECRET": (host.home / "gallery.secret").read_text().strip()}
+        output = host.run(commands.replace("apply --diff", "apply --diff || test $? = 2") + "apply\napply --diff")
+        gallery = {"KEY": "gallery", "SECRET": (host.home / "cluster/gallery.secret").read_text().strip()}
         self.send(host, owner, PICTURE, "PUT", "cat")
         require(self.send(host, gallery, PICTURE) == "cat", "the declared key cannot read")
         require("AccessDenied" in self.send(host, gallery, PICTURE, "PUT", "dog"), "the declared key can write")
