@@ -61,7 +61,8 @@ async def idle(bench: Bench) -> None:
     async with bench.servers(3 if bench.is_trellis else 1) as (server, *_):
         await server.load("idle", 100, 200_000)
         await server.make_cold()
-        await asyncio.sleep(40)
+        # A node writes once more, a minute after it starts. That must not be extrapolated as if it recurred.
+        await asyncio.sleep(90)
         server.disk.sync()
         before, quiet_s, longest_s = server.disk.usage(), 0, 0
         for _second in range(IDLE_S):
