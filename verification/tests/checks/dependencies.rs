@@ -39,7 +39,7 @@ struct Rule {
 /// Any crate may depend on this one, unless its rule forbids that.
 const LOCKS: &str = "trellis-locks";
 
-const RULES: [Rule; 23] = [
+const RULES: [Rule; 24] = [
     Rule {
         package: "trellis-spec",
         internal: &[],
@@ -49,7 +49,7 @@ const RULES: [Rule; 23] = [
     },
     Rule {
         package: "trellis-model",
-        internal: &["trellis-spec"],
+        internal: &["trellis-spec", "trellis-text"],
         test_only: &[],
         external_only: None,
         forbidden: &["tokio", "sled", "hyper", "rustls"],
@@ -70,7 +70,7 @@ const RULES: [Rule; 23] = [
     },
     Rule {
         package: "trellis-env",
-        internal: &["trellis-spec", "trellis-boxed", "trellis-units"],
+        internal: &["trellis-spec", "trellis-boxed", "trellis-units", "trellis-text"],
         test_only: &[],
         external_only: None,
         forbidden: &["stateright"],
@@ -126,6 +126,7 @@ const RULES: [Rule; 23] = [
             "trellis-link",
             "trellis-cluster",
             "trellis-store",
+            "trellis-text",
         ],
         test_only: &["trellis-strategies"],
         external_only: None,
@@ -157,7 +158,7 @@ const RULES: [Rule; 23] = [
     },
     Rule {
         package: "trellis-mirror",
-        internal: &["trellis-spec", "trellis-s3api", "trellis-env"],
+        internal: &["trellis-spec", "trellis-s3api", "trellis-env", "trellis-text"],
         test_only: &[],
         external_only: None,
         forbidden: &["stateright"],
@@ -176,6 +177,13 @@ const RULES: [Rule; 23] = [
         test_only: &[],
         external_only: None,
         forbidden: &["stateright"],
+    },
+    Rule {
+        package: "trellis-text",
+        internal: &[],
+        test_only: &[],
+        external_only: Some(&["encoding_rs", "thiserror"]),
+        forbidden: &[],
     },
     Rule {
         package: "trellis-units",
@@ -226,6 +234,7 @@ const RULES: [Rule; 23] = [
             "trellis-config",
             "trellis-identity",
             "trellis-admin",
+            "trellis-text",
         ],
         test_only: &[],
         external_only: None,
