@@ -119,7 +119,6 @@ claim_tests! {
     key_deletion,
     revocation,
     lifecycle_pause,
-    older_peers,
     sole_replica,
     stale_copy,
     date,

@@ -82,9 +82,9 @@ pub mod cluster {
         MissingCopies, Overruled, PartitionWork, PeerLogs, PeerTrust, PurgeCounts, Reason, Redundancy, RepairState,
         Replica, ReplicaReport, ReplicaService, SINCE_ANNOTATIONS, SINCE_AUTHENTICATED_ENCRYPTION,
         SINCE_CONTENT_ADDRESSING, SINCE_ENTRIES, SINCE_EXTENDED_ROWS, SINCE_ITEMS, SINCE_SHARDS, SINCE_SHARES,
-        SINCE_VERSIONING, Scrub as Scrubber, Span, SurvivingRows, Swapped, Target, TombstoneGc, UnderReplicated,
-        UnreadyNode, Usage, WorkProgress, Worker, WorkerError, WorkerReport, WorkerState, Workers, decode,
-        elector_reply, elector_request, encode, forget_first_layout, is_untouched, shard_map_in,
+        SINCE_VERSIONING, Scrub as Scrubber, Span, SurvivingRows, Swapped, Target, TombstoneGc, UnderReplicated, Usage,
+        WorkProgress, Worker, WorkerError, WorkerReport, WorkerState, Workers, decode, elector_reply, elector_request,
+        encode, forget_first_layout, is_untouched, shard_map_in,
     };
     #[doc(hidden)]
     pub use trellis_cluster::{
@@ -94,8 +94,8 @@ pub mod cluster {
     };
     #[doc(hidden)]
     pub use trellis_cluster::{
-        RepairState as Repairs, ReplicaReport as Evidence, SurvivingRows as Remains, UnreadyNode as Unready,
-        WorkProgress as WorkSeen, elector_reply as said_by_elector, elector_request as asked_of_elector,
+        RepairState as Repairs, ReplicaReport as Evidence, SurvivingRows as Remains, WorkProgress as WorkSeen,
+        elector_reply as said_by_elector, elector_request as asked_of_elector,
     };
 
     pub mod plan {
@@ -210,10 +210,10 @@ pub mod storage {
     pub use trellis_storage::{
         AllowedLoss, BATCH_MAX_BYTES, BLOCK_MAX_BYTES, Batch, Block, BlockDirectoryInfo, BlockFiles, BlockFolderConfig,
         BlockFolderError, BlockName, BlockNames, BlockSetup, Blocks, BlocksConfig, BlocksError, COMPRESSION_LEVEL_MAX,
-        CachedBlock, Change, Compression, DataFolder, DiskRows, DiskWatch, FOLDER_FORMAT, FileDamage, Flush, FolderId,
-        FolderState, IndexStart, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows, OpenError, OpenReport,
-        Position, Rows, RowsConfig, RowsError, SpaceClass, StorageFault, StoreFile, Urgency, Verification, Versioned,
-        WriteAdmission, declare_block_directory_lost,
+        CachedBlock, Change, Compression, DataFolder, DiskRows, DiskWatch, FIRST_FORMAT, FOLDER_FORMAT, FileDamage,
+        Flush, FolderId, FolderState, IndexStart, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows, OpenError,
+        OpenReport, Position, Rows, RowsConfig, RowsError, SpaceClass, StorageFault, StoreFile, Urgency, Verification,
+        Versioned, WriteAdmission, declare_block_directory_lost,
     };
     #[doc(hidden)]
     pub use trellis_storage::{

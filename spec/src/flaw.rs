@@ -508,10 +508,6 @@ flaws! {
     ChunkEndUnchecked,
     /// A search reads ordinary pages where no majority agrees on a chunk.
     DisputedChunkSkipped,
-    /// A replica serves no request of a peer that cannot read its rows.
-    OlderPeerServed,
-    /// A replica withholds its reply from a peer that cannot read a row which was stored while the request was served.
-    OlderPeerGetsLateReply,
     /// Only the sole replica of a row makes a promise without the row's inline body.
     AnyReplicaPromisesWithoutBody,
     /// Only the sole replica of a version discards it without consensus.

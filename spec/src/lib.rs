@@ -41,7 +41,6 @@
 //! | [`shard`] | Range shards and their moves | S1 to S4 |
 //! | [`local`] | Reads from one replica | L1 to L4, A2, `read-modes` |
 //! | [`replica`] | The order of a replica's checks, and the marks of versioned keys | `replica-step` |
-//! | [`compatibility`] | Rejection of peers that cannot read the stored rows | `older-peers` |
 //! | [`incarnation`] | Rejection of a data directory that is an older copy | `stale-copy` |
 //! | [`date`] | The date by which deletions are due | `date` |
 //! | [`key_deletion`] | Deletion of encryption keys | `key-deletion` |
@@ -82,7 +81,6 @@ pub mod backup;
 pub mod block;
 pub mod cache;
 pub mod causal;
-pub mod compatibility;
 pub mod date;
 pub mod derived;
 pub mod digest;

@@ -26,7 +26,6 @@ mod key_deletion;
 mod layout;
 mod lifecycle_pause;
 mod local;
-mod older_peers;
 mod progress;
 mod q1_search;
 mod register;
@@ -100,7 +99,6 @@ pub fn all() -> Vec<Claim> {
         key_deletion::claim(),
         revocation::claim(),
         lifecycle_pause::claim(),
-        older_peers::claim(),
         sole_replica::claim(),
         stale_copy::claim(),
         date::claim(),

@@ -51,7 +51,6 @@ impl Subject {
             Subject::Date(world) => Box::new(Searchable(world, trail::search)),
             Subject::Attempts(world) => Box::new(Searchable(world, trail::search)),
             Subject::ItemIndex(world) => Box::new(Searchable(world, trail::search)),
-            Subject::OlderPeer(world) => Box::new(Searchable(world, trail::search)),
             Subject::SoleReplica(world) => Box::new(Searchable(world, trail::search)),
             Subject::Annotations(world) => Box::new(Searchable(world, trail::search)),
             Subject::ReplicaStep(world) => Box::new(Searchable(world, trail::search)),

@@ -28,7 +28,6 @@ use crate::worlds::events::EventWorld;
 use crate::worlds::holds::HoldWorld;
 use crate::worlds::key_deletion::KeyWorld;
 use crate::worlds::lifecycle_pause::LifecycleWorld;
-use crate::worlds::older_peers::OlderPeerWorld;
 use crate::worlds::recovery::{self, RecoveryWorld};
 use crate::worlds::replica_step::ReplicaStepWorld;
 use crate::worlds::revocation::RevocationWorld;
@@ -104,8 +103,6 @@ pub enum WorldConfig {
     Shards(shards::Setup),
     /// An experimental protocol of the `workbench` module, with the guarantee to check and the faults.
     Bench(Trial),
-    /// A peer that runs an older version.
-    OlderPeer,
     /// A corrupt version.
     SoleReplica,
     /// An annotation and the lock of its version.
@@ -163,8 +160,6 @@ pub enum Subject {
     Shards(ShardWorld),
     /// A workbench protocol.
     Bench(Case),
-    /// A peer that runs an older version.
-    OlderPeer(OlderPeerWorld),
     /// A corrupt version.
     SoleReplica(SoleReplicaWorld),
     /// An annotation and the lock of its version.
@@ -254,7 +249,6 @@ impl Subject {
             | Subject::Keys(_)
             | Subject::Revocation(_)
             | Subject::Shares(_)
-            | Subject::OlderPeer(_)
             | Subject::SoleReplica(_)
             | Subject::StaleCopy(_)
             | Subject::Annotations(_)
@@ -298,7 +292,6 @@ impl Size {
             WorldConfig::Keys => Subject::Keys(KeyWorld::new(self.script, flaw)),
             WorldConfig::Revocation => Subject::Revocation(RevocationWorld::new(self.script, flaw)),
             WorldConfig::Shares => Subject::Shares(ShareWorld::new(self.script, flaw)),
-            WorldConfig::OlderPeer => Subject::OlderPeer(OlderPeerWorld::new(self.script, flaw)),
             WorldConfig::SoleReplica => Subject::SoleReplica(SoleReplicaWorld::new(self.script, flaw)),
             WorldConfig::StaleCopy => Subject::StaleCopy(StaleCopyWorld::new(self.script, flaw, self.exception())),
             WorldConfig::Annotations => Subject::Annotations(AnnotationWorld::new(self.script, flaw)),
@@ -340,7 +333,6 @@ impl Size {
             | WorldConfig::Keys
             | WorldConfig::Revocation
             | WorldConfig::Shares
-            | WorldConfig::OlderPeer
             | WorldConfig::SoleReplica
             | WorldConfig::StaleCopy
             | WorldConfig::Annotations

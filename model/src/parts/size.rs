@@ -46,18 +46,6 @@ impl Size {
         }
     }
 
-    /// A size in which an older peer decides a deletion while an upgraded node writes. The search is exhaustive.
-    pub(crate) fn older_peer(
-        script: &'static str,
-        description: &'static str,
-        unique: impl Into<Option<usize>>,
-    ) -> Self {
-        Size {
-            particulars: WorldConfig::OlderPeer,
-            ..Size::events(script, description, unique)
-        }
-    }
-
     /// A size with a corrupt version, which has one replica for each letter. The search is exhaustive.
     pub(crate) fn sole_replica(
         script: &'static str,

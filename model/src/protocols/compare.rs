@@ -67,7 +67,6 @@ fn trial(size: &Size) -> Option<Trial> {
         | WorldConfig::Holds
         | WorldConfig::VersionSkips
         | WorldConfig::Decision(_)
-        | WorldConfig::OlderPeer
         | WorldConfig::SoleReplica
         | WorldConfig::StaleCopy
         | WorldConfig::Annotations

@@ -46,7 +46,6 @@ named! {
         WrongClocks = "wrong clocks",
         Annotations = "annotations",
         Lifecycle = "lifecycle rules",
-        OlderPeers = "older peers",
         Snapshots = "restored snapshots",
     }
 }

@@ -5,7 +5,7 @@ use trellis_spec::register::WriteMode;
 
 use super::feature::Feature::{
     self, Annotations, BlockCollection, BucketDeletion, Conditions, Corruption, ForcedLayouts, Items, Lifecycle,
-    Listings, Locks, OlderPeers, Snapshots, StaleClients, Versions, WrongClocks,
+    Listings, Locks, Snapshots, StaleClients, Versions, WrongClocks,
 };
 use super::feature::{Setting, Settings};
 use super::scripts::multisets;
@@ -15,7 +15,6 @@ use crate::worlds::annotations::AnnotationWorld;
 use crate::worlds::date::DateWorld;
 use crate::worlds::derived_rows::DerivedRowWorld;
 use crate::worlds::lifecycle_pause::LifecycleWorld;
-use crate::worlds::older_peers::OlderPeerWorld;
 use crate::worlds::recovery::{self, RecoveryWorld};
 use crate::worlds::replica_step::ReplicaStepWorld;
 use crate::worlds::rows::search::invariant;
@@ -304,15 +303,6 @@ pub(super) static WORLDS: &[SweptWorld] = &[
         build: |script, _, flaw| Subject::Lifecycle(LifecycleWorld::new(script, flaw)),
     },
     SweptWorld {
-        name: "older-peers",
-        features: &[OlderPeers, Versions, BucketDeletion, BlockCollection],
-        scripts: Scripts::Listed(older_peer_scripts),
-        options: &[],
-        strategy: Strategy::BreadthFirst,
-        is_kind_of: |size| matches!(size.particulars, WorldConfig::OlderPeer),
-        build: |script, _, flaw| Subject::OlderPeer(OlderPeerWorld::new(script, flaw)),
-    },
-    SweptWorld {
         name: "sole-replica",
         features: &[Corruption, Versions],
         scripts: Scripts::Listed(sole_replica_scripts),
@@ -464,14 +454,6 @@ fn recovery_world(script: &'static str, settings: Settings, flaw: Option<Flaw>) 
         faults: settings.has(Setting::Crashes),
     };
     Subject::Recovery(RecoveryWorld::new(script, setup, flaw))
-}
-
-/// Up to two writes of the upgraded node, against a bucket deletion or a block collection by the older peer. The
-/// original object is deleted only after a version shares its blocks.
-fn older_peer_scripts() -> Vec<String> {
-    let writes = ["O", "V", "OO", "OV", "VO", "VV", "VD"].into_iter();
-    let scripts = writes.flat_map(|writes| ["cl", "i"].map(|requests| format!("{writes} {requests}")));
-    scripts.collect()
 }
 
 /// Up to three replicas, of which a majority received the write. Otherwise the write was not acknowledged, and settling

@@ -16,7 +16,6 @@ pub mod holds;
 pub mod key_deletion;
 mod key_store;
 pub mod lifecycle_pause;
-pub mod older_peers;
 pub mod recovery;
 pub mod replica_step;
 pub mod revocation;

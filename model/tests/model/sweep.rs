@@ -26,8 +26,6 @@ const SHALLOW_GUARDS: &[&str] = &[
     "rolled-back-suspension-trusted",
     "rolled-back-lifecycle-applied",
     "any-change-confirms-lifecycle",
-    "older-peer-served",
-    "older-peer-gets-late-reply",
     "any-replica-promises-without-body",
     "any-replica-discards-version",
     "intact-version-discarded",

@@ -20,7 +20,7 @@ use crate::trace::Recorder;
 use crate::{
     Absence, Amount, Collector, Condition, Coordinator, CopyCounter, DiskState, LayoutSnapshot, Layouts, LayoutsError,
     Listed, LostObject, PeerTrust, Reason, Redundancy, ReleasedError, RepairState, Replica, ReplicaReport, Span,
-    SurvivingRows, Target, TombstoneGc, UnreadyNode, Worker, Workers,
+    SurvivingRows, Target, TombstoneGc, Worker, Workers,
 };
 
 #[doc(hidden)]
@@ -75,14 +75,6 @@ impl Coordinator {
 
     pub fn long_away(&self) -> BTreeSet<NodeId> {
         self.long_absent_nodes()
-    }
-
-    pub fn who_cannot_read(&self, format: u32) -> impl Future<Output = Vec<UnreadyNode>> {
-        self.nodes_unready_for_format(format)
-    }
-
-    pub fn who_is_too_old_for(&self, next: &Layout) -> impl Future<Output = Vec<UnreadyNode>> {
-        self.nodes_too_old_for_layout(next)
     }
 
     pub fn remains(

@@ -20,11 +20,10 @@ use trellis_spec::register::{Reply, Request};
 use crate::coordinator::quorum::calls::Calls;
 use crate::inventory::repair_state::ReplicaReport;
 use crate::layouts::epochs::Overruled;
-use crate::layouts::format::{candidate, needs_shares_format};
 use crate::layouts::{LayoutSnapshot, Layouts, LayoutsError};
 use crate::peers::trust::PeerTrust;
 use crate::replica::Replica;
-use crate::wire::{SINCE_SHARES, decode, encode, message_of, tagged};
+use crate::wire::{decode, encode, message_of, tagged};
 pub use rounds::gossip_layouts;
 
 /// A request between nodes about layouts.
@@ -265,11 +264,9 @@ pub(crate) struct LayoutServer<'a> {
 }
 
 impl LayoutServer<'_> {
-    /// Serves a message about layouts, given without its tag, of a peer that reads formats up to `readable`.
-    pub(crate) async fn serve(&self, encoded: &[u8], readable: u32) -> Message {
-        let is_too_old = || readable < SINCE_SHARES && self.replica.may_know_shares();
+    /// Serves a message about layouts, given without its tag.
+    pub(crate) async fn serve(&self, encoded: &[u8]) -> Message {
         let response = match decode::<LayoutRequest>(encoded) {
-            Ok(_) if is_too_old() => LayoutResponse::Nothing,
             Ok(request) => self.serve_request(request).await.unwrap_or_else(|error| {
                 tracing::error!(%error, "cannot apply a peer's layout message");
                 LayoutResponse::Nothing
@@ -278,12 +275,6 @@ impl LayoutServer<'_> {
                 tracing::warn!(%error, "cannot decode a peer's layout request");
                 LayoutResponse::Nothing
             }
-        };
-        // This node may have learned a layout with shares while it served the request.
-        let response = if is_too_old() {
-            LayoutResponse::Nothing
-        } else {
-            response
         };
         message_of(&response)
     }
@@ -434,13 +425,7 @@ impl Calls {
         // A crash must not undo knowledge that has been sent.
         self.layouts().durable().await.ok()?;
         let message = tagged(GOSSIP, request);
-        let proposes_shares =
-            matches!(request, LayoutRequest::Elect(_, _, vote) if candidate(vote).is_some_and(needs_shares_format));
-        let since = match proposes_shares || self.replica.may_know_shares() {
-            true => trellis_link::SINCE_SHARES,
-            false => trellis_link::FIRST_VERSION,
-        };
-        let call_reply = self.send_once_since(since, node, message).await?;
+        let call_reply = self.send_once(node, message).await?;
         decode(&call_reply.head).ok()
     }
 }

@@ -66,10 +66,7 @@ pub use gossip::{elector_reply, elector_request, gossip_layouts};
 pub use health::absence::absent_nodes;
 pub use health::audits::poll_audits;
 pub use health::condition::{Condition, ConditionReply};
-pub use health::format::{
-    OlderNode, UnreadyNode, in_use, is_format_harmless, may_store_format, nodes_too_old_for_layout,
-    nodes_unready_for_format, nodes_unready_for_version, older_nodes,
-};
+pub use health::format::{OlderNode, older_nodes};
 pub use health::local::{read_stale, stale_system_table};
 pub use health::losses::keys::{find_missing_keys, recheck_missing_keys};
 pub use health::losses::objects::{LostObject, LostObjects, LostVersion, lost_objects};
@@ -104,6 +101,7 @@ pub use jobs::scrub::Scrub;
 pub use jobs::tombstone_gc::{PurgeCounts, TombstoneGc};
 pub use layouts::dates::Dates;
 pub use layouts::epochs::{Fenced, Overruled};
+pub use layouts::in_use;
 pub use layouts::losses::{BucketDamage, DamagedKeys, LossRecords};
 pub use layouts::recovery::{RecoveryRun, RecoveryState};
 pub use layouts::{LayoutSnapshot, Layouts, LayoutsError};

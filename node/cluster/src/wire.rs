@@ -47,25 +47,9 @@ pub const SINCE_IDENTITY: u32 = 13;
 /// The format in which layouts may have an erasure code or a witness.
 pub const SINCE_SHARES: u32 = 14;
 
-/// The newest format that every node with this link version can read.
-pub(crate) const fn readable_format(link_version: u16) -> u32 {
-    match link_version {
-        ..=7 => 3,
-        8 => SINCE_EXTENDED_ROWS,
-        9 | 10 => SINCE_ENTRIES,
-        11 | 12 => SINCE_ANNOTATIONS,
-        13 => SINCE_ITEMS,
-        14 => SINCE_SHARDS,
-        15 => SINCE_CONTENT_ADDRESSING,
-        16 => SINCE_SECRET_ROTATION,
-        17..=19 => SINCE_IDENTITY,
-        20.. => SINCE_SHARES,
-    }
-}
-
 const _: () = assert!(
-    readable_format(trellis_link::VERSION) == FOLDER_FORMAT,
-    "a new format needs a new link version"
+    FOLDER_FORMAT == SINCE_SHARES,
+    "a new format needs a new link version, and a guard against the peers that cannot read it"
 );
 
 /// The extended field that marks a content-addressed bucket. It repeats the document of that setting, so that the head

@@ -1,10 +1,10 @@
-//! Features that need a new data format wait for every node.
+//! Features that need a new data format need only a quorum.
 
 use super::generated::Servers;
-use super::support::{fails, trellis};
+use super::support::trellis;
 
 #[test]
-fn first_content_addressed_bucket_waits_for_every_node() {
+fn first_content_addressed_bucket_is_created_while_a_node_is_offline() {
     let servers = Servers::generate(3, 8);
     let [mut first, _second, third] = [1, 2, 3].map(|number| servers.start(number));
     let config = servers.config(1);
@@ -15,13 +15,6 @@ fn first_content_addressed_bucket_waits_for_every_node() {
 
     third.kill();
     let create_content_addressed = [create("blobs"), vec!["--content-addressed"]].concat();
-    let error = fails(1, &create_content_addressed);
-    assert!(
-        error.contains("every node") && error.contains("does not respond"),
-        "{error}"
-    );
-    assert!(!servers.run_on(1, &["bucket", "list"]).contains("blobs"));
-
-    let _third = servers.start(3);
     first.wait_until("the bucket is created", || succeeds(&create_content_addressed));
+    assert!(servers.run_on(1, &["bucket", "list"]).contains("blobs"));
 }

@@ -21,7 +21,7 @@ const POLL_HEAD_START: Duration = Duration::from_millis(200);
 const INDEX_PAGE_KEYS: usize = 7;
 
 impl<B: Backend> Session<'_, B> {
-    /// Writes the first item of the bucket, which requires every node to be reachable.
+    /// Writes the first item of the bucket, which marks its row.
     pub(crate) async fn initialize(&self) {
         let key = item_key("first", SORT_KEYS[0]);
         self.retry("the first write", async || self.insert(&key).await).await;

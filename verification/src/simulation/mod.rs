@@ -80,7 +80,6 @@ use records::journal::Journal;
 use records::ledger::Ledger;
 use records::recording::Recording;
 use records::reporter::Reporter;
-use records::traffic::{OLDER_PEER_REQUEST, OLDER_PEER_SERVED};
 use workloads::{Workloads, if_any};
 
 pub use config::features::{Feature, Features};
@@ -273,15 +272,9 @@ async fn fault_phase(world: &World, workloads: &Workloads, theft: Option<&Theft>
 /// Checks the histories, and collects the violations of the run.
 fn conclude(setup: Setup, simulation: &Simulation, world: &World, workloads: &Workloads) -> Run {
     let (journal, counters) = (&world.journal, world.counters.clone());
-    if counters.get(OLDER_PEER_REQUEST) > 0 {
-        journal.record_fault(Feature::OlderPeers);
-    }
     if world.cluster.disk_loads() > 0 {
         counters.count("a read was repeated after a cache miss");
         journal.record_fault(Feature::ColdDisks);
-    }
-    if counters.get(OLDER_PEER_SERVED) > 0 {
-        journal.fail(OLDER_PEER_SERVED.to_owned());
     }
     let (failures, faults) = (journal.failures(), journal.faults());
     let history = workloads.take_history();

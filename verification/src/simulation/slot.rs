@@ -2,11 +2,10 @@
 //! that runs on that machine.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU16;
 
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_node::cluster::{DiskReport, Limits, PeerLogs};
-use trellis_node::link::{Service, VERSION};
+use trellis_node::link::Service;
 use trellis_node::storage::{Blocks, MemoryBlockDisk, MemoryDisk, Rows};
 use trellis_node::store::assembly::AssembledNode;
 use trellis_node::testing::simulation::SimulatedNode;
@@ -18,8 +17,6 @@ use super::cluster::SecretFiles;
 /// A node, and the state that survives its restarts.
 pub(super) struct Slot {
     pub(super) limits: Limits,
-    /// The version of the protocol between nodes with which the node starts.
-    pub(super) link_version: AtomicU16,
     /// The disks that the node reports to its peers.
     pub(super) disk_reports: Arc<Mutex<Vec<DiskReport>>>,
     machine: Mutex<Machine>,
@@ -64,7 +61,6 @@ impl Slot {
         };
         Slot {
             limits,
-            link_version: AtomicU16::new(VERSION),
             disk_reports: Arc::default(),
             machine: Mutex::new(Machine::new(member)),
             process: Mutex::new(process),

@@ -12,7 +12,6 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use trellis_node::link::VERSION;
 use trellis_node::testing::memory::TrustSnapshot;
 use trellis_spec::quorum::NodeId;
 
@@ -69,16 +68,10 @@ pub(super) async fn run(world: &World, has_clients: bool) -> bool {
     if !Box::pin(restore.restore_snapshot()).await {
         return true;
     }
-    // A peer with an older protocol version detects a snapshot only by the length of the log, so the log may grow first
-    // only if there is no such peer.
-    let may_grow = (0..params.nodes).all(|node| world.cluster.link_version(node) == VERSION);
     let has_only_objects = params.features.iter().all(|feature| *feature > Feature::WrongClocks);
-    let is_unnoticed = !has_clients
-        && may_grow
-        && has_only_objects
-        && !restore.unaware.is_empty()
-        && sim.decide(Choice::UnawareWrites, 50);
-    if is_unnoticed || may_grow && restore.has_crashes() && sim.decide(Choice::WitnessesDown, 60) {
+    let is_unnoticed =
+        !has_clients && has_only_objects && !restore.unaware.is_empty() && sim.decide(Choice::UnawareWrites, 50);
+    if is_unnoticed || restore.has_crashes() && sim.decide(Choice::WitnessesDown, 60) {
         Box::pin(restore.run_without_witnesses(is_unnoticed)).await;
     }
     if restore.connect_to_witness().await && !is_unnoticed {

@@ -17,8 +17,8 @@ fn a_majority_makes_progress_while_one_node_is_faulty() {
 }
 
 #[test]
-fn forced_layouts_and_older_peers_lose_nothing() {
-    let options = format!("{SHORT} --nodes 3 --with forced-layouts,older-peers,encryption");
+fn forced_layouts_lose_nothing() {
+    let options = format!("{SHORT} --nodes 3 --with forced-layouts,encryption");
     let runs = Runs::forced([
         &format!("{options} --force replicas=3 layout-replicas=3"),
         // With eight partitions, the lost node is one of the two replicas of some.
@@ -27,7 +27,6 @@ fn forced_layouts_and_older_peers_lose_nothing() {
     runs.assert_pass_with(&[
         "a layout was forced with a surviving majority",
         "a layout was forced with doubtful partitions",
-        "older peers: a node was upgraded",
         "an encrypted object was read",
     ]);
 }

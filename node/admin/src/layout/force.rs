@@ -127,9 +127,6 @@ async fn draft_forced_layout(context: &AdminContext, force: &Force, staged: &Sta
     })?;
     rules::check_combination(&draft.next.requirements()).map_err(conflict)?;
     require_reachable_quorums(context, knowledge, &draft.next)?;
-    rules::check_versions(context.coordinator(), &draft.next)
-        .await
-        .map_err(conflict)?;
     Ok(draft)
 }
 

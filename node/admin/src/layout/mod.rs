@@ -239,13 +239,6 @@ async fn require_applicable(
 ) -> Result<(), AdminError> {
     require_no_stuck_partitions(context)?;
     require_reachable_replicas(context, &draft.next)?;
-    let outdated_nodes = cluster::nodes_too_old_for_layout(context.coordinator(), &draft.next).await;
-    if let Some(node) = outdated_nodes.first() {
-        let message = format!(
-            "{node}, which cannot read the cluster's data format: upgrade it, and apply again. Nothing was changed"
-        );
-        return Err(admin_error(StatusCode::CONFLICT, message));
-    }
     shares::rules::check_disks(draft, sizes).map_err(conflict)?;
     if let Some(code) = draft.next.code().filter(|code| draft.newest.code() != Some(*code)) {
         let survey = cluster::survey_redundancy(context.coordinator()).await;

@@ -131,9 +131,6 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
         rules::check_code_can_return(knowledge, &planned.draft.next, code, replication_warning.as_deref())
             .map_err(conflict)?;
     }
-    rules::check_versions(context.coordinator(), &planned.draft.next)
-        .await
-        .map_err(conflict)?;
     count_coded_data(context, &mut planned).await;
     let mut preview = Preview {
         stays: retained_message,

@@ -301,7 +301,7 @@ impl AdminContext {
         problems.extend(connections::warnings(self));
         problems.extend(self.removed_node_warnings());
         problems.extend(clock);
-        problems.extend(older_nodes.iter().filter_map(rejected_node));
+        problems.extend(older_nodes.iter().map(rejected_node));
         problems.extend(paused_lifecycles(&components.store.paused_lifecycles()));
         problems.extend(missing_objects(coordinator.recovery.losses()));
         problems.extend(mount);

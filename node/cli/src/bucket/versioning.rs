@@ -15,7 +15,7 @@ use crate::terminal::output::{counted, note};
 ///
 /// With versioning, overwriting or deleting an object keeps its previous version, and `trellis bucket restore` can make that
 /// version current again. Old versions use space until a client or a lifecycle rule deletes them. Versioning can be suspended,
-/// but not removed. In a cluster, a change takes about 2 seconds and requires every node to be online and upgraded.
+/// but not removed. In a cluster, a change takes about 2 seconds.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -71,7 +71,7 @@ pub(crate) struct Show {
 
 /// Attach a policy to an access key, a role or a group.
 ///
-/// The first attachment to a key requires all nodes to be online and upgraded. A key under a `Deny` cannot use the admin API.
+/// A key under a `Deny` cannot use the admin API.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -43,7 +43,7 @@ pub(crate) struct FirstStart {
     bucket_variables: BucketVariables,
 }
 
-/// Work that has to wait until all nodes are online, and therefore must not delay readiness.
+/// Work that the first requests do not depend on, and that therefore must not delay readiness.
 #[derive(Default)]
 pub(super) struct Deferred {
     pub(super) new_operator: Option<AccessKey>,

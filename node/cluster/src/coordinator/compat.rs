@@ -14,11 +14,11 @@ use trellis_spec::row::{Row, RowKey, Swap};
 use trellis_spec::stamp::Stamp;
 
 use super::Coordinator;
-use crate::health::{absence, census, format, losses, redundancy, workers};
+use crate::health::{absence, census, losses, redundancy, workers};
 use crate::transition::{elect, surviving_rows};
 use crate::{
     Absence, ClusterError, Count, ElectError, ElectionResult, Found, Listed, LostObjects, Redundancy, RepairState,
-    Span, SurvivingRows, Swapped, Target, UnreadyNode, WorkerReport, differences, gossip,
+    Span, SurvivingRows, Swapped, Target, WorkerReport, differences, gossip,
 };
 
 /// Why an operation on rows failed.
@@ -170,16 +170,6 @@ impl Coordinator {
     /// Lists at most `max` objects and uploads that need a block which no node has.
     pub fn lost_objects(&self, max: usize) -> impl Future<Output = LostObjects> {
         losses::objects::lost_objects(self, max)
-    }
-
-    /// The members that cannot read rows of this format or do not respond.
-    pub fn nodes_unready_for_format(&self, format: u32) -> impl Future<Output = Vec<UnreadyNode>> {
-        format::nodes_unready_for_format(self, format)
-    }
-
-    /// The members of `next` that cannot read the formats that the cluster already stores.
-    pub fn nodes_too_old_for_layout(&self, next: &Layout) -> impl Future<Output = Vec<UnreadyNode>> {
-        format::nodes_too_old_for_layout(self, next)
     }
 
     /// Exchanges layouts with every known node. Never completes.

@@ -17,7 +17,6 @@ use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 
 use super::condition::{ConditionReply, Inquiry};
-use super::format::in_use;
 use super::reason::{NodeReports, Reason, only_verifies, unsynced_reason};
 use super::time_left::{estimate_from_bytes, is_repairing_blocks, withhold_partial_estimates};
 use crate::common::amount::Amount;
@@ -25,6 +24,7 @@ use crate::coordinator::Coordinator;
 use crate::gossip::{LayoutRequest, LayoutResponse};
 use crate::inventory::repair_state::ReplicaReport;
 use crate::layouts::LayoutSnapshot;
+use crate::layouts::in_use;
 
 /// The timeout for a node's report on its replicas.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);

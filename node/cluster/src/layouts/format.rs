@@ -1,8 +1,7 @@
-//! Keeps layouts with an erasure code or a witness away from older versions.
+//! Raises the data format for layouts with an erasure code or a witness.
 //!
-//! An older version can decode such a layout, but would take every replica for a full copy, and retire the preceding
-//! layout too early. A node therefore raises its data format before it stores the layout, even as a vote. From then on,
-//! it exchanges no [layout messages](crate::gossip) with older peers.
+//! A binary that predates that format can decode such a layout, but would take every replica for a full copy, and retire
+//! the preceding layout too early. A node therefore raises its data format before it stores the layout, even as a vote.
 
 use trellis_spec::layout::{Layout, Member};
 use trellis_spec::register::Request;
@@ -17,7 +16,7 @@ pub fn needs_shares_format(layout: &Layout) -> bool {
 }
 
 /// The layout that a request to an elector carries.
-pub(crate) fn candidate(request: &Request<Layout>) -> Option<&Layout> {
+pub(super) fn candidate(request: &Request<Layout>) -> Option<&Layout> {
     match request {
         Request::Accept(accepted) | Request::Write(accepted) | Request::WriteBack(accepted) => accepted.content.live(),
         Request::Read(_) | Request::Prepare { .. } => None,

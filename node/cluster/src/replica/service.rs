@@ -7,9 +7,8 @@ use trellis_env::tags::message::{
     BANDWIDTH, CHANGES, CONDITION, EVENTS, GARBAGE, GOSSIP, GREETING, HANDOVER, HOLD, RECALL, RELEASE, SECRET, SHARES,
     STORE_FROM, USAGE, WATCHES,
 };
-use trellis_link::{Keychain, Message, PeerId, Service, VERSION};
+use trellis_link::{Keychain, Message, PeerId, Service};
 use trellis_s3api::front::record_small_request;
-use trellis_spec::compatibility::Check;
 use trellis_spec::hold::HoldId;
 use trellis_spec::peer::{CallReply, Envelope};
 
@@ -19,11 +18,10 @@ use crate::event_peers::serve_events;
 use crate::gossip::LayoutServer;
 use crate::health::condition::StatusServer;
 use crate::jobs::collector::notices;
-use crate::wire::{DecodeError, decode, encode, message_of, readable_format};
+use crate::wire::{DecodeError, decode, encode, message_of};
 
-/// Serves a request of a peer that reads formats up to `readable`. The futures of rare requests are boxed, because this
-/// one is allocated for every request.
-async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message: Message) -> Message {
+/// Serves a request of a peer. The futures of rare requests are boxed, because this one is allocated for every request.
+async fn serve_peer(replica: &Arc<Replica>, from: PeerId, message: Message) -> Message {
     // These requests establish trust, or explain its absence, so any peer may send them.
     match message.head.split_first() {
         Some((&(GREETING | RECALL), _)) => {
@@ -31,11 +29,11 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
                 return reply;
             }
         }
-        Some((&GOSSIP, request)) => return Box::pin(LayoutServer { replica }.serve(request, readable)).await,
+        Some((&GOSSIP, request)) => return Box::pin(LayoutServer { replica }.serve(request)).await,
         Some((&CONDITION, request)) => return Box::pin(StatusServer { replica }.serve(request)).await,
         _ => {}
     }
-    if !may_serve(replica, from, readable).await {
+    if !may_serve(replica, from).await {
         return message_of(&CallReply::Failed);
     }
     match message.head.split_first() {
@@ -62,7 +60,7 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
             Ok(request) => {
                 let reply = Box::pin(request.serve(replica)).await;
                 // The fetch may have taken long, so the peer's access is checked again.
-                let is_served = may_serve(replica, from, readable).await;
+                let is_served = may_serve(replica, from).await;
                 message_of(if is_served { &reply } else { &CallReply::Failed })
             }
             Err(error) => reject_malformed(from, &error),
@@ -108,27 +106,20 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
             let (reply, body) = replica
                 .serve_holding(call, Payload::Received(message.body), holder)
                 .await;
-            if !replica.admits_format(readable, Check::Reply) {
-                return message_of(&CallReply::Failed);
-            }
             let head = encode(&reply);
             Message { head, body }
         }
     }
 }
 
-/// Whether a peer may access this node's data: it trusts this node, neither of them is excluded by a forced layout, and
-/// it can read the data format.
-async fn may_serve(replica: &Replica, peer: PeerId, readable: u32) -> bool {
+/// Whether a peer may access this node's data: it trusts this node, and neither of them is excluded by a forced layout.
+async fn may_serve(replica: &Replica, peer: PeerId) -> bool {
     let is_trusted = match replica.peer_trust() {
         Some(trust) => trust.is_accepted_by(peer).await,
         None => true,
     };
     let snapshot = replica.layouts.now();
-    is_trusted
-        && snapshot.fenced().is_none()
-        && !snapshot.is_lost(peer)
-        && replica.admits_format(readable, Check::Arrival)
+    is_trusted && snapshot.fenced().is_none() && !snapshot.is_lost(peer)
 }
 
 fn reject_malformed(from: PeerId, error: &DecodeError) -> Message {
@@ -161,14 +152,10 @@ impl Service for ReplicaService {
     }
 
     fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message> {
-        self.serve_versioned(from, VERSION, message)
-    }
-
-    fn serve_versioned(&self, from: PeerId, version: u16, message: Message) -> Boxed<'static, Message> {
         if let (Some(&SECRET), Some(keychain)) = (message.head.first(), &self.1) {
             return Box::pin(crate::secrets::serve(keychain.clone(), from, message));
         }
         let replica = self.0.clone();
-        Box::pin(async move { serve_peer(&replica, from, readable_format(version), message).await })
+        Box::pin(async move { serve_peer(&replica, from, message).await })
     }
 }

@@ -20,7 +20,6 @@ mod folder;
 mod folder_disk_size;
 mod gc_blocks_rate_limit;
 mod health_condition;
-mod health_format;
 mod health_lost;
 mod health_redundancy;
 mod health_traffic;

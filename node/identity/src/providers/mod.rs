@@ -147,7 +147,7 @@ impl Identity {
                 "a cluster can have at most {PROVIDERS_MAX} providers; remove one first"
             )));
         }
-        self.store().require_identity_format().await?;
+        self.store().enter_identity_format().await?;
         let provider = Provider {
             name: request.name.clone(),
             id: hex(&self.env().random_id()),

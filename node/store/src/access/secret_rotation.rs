@@ -136,8 +136,6 @@ impl ClusterStore {
                 }
                 RotationStep::Decide { proposal, expected } => {
                     let text = Blob::from(hex(&proposal.current().id().0).as_bytes());
-                    // The format is not checked, because that needs a reply from every member. An offline member that
-                    // runs an older version is excluded by the rotation anyway, until it is upgraded.
                     let swap = entries::swap(coordinator, KIND, &name, expected.and(decided_by), Some(text));
                     rotation.on_decided::<NodeRules>(swap.await?);
                 }

@@ -3,13 +3,13 @@
 //!
 //! Each kind is expected to have at most a few hundred entries, because listings are not paginated.
 
-use trellis_cluster::{Coordinator, SINCE_ENTRIES, Swapped, Target};
+use trellis_cluster::{Coordinator, Swapped, Target};
 use trellis_s3api::error::StoreError;
 use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{Address, Blob, Entry, Guard, Row, RowKey, Swap};
 
 use crate::buckets::control::read_control;
-use crate::common::support::{CoordinatorExt, require_format, system_table};
+use crate::common::support::{CoordinatorExt, system_table};
 use crate::write_failed;
 
 /// An entry, as read from a quorum.
@@ -52,19 +52,7 @@ pub(crate) async fn get(coordinator: &Coordinator, kind: &str, name: &str) -> Re
 /// Writes the entry, or removes it if `text` is `None`, on the condition that the operation `expected_op` last wrote
 /// it. If `expected_op` is `None`, the entry must not exist.
 ///
-/// Returns whether the condition held. Fails without waiting while any node is too old to read entries.
-pub(crate) async fn change(
-    coordinator: &Coordinator,
-    kind: &str,
-    name: &str,
-    expected_op: Option<OpId>,
-    text: Option<Blob>,
-) -> Result<bool, StoreError> {
-    require_format(coordinator, SINCE_ENTRIES).await?;
-    swap(coordinator, kind, name, expected_op, text).await
-}
-
-/// Like [`change`], but does not check whether all nodes can read entries.
+/// Returns whether the condition held.
 pub(crate) async fn swap(
     coordinator: &Coordinator,
     kind: &str,

@@ -450,6 +450,6 @@ impl ClusterStore {
         expected_op: Option<OpId>,
         text: Option<Blob>,
     ) -> impl Future<Output = Result<bool, StoreError>> {
-        entries::change(&self.coordinator, kind, name, expected_op, text)
+        entries::swap(&self.coordinator, kind, name, expected_op, text)
     }
 }

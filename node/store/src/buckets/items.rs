@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use trellis_cluster::{ClusterError, GATE_OP, RecoveryState, SINCE_ITEMS, Target, has_items};
+use trellis_cluster::{ClusterError, GATE_OP, RecoveryState, Target, has_items};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_locks::RwLock;
@@ -22,7 +22,7 @@ use trellis_spec::stamp::Stamp;
 
 use super::Buckets;
 use crate::common::ids::bucket_id;
-use crate::common::support::{CoordinatorExt, require_format};
+use crate::common::support::CoordinatorExt;
 
 /// The number of attempts to mark a bucket whose row others change at the same time.
 const MARK_ATTEMPTS: usize = 5;
@@ -70,15 +70,6 @@ impl Buckets {
         Ok(self.marked.contains(id))
     }
 
-    /// Fails if the bucket has never had items and some node is too old to serve them. The error tells the client why
-    /// its poll found no quorum.
-    pub(crate) async fn require_item_support(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
-        match self.marked.contains(bucket_id(bucket)) {
-            true => Ok(()),
-            false => Box::pin(require_format(&self.coordinator, SINCE_ITEMS)).await,
-        }
-    }
-
     /// Marks the bucket, unless it is marked already.
     pub(crate) async fn allow_items(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
         match self.marked.contains(bucket_id(bucket)) {
@@ -106,7 +97,6 @@ impl Buckets {
             if !admits_change::<NodeRules>(&stored.row.bucket.state) {
                 return Err(self.closed_gate_error(bucket).await);
             }
-            require_format(coordinator, SINCE_ITEMS).await?;
             let marked_row = stored.row.with_items();
             match self
                 .swap_bucket(stored.op, coordinator.fresh_op(), marked_row.clone())

@@ -27,7 +27,7 @@ pub(crate) mod versioning;
 
 use std::sync::Arc;
 
-use trellis_cluster::{Coordinator, SINCE_CONTENT_ADDRESSING, Swapped, Target};
+use trellis_cluster::{Coordinator, Swapped, Target};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::{Access, AccessKey, BucketId as InfoId, BucketInfo, BucketName, Grant};
@@ -46,7 +46,7 @@ use crate::common::cache::{Cache, Lookup};
 use crate::common::credentials::CredentialCache;
 use crate::common::ids::digest;
 use crate::common::index::BucketIndex;
-use crate::common::support::{CoordinatorExt, require_format};
+use crate::common::support::CoordinatorExt;
 use crate::write_failed;
 use control::read_control;
 use items::MarkedBuckets;
@@ -199,9 +199,6 @@ impl Buckets {
         name: &BucketName,
         addressing: Option<ContentAddressing>,
     ) -> Result<BucketInfo, StoreError> {
-        if addressing.is_some() {
-            require_format(&self.coordinator, SINCE_CONTENT_ADDRESSING).await?;
-        }
         let settings = addressing.map(|addressing| addressing.settings()).unwrap_or_default();
         let stored = self
             .create_for(&origin.caller, name, origin.invocation.as_deref(), settings)

@@ -2,7 +2,7 @@
 //!
 //! This is a field of the bucket's row, and not one of its settings, so no S3 request can change it.
 
-use trellis_cluster::{SINCE_EXTENDED_ROWS, announce_redundancy_change};
+use trellis_cluster::announce_redundancy_change;
 use trellis_env::boxed;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
@@ -10,7 +10,7 @@ use trellis_s3api::settings::Settings;
 
 use super::Buckets;
 use crate::common::ids::bucket_id;
-use crate::common::support::{CoordinatorExt, require_format};
+use crate::common::support::CoordinatorExt;
 
 impl Buckets {
     pub(crate) async fn is_coded(&self, bucket: &BucketInfo) -> Result<bool, StoreError> {
@@ -46,7 +46,6 @@ impl Buckets {
             }
             if is_coded {
                 check_codable(&stored.row.settings)?;
-                require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
             }
             stored.row.set_coded(is_coded);
             let swap_result = self

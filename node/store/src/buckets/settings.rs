@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trellis_cluster::{SINCE_EXTENDED_ROWS, SINCE_VERSIONING, nodes_unready_for_version};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
@@ -15,10 +14,7 @@ use super::redundancy::check_codable;
 use super::versioning::open_gate;
 use super::{Buckets, CachedBucket};
 use crate::common::ids::bucket_id;
-use crate::common::support::{CoordinatorExt, require_format};
-
-/// The first link version whose nodes implement the compatibility mode of a bucket.
-const SINCE_COMPATIBILITY_MODE: u16 = 18;
+use crate::common::support::CoordinatorExt;
 
 impl Buckets {
     /// The settings of a bucket, through the cache.
@@ -93,19 +89,11 @@ impl Buckets {
             if row.is_coded() {
                 check_codable(&new_settings)?;
             }
-            if row.settings.dialect().is_none() && new_settings.dialect().is_some() {
-                self.require_compatibility_support().await?;
-            }
             let leaves_mode = row.settings.dialect().is_some() && new_settings.dialect().is_none();
             let versioning = |settings: &Settings| (settings.versioning(), settings.object_lock());
             let gate = (versioning(&new_settings) != versioning(&row.settings)).then(|| open_gate(&new_settings));
             row.settings = Arc::new(new_settings);
             row.set_lifecycle_confirmation(confirmation);
-            require_format(
-                &self.coordinator,
-                gate.map_or(SINCE_EXTENDED_ROWS, |_| SINCE_VERSIONING),
-            )
-            .await?;
             let swap_result = self.swap_bucket(stored.op, self.coordinator.fresh_op(), row).await;
             // Evict the bucket even after a failure, because the swap may have taken effect.
             self.evict_bucket(id);
@@ -133,19 +121,6 @@ impl Buckets {
             self.coordinator.env.clock.sleep(ttl).await;
         }
         self.evict_bucket(id);
-    }
-
-    /// An older node would store keys with a leading slash, which the other nodes resolve to different objects.
-    async fn require_compatibility_support(&self) -> Result<(), StoreError> {
-        let nodes = nodes_unready_for_version(&self.coordinator, SINCE_COMPATIBILITY_MODE).await;
-        if nodes.is_empty() {
-            return Ok(());
-        }
-        let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-        Err(StoreError::InvalidBucketState(format!(
-            "Setting the tag trellis-compatibility requires every node to be online and upgraded: {}.",
-            nodes.join("; ")
-        )))
     }
 }
 

@@ -1,6 +1,5 @@
 //! Reads and changes the shard map in a bucket's row.
 
-use trellis_cluster::SINCE_SHARDS;
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::error::StoreError;
@@ -9,7 +8,7 @@ use trellis_spec::shard::{Change, Rejected, ShardMap};
 
 use super::versioning::VersionedBucket;
 use super::{Buckets, StoredBucket};
-use crate::common::support::{CoordinatorExt, require_format};
+use crate::common::support::CoordinatorExt;
 
 /// The number of attempts to change a map while other parts of the bucket's row are changing.
 const CHANGE_ATTEMPTS: usize = 5;
@@ -27,9 +26,6 @@ impl Buckets {
         current: &ShardMap,
         change: Change,
     ) -> Result<Result<ShardMap, Rejected>, StoreError> {
-        if current.version() == 0 {
-            require_format(&self.coordinator, SINCE_SHARDS).await?;
-        }
         for _ in 0..CHANGE_ATTEMPTS {
             let mut stored = self.active_bucket(current.bucket()).await?;
             if map_of(&stored)? != *current {

@@ -1,6 +1,6 @@
 //! Helpers that all parts of the store share, and that need only the coordinator.
 
-use trellis_cluster::{Coordinator, Found, Target, Workers, nodes_unready_for_format};
+use trellis_cluster::{Coordinator, Found, Target, Workers};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
@@ -166,17 +166,4 @@ pub(crate) async fn require_writable(coordinator: &Coordinator, bucket: &BucketI
 fn unreconciled_error() -> StoreError {
     let message = "buckets are being reconciled after a forced layout; `trellis status` shows the progress";
     StoreError::Unavailable(message.to_owned())
-}
-
-/// Fails unless every node of the cluster can read the data format with the number `format`.
-pub(crate) async fn require_format(coordinator: &Coordinator, format: u32) -> Result<(), StoreError> {
-    let unready_nodes = nodes_unready_for_format(coordinator, format).await;
-    if unready_nodes.is_empty() {
-        return Ok(());
-    }
-    let unready_nodes: Vec<String> = unready_nodes.iter().map(ToString::to_string).collect();
-    Err(StoreError::Unavailable(format!(
-        "this change requires every node to run this version or a later one: {}",
-        unready_nodes.join("; ")
-    )))
 }

@@ -162,7 +162,7 @@ impl EncryptionKeys {
             if let Some(stored) = entries::get(&self.coordinator, KIND, &slot).await?
                 && parse(&stored.text)? == intent
             {
-                entries::change(&self.coordinator, KIND, &slot, Some(stored.made_by), None).await?;
+                entries::swap(&self.coordinator, KIND, &slot, Some(stored.made_by), None).await?;
             }
             Ok(())
         });

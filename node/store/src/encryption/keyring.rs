@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use trellis_cluster::{Coordinator, SINCE_AUTHENTICATED_ENCRYPTION, SINCE_ENTRIES, is_format_harmless};
+use trellis_cluster::Coordinator;
 use trellis_env::seeded::NodeRules;
-use trellis_s3api::encryption::{ClusterKey, DEFAULT_KEY, KeyRing, Scheme, Seal, SecretKey, is_encrypted};
+use trellis_s3api::encryption::{ClusterKey, DEFAULT_KEY, KeyRing, Scheme, Seal, SecretKey};
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::{Metadata, hex};
+use trellis_s3api::object::hex;
 use trellis_s3api::settings::encryption::Defaults;
 use trellis_s3api::settings::{Setting, Settings};
 use trellis_spec::key_deletion::{Deletion, DeletionStep, KeyState};
@@ -26,7 +26,7 @@ use crate::access::keys::wrapping::{Generations, SecretWrapping};
 use crate::api::entries;
 use crate::api::entries::StoredEntry;
 use crate::common::cache::{Cache, Lookup};
-use crate::common::support::{CoordinatorExt, require_format};
+use crate::common::support::CoordinatorExt;
 use crate::data::object::attributes::Headers;
 use crate::data::versions::Versions;
 use crate::data::versions::locked::LockedVersion;
@@ -115,8 +115,6 @@ pub struct EncryptionKeys {
     pub coordinator: Arc<Coordinator>,
     wrapping: Arc<SecretWrapping>,
     cache: Arc<Cache<String, CachedKey>>,
-    /// The newest encryption scheme that every member can read.
-    scheme: Arc<Cache<(), Scheme>>,
     pub(crate) free_slots: FreeSlots,
 }
 
@@ -144,8 +142,8 @@ impl KeyRing for EncryptionKeys {
         }
     }
 
-    fn scheme(&self) -> impl Future<Output = Scheme> + Send {
-        self.newest_scheme()
+    async fn scheme(&self) -> Scheme {
+        Scheme::Gcm
     }
 
     fn fill_random(&self, bytes: &mut [u8]) {
@@ -164,7 +162,6 @@ impl EncryptionKeys {
     pub fn new(coordinator: Arc<Coordinator>, wrapping: Arc<SecretWrapping>) -> Self {
         EncryptionKeys {
             cache: Arc::new(Cache::new(&coordinator)),
-            scheme: Arc::new(Cache::new(&coordinator)),
             free_slots: FreeSlots::default(),
             wrapping,
             coordinator,
@@ -182,43 +179,6 @@ impl EncryptionKeys {
     /// The keys that are derived from each generation of the cluster secret.
     pub(crate) fn generations(&self) -> Generations {
         self.wrapping.generations()
-    }
-
-    /// The scheme for new objects: AES-GCM once every member is known to read it, and counter mode until then.
-    ///
-    /// Finding out takes a request to every member until this node stores such an object itself, so the result is
-    /// cached.
-    async fn newest_scheme(&self) -> Scheme {
-        match self.scheme.get(&()).await {
-            Lookup::Fresh(scheme) => scheme,
-            Lookup::NeedsRefresh(scheme) => {
-                let this = self.clone();
-                self.coordinator.spawn_refresh("encryption-scheme-refresh", async move {
-                    this.look_up_scheme().await;
-                    Ok(())
-                });
-                scheme
-            }
-            Lookup::Miss => Box::pin(self.look_up_scheme()).await,
-        }
-    }
-
-    async fn look_up_scheme(&self) -> Scheme {
-        let scheme = match is_format_harmless(&self.coordinator, SINCE_AUTHENTICATED_ENCRYPTION).await {
-            true => Scheme::Gcm,
-            false => Scheme::Ctr,
-        };
-        // The entry's age counts from the end of the lookup, which can outlast the TTL if a member does not respond.
-        self.scheme.insert_current((), scheme);
-        scheme
-    }
-
-    /// Rejects an encrypted object while some node could not read it.
-    pub(crate) async fn admit_encrypted(&self, metadata: &Metadata) -> Result<(), StoreError> {
-        match is_encrypted(&metadata.beside) {
-            true => Box::pin(require_format(&self.coordinator, SINCE_ENTRIES)).await,
-            false => Ok(()),
-        }
     }
 
     fn derived_versions(&self) -> BTreeMap<u32, SecretKey> {
@@ -296,7 +256,7 @@ impl EncryptionKeys {
         if name == DEFAULT_KEY {
             return Err(exists());
         }
-        match entries::change(&self.coordinator, KIND, name, None, Some(to_json(&document))).await? {
+        match entries::swap(&self.coordinator, KIND, name, None, Some(to_json(&document))).await? {
             true => Ok(summary(name, &document)),
             false => Err(exists()),
         }
@@ -412,7 +372,7 @@ impl EncryptionKeys {
         expected_op: Option<OpId>,
         text: Option<Blob>,
     ) -> Result<(), SecretError> {
-        let result = entries::change(&self.coordinator, KIND, name, expected_op, text).await;
+        let result = entries::swap(&self.coordinator, KIND, name, expected_op, text).await;
         // Evict the key even after a failure, because the change may have taken effect.
         self.cache.remove(&name.to_owned());
         match result? {

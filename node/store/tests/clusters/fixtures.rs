@@ -25,8 +25,7 @@ pub(crate) fn large_disk() -> MemoryDisk {
     })
 }
 
-/// An empty disk in the newest format that a node has without an erasure code or a witness, in which it still exchanges
-/// layouts with older peers.
+/// An empty disk in the newest format that a node has without an erasure code or a witness.
 pub(crate) fn disk_without_shares() -> MemoryDisk {
     let disk = MemoryDisk::new();
     disk.set_format(SINCE_IDENTITY);

@@ -1,17 +1,13 @@
-//! Snapshots and replaces the machine (the identity and the disks) of a simulated node, and sets its *link version*,
-//! the version of the protocol between nodes.
-
-use std::sync::atomic::Ordering;
+//! Snapshots and replaces the machine (the identity and the disks) of a simulated node.
 
 use trellis_node::cluster::{DecodeError, LayoutsError};
-use trellis_node::storage::Rows;
+use trellis_node::storage::{FIRST_FORMAT, Rows};
 use trellis_node::store::ClusterStore;
 use trellis_node::testing::memory::TrustSnapshot;
 
 use super::SimulatedCluster;
 use crate::simulation::backup::LAYOUTS;
 use crate::simulation::config::profile::Damage;
-use crate::simulation::faults::older_peers::FIRST_FORMAT;
 use crate::simulation::faults::replacement::VICTIM;
 use crate::simulation::slot::Machine;
 
@@ -64,9 +60,7 @@ impl SimulatedCluster {
         self.slots[index].replace_machine();
         self.configure_newest_secret(index);
         *self.slots[index].backup() = None;
-        if self.is_mixed {
-            self.row_disk(index).set_format(FIRST_FORMAT);
-        }
+        self.row_disk(index).set_format(FIRST_FORMAT);
     }
 
     /// Whether the files of a node are damaged permanently, so that only a new machine helps if it does not start.
@@ -98,14 +92,5 @@ impl SimulatedCluster {
     /// A node's object store, unless it is down.
     pub(crate) fn running_store(&self, index: usize) -> Option<ClusterStore> {
         Some(self.slots[index].process().running()?.store.clone())
-    }
-
-    pub(crate) fn link_version(&self, index: usize) -> u16 {
-        self.slots[index].link_version.load(Ordering::Relaxed)
-    }
-
-    /// Sets the link version of a node for its next start.
-    pub(crate) fn set_link_version(&self, index: usize, version: u16) {
-        self.slots[index].link_version.store(version, Ordering::Relaxed);
     }
 }

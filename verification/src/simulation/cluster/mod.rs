@@ -19,8 +19,8 @@ use trellis_node::cluster::{
     Coordinator, ElectError, ElectionResult, Layouts, Limits, Migrator, Redundancy, decode, encode,
 };
 use trellis_node::env::Env;
-use trellis_node::link::{Message, PeerId, Service, VERSION};
-use trellis_node::storage::{Blocks, MemoryBlockDisk, MemoryDisk, Rows};
+use trellis_node::link::{Message, PeerId, Service};
+use trellis_node::storage::{Blocks, FIRST_FORMAT, MemoryBlockDisk, MemoryDisk, Rows};
 use trellis_node::store::ClusterStore;
 use trellis_node::store::assembly::{AssembledNode, NodeBuilder, NodeParts};
 use trellis_node::testing::health::{SimulatedStatus, simulated_status};
@@ -35,7 +35,6 @@ use super::Feature;
 use super::backup::Backup;
 use super::config::params::Params;
 use super::config::profile::Damage;
-use super::faults::older_peers::{FIRST_FORMAT, LimitedNetwork};
 use super::interceptor::Interceptor;
 use super::records::counters::Counters;
 use super::records::journal::Journal;
@@ -61,8 +60,6 @@ pub(crate) struct SimulatedCluster {
     flush_max: Duration,
     lifecycle_day_ms: u64,
     damage: Option<Damage>,
-    /// Whether new disks start in the first data format, because some nodes can be older.
-    is_mixed: bool,
     has_cold_disks: bool,
     /// Whether the nodes run the worker for automatic re-replication.
     heals: bool,
@@ -110,12 +107,8 @@ impl SimulatedCluster {
         let mut cluster = Self::stopped(simulation, params, journal, counters, first_layout);
         (cluster.sabotage, cluster.recording) = (sabotage, recording.clone());
         cluster.message_sabotage = MessageSabotage::new(sabotage);
-        if let Some(older) = &params.older_peers {
-            for index in 0..params.nodes {
-                cluster.row_disk(index).set_format(FIRST_FORMAT);
-                cluster.set_link_version(index, older.first_version(index));
-            }
-        }
+        // Like a new data directory, a disk raises its format when it first stores a row that needs a newer one.
+        (0..params.nodes).for_each(|index| cluster.row_disk(index).set_format(FIRST_FORMAT));
         if params.heals {
             (0..params.nodes).for_each(|index| cluster.report_empty_disk(index));
         }
@@ -160,7 +153,6 @@ impl SimulatedCluster {
             flush_max: params.flush,
             lifecycle_day_ms: params.lifecycle_day_ms,
             damage: params.damage,
-            is_mixed: params.older_peers.is_some(),
             has_cold_disks: cold_disks::is_enabled(params),
             heals: params.heals,
             rotates_secret: params.rotates_secret,
@@ -339,8 +331,6 @@ impl SimulatedCluster {
             peer_logs: slot.machine().peer_logs,
             limits: slot.limits.clone(),
         };
-        let version = self.link_version(index);
-        self.network.set_version(self.peer(index), version);
         self.outages.begin(Impairment::Start(index));
         self.end_impairment(Impairment::Start(index));
         let attach = |service| {
@@ -348,13 +338,10 @@ impl SimulatedCluster {
                 service,
                 counters: self.counters.clone(),
                 sabotage: self.message_sabotage.clone(),
-                rows: rows.clone(),
-                version,
             });
             let network = self.network.attach(&node, self.peer(index), service.clone());
             match &self.interceptor {
                 Some(interceptor) => (interceptor.wrap_network(index, network), service),
-                None if version < VERSION => (Arc::new(LimitedNetwork { network, version }) as _, service),
                 None => (network, service),
             }
         };

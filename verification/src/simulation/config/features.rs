@@ -37,8 +37,6 @@ pub enum Feature {
     Layouts,
     /// One node is lost permanently, and a layout is forced without it.
     ForcedLayouts,
-    /// Some nodes are limited to an older link version.
-    OlderPeers,
     /// Some reads of rows are not cached, and wait for the disk.
     ColdDisks,
     /// Layouts have erasure codes, and buckets switch between coded and copies.
@@ -66,7 +64,7 @@ impl Feature {
         match self {
             Feature::WrongClocks | Feature::Snapshots | Feature::ColdDisks => 25,
             Feature::Versions | Feature::Locks | Feature::ReadModes | Feature::Search => 30,
-            Feature::Corruption | Feature::ForcedLayouts | Feature::OlderPeers => 30,
+            Feature::Corruption | Feature::ForcedLayouts => 30,
             Feature::Lifecycle | Feature::K2v | Feature::Shards | Feature::Encryption => 40,
             Feature::Coding | Feature::Witness => 25,
             Feature::Layouts => 70,
@@ -99,7 +97,6 @@ impl Feature {
             Feature::WrongClocks => injects(FaultClass::Clocks),
             Feature::Layouts => setup.nodes > 1 && injects(FaultClass::Layouts),
             Feature::ForcedLayouts => setup.nodes >= 3 && injects(FaultClass::Layouts),
-            Feature::OlderPeers => setup.nodes > 1 && injects(FaultClass::Processes),
         };
         is_supported && !scale.excluded.contains(&self)
     }

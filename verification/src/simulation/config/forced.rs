@@ -91,8 +91,6 @@ pub(crate) enum Choice {
     OperatorRepairs,
     /// Whether the run has a progress phase.
     ProgressPhase,
-    /// The link version of older peers.
-    OlderVersion,
     /// Whether Object Lock and K2V are set up before the faults.
     EarlySetup,
     /// Whether a request for a version names the null version.
@@ -257,7 +255,7 @@ impl Choice {
                 parse::<u8>(text).map(drop)
             }
             Choice::DateErrorYears => parse::<i8>(text).map(drop),
-            Choice::Keys | Choice::LastingWrites | Choice::OlderVersion => parse::<NonZeroU16>(text).map(drop),
+            Choice::Keys | Choice::LastingWrites => parse::<NonZeroU16>(text).map(drop),
             Choice::Replicas
             | Choice::Partitions
             | Choice::Clients

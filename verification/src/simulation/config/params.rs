@@ -17,7 +17,6 @@ use super::profile::FaultProfile;
 use super::profile::{Damage, Pace};
 use super::setup::{FaultClass, Setup};
 use super::sim::SimHandle;
-use crate::simulation::faults::older_peers::OlderPeers;
 use crate::simulation::sabotage::Sabotage;
 use crate::simulation::{busy, disasters, healing, lasting, relays, uplinks};
 
@@ -80,7 +79,6 @@ pub(crate) struct Params {
     pub(crate) lifecycle_day_ms: u64,
     /// The settings for reads from a single replica, or `None` if all reads are linearizable.
     pub(crate) local_reads: Option<LocalReads>,
-    pub(crate) older_peers: Option<OlderPeers>,
     /// Whether the cluster secret is [rotated](crate::simulation::faults::theft). With at least four nodes, a machine
     /// is also stolen.
     pub(crate) rotates_secret: bool,
@@ -167,7 +165,6 @@ impl Params {
         params.restores_memory = setup.profile == FaultProfile::Rollbacks;
         params.damage =
             (params.has(Feature::Corruption)).then(|| sim.choose(Choice::Damage, *sim.pick(filter.damages)));
-        params.older_peers = (params.has(Feature::OlderPeers)).then(|| OlderPeers::draw(sim, &params));
         params.adjust_sizes(sim, setup);
         params.replicas = params.draw_replicas(sim);
         params.clocks = params.draw_clocks(sim);
@@ -244,7 +241,6 @@ impl Params {
             limits,
             lifecycle_day_ms: DAY_MS,
             local_reads: None,
-            older_peers: None,
             rotates_secret: false,
             uplinks: Vec::new(),
             relays: 0,

@@ -87,11 +87,6 @@ pub(super) async fn run(world: &World, until: Duration) {
 }
 
 async fn damage_rows(world: &World, kind: StoreFile, damage: FileDamage, must_corrupt_rows: bool) {
-    // A peer with an older protocol version detects lost commits only by the length of the log. Each restart lengthens
-    // the log, and could hide the loss.
-    if world.params.has(Feature::OlderPeers) && matches!(damage, FileDamage::Truncate | FileDamage::Remove) {
-        return;
-    }
     // Corruption of the last commit before a crash is indistinguishable from a torn write. The node is therefore
     // restarted first, which appends a record after that commit.
     let old_id = world.cluster.id(VICTIM);

@@ -13,7 +13,7 @@ use trellis_node::testing::network::Faults;
 
 use super::replacement::{self, VICTIM};
 use super::theft::Theft;
-use super::{decay, moment, older_peers, relayout, storm};
+use super::{decay, moment, relayout, storm};
 use crate::simulation::config::forced::Choice;
 use crate::simulation::config::params::{ClockSkew, Params};
 use crate::simulation::config::profile::{Damage, Pace};
@@ -65,7 +65,7 @@ pub(crate) async fn run(world: &World, until: Duration) {
     let (params, is_storm) = (&world.params, world.params.pace == Pace::Storm);
     let (has_bad_links, is_decaying) = (params.injects(FaultClass::Links), params.damage == Some(Damage::Decay));
     let has_bad_disks = params.injects(FaultClass::Disks) && !is_decaying && (!is_storm || params.damage.is_some());
-    let injectors: [(bool, LocalBoxFuture<'_, ()>); 10] = [
+    let injectors: [(bool, LocalBoxFuture<'_, ()>); 9] = [
         (
             params.injects(FaultClass::Processes),
             crash_repeatedly(world, until).boxed_local(),
@@ -86,10 +86,6 @@ pub(crate) async fn run(world: &World, until: Duration) {
         (
             params.has(Feature::ForcedLayouts),
             replacement::lose_machine(world, until).boxed_local(),
-        ),
-        (
-            params.has(Feature::OlderPeers),
-            older_peers::run(world, until).boxed_local(),
         ),
     ];
     let enabled = injectors.into_iter().filter(|(is_enabled, _)| *is_enabled);

@@ -3,7 +3,6 @@
 pub(super) mod decay;
 pub(super) mod inject;
 pub(super) mod moment;
-pub(super) mod older_peers;
 pub(super) mod relayout;
 pub(super) mod replacement;
 pub(super) mod storm;

@@ -109,7 +109,7 @@ impl Theft {
         self.stolen.replace(Some(cluster.snapshot(VICTIM)));
         cluster.replace_machine(VICTIM);
         // An interrupted rotation, which does not list the new machine, can exclude it until the next one finishes.
-        cluster.outages().begin(Impairment::Version(VICTIM));
+        cluster.outages().begin(Impairment::Secret(VICTIM));
         cluster.start(VICTIM);
     }
 
@@ -169,7 +169,7 @@ impl Theft {
             true => "rotation: a node was revoked",
             false => "rotation: the secret was rotated",
         });
-        cluster.end_impairment(Impairment::Version(VICTIM));
+        cluster.end_impairment(Impairment::Secret(VICTIM));
         true
     }
 

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use trellis_node::cluster::DiskState;
-use trellis_node::link::VERSION;
 use trellis_node::store::ClusterStore;
 use trellis_spec::healing::Blocker;
 use trellis_spec::layout::assign::Role;
@@ -38,7 +37,6 @@ const WRITER: u32 = 1;
 enum Scenario {
     Agreement,
     Witness,
-    OlderNode,
     Restarts,
     Minority,
     Return,
@@ -56,10 +54,9 @@ enum Scenario {
 }
 
 /// Each scenario, with the zone of each of its nodes and the seeded bugs that it must detect.
-const SCENARIOS: [(Scenario, &str, &[&str]); 17] = [
+const SCENARIOS: [(Scenario, &str, &[&str]); 16] = [
     (Scenario::Agreement, "abcd", &["healing-without-agreement"]),
     (Scenario::Witness, "abcde", &["healing-ignores-witness"]),
-    (Scenario::OlderNode, "abcde", &["healing-ignores-older-node"]),
     (Scenario::Restarts, "abcd", &["healing-timers-lost-on-restart"]),
     (Scenario::Minority, "abcd", &["healing-counts-in-minority"]),
     (
@@ -110,7 +107,7 @@ pub(in crate::simulation) async fn run(world: &World, number: u64) -> Option<()>
         .arrange(|node, member| {
             member.zone = zones[node..=node].to_owned();
             member.role = match (scenario, node) {
-                (Scenario::Witness | Scenario::OlderNode | Scenario::Migration, EXTRA) => Role::Gateway,
+                (Scenario::Witness | Scenario::Migration, EXTRA) => Role::Gateway,
                 (Scenario::Spacing, EXTRA) => member.role.absent_if(true),
                 _ => member.role,
             };
@@ -121,7 +118,6 @@ pub(in crate::simulation) async fn run(world: &World, number: u64) -> Option<()>
     let dead_node = match scenario {
         Scenario::Agreement => script.agreement().await,
         Scenario::Witness => script.witness().await,
-        Scenario::OlderNode => script.older_node().await,
         Scenario::Restarts => script.restarts().await,
         Scenario::Minority => script.minority().await,
         Scenario::Return => script.brief_return().await,
@@ -224,20 +220,6 @@ impl Script<'_> {
         let expected = Blocker::SeenBy(self.world.cluster.id(EXTRA));
         self.require_blocked(|blocker| blocker == expected).await?;
         stop(self.world, SUBJECT);
-        Some(SUBJECT)
-    }
-
-    /// The gateway that is connected to the subject is too old to report that.
-    async fn older_node(&self) -> Option<usize> {
-        let cluster = &self.world.cluster;
-        cluster.set_link_version(EXTRA, 15);
-        start(self.world, EXTRA);
-        self.disconnect(SUBJECT, &[0, 1, 2]);
-        let expected = Blocker::OlderNode(cluster.id(EXTRA));
-        self.require_blocked(|blocker| blocker == expected).await?;
-        stop(self.world, SUBJECT);
-        cluster.set_link_version(EXTRA, VERSION);
-        start(self.world, EXTRA);
         Some(SUBJECT)
     }
 

@@ -4,7 +4,6 @@
 //! requests go to both the source and the destination (docs/design/sharding.md).
 
 use trellis_node::cluster::{LayoutSnapshot, decode, shard_map_in};
-use trellis_node::link::VERSION;
 use trellis_node::testing::shares::fragment::common_prefix;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::flaw::Sound;
@@ -132,17 +131,6 @@ pub(crate) fn are_rows_retained(world: &World, node: usize, partition: Partition
 pub(crate) fn is_block_retained(world: &World, node: usize, block: &BlockName) -> bool {
     let partition = world.cluster.first_layout().block_partition_of(&block.0);
     is_retained(world, node, partition) || has_retained_reference(world, node, partition, *block) == Some(true)
-}
-
-/// Whether a node has left the partition of a block, and cannot get the evidence for its handover because it or one of the
-/// owners has an older link version (docs/design/handover.md).
-pub(crate) fn awaits_upgrade(world: &World, node: usize, block: &BlockName) -> bool {
-    let cluster = &world.cluster;
-    let partition = cluster.first_layout().block_partition_of(&block.0);
-    let owners = layout_state(world, node).and_then(|state| Some(state.peer.knowledge.newest()?.replicas(partition)));
-    let owners = Vec::from_iter(owners.into_iter().flatten().filter_map(|id| cluster.index_of(id)));
-    let is_older = |index: &usize| cluster.link_version(*index) != VERSION;
-    !owners.contains(&node) && (is_older(&node) || owners.iter().any(is_older))
 }
 
 fn has_retained_reference(world: &World, node: usize, partition: Partition, block: BlockName) -> Option<bool> {

@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use md5::Md5;
 use sha2::{Digest, Sha256};
-use trellis_node::cluster::SINCE_CONTENT_ADDRESSING;
 use trellis_node::store::ClusterStore;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::object::Etag;
@@ -18,7 +17,6 @@ use super::OPERATOR;
 use crate::history::Condition;
 use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode};
 use crate::simulation::clients::transient::{BucketLookup, bucket_name};
-use crate::simulation::faults::older_peers::readable_format;
 use crate::simulation::{Feature, World};
 
 const CREATE_ATTEMPTS: usize = 5;
@@ -98,9 +96,7 @@ pub(super) async fn create(world: &World) -> Vec<Bucket> {
         params.local_reads.map_or(0, |reads| reads.offline_s),
         world.sim.percent(50),
     );
-    let mut older_formats = params.older_peers.iter().map(|older| readable_format(older.version));
-    let has_addresses =
-        params.has(Feature::ReadModes) && older_formats.all(|format| format >= SINCE_CONTENT_ADDRESSING);
+    let has_addresses = params.has(Feature::ReadModes);
     let addressed = Kind::ContentAddressed(ContentAddressing { allow_delete });
     let mut buckets = Vec::new();
     for (name, kind, offline_s, is_used) in [

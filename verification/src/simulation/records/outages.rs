@@ -21,8 +21,8 @@ pub(crate) enum Impairment {
     Disk(usize),
     /// The clock of a node differs too much from its peers' clocks to be trusted.
     Clock(usize),
-    /// A node cannot read the data format of its peers, or lacks their cluster secret.
-    Version(usize),
+    /// A node lacks the cluster secret of its peers.
+    Secret(usize),
 }
 
 /// The time at which each impairment ended, which is [`Duration::MAX`] while it lasts.
@@ -50,7 +50,7 @@ impl Outages {
         let concerns_node = |impairment: &Impairment| match *impairment {
             Impairment::Network => true,
             Impairment::Links(other) | Impairment::Start(other) | Impairment::Disk(other) => other == node,
-            Impairment::Clock(other) | Impairment::Version(other) => other == node,
+            Impairment::Clock(other) | Impairment::Secret(other) => other == node,
         };
         let ends = self.ends();
         ends.iter()

@@ -2,12 +2,9 @@
 //!
 //! A *relay* is a request that makes a replica fetch a block from another replica.
 
-use std::sync::Arc;
-
 use trellis_node::cluster::{ReplicaService, decode, encode};
 use trellis_node::env::Boxed;
-use trellis_node::link::{Message, PeerId, Service, VERSION};
-use trellis_node::storage::Rows;
+use trellis_node::link::{Message, PeerId, Service};
 use trellis_node::testing::network::GARBAGE;
 use trellis_spec::gate::Gate;
 use trellis_spec::hold::HoldId;
@@ -18,7 +15,6 @@ use trellis_spec::register::{Purpose, Reply, Request};
 use trellis_spec::row::Row;
 
 use super::counters::Counters;
-use crate::simulation::faults::older_peers::readable_format;
 use crate::simulation::sabotage::MessageSabotage;
 
 /// The tag of a request to store a block from another replica. The envelope and the source follow it.
@@ -31,32 +27,20 @@ pub(crate) const RELAY_STARTED: &str = "a relay started";
 pub(crate) const RELAY_ENDED: &str = "a relay ended";
 /// The event that counts the bytes of requests and replies, except those between garbage collectors.
 pub(crate) const TRAFFIC_BYTES: &str = "bytes between nodes, apart from garbage collection";
-/// The event that counts the requests of nodes with an older link version.
-pub(crate) const OLDER_PEER_REQUEST: &str = "older peers: a request used an older link version";
-/// The event that counts requests that were served although their sender cannot read the node's data format. That
-/// violates the property `older-peers`.
-pub(crate) const OLDER_PEER_SERVED: &str = "a replica served a peer that cannot read its data format";
 
 /// Wraps a node's service to count its requests and replies, and to apply any message sabotage.
 pub(crate) struct CountingService {
     pub(crate) service: ReplicaService,
     pub(crate) counters: Counters,
     pub(crate) sabotage: MessageSabotage,
-    pub(crate) rows: Arc<dyn Rows>,
-    /// This node's version of the protocol between nodes.
-    pub(crate) version: u16,
 }
 
 impl Service for CountingService {
-    fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message> {
-        self.serve_versioned(from, VERSION, message)
-    }
-
     fn connected(&self, peer: PeerId) {
         self.service.connected(peer);
     }
 
-    fn serve_versioned(&self, from: PeerId, peer_version: u16, message: Message) -> Boxed<'static, Message> {
+    fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message> {
         if self.sabotage.drops(&message) {
             return Box::pin(std::future::pending());
         }
@@ -73,10 +57,8 @@ impl Service for CountingService {
         });
         let (counters, sabotage) = (self.counters.clone(), self.sabotage.clone());
         let relay = CountedRelay::of(&message, &counters);
-        let is_too_old = peer_version < VERSION && readable_format(peer_version) < self.rows.format();
-        let version = peer_version.min(self.version);
         let request_bytes = (message.head.first() != Some(&GARBAGE)).then(|| message.head.len() + message.body.len());
-        let pending_reply = self.service.serve_versioned(from, version, message);
+        let pending_reply = self.service.serve(from, message);
         Box::pin(async move {
             let mut response = pending_reply.await;
             if let Some(request_bytes) = request_bytes {
@@ -87,15 +69,6 @@ impl Service for CountingService {
             }
             if let (Ok(call), Ok(reply)) = (call, decode::<CallReply>(&response.head)) {
                 counters.count("requests between nodes");
-                if peer_version < VERSION {
-                    counters.count(OLDER_PEER_REQUEST);
-                }
-                if is_too_old {
-                    counters.count(match matches!(reply, CallReply::Failed) {
-                        true => "older peers: a replica rejected a peer that cannot read its data format",
-                        false => OLDER_PEER_SERVED,
-                    });
-                }
                 if let Some(event) = event(&call, &reply) {
                     counters.count(event);
                 }

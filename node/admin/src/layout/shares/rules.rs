@@ -3,9 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use trellis_cluster::coordinator::Coordinator;
 use trellis_cluster::folder::NodeName;
-use trellis_cluster::health::format::nodes_unready_for_shares;
 use trellis_env::size::format_bytes;
 use trellis_spec::layout::assign::{AssignError, Role};
 use trellis_spec::layout::{
@@ -262,18 +260,4 @@ pub(in crate::layout) fn reversal_advice(knowledge: &Knowledge, staged: &Staged)
         ". If the former node {old} still has its data, it can return instead: run `trellis layout revert`, and then \
          `trellis node replace {new} {old}`"
     ))
-}
-
-/// Rejects a layout with a code or a witness unless all nodes can follow it.
-pub(in crate::layout) async fn check_versions(coordinator: &Coordinator, next: &Layout) -> Result<(), String> {
-    let unready = nodes_unready_for_shares(coordinator, next).await;
-    let unready: Vec<String> = unready.iter().map(ToString::to_string).collect();
-    match unready.is_empty() {
-        true => Ok(()),
-        false => Err(format!(
-            "an erasure code or a witness needs the current version on all nodes, including gateways, but {}. Upgrade and \
-             start every node, and retry. Nothing was changed",
-            unready.join(", ")
-        )),
-    }
 }

@@ -104,15 +104,9 @@ pub(crate) fn missing_objects(losses: LossRecords<'_>) -> Option<Problem> {
     (!losses.missing_keys(None, 1).is_empty()).then(|| Problem::new(ProblemCode::ObjectsMissing, summary, action))
 }
 
-/// The warning about a node that runs an older version, if this node rejects its requests.
-pub(crate) fn rejected_node(older: &OlderNode) -> Option<Problem> {
-    older.is_rejected.then(|| {
-        let summary = format!(
-            "{older}, which cannot read data formats above {}, so this node rejects its requests",
-            older.readable
-        );
-        Problem::new(ProblemCode::NodeTooOld, summary, "upgrade or stop that node")
-    })
+/// The warning about a node that runs an older version.
+pub(crate) fn rejected_node(older: &OlderNode) -> Problem {
+    Problem::new(ProblemCode::NodeTooOld, older.to_string(), "upgrade or stop that node")
 }
 
 /// The warning about another process that uses this node's identity.

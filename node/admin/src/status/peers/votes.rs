@@ -6,9 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_cluster::folder::NodeName;
-use trellis_cluster::{
-    Condition, ConditionReply, Coordinator, DiskContents, DiskReport, DiskState, Reason, older_nodes,
-};
+use trellis_cluster::{Condition, ConditionReply, Coordinator, DiskContents, DiskReport, DiskState, Reason};
 use trellis_link::PeerId;
 use trellis_spec::date::Trust;
 use trellis_storage::FOLDER_FORMAT;
@@ -40,7 +38,6 @@ enum Fault {
     Closed,
     Unconfirmed,
     NewerFormat,
-    OlderFormat,
     ClockBehind,
     Stalled,
     ClockAhead,
@@ -48,14 +45,13 @@ enum Fault {
 
 impl Votes {
     pub(crate) fn count(coordinator: &Coordinator, connected: BTreeSet<PeerId>, survey: Option<&Survey>) -> Self {
-        let (snapshot, older) = (coordinator.layouts().now(), older_nodes(coordinator));
+        let snapshot = coordinator.layouts().now();
         let is_own_clock_wrong = matches!(coordinator.replica.dates().trust, Trust::Outvoted(_));
         let members = snapshot.members();
         let mut faults = BTreeMap::new();
         for member in members.filter(|member| member.role.stores() && connected.contains(&PeerId(member.key))) {
             let name = NodeName::of(member);
-            let is_too_old = older.iter().any(|older| older.node == name.key && older.is_rejected);
-            let mut found = vec![is_too_old.then_some(Fault::OlderFormat)];
+            let mut found = Vec::new();
             if let Some(Survey {
                 redundancy, started_ms, ..
             }) = survey
@@ -97,7 +93,7 @@ impl Votes {
                     readers.remove(&name.key);
                     writers.remove(&name.key);
                 }
-                Fault::OlderFormat | Fault::ClockBehind | Fault::Stalled => _ = writers.remove(&name.key),
+                Fault::ClockBehind | Fault::Stalled => _ = writers.remove(&name.key),
                 Fault::ClockAhead => {}
             }
         }
@@ -123,7 +119,6 @@ impl Votes {
                     "start the unreachable nodes",
                 ),
                 Fault::NewerFormat => ("it stores data that this node cannot read", "upgrade this node"),
-                Fault::OlderFormat => ("its version cannot store the current data format", "upgrade that node"),
                 Fault::ClockBehind => ("its clock is behind, so it rejects writes", SET_CLOCK),
                 // The disk is listed as a problem.
                 Fault::Stalled => return None,

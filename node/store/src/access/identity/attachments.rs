@@ -3,14 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use trellis_cluster::SINCE_IDENTITY;
 use trellis_env::boxed;
 use trellis_s3api::access::identity::IdentityPolicy;
 use trellis_s3api::error::StoreError;
 
 use super::{ATTEMPTS_MAX, GROUPS, IdentityError, POLICIES, check_name, concurrent_change};
 use crate::access::keys::row::KeyRow;
-use crate::common::support::require_format;
 use crate::{ClusterStore, KeyError};
 
 /// The maximum total size of the inline policies of a key, including their names.
@@ -104,7 +102,6 @@ impl ClusterStore {
         {
             self.check_inheritance(row, parent).await?;
         }
-        require_format(&self.coordinator, SINCE_IDENTITY).await?;
         let mut is_current = false;
         let replace = |current: &mut KeyRow| {
             is_current = current.attachments == *previous;

@@ -11,14 +11,13 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
-use trellis_cluster::{SINCE_IDENTITY, identity_text};
+use trellis_cluster::identity_text;
 use trellis_env::boxed;
 use trellis_s3api::access::identity::IdentityPolicy;
 use trellis_s3api::error::StoreError;
 use trellis_spec::row::Blob;
 
 use crate::api::entries;
-use crate::common::support::require_format;
 use crate::{ClusterStore, KeyError};
 pub use attachments::Attachments;
 pub use roles::Role;
@@ -67,13 +66,11 @@ pub enum IdentityError {
 }
 
 impl ClusterStore {
-    /// Makes the cluster enter the data format of roles and sessions, which excludes older nodes. Until that has
-    /// happened, it fails unless every node responds and can read the format.
+    /// Makes the cluster enter the data format of roles and sessions, so that no binary that ignores them can open its data.
     #[boxed]
-    pub async fn require_identity_format(&self) -> Result<(), StoreError> {
+    pub async fn enter_identity_format(&self) -> Result<(), StoreError> {
         let (has_format, (kind, name)) = (&self.access_keys.resolver.has_format, FORMAT_MARKER);
         if !has_format.load(Ordering::Relaxed) && entries::get(&self.coordinator, kind, name).await?.is_none() {
-            require_format(&self.coordinator, SINCE_IDENTITY).await?;
             entries::swap(&self.coordinator, kind, name, None, Some(identity_text(&[]))).await?;
         }
         has_format.store(true, Ordering::Relaxed);
@@ -161,7 +158,7 @@ impl ClusterStore {
                 .await?;
             let json = serde_json::to_vec(&group).expect("all of its keys are strings");
             let (expected_op, text) = (stored.map(|entry| entry.made_by), Some(Blob::from(&json[..])));
-            let result = entries::change(&self.coordinator, GROUPS, name, expected_op, text).await;
+            let result = entries::swap(&self.coordinator, GROUPS, name, expected_op, text).await;
             self.access_keys.evict_policies();
             if result? {
                 return Ok(group);
@@ -191,7 +188,7 @@ impl ClusterStore {
             let expected_op = entries::get(&self.coordinator, kind, name)
                 .await?
                 .map(|entry| entry.made_by);
-            let result = entries::change(&self.coordinator, kind, name, expected_op, text.clone()).await;
+            let result = entries::swap(&self.coordinator, kind, name, expected_op, text.clone()).await;
             // The caches are cleared even after a failure, because the change may have taken effect.
             self.access_keys.evict_policies();
             if result? {

@@ -2,7 +2,6 @@
 //! can use it. Grants, ownership, rate limits and policies work as for any key.
 
 use serde_json::Value;
-use trellis_cluster::SINCE_IDENTITY;
 use trellis_env::boxed;
 use trellis_s3api::bucket::AccessKey;
 use trellis_s3api::error::StoreError;
@@ -11,7 +10,6 @@ use trellis_spec::row::Blob;
 use super::{Attachments, IdentityError, check_name, concurrent_change};
 use crate::access::keys::row::{DESCRIPTION, KeyRow};
 use crate::access::keys::{stored_rights, summary};
-use crate::common::support::require_format;
 use crate::{ClusterStore, ImportOutcome, KeyError, KeyRights, KeySummary, Provenance};
 
 /// A role, without its secret.
@@ -73,7 +71,6 @@ impl ClusterStore {
         if self.role_named(name).await?.is_some() {
             return Err(conflict("already exists; choose another name"));
         }
-        require_format(&self.coordinator, SINCE_IDENTITY).await?;
         let keys = &self.access_keys;
         let role = (data, attachments);
         let id = match id {

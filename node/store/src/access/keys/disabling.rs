@@ -9,14 +9,13 @@
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
-use trellis_cluster::SINCE_EXTENDED_ROWS;
 use trellis_env::boxed;
 use trellis_s3api::error::StoreError;
 use trellis_spec::row::Blob;
 
 use super::row::{DISABLED, KeyRow};
 use super::{AccessKeys, KeyError, KeySummary, summary};
-use crate::common::support::{CoordinatorExt, require_format};
+use crate::common::support::CoordinatorExt;
 
 /// The number of child keys that are changed at a time.
 const CONCURRENT_CHILDREN: usize = 16;
@@ -149,7 +148,6 @@ impl AccessKeys {
     /// Disables a key and its children. After a failure, the call can be repeated.
     #[boxed]
     pub(crate) async fn disable_key(&self, id: &str, authority: Authority) -> Result<(), KeyError> {
-        require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
         let cause = match authority {
             Authority::Operator => Cause::Request,
             Authority::Owner => Cause::Owner,

@@ -14,7 +14,6 @@ use super::AccessKeys;
 use super::row::KeyRow;
 use crate::ClusterStore;
 use crate::api::entries;
-use crate::common::support::require_format;
 
 /// The kind of the entries. Each is empty, and named by a digest. They are never listed.
 const RETIRED_SECRETS: &str = "retired-secret";
@@ -40,11 +39,10 @@ impl AccessKeys {
         let Some((secret, generation)) = self.stored_secret(row) else {
             return Ok(());
         };
-        // A leaked secret must be replaceable even while an offline or older node prevents the first entry.
-        let can_record = self.wrapping.keychain().generation() > 0
-            || self.coordinator.replica.rows_format() >= SINCE_ENTRIES
-            || (row.is_operator && require_format(&self.coordinator, SINCE_ENTRIES).await.is_ok());
-        if can_record {
+        // An entry raises the data format, so a cluster without entries records only the secrets of operator keys.
+        let has_entries =
+            self.wrapping.keychain().generation() > 0 || self.coordinator.replica.rows_format() >= SINCE_ENTRIES;
+        if has_entries || row.is_operator {
             let (name, empty) = (self.wrapping.digest(generation, &secret), Blob::from(&[][..]));
             entries::swap(&self.coordinator, RETIRED_SECRETS, &name, None, Some(empty)).await?;
         }

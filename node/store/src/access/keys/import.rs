@@ -1,7 +1,7 @@
 //! Moves access keys between stores: imports keys whose ID and secret are chosen by the operator, and exports secrets. A
 //! secret that a revoked node may know is not imported.
 
-use trellis_cluster::{SINCE_EXTENDED_ROWS, Swapped, Target};
+use trellis_cluster::{Swapped, Target};
 use trellis_env::boxed;
 use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_s3api::error::StoreError;
@@ -10,7 +10,7 @@ use trellis_spec::row::{Address, Guard, Swap};
 
 use super::{AccessKeys, ImportOutcome, KeyError, KeyRights, KeyRow, KeySummary, NewKey, Provenance};
 use crate::access::identity::Attachments;
-use crate::common::support::{CoordinatorExt, require_format};
+use crate::common::support::CoordinatorExt;
 use crate::{ClusterStore, write_failed};
 
 impl AccessKeys {
@@ -28,9 +28,6 @@ impl AccessKeys {
         rights: KeyRights,
         provenance: Provenance,
     ) -> Result<ImportOutcome, KeyError> {
-        if rights.operator || provenance != Provenance::default() {
-            require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
-        }
         if self.is_key_id_used(&new_key.id).await? {
             return Ok(ImportOutcome::Known);
         }
@@ -103,9 +100,6 @@ impl AccessKeys {
 
     /// Makes an access key expire at this time, in milliseconds since the Unix epoch, or never if that is `None`.
     pub(super) async fn set_expiry_time(&self, id: &str, expires_ms: Option<u64>) -> Result<KeySummary, KeyError> {
-        if expires_ms.is_some() {
-            require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
-        }
         let change = |row: &mut KeyRow| row.configure_expiry(expires_ms);
         self.change_key(id, change, KeyError::Store).await
     }

@@ -15,7 +15,7 @@ pub mod wrapping;
 
 use std::sync::Arc;
 
-use trellis_cluster::{ClusterError, Coordinator, SINCE_EXTENDED_ROWS, Swapped, Target};
+use trellis_cluster::{ClusterError, Coordinator, Swapped, Target};
 use trellis_s3api::bucket::{AccessKey, Rate, Secret};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
@@ -27,7 +27,7 @@ use crate::access::identity::Attachments;
 use crate::access::identity::resolver::Resolver;
 use crate::buckets::Buckets;
 use crate::common::credentials::CredentialCache;
-use crate::common::support::{CoordinatorExt, require_format, system_table};
+use crate::common::support::{CoordinatorExt, system_table};
 use crate::write_failed;
 pub use delegation::Provenance;
 pub use disabling::{Authority, KeyReport};
@@ -199,9 +199,6 @@ impl AccessKeys {
         rights: KeyRights,
         provenance: Provenance,
     ) -> Result<NewKey, KeyError> {
-        if rights.operator || provenance != Provenance::default() {
-            require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
-        }
         let parent = provenance.parent.clone();
         let new_key = self.create_row(name, rights, provenance, None).await?;
         if let Some(parent) = parent {
@@ -307,9 +304,6 @@ impl AccessKeys {
 
     /// Sets whether an access key has full access to the admin API.
     pub(crate) async fn set_operator(&self, id: &str, is_operator: bool) -> Result<KeySummary, KeyError> {
-        if is_operator {
-            require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
-        }
         let change = |row: &mut KeyRow| row.is_operator = is_operator;
         self.change_key(id, change, KeyError::Store).await
     }
@@ -333,9 +327,6 @@ impl AccessKeys {
 
     /// Sets the rate limits of an access key, which apply to each node separately.
     pub(crate) async fn set_rate_limit(&self, id: &str, rate: Rate) -> Result<KeySummary, KeyError> {
-        if !rate.is_unset() {
-            require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
-        }
         let change = |row: &mut KeyRow| row.rate = rate;
         self.change_key(id, change, KeyError::Store).await
     }

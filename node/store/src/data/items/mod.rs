@@ -252,9 +252,7 @@ impl Items {
     async fn to_store_error(&self, bucket: &BucketInfo, error: ItemError) -> StoreError {
         match error {
             ItemError::Cluster(ClusterError::Gated) => self.buckets.closed_gate_error(bucket).await,
-            ItemError::Cluster(error) => {
-                (self.buckets.require_item_support(bucket).await.err()).unwrap_or(read_failed(error))
-            }
+            ItemError::Cluster(error) => read_failed(error),
             ItemError::ItemFull { is_rejected_by_all } => {
                 let reason = format!(
                     "the item would have more than {ITEM_VALUES_MAX} concurrent values, or more than {} MiB in them; read it, \

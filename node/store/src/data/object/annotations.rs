@@ -7,7 +7,7 @@
 //! is returned, its row is [sealed](super::annotation_rows): it is rewritten, so that changes still in flight fail.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use trellis_cluster::{SINCE_ANNOTATIONS, Span};
+use trellis_cluster::Span;
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::body::Body as Incoming;
@@ -33,7 +33,7 @@ use super::locate::{ObjectRef, with_version};
 use super::{Objects, OpenObject, attributes};
 use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
-use crate::common::support::{CoordinatorExt, deadline_for, require_format};
+use crate::common::support::{CoordinatorExt, deadline_for};
 use crate::data::body::ingest::{BlockOwner, StoredBody, ingest};
 use crate::data::body::timeout::UploadTimeout;
 use crate::data::versions::convert::stored_bypass;
@@ -80,7 +80,6 @@ impl Objects {
         text: Incoming,
         bypass: Bypass,
     ) -> Result<ObjectInfo, StoreError> {
-        require_format(&self.coordinator, SINCE_ANNOTATIONS).await?;
         self.coordinator.record_client_operation();
         let (ObjectRef { bucket, key, .. }, located) = (object_ref, self.locate(object_ref, Fetch::Head).await?);
         let (object, version) = (&located.object, located.version);

@@ -104,7 +104,6 @@ impl Objects {
         };
         match reused_body {
             Some(body) => {
-                self.encryption_keys.admit_encrypted(&copy.metadata).await?;
                 let mut object = Object {
                     version: owner.version,
                     modified_ms: self.coordinator.creation_ms().await.map_err(write_failed)?,

@@ -141,7 +141,6 @@ impl Objects {
         if !put.condition.is_none() && !body.declared_size().is_some_and(is_small) {
             Box::pin(self.check_condition_early(writer.origin, bucket, key, &put.condition)).await?;
         }
-        self.encryption_keys.admit_encrypted(&put.metadata).await?;
         let stream = owner.version.0;
         let envelope_params = body
             .set_stream(&stream)

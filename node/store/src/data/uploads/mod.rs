@@ -97,7 +97,6 @@ impl Uploads {
         key: &ObjectKey,
         request: NewUpload,
     ) -> Result<UploadId, StoreError> {
-        self.encryption_keys.admit_encrypted(&request.metadata).await?;
         let id = RowUploadId(self.coordinator.env.random_id());
         let mut headers = attributes::to_headers(&request.metadata);
         attributes::put_upload_checksum(&mut headers, request.checksum);

@@ -112,7 +112,7 @@ impl Healer {
         let (policy, last_write) = self.read().await?;
         let policy = change(policy);
         let text = serde_json::to_vec(&policy).expect("the settings have only string keys");
-        if !entries::change(&self.coordinator, KIND, NAME, last_write, Some(Blob::from(&text[..]))).await? {
+        if !entries::swap(&self.coordinator, KIND, NAME, last_write, Some(Blob::from(&text[..]))).await? {
             return Err(StoreError::ConditionalConflict);
         }
         self.adopt(policy);

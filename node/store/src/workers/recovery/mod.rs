@@ -12,9 +12,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use trellis_cluster::shards::Survey;
-use trellis_cluster::{
-    Coordinator, RecoveryRun, RecoveryStage, Runner, SINCE_ITEMS, may_store_format, poll_audits, recheck_missing_keys,
-};
+use trellis_cluster::{Coordinator, RecoveryRun, RecoveryStage, Runner, poll_audits, recheck_missing_keys};
 use trellis_env::boxed;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
@@ -150,12 +148,12 @@ impl Reconciler {
             false => Survey::default(),
         };
         progress.begin(RecoveryStage::Buckets, 0);
-        let may_hide_items = may_be_rolled_back && may_store_format(coordinator, SINCE_ITEMS).await;
         let ids = self.bucket_ids(&survey).await;
         let ids = ids.map_err(|error| format!("cannot list the buckets: {error}"))?;
         progress.begin(RecoveryStage::Buckets, ids.len());
         let (survey, mut result) = (&survey, Ok(()));
-        let reconcile = |id: BucketId| async move { (id, self.buckets.reconcile(id, survey, may_hide_items).await) };
+        let reconcile =
+            |id: BucketId| async move { (id, self.buckets.reconcile(id, survey, may_be_rolled_back).await) };
         let mut attempts = stream::iter(ids).map(reconcile).buffer_unordered(CONCURRENT_BUCKETS);
         while let Some((id, outcome)) = attempts.next().await {
             match outcome {

@@ -12,7 +12,7 @@ mod worker;
 use std::sync::Arc;
 
 use trellis_cluster::shards::ShardClient;
-use trellis_cluster::{ClusterError, Coordinator, ReleasedError, SINCE_SHARDS};
+use trellis_cluster::{ClusterError, Coordinator, ReleasedError};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
@@ -23,7 +23,7 @@ use trellis_spec::shard::{Change, Overlap, Rejected, SHARDS_MAX, ShardId, ShardM
 
 use crate::buckets::Buckets;
 use crate::common::ids::bucket_id;
-use crate::common::support::{CoordinatorExt, require_format, require_reconciled};
+use crate::common::support::{CoordinatorExt, require_reconciled};
 use crate::read_failed;
 use plan::ShardLoad;
 
@@ -86,7 +86,6 @@ impl Sharding {
         if plan::is_fully_replicated(&layout) {
             return Err(ShardError::FullyReplicated);
         }
-        require_format(&self.coordinator, SINCE_SHARDS).await?;
         let map = self.idle_map(bucket).await?;
         let client = ShardClient::new(&self.coordinator, &map);
         let loads = loads(&layout, &map, &client.sizes().await?);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use trellis_cluster::shards::{LocalBucket, ShardClient, local_buckets, requested_moves};
-use trellis_cluster::{Job, Runner, SINCE_SHARDS, is_format_harmless, remove_departed_rows};
+use trellis_cluster::{Job, Runner, remove_departed_rows};
 use trellis_env::boxed;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
@@ -106,7 +106,7 @@ impl Sharding {
             if outcome == Outcome::Abandoned {
                 self.back_off(history);
             }
-            if self.now() < history.backoff_until || !self.is_cluster_ready().await {
+            if self.now() < history.backoff_until || !self.is_layout_stable() {
                 break;
             }
             let layout = self.layout()?;
@@ -127,14 +127,12 @@ impl Sharding {
         Ok(())
     }
 
-    /// Whether moves may start. Sizes are unreliable during a layout transition, and earlier versions cannot serve
-    /// shards.
-    async fn is_cluster_ready(&self) -> bool {
+    /// Whether moves may start. Sizes are unreliable during a layout transition.
+    fn is_layout_stable(&self) -> bool {
         let layouts = self.coordinator.layouts().now();
         let knowledge = &layouts.peer.knowledge;
         let mut partitions = knowledge.newest().into_iter().flat_map(Layout::row_partitions);
-        let is_stable = partitions.all(|partition| knowledge.view(partition).lo == knowledge.view(partition).hi);
-        is_stable && is_format_harmless(&self.coordinator, SINCE_SHARDS).await
+        partitions.all(|partition| knowledge.view(partition).lo == knowledge.view(partition).hi)
     }
 
     async fn measure(

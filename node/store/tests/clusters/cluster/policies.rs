@@ -1,4 +1,4 @@
-//! Policies of access keys on a cluster: their caches, and nodes that cannot read them.
+//! Policies of access keys on a cluster: their caches, and their data format.
 //!
 //! A *child key* is one that the owner of a bucket has created for that bucket.
 
@@ -6,21 +6,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::json;
-use trellis_cluster::{SINCE_IDENTITY, SINCE_SECRET_ROTATION, Target, read_stale};
-use trellis_link::PeerId;
+use trellis_cluster::{SINCE_IDENTITY, SINCE_SECRET_ROTATION, read_stale};
 use trellis_s3api::access::identity::Context;
 use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName, Secret};
 use trellis_s3api::store::check::explain;
 use trellis_s3api::store::{ObjectStore, Origin};
-use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, Blob};
 use trellis_store::access::identity::{Attachments, Group, IdentityError};
 use trellis_store::{Authority, ClusterStore, KeyRights, NewKey, Provenance, RightChange};
 
 use super::{Cluster, SETTLE_TIME, Simulation};
-
-/// The link version of the last release, which has no policies for keys.
-const RELEASED_LINK_VERSION: u16 = 15;
 
 fn policy(effect: &str, action: &str) -> String {
     json!({"Statement": {"Effect": effect, "Action": action, "Resource": "arn:aws:s3:::*"}}).to_string()
@@ -150,9 +145,9 @@ fn missing_or_unreadable_policy_denies_the_owner_and_its_children() {
 }
 
 #[test]
-fn older_node_can_use_neither_a_key_under_a_deny_nor_its_children() {
+fn deny_raises_the_format_and_hides_a_key_and_its_children_from_older_binaries() {
     Simulation::run(3, |simulation| async move {
-        let mut cluster = Cluster::start(&simulation, 4, 3).await;
+        let cluster = Cluster::start(&simulation, 4, 3).await;
         for node in &cluster.nodes {
             node.durable.rows.set_format(3);
         }
@@ -161,21 +156,12 @@ fn older_node_can_use_neither_a_key_under_a_deny_nor_its_children() {
         let early_child = create_child(&store, &bucket).await;
         assert!(store.coordinator.replica.rows_format() < SINCE_SECRET_ROTATION);
 
-        // The first attachment needs every member, because one that is offline may be older.
-        simulation.sleep(SETTLE_TIME).await;
-        cluster.nodes[2].process.crash();
-        assert!(attach(&store, &bucket.owner, "deny").await.is_err());
-        cluster.restart(2, cluster.nodes[2].durable.rows.clone());
         simulation.sleep(SETTLE_TIME).await;
         attach(&store, &bucket.owner, "deny").await.unwrap();
         let keys = [bucket.owner.clone(), early_child, create_child(&store, &bucket).await];
         simulation.sleep(SETTLE_TIME).await;
 
-        let older = &cluster.nodes[3];
-        (cluster.world.network).set_version(PeerId(older.member.key), RELEASED_LINK_VERSION);
         for key in &keys {
-            let target = Target::of(Address::access_key(key.as_str()));
-            assert!(older.coordinator.read_row(&target, Fetch::Head).await.is_err());
             for node in 0..3 {
                 assert_eq!(cluster.nodes[node].coordinator.replica.rows_format(), SINCE_IDENTITY);
                 assert!(!cluster.is_key_for_older_versions(node, key));

@@ -275,26 +275,20 @@ fn wrong_clock_neither_issues_nor_extends_a_session() {
 }
 
 #[test]
-fn first_session_needs_every_node_and_later_ones_only_a_quorum() {
+fn first_session_needs_only_a_quorum_and_raises_the_format() {
     Simulation::run(6, |simulation| async move {
-        let mut cluster = Cluster::start(&simulation, 4, 3).await;
+        let cluster = Cluster::start(&simulation, 4, 3).await;
         for node in &cluster.nodes {
             node.durable.rows.set_format(3);
         }
         let key = cluster.nodes[0].store.create_key("app", true).await.unwrap();
         simulation.sleep(SETTLE_TIME).await;
-        // A node that is offline may run an older version.
-        cluster.nodes[2].process.crash();
-        let result = key_session(&cluster.nodes[0].store, &key).await;
-        let is_unavailable = matches!(result, Err(IssueError::Store(StoreError::Unavailable(_))));
-        assert!(is_unavailable, "{result:?}");
-
-        cluster.restart(2, cluster.nodes[2].durable.rows.clone());
-        simulation.sleep(SETTLE_TIME).await;
-        key_session(&cluster.nodes[0].store, &key).await.unwrap();
         cluster.nodes[2].process.crash();
         for node in [0, 1, 3] {
             key_session(&cluster.nodes[node].store, &key).await.unwrap();
+        }
+        for node in &cluster.nodes[..2] {
+            assert_eq!(node.coordinator.replica.rows_format(), trellis_cluster::SINCE_IDENTITY);
         }
     });
 }

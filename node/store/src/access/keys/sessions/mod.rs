@@ -131,7 +131,7 @@ impl ClusterStore {
         signing_secret: Option<&'a Secret>,
     ) -> Result<TemporaryCredentials, IssueError> {
         // An older node would reject the token.
-        self.require_identity_format().await?;
+        self.enter_identity_format().await?;
         // With a clock that is ahead, the session would last too long.
         session.issued_ms = self.coordinator.creation_ms().await.map_err(write_failed)?;
         // The cache is refreshed, because a client would keep using a token under a replaced secret until it expires.

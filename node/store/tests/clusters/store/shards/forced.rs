@@ -65,7 +65,6 @@ impl Disaster {
     }
 
     async fn of(mut cluster: Cluster, shared_replicas: impl Fn(usize) -> bool) -> Self {
-        // The first split raises the data format, which requires every node to be reachable.
         cluster.finish(cluster.split("m").await).await;
         let system = replicas_of_placement(&cluster, Placement::System);
         for number in 0.. {
