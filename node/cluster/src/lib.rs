@@ -25,6 +25,7 @@ pub mod health;
 pub mod inventory;
 pub mod jobs;
 pub mod layouts;
+pub mod messages;
 pub mod peers;
 pub mod permit;
 pub mod replica;

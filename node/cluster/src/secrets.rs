@@ -20,14 +20,14 @@ use crate::wire::{tagged, untagged};
 pub const RECONNECT_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Serialize, Deserialize)]
-enum SecretRequest {
+pub(crate) enum SecretRequest {
     Store(History),
     Fetch(SecretId),
     ListSwitched,
 }
 
 #[derive(Serialize, Deserialize)]
-enum SecretReply {
+pub(crate) enum SecretReply {
     Stored,
     Disclosure(Disclosure),
     /// The replier's generation, and the members that are known to have switched to it.

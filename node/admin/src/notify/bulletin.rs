@@ -61,3 +61,18 @@ pub(crate) fn failures(context: &AdminContext) -> Vec<(String, String)> {
     };
     bulletin.schedules.into_iter().filter_map(describe).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use trellis_strategies::Recording;
+
+    use super::Bulletin;
+
+    /// `messages.txt` has a bulletin as the previous release sends it.
+    #[test]
+    fn messages_keep_their_encodings() {
+        let mut recording = Recording::read(concat!(env!("CARGO_MANIFEST_DIR"), "/src/notify/messages.txt"));
+        recording.json::<Bulletin>("bulletin");
+        recording.finish();
+    }
+}

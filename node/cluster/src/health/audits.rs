@@ -13,7 +13,7 @@ use crate::layouts::recovery::RecoveryState;
 
 /// The reply of an earlier release has no `audited` field, and so is no evidence.
 #[derive(Debug, Serialize, Deserialize)]
-struct AuditReply {
+pub(crate) struct AuditReply {
     /// The newest forced layout, if this node has no lost objects and has finished searching for them. Otherwise zero.
     audited: LayoutVersion,
 }

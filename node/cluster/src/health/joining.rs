@@ -19,7 +19,7 @@ struct IsJoining(AtomicBool);
 /// The reply of an earlier release has no `is_joining` field.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct JoiningReply {
+pub(crate) struct JoiningReply {
     is_joining: bool,
 }
 

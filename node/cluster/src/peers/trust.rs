@@ -10,7 +10,7 @@
 //! The reply to a greeting also contains the sender's clock, for the `CheckedClock`, and whether the sender is serving
 //! clients, so that other nodes can throttle their copying.
 
-mod acceptance;
+pub(crate) mod acceptance;
 mod activity;
 mod connections;
 pub mod rotation;

@@ -29,6 +29,7 @@ mod inventory_traffic;
 mod inventory_trees;
 mod inventory_workers;
 mod layouts_digests;
+mod messages;
 mod peers_history;
 mod peers_logs;
 mod peers_refusal;

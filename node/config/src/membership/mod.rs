@@ -10,6 +10,8 @@ mod connectivity;
 pub mod discovery;
 mod former_names;
 pub mod joining;
+#[cfg(test)]
+mod messages;
 mod observed;
 mod peer_settings;
 mod recipients;

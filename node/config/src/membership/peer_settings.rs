@@ -27,7 +27,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The request and the reply of an exchange. It is JSON, so that later versions can add fields.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Report {
+pub(super) struct Report {
     summary: Summary,
     listeners: ListenAddresses,
 }

@@ -39,7 +39,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A request that the mesh serves itself. It is the body of a message on the control lane.
 #[derive(Debug, Serialize, Deserialize)]
-enum Request {
+pub(crate) enum Request {
     /// A query for those of these peers to which the receiver can relay.
     Query(Vec<PeerId>),
     /// The sender is a relay, and waits for the second leg of a circuit. The reply follows the handshake of the ends.

@@ -4,6 +4,7 @@ mod batches;
 mod calls;
 mod faults;
 mod generations;
+mod messages;
 mod proxy;
 mod rejections;
 mod relays;

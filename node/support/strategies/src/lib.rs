@@ -1,4 +1,8 @@
-//! `proptest` strategies for the values that [`Choices`] generates. Only tests depend on this internal crate.
+//! `proptest` strategies for the values that [`Choices`] generates, and the check of recorded messages. Only tests
+//! depend on this internal crate.
+
+mod recording;
+mod sampler;
 
 use std::fmt::Debug;
 
@@ -6,6 +10,8 @@ use proptest::collection::vec as vectors;
 use proptest::prelude::{Strategy, any};
 use serde::de::DeserializeOwned;
 use trellis_env::choices::Choices;
+
+pub use recording::Recording;
 
 /// The maximum number of input bytes, which is enough for the largest records.
 const CHOICES_MAX: usize = 2_000;

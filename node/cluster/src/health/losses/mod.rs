@@ -126,7 +126,7 @@ pub struct AffectedRange {
 /// The JSON header of a page. The keys follow in the body of the message. The reply of an earlier release has no
 /// `missing_keys` field.
 #[derive(Debug, Serialize, Deserialize)]
-struct PageHead {
+pub(crate) struct PageHead {
     missing_keys: usize,
 }
 

@@ -141,7 +141,7 @@ impl Reported {
 
 /// The JSON header of a page. The references follow in the body of the message.
 #[derive(Debug, Serialize, Deserialize)]
-struct PageHead {
+pub(crate) struct PageHead {
     /// The number of references in the page.
     lost_references: u64,
     /// The index at which the next page starts, if there is one.

@@ -49,7 +49,7 @@ pub struct LostRow {
 /// The JSON header of a page. The rows follow in the body of the message. The reply of an earlier release has no
 /// `lost_rows` field.
 #[derive(Debug, Serialize, Deserialize)]
-struct PageHead {
+pub(crate) struct PageHead {
     lost_rows: usize,
 }
 

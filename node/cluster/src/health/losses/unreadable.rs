@@ -47,7 +47,7 @@ pub struct NeededDisk {
 
 /// The reply of an earlier release has no `possible_holders` field.
 #[derive(Debug, Serialize, Deserialize)]
-struct HoldersReply {
+pub(crate) struct HoldersReply {
     possible_holders: BTreeSet<PossibleHolders>,
 }
 

@@ -34,7 +34,7 @@ const DELIVERY_INTERVAL: Duration = Duration::from_secs(5);
 const PAGE_DELAY: Duration = Duration::from_millis(1);
 
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Notice {
+pub(crate) struct Notice {
     pub versions: Vec<VersionId>,
     /// Versions on which only annotations can depend.
     pub inline: Vec<VersionId>,
@@ -45,7 +45,7 @@ pub(super) type Lookup = (VersionId, Partition, RowKey);
 
 /// A request to another collector. The reply is a `Vec<bool>`, which is empty for a notice.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Request {
+pub(crate) enum Request {
     Notice(Notice),
     /// Requests [`is_named`] for each element. A slow disk replies only for the first ones.
     Lookups(Vec<Lookup>),

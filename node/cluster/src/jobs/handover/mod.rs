@@ -8,7 +8,7 @@ mod blocks;
 mod departed;
 mod older_owners;
 mod pass;
-mod report;
+pub(crate) mod report;
 mod row_evidence;
 mod rows;
 

@@ -109,7 +109,7 @@ impl HandoverState {
 
 /// The reply of an earlier release has no `handover` field.
 #[derive(Debug, Serialize, Deserialize)]
-struct HandoverReply {
+pub(crate) struct HandoverReply {
     handover: HandoverReport,
 }
 

@@ -20,7 +20,7 @@ const REPLY_MAX_BYTES: usize = 64 << 10;
 
 /// A node's identity, and whether it belongs to a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Announcement {
+pub(in crate::membership) struct Announcement {
     pub(super) id: NodeName,
     /// The addresses that the node advertises.
     pub(super) addresses: Vec<String>,

@@ -7,7 +7,7 @@
 //! A node persists a layout before it announces it, and never announces that it is new afterwards. A node that has lost
 //! its disk has a new key, so it joins without a role instead of taking the place of its predecessor.
 
-mod announcement;
+pub(super) mod announcement;
 mod decide;
 #[cfg(test)]
 mod tests;
