@@ -94,7 +94,7 @@ def until(
 def reserve_ports(count: int) -> range:
     """Consecutive free loopback ports, which other tests avoid even while nothing listens on them.
 
-    A reservation is a socket in Linux's abstract namespace, with the same name as in node/src/testing/ports.rs.
+    A reservation is a socket in Linux's abstract namespace, named as in node/support/testkit/src/ports.rs.
     """
     candidates = range(PORTS.start, PORTS.stop - count)
     for first in random.sample(candidates, len(candidates)):

@@ -21,8 +21,8 @@ use std::time::Instant;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use trellis_node::env::Random;
-use trellis_node::storage::{Block, BlockFiles, BlockSetup, Blocks, BlocksConfig, Compression, DataFolder};
+use trellis_env::Random;
+use trellis_storage::{Block, BlockFiles, BlockSetup, Blocks, BlocksConfig, Compression, DataFolder};
 
 const BLOCKS: usize = 128;
 const BLOCK_BYTES: usize = 1 << 20;

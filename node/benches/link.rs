@@ -19,8 +19,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use trellis_node::env::{Boxed, Env};
-use trellis_node::link::{
+use trellis_env::{Boxed, Env};
+use trellis_link::{
     ClusterSecret, Identity, Lane, Mesh, MeshConfig, Message, Network, PeerId, PeerStatus, Service, Timing,
 };
 

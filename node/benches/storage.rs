@@ -22,8 +22,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
-use trellis_node::env::Random;
-use trellis_node::storage::{Change, DataFolder, DiskRows, OpenReport, Rows, RowsConfig};
+use trellis_env::Random;
+use trellis_storage::{Change, DataFolder, DiskRows, OpenReport, Rows, RowsConfig};
 
 const ROW_BYTES: usize = 1024;
 const WRITE_TIME: Duration = Duration::from_secs(3);

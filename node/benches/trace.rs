@@ -18,19 +18,19 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 
-use trellis_node::cluster::{Coordinator, Limits, Replica, ReplicaService};
-use trellis_node::link::PeerId;
-use trellis_node::storage::{Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows};
-use trellis_node::store::{ClusterStore, SecretWrapping};
-use trellis_node::testing::network::{Faults, SimulatedNetwork};
-use trellis_node::testing::simulation::{SimulatedNode, Simulation};
-use trellis_node::trace::Recorder;
+use trellis_cluster::trace::Recorder;
+use trellis_cluster::{Coordinator, Limits, Replica, ReplicaService};
+use trellis_env::simulation::{SimulatedNode, Simulation};
+use trellis_link::PeerId;
+use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{AccessKey, BucketName};
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
 use trellis_spec::layout::{Knowledge, Layout, Member, initial};
 use trellis_spec::peer::Peer;
+use trellis_storage::{Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows};
+use trellis_store::{ClusterStore, SecretWrapping};
 
 /// The object counts of two runs. Their difference excludes the cost of startup.
 const OBJECTS: [u64; 2] = [100, 600];

@@ -18,16 +18,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
-use trellis_node::cluster::{Limits, Replica, ReplicaService, decode, encode};
-use trellis_node::env::Env;
-use trellis_node::link::{Message, PeerId, Service};
-use trellis_node::storage::{BlockFiles, BlockSetup, DataFolder, DiskRows, RowsConfig};
+use trellis_cluster::{Limits, Replica, ReplicaService, decode, encode};
+use trellis_env::Env;
+use trellis_link::{Message, PeerId, Service};
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::layout::{Knowledge, Layout, LayoutMark, Member, Partition, initial};
 use trellis_spec::peer::{Call, CallReply, Envelope, Peer};
 use trellis_spec::register::{Accepted, Content, OpId, Request};
 use trellis_spec::row::{BucketId, BucketName, Row};
 use trellis_spec::stamp::Stamp;
+use trellis_storage::{BlockFiles, BlockSetup, DataFolder, DiskRows, RowsConfig};
 
 const ROWS: u64 = 20_000;
 const WRITERS: u64 = 64;

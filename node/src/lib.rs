@@ -1,10 +1,4 @@
-//! The Trellis node: the public interface of the internal crates in the directories below this one. `ARCHITECTURE.md`
-//! describes those crates.
+//! The fuzzing entry points of the node. The node itself consists of the crates in the directories below this one, which
+//! `ARCHITECTURE.md` describes.
 
-mod exports;
-pub mod testing;
-
-pub use exports::membership::joining;
-pub use exports::{admin, cli, cluster, config, env, events, folder, link, membership, size, storage, store, trace};
-pub use start::node;
-pub use trellis_cli::start;
+pub mod fuzzing;

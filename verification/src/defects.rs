@@ -6,7 +6,8 @@
 use std::env::{self, VarError};
 use std::fmt::Debug;
 
-use trellis_node::env::seeded::{self, Bug, Defects, NodeFlaw, SelectError};
+use trellis_env::seeded;
+use trellis_env::seeded::{Bug, Defects, NodeFlaw, SelectError};
 use trellis_spec::flaw::Flaw;
 
 use crate::cluster::CLOCK_SKEW_VARIABLE;

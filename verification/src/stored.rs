@@ -7,13 +7,13 @@
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 
-use trellis_node::cluster::decode;
-use trellis_node::storage::{Rows, RowsError};
+use trellis_cluster::decode;
 use trellis_spec::causal::{Dot, Entry};
 use trellis_spec::layout::{Knowledge, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Cell, OpId};
 use trellis_spec::row::{Blob, Block, BlockName, Body, Row, VersionId};
+use trellis_storage::{Rows, RowsError};
 
 /// The table of the rows.
 pub(crate) const ROWS: u8 = b'h';

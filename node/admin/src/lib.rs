@@ -11,7 +11,7 @@
 //! [`AdminContext`] gives the handlers access to the running node, [`serve`] listens on the socket, and [`Client`]
 //! connects to it.
 //!
-//! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//! This crate is internal: its interface can change in any release.
 //!
 //! `docs/concepts/glossary.md` defines the terms of this crate, such as layout, partition and sync.
 

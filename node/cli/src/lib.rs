@@ -3,7 +3,7 @@
 //! Results go to standard output; errors, warnings and the log go to standard error. The exit code is 0 on success, 1
 //! on failure and 2 for an invalid command line. Commands with further codes list them in their help.
 //!
-//! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//! This crate is internal: its interface can change in any release.
 
 mod apply;
 mod audit;

@@ -5,7 +5,7 @@
 //! and feeds them the replies. Neither makes protocol decisions. The other modules provide layouts, peer trust and the
 //! background workers.
 //!
-//! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//! This crate is internal: its interface can change in any release.
 //!
 //! `docs/concepts/glossary.md` defines the terms of this crate, such as view, stamp and gate.
 
@@ -19,7 +19,6 @@ pub(crate) mod event_peers;
 pub mod events;
 pub mod first_layout;
 pub mod folder;
-mod former_names;
 pub mod gossip;
 pub mod health;
 pub mod inventory;
@@ -60,7 +59,7 @@ pub use coordinator::rows::local::{LocalRow, Replicas};
 pub use coordinator::rows::operations::{ClusterError, Found};
 pub use coordinator::versions::attempt_log::{AttemptLogs, LogUse, LogVerdict};
 pub use coordinator::versions::{KeyCommand, KeyOptions, KeyOutcome, KeyResult, KeyTarget};
-pub use coordinator::{Contention, Coordinator, ReleasedError};
+pub use coordinator::{Contention, Coordinator};
 pub use differences::{compare_now, recheck_blocks};
 pub use event_peers::EventPeers;
 pub use gossip::{elector_reply, elector_request, gossip_layouts};

@@ -3,7 +3,7 @@
 //! Every limit and timeout has its unit in its name, a default, and a line in `deploy/trellis.example.toml`. An unknown
 //! key is an error that reports the key and its line, so that a misspelt limit never silently keeps its default.
 //!
-//! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//! This crate is internal: its interface can change in any release.
 
 pub(crate) mod access_log;
 pub(crate) mod address;

@@ -4,7 +4,7 @@
 //! operating system. The [`simulation`] supplies a deterministic environment, in which time is virtual, a seed
 //! determines the order of events, and a crash cancels all of a node's tasks.
 //!
-//! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//! This crate is internal: its interface can change in any release.
 //!
 //! `docs/concepts/glossary.md` defines the terms of this crate, such as row, layout and stamp.
 

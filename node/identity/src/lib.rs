@@ -4,7 +4,7 @@
 //! through sessions, and its *trust policy* determines who may start one. A *provider* is an issuer of signed tokens,
 //! such as Kubernetes or a single sign-on server. A *web identity* is the holder of such a token.
 //!
-//! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//! This crate is internal: its interface can change in any release.
 
 pub mod arn;
 mod diagnosis;

@@ -12,7 +12,7 @@
 //! The [`Keychain`] holds the generations of the cluster secret.
 //! `connection` transfers frames within `limits`; `calling` and `serving` are its two sides.
 //!
-//! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//! This crate is internal: its interface can change in any release.
 
 mod backlog;
 mod calling;

@@ -18,7 +18,7 @@
 //! | `job`, `run` | The mirror of one bucket, and of all. |
 //! | `backup` | Encrypted snapshots, which are restored by mirroring them. No other module imports it. |
 //!
-//! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//! This crate is internal: its interface can change in any release.
 
 pub mod backup;
 mod bucket;

@@ -12,7 +12,7 @@
 //! - Nothing relies on a file whose sync has failed.
 //! - No thread waits for the disk while it serves the network, or holds a lock that reads need ([`cold`]).
 //!
-//! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//! This crate is internal: its interface can change in any release.
 
 pub mod blocks;
 pub mod cold;

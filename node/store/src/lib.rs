@@ -23,7 +23,7 @@
 //! | `Healer` | Leaving out offline nodes, and readmitting them, without an operator. |
 //! | `LifecycleWorker`, `UploadExpiry` | Expiring objects and uploads in the background. |
 //!
-//! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//! This crate is internal: its interface can change in any release.
 //!
 //! `docs/concepts/glossary.md` defines the terms of this crate, such as row, block and gate.
 

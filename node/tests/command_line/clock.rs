@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use trellis_node::env::{Boxed, Clock, Env};
-use trellis_node::node::Settings;
-use trellis_node::start::dev::{DevCluster, DevOptions};
+use trellis_cli::start::dev::{DevCluster, DevOptions};
+use trellis_cli::start::node::Settings;
+use trellis_env::{Boxed, Clock, Env};
 
 use super::support::{fails, json, ok, start_dev, text, trellis};
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use trellis_node::admin::Client;
+use trellis_admin::Client;
 
 use super::access::client::{Caller, Endpoint};
 use super::generated::Servers;

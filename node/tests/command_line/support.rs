@@ -82,7 +82,7 @@ pub(crate) fn start_dev(data: &Path, options: &[&str]) -> Process {
 
 /// Reserves consecutive free ports, and returns the first.
 pub(crate) fn free_ports(count: u16) -> u16 {
-    trellis_node::testing::ports::reserve(count).unwrap()
+    trellis_testkit::ports::reserve(count).unwrap()
 }
 
 /// Converts a path to a command-line argument.

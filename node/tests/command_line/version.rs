@@ -6,8 +6,8 @@ mod repository;
 use std::fs;
 use std::path::Path;
 
-use trellis_node::link::VERSION;
-use trellis_node::storage::FOLDER_FORMAT;
+use trellis_link::VERSION;
+use trellis_storage::FOLDER_FORMAT;
 
 use super::support::ok;
 

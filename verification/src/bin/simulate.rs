@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
+use trellis_env::logging;
+use trellis_env::logging::LogFormat;
 use trellis_model::claim::transcript::for_nodes;
-use trellis_node::env::logging::{self, LogFormat};
 use trellis_verification::clock::Clock;
 use trellis_verification::defects;
 use trellis_verification::history::file;

@@ -10,16 +10,16 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use trellis_node::cluster::{Layouts, decode};
-use trellis_node::env::Env;
-use trellis_node::folder::read_name;
-use trellis_node::storage::{BlockFiles, BlockSetup, Blocks, BlocksConfig, DataFolder, DiskRows, Rows, RowsConfig};
+use trellis_cluster::folder::read_name;
+use trellis_cluster::{Layouts, decode};
+use trellis_env::Env;
 use trellis_spec::layout::{Knowledge, Layout, Partition};
 use trellis_spec::peer::Peer;
 use trellis_spec::quorum::{NodeId, majority};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{Block, Row};
 use trellis_spec::stamp::Stamp;
+use trellis_storage::{BlockFiles, BlockSetup, Blocks, BlocksConfig, DataFolder, DiskRows, Rows, RowsConfig};
 
 use crate::stored::{ItemValue, ROWS, blocks_of, item_values, parse};
 

@@ -276,7 +276,7 @@ impl Launch {
 
 /// Reserves consecutive free ports, and returns the first.
 pub(crate) fn free_ports(count: u16) -> Result<u16, ClusterError> {
-    trellis_node::testing::ports::reserve(count).map_err(|source| ClusterError::Io {
+    trellis_testkit::ports::reserve(count).map_err(|source| ClusterError::Io {
         operation: "reserving ports",
         source,
     })

@@ -5,11 +5,11 @@
 use std::io;
 use std::path::Path;
 
-use trellis_node::cluster::decode;
-use trellis_node::env::Env;
-use trellis_node::storage::{DataFolder, DiskRows, Rows, RowsConfig};
+use trellis_cluster::decode;
+use trellis_env::Env;
 use trellis_spec::register::Cell;
 use trellis_spec::row::Row;
+use trellis_storage::{DataFolder, DiskRows, Rows, RowsConfig};
 
 use super::{Cluster, ClusterError, io_error};
 use crate::stored::ROWS;

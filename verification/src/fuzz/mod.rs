@@ -16,7 +16,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use trellis_node::testing::fuzzing::identity;
+use trellis_identity::testing::fuzzing as identity;
 
 /// A parser, or several parsers of the same kind of input.
 #[derive(Clone, Copy)]
@@ -40,32 +40,28 @@ const fn target(name: &'static str, feed: fn(&[u8]), samples: fn() -> Vec<Vec<u8
 /// XML bodies, `targets` and `heads` are the URIs and headers of HTTP requests, `orders` are requests to the admin API,
 /// and `contacts` are entries of the address book.
 pub const TARGETS: [Target; 27] = [
-    target("hellos", trellis_node::testing::fuzzing::handshakes, Vec::new),
-    target("frames", trellis_node::testing::fuzzing::frames, samples::frames),
+    target("hellos", trellis_node::fuzzing::handshakes, Vec::new),
+    target("frames", trellis_node::fuzzing::frames, samples::frames),
     target(
         "questions",
-        trellis_node::testing::fuzzing::peer_requests,
+        trellis_node::fuzzing::peer_requests,
         samples::peer_requests,
     ),
-    target(
-        "answers",
-        trellis_node::testing::fuzzing::peer_replies,
-        samples::peer_replies,
-    ),
-    target("log", trellis_node::testing::fuzzing::log, samples::log),
-    target("notes", trellis_node::testing::fuzzing::auxiliary_files, Vec::new),
-    target("config", trellis_node::testing::fuzzing::config, samples::configs),
-    target("arguments", trellis_node::testing::fuzzing::arguments, Vec::new),
+    target("answers", trellis_node::fuzzing::peer_replies, samples::peer_replies),
+    target("log", trellis_node::fuzzing::log, samples::log),
+    target("notes", trellis_node::fuzzing::auxiliary_files, Vec::new),
+    target("config", trellis_node::fuzzing::config, samples::configs),
+    target("arguments", trellis_node::fuzzing::arguments, Vec::new),
     target("chunked", trellis_s3api::front::fuzzing::chunked, Vec::new),
     target("documents", trellis_s3api::front::fuzzing::documents, Vec::new),
     target("targets", trellis_s3api::front::fuzzing::targets, Vec::new),
     target("heads", trellis_s3api::front::fuzzing::heads, Vec::new),
     target(
         "session-tokens",
-        trellis_node::testing::fuzzing::session_tokens,
-        trellis_node::testing::fuzzing::sample_tokens,
+        trellis_node::fuzzing::session_tokens,
+        trellis_node::fuzzing::sample_tokens,
     ),
-    target("sts-requests", trellis_node::testing::fuzzing::sts_requests, Vec::new),
+    target("sts-requests", trellis_node::fuzzing::sts_requests, Vec::new),
     target("requests", http::requests, Vec::new),
     target("connections", http::connections, Vec::new),
     target("rows", readers::rows, samples::rows),
@@ -78,7 +74,7 @@ pub const TARGETS: [Target; 27] = [
     target("traces", readers::traces, samples::traces),
     target("scenarios", readers::scenarios, samples::scenarios),
     target("histories", readers::histories, Vec::new),
-    target("backups", trellis_node::testing::fuzzing::backups, Vec::new),
+    target("backups", trellis_mirror::backup::fuzz, Vec::new),
 ];
 
 impl Target {

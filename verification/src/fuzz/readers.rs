@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use trellis_admin::layout::{Apply, Change, Force, Staged, draft};
+use trellis_admin::{NewBucket, NewKeyName, NewNode};
+use trellis_cluster::decode;
+use trellis_cluster::folder::NodeName;
+use trellis_config::membership::{AddressBook, Contact, StoredContacts};
+use trellis_link::PeerId;
 use trellis_model::claim::transcript::{Scenario, for_nodes};
 use trellis_model::trace::{TraceFile, replay};
-use trellis_node::admin::layout::{Apply, Change, Force, Staged, draft};
-use trellis_node::admin::{NewBucket, NewKeyName, NewNode};
-use trellis_node::cluster::decode;
-use trellis_node::folder::NodeName;
-use trellis_node::link::PeerId;
-use trellis_node::membership::{AddressBook, Contact, StoredContacts};
-use trellis_node::testing::fuzzing::{check_json_round_trip, check_round_trip};
+use trellis_node::fuzzing::{check_json_round_trip, check_round_trip};
 use trellis_spec::layout::{Knowledge, Layout};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{BlockName, BlockReference, Row};

@@ -9,14 +9,15 @@ use std::iter::repeat_with;
 use fastrand::Rng;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use trellis_admin::layout::{Apply, Change, Force, Role, Staged};
+use trellis_cluster::encode;
+use trellis_cluster::folder::NodeName;
+use trellis_config::Redundancy;
+use trellis_config::membership::{AddressBook, Hint, StoredContacts};
+use trellis_env::choices::Choices;
+use trellis_link::PeerId;
 use trellis_model::trace::TraceFile;
-use trellis_node::admin::layout::{Apply, Change, Force, Role, Staged};
-use trellis_node::cluster::encode;
-use trellis_node::config::Redundancy;
-use trellis_node::folder::NodeName;
-use trellis_node::link::PeerId;
-use trellis_node::membership::{AddressBook, Hint, StoredContacts};
-use trellis_node::testing::fuzzing::{Choices, layout_reply, layout_request};
+use trellis_node::fuzzing::{layout_reply, layout_request};
 use trellis_spec::layout::{Layout, LayoutRequirements, Member, Partition, initial, successor};
 use trellis_spec::peer::{CallReply, Envelope};
 use trellis_spec::register::Cell;
@@ -160,7 +161,7 @@ pub(super) fn frames() -> Vec<Vec<u8>> {
 
 /// Segments of the commit log.
 pub(super) fn log() -> Vec<Vec<u8>> {
-    trellis_node::testing::fuzzing::log_samples()
+    trellis_node::fuzzing::log_samples()
 }
 
 /// The entries of an address book, its file, and the text forms of a node ID and a block hash.

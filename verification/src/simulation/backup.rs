@@ -3,8 +3,8 @@
 //! A *layout record* is the stored form of a layout, the table that assigns partitions to nodes. It is in the same
 //! key-value store as the *rows*, the metadata records.
 
-use trellis_node::cluster::{DecodeError, decode};
-use trellis_node::storage::{Batch, Change, MemoryDisk, Rows};
+use trellis_cluster::{DecodeError, decode};
+use trellis_storage::{Batch, Change, MemoryDisk, Rows};
 
 /// The table of the layout records.
 pub(super) const LAYOUTS: u8 = b'l';

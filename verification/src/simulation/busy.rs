@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use trellis_node::cluster::Limits;
-use trellis_node::store::ClusterStore;
+use trellis_cluster::Limits;
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
@@ -25,6 +24,7 @@ use trellis_s3api::store::scan::UploadBound;
 use trellis_s3api::store::versions::{DeleteObject, list_versions};
 use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
 use trellis_s3api::tags::HEADER as TAGS;
+use trellis_store::ClusterStore;
 
 use super::World;
 use super::cluster::Response;

@@ -8,9 +8,9 @@ use hyper::client::conn::http1;
 use hyper::header::HOST;
 use hyper_util::rt::TokioIo;
 use tokio::io::{DuplexStream, duplex};
-use trellis_node::store::assembly::s3_server;
-use trellis_node::store::{ClusterStore, NewKey};
 use trellis_s3api::front::S3ServerConfig;
+use trellis_store::assembly::s3_server;
+use trellis_store::{ClusterStore, NewKey};
 
 use crate::s3client::{Credentials, Reply, Request};
 

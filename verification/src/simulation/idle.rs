@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use hyper::{Method, StatusCode};
 use serde_json::json;
-use trellis_node::store::identity::{Attachments, Group};
-use trellis_node::store::{ClusterStore, NewKey};
+use trellis_store::access::identity::{Attachments, Group};
+use trellis_store::{ClusterStore, NewKey};
 
 use super::cluster::Response;
 use super::{World, http};

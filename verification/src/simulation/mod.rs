@@ -61,8 +61,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use trellis_env::simulation::Simulation;
 use trellis_model::trace::TraceFile;
-use trellis_node::testing::simulation::Simulation;
 
 use crate::history::Operation;
 use crate::history::anomaly::Kind;

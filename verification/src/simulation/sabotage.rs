@@ -9,15 +9,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::ValueEnum;
+use trellis_env::{Boxed, Env};
+use trellis_link::Message;
 use trellis_locks::Mutex;
-use trellis_node::env::{Boxed, Env};
-use trellis_node::link::Message;
-use trellis_node::storage::{Batch, Position, Rows, RowsError, Verification, Versioned, WriteAdmission};
 use trellis_spec::layout::Pulled;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::register::{Content, Request};
 use trellis_spec::row::RowKey;
 use trellis_spec::stamp::Stamp;
+use trellis_storage::{Batch, Position, Rows, RowsError, Verification, Versioned, WriteAdmission};
 
 use super::backup::LAYOUTS;
 

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
+use trellis_cluster::{DiskReport, Limits, PeerLogs};
+use trellis_env::simulation::SimulatedNode;
+use trellis_link::Service;
 use trellis_locks::{Mutex, MutexGuard};
-use trellis_node::cluster::{DiskReport, Limits, PeerLogs};
-use trellis_node::link::Service;
-use trellis_node::storage::{Blocks, MemoryBlockDisk, MemoryDisk, Rows};
-use trellis_node::store::assembly::AssembledNode;
-use trellis_node::testing::simulation::SimulatedNode;
 use trellis_spec::layout::Member;
+use trellis_storage::{Blocks, MemoryBlockDisk, MemoryDisk, Rows};
+use trellis_store::assembly::AssembledNode;
 
 use super::backup::Backup;
 use super::cluster::SecretFiles;

@@ -12,7 +12,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use trellis_node::testing::memory::TrustSnapshot;
+use trellis_cluster::peers::trust::TrustSnapshot;
 use trellis_spec::quorum::NodeId;
 
 use super::clients::session::{ObjectPath, Session, Size, WaitMode};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use md5::{Digest, Md5};
-use trellis_node::cluster::Limits;
+use trellis_cluster::Limits;
 use trellis_s3api::object::Etag;
 use trellis_spec::register::WriteMode;
 

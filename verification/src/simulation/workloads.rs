@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
-use trellis_node::testing::simulation::Simulation;
+use trellis_env::simulation::Simulation;
 use trellis_s3api::bucket::BucketInfo;
 
 use super::checks::{recovery, redundancy};

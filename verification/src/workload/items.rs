@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trellis_node::cluster::Limits;
+use trellis_cluster::Limits;
 
 use super::mixed::Mixed;
 use super::{Outcome, WorkloadError, prepare};

@@ -12,7 +12,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use serde_json::Value;
 use tokio::sync::oneshot::Receiver;
-use trellis_node::folder::read_name;
+use trellis_cluster::folder::read_name;
 
 use crate::clock::Clock;
 use crate::cluster::{Replaced, command};

@@ -9,13 +9,13 @@ use std::fmt::Debug;
 use proptest::collection::vec as vec_of;
 use proptest::prelude::{Just, Strategy, any, prop_assert, prop_assert_eq, proptest};
 use serde::de::DeserializeOwned;
+use trellis_cluster::folder::NodeName;
+use trellis_config::membership::{AddressBook, Contact, StoredContacts};
+use trellis_env::choices::{Choices, assert_json_round_trip};
+use trellis_link::PeerId;
 use trellis_model::claim::transcript::Scenario;
 use trellis_model::workbench;
 use trellis_model::worlds::blocks;
-use trellis_node::folder::NodeName;
-use trellis_node::link::PeerId;
-use trellis_node::membership::{AddressBook, Contact, StoredContacts};
-use trellis_node::testing::fuzzing::{Choices, assert_json_round_trip};
 use trellis_verification::history::Operation;
 
 fn name(node: u8) -> NodeName {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use loom::future::block_on;
-pub(crate) use trellis_node::env::{Boxed, Env, Random};
-use trellis_node::env::{Clock, Spawn};
+pub(crate) use trellis_env::{Boxed, Env, Random};
+use trellis_env::{Clock, Spawn};
 
 use crate::spawn;
 

@@ -8,7 +8,6 @@
 
 pub mod background;
 pub mod blocks;
-mod compat;
 mod date;
 pub(crate) mod fetching;
 pub(crate) mod former_owners;
@@ -47,7 +46,6 @@ use crate::layouts::Layouts;
 use crate::layouts::recovery::RecoveryState;
 use crate::peers::trust::EventTime;
 use crate::replica::{Payload, Replica, ReplyWithBody};
-pub use compat::ReleasedError;
 use fetching::Scheduler;
 use items::Dots;
 use items::listeners::Listeners;

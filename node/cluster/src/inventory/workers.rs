@@ -251,7 +251,7 @@ impl Progress<'_> {
 }
 
 impl Workers {
-    pub(crate) fn progress<'a>(&'a self, env: &'a Env, job: Job) -> Progress<'a> {
+    pub fn progress<'a>(&'a self, env: &'a Env, job: Job) -> Progress<'a> {
         let workers = self;
         Progress { workers, env, job }
     }

@@ -12,7 +12,7 @@ fn worker_run_reports_its_rate_estimate_and_state() {
     Simulation::run(1, |simulation| async move {
         let (env, workers) = (simulation.node("node").env(), Workers::default());
         assert_eq!(workers.of(&env, Worker::Migration), None);
-        workers.begin(&env, Worker::Migration, 4);
+        workers.progress(&env, Worker::Migration.into()).begin(4);
         workers.enter(&env, Worker::Migration, Partition(7));
         let started = workers.of(&env, Worker::Migration).unwrap();
         assert_eq!((started.state, started.seconds_left), (WorkerState::Working, None));
@@ -31,8 +31,12 @@ fn worker_run_reports_its_rate_estimate_and_state() {
         workers.step(Worker::Migration);
         let later = workers.of(&env, Worker::Migration).unwrap();
         assert_eq!((later.seconds_left, later.partitions.len()), (Some(30), 0));
-        workers.failed(&env, Worker::Migration, &"too few nodes responded");
-        workers.pause(&env, Worker::Migration, "too few nodes responded".to_owned());
+        workers
+            .progress(&env, Worker::Migration.into())
+            .failed(&"too few nodes responded");
+        workers
+            .progress(&env, Worker::Migration.into())
+            .end(Some("too few nodes responded".to_owned()));
         simulation.sleep(Duration::from_secs(10)).await;
         let paused = workers.of(&env, Worker::Migration).unwrap();
         assert_eq!(
@@ -40,7 +44,7 @@ fn worker_run_reports_its_rate_estimate_and_state() {
             (WorkerState::Paused, 10, 1)
         );
         assert!(paused.last_error.is_some() && paused.seconds_left.is_none());
-        workers.begin(&env, Worker::Migration, 1);
+        workers.progress(&env, Worker::Migration.into()).begin(1);
         assert_eq!(workers.of(&env, Worker::Migration).unwrap().paused, None);
     });
 }

@@ -460,6 +460,5 @@ pub fn host() -> String {
     printable.take(HOST_MAX_BYTES).collect()
 }
 
-mod former_names;
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,6 @@
 mod book;
 mod connectivity;
 pub mod discovery;
-mod former_names;
 pub mod joining;
 #[cfg(test)]
 mod messages;

@@ -4,7 +4,7 @@
 //! proofs of `Send` and `Sync` per set of such clauses, and would repeat them for every function under
 //! `async_recursion`.
 //!
-//! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//! This crate is internal: its interface can change in any release.
 
 use proc_macro::TokenStream;
 use quote::quote;

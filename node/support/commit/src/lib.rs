@@ -3,7 +3,7 @@
 //! This is a macro rather than a build script, because a build script that reruns after each commit would recompile
 //! `trellis-node` and all its dependents. With a macro, a new commit recompiles only `main.rs`.
 //!
-//! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//! This crate is internal: its interface can change in any release.
 
 mod repository;
 

@@ -12,7 +12,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use trellis_node::cluster::Limits;
+use trellis_cluster::Limits;
 
 use super::latencies::Latencies;
 use super::system::System;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use trellis_node::cluster::Redundancy;
+use trellis_cluster::Redundancy;
 
 use crate::simulation::config::params::ClockSkew;
 use crate::simulation::{World, inspection};

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use trellis_node::admin::Verdict;
-use trellis_node::testing::health::SimulatedStatus;
+use trellis_admin::{SimulatedStatus, Verdict};
 use trellis_spec::quorum::NodeId;
 
 use crate::simulation::World;

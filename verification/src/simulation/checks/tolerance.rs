@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use trellis_node::admin::Verdict;
-use trellis_node::testing::health::{Tolerance, evaluate_simulated};
+use trellis_admin::layout::Tolerance;
+use trellis_admin::{Verdict, evaluate_simulated};
 use trellis_spec::layout::Layout;
 
 use super::recovery;

@@ -1,9 +1,9 @@
 //! Server-side copies: a client opens an object, and has it written under another key.
 
-use trellis_node::store::OpenObject;
 use trellis_s3api::object::Metadata;
 use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::{CopyObject, ObjectReader, ObjectStore};
+use trellis_store::OpenObject;
 
 use super::encryption::unlock;
 use super::session::{ObjectPath, Session, key, write_condition};

@@ -1,12 +1,12 @@
 //! Encrypts and decrypts objects, as the S3 server does with SSE-S3. In that mode, the ETag is that of the plaintext,
 //! so the history is the same as without encryption.
 
-use trellis_node::store::{ClusterStore, OpenObject};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::encryption::{BodyKey, DEFAULT_KEY, KeyRing, Method, Seal, UnsealError, is_encrypted};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{Metadata, ObjectInfo};
 use trellis_s3api::store::ObjectReader;
+use trellis_store::{ClusterStore, OpenObject};
 
 use super::session::Session;
 use crate::simulation::Feature;

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use md5::{Digest, Md5};
-use trellis_node::store::{ClusterStore, OpenObject};
 use trellis_s3api::body::{Body, stream_of};
 use trellis_s3api::bucket::{AccessKey, BucketInfo};
 use trellis_s3api::error::StoreError;
@@ -15,6 +14,7 @@ use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::{Etag, Metadata, ObjectInfo, ObjectKey};
 use trellis_s3api::store::scan::{ListedObject, Scan};
 use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
+use trellis_store::{ClusterStore, OpenObject};
 
 use super::encryption::unlock;
 use crate::history::{Action, Condition, Entry, Outcome};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use trellis_node::env::Env;
-use trellis_node::testing::disk::ColdCache;
+use trellis_env::Env;
+use trellis_storage::ColdCache;
 
 use super::SimulatedCluster;
 use crate::simulation::Feature;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use trellis_node::cluster::{DiskContents, DiskProbe, DiskReport, DiskState};
+use trellis_cluster::{DiskContents, DiskProbe, DiskReport, DiskState, recheck_blocks};
 
 use super::SimulatedCluster;
 use crate::simulation::healing::disk;
@@ -31,7 +31,7 @@ impl SimulatedCluster {
         };
         self.report_disk(index, report);
         if let Some((_, coordinator)) = self.coordinator(index) {
-            coordinator.recheck_blocks();
+            recheck_blocks(&coordinator.replica);
         }
     }
 

@@ -1,9 +1,9 @@
 //! Snapshots and replaces the machine (the identity and the disks) of a simulated node.
 
-use trellis_node::cluster::{DecodeError, LayoutsError};
-use trellis_node::storage::{FIRST_FORMAT, Rows};
-use trellis_node::store::ClusterStore;
-use trellis_node::testing::memory::TrustSnapshot;
+use trellis_cluster::peers::trust::TrustSnapshot;
+use trellis_cluster::{DecodeError, LayoutsError};
+use trellis_storage::{FIRST_FORMAT, Rows};
+use trellis_store::ClusterStore;
 
 use super::SimulatedCluster;
 use crate::simulation::backup::LAYOUTS;

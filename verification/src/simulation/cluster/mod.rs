@@ -15,21 +15,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_node::cluster::{
-    Coordinator, ElectError, ElectionResult, Layouts, Limits, Migrator, Redundancy, decode, encode,
+use trellis_admin::{SimulatedStatus, simulated_status};
+use trellis_cluster::{
+    Coordinator, ElectError, ElectionResult, Layouts, Limits, Migration, Redundancy, assess_redundancy, compare_now,
+    decode, encode, force,
 };
-use trellis_node::env::Env;
-use trellis_node::link::{Message, PeerId, Service};
-use trellis_node::storage::{Blocks, FIRST_FORMAT, MemoryBlockDisk, MemoryDisk, Rows};
-use trellis_node::store::ClusterStore;
-use trellis_node::store::assembly::{AssembledNode, NodeBuilder, NodeParts};
-use trellis_node::testing::health::{SimulatedStatus, simulated_status};
-use trellis_node::testing::network::{Faults, SimulatedNetwork};
-use trellis_node::testing::simulation::{SimulatedNode, Simulation};
+use trellis_env::Env;
+use trellis_env::simulation::{SimulatedNode, Simulation};
+use trellis_link::simulated::{Faults, SimulatedNetwork};
+use trellis_link::{Message, PeerId, Service};
 use trellis_s3api::error::StoreError;
 use trellis_spec::layout::{Layout, Member, initial};
 use trellis_spec::peer::{CallReply, Envelope};
 use trellis_spec::quorum::NodeId;
+use trellis_storage::{Blocks, FIRST_FORMAT, MemoryBlockDisk, MemoryDisk, Rows};
+use trellis_store::ClusterStore;
+use trellis_store::assembly::{AssembledNode, NodeBuilder, NodeParts};
 
 use super::Feature;
 use super::backup::Backup;
@@ -235,10 +236,10 @@ impl SimulatedCluster {
     }
 
     /// The workers that sync a node's partitions, unless it is down.
-    pub(crate) fn migration(&self, index: usize) -> Option<Migrator> {
+    pub(crate) fn migration(&self, index: usize) -> Option<Migration> {
         let process = self.slots[index].process();
         let node = process.running()?;
-        Some(Migrator::new(node.coordinator.clone(), Arc::new(node.store.clone())))
+        Some(Migration::new(node.coordinator.clone(), Arc::new(node.store.clone())))
     }
 
     /// A node's row store, unless it is down.
@@ -279,8 +280,8 @@ impl SimulatedCluster {
         let (node, coordinator) = self.coordinator(index)?;
         let election = node.run(async move {
             match next.forced {
-                Some(_) => coordinator.force(&next).await,
-                None => coordinator.elect(next).await,
+                Some(_) => force(&coordinator, &next).await,
+                None => trellis_cluster::elect(&coordinator, next).await,
             }
         });
         election.await.ok()
@@ -289,15 +290,17 @@ impl SimulatedCluster {
     /// Triggers anti-entropy repair and a scrub on a node. Returns `None` if it has never started.
     pub(crate) fn request_repairs(&self, index: usize) -> Option<()> {
         let coordinator = self.slots[index].process().assembled.clone()?.coordinator;
-        coordinator.compare_now();
-        coordinator.repairs().scrub_now();
+        compare_now(&coordinator.replica);
+        coordinator.replica.repairs().scrub_now();
         Some(())
     }
 
     /// A node's assessment of the cluster's redundancy, or `None` if it is down or crashes.
     pub(crate) async fn redundancy(&self, index: usize) -> Option<Redundancy> {
         let (node, coordinator) = self.coordinator(index)?;
-        node.run(async move { coordinator.redundancy().await }).await.ok()
+        node.run(async move { assess_redundancy(&coordinator).await })
+            .await
+            .ok()
     }
 
     /// A node's status, or `None` if it is down, crashes, or has never been in a layout.

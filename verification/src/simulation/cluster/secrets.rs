@@ -3,16 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use trellis_cluster::ReplicaService;
+use trellis_env::simulation::SimulatedNode;
+use trellis_env::{Boxed, Env};
+use trellis_link::{ClusterSecret, Keychain, KeychainState, KeychainStore, PeerId, SaveError};
 use trellis_locks::Mutex;
-use trellis_node::cluster::ReplicaService;
-use trellis_node::env::{Boxed, Env};
-use trellis_node::link::{ClusterSecret, PeerId};
-use trellis_node::storage::{Flush, MemoryBlocks, MemoryRows};
-use trellis_node::store::SecretWrapping;
-use trellis_node::store::assembly::{AssembledNode, NodeBuilder, NodeParts};
-use trellis_node::testing::keychain::{Keychain, KeychainState, KeychainStore, SaveError};
-use trellis_node::testing::simulation::SimulatedNode;
 use trellis_spec::secret::History;
+use trellis_storage::{Flush, MemoryBlocks, MemoryRows};
+use trellis_store::SecretWrapping;
+use trellis_store::assembly::{AssembledNode, NodeBuilder, NodeParts};
 
 use super::SimulatedCluster;
 use super::stores::{BLOCK_WRITE_TIME, FLUSH_MIN};

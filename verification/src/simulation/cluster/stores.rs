@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trellis_node::env::Env;
-use trellis_node::storage::{BlockName, Blocks, Flush, MemoryBlocks, MemoryRows, OpenError, OpenReport, Rows};
+use trellis_env::Env;
+use trellis_storage::{BlockName, Blocks, Flush, MemoryBlocks, MemoryRows, OpenError, OpenReport, Rows};
 
 use super::SimulatedCluster;
 use crate::simulation::removals::{Removals, WatchedBlocks, WatchedRows};

@@ -10,7 +10,7 @@ use std::num::{NonZeroU8, NonZeroU16, NonZeroU32};
 use clap::ValueEnum;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use trellis_node::cluster::Limits;
+use trellis_cluster::Limits;
 use trellis_spec::share::Code;
 
 use super::params::ClockSkew;

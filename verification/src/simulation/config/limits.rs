@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use trellis_node::cluster::Limits;
+use trellis_cluster::Limits;
 use trellis_spec::register::WriteMode;
 
 use super::features::Feature;

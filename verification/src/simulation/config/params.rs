@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use serde::Deserialize;
-use trellis_node::cluster::Limits;
+use trellis_cluster::Limits;
 use trellis_s3api::settings::lifecycle::DAY_MS;
 
 use super::features::{Feature, Features, replicas_min};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use serde::de::DeserializeOwned;
-use trellis_node::testing::simulation::Simulation;
+use trellis_env::simulation::Simulation;
 
 use super::forced::{Choice, Forced};
 

@@ -7,7 +7,6 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_node::store::ClusterStore;
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
@@ -21,6 +20,7 @@ use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::scan::UploadId;
 use trellis_s3api::store::versions::{DeleteObject, ObjectVersion};
 use trellis_s3api::store::{NewUpload, ObjectStore, Origin, PartTarget, PutObject};
+use trellis_store::ClusterStore;
 
 use super::{CANARY_WRITER, WRITE_ATTEMPTS, fail_early_deletion};
 use crate::simulation::World;

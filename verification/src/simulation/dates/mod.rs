@@ -8,7 +8,7 @@ mod slow_put;
 
 use std::time::Duration;
 
-use trellis_node::cluster::decode;
+use trellis_cluster::decode;
 use trellis_spec::stamp::Stamp;
 
 use super::World;

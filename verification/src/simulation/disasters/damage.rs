@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::Deserialize;
-use trellis_node::storage::{Change, SpaceClass};
-use trellis_node::testing::disk::{CORRUPT_VALUE, corrupt_key};
-use trellis_node::testing::shares::fragment;
+use trellis_storage::{CORRUPT_VALUE, Change, SpaceClass, corrupt_key, fragment};
 
 use crate::simulation::World;
 use crate::simulation::config::forced::Choice;

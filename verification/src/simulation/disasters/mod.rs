@@ -11,7 +11,7 @@ mod workload;
 use std::time::Duration;
 
 use serde::Deserialize;
-use trellis_node::cluster::Limits;
+use trellis_cluster::Limits;
 use trellis_spec::quorum::majority;
 
 use super::World;

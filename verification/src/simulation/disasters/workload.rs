@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use serde::Deserialize;
-use trellis_node::store::ClusterStore;
 use trellis_s3api::body::Body;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
@@ -17,6 +16,7 @@ use trellis_s3api::object::{Metadata, Timestamp};
 use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::{CopyObject, NewUpload, ObjectReader, ObjectStore, PartTarget};
+use trellis_store::ClusterStore;
 
 use crate::simulation::config::forced::Choice;
 use crate::simulation::faults::relayout::newest_layout;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use trellis_node::storage::{FileDamage, Flush, MemoryRows, Rows, StoreFile};
+use trellis_storage::{FileDamage, Flush, MemoryRows, Rows, StoreFile};
 
 use super::relayout;
 use super::replacement::{self, VICTIM};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
 use serde::Deserialize;
-use trellis_node::testing::network::Faults;
+use trellis_link::simulated::Faults;
 
 use super::replacement::{self, VICTIM};
 use super::theft::Theft;

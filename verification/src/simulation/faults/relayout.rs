@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trellis_node::cluster::{ElectError, ElectionResult, Layouts};
+use trellis_cluster::{ElectError, ElectionResult, Layouts};
+use trellis_spec::flaw::Sound;
 use trellis_spec::layout::{Layout, LayoutVersion, Member};
 
 use super::moment;
@@ -282,7 +283,14 @@ pub(crate) fn unfinished_transitions(world: &World) -> Option<String> {
         let Some(layout) = layout_state.peer.knowledge.layout(newest) else {
             return Some(format!("node {node} does not know layout {}", newest.0));
         };
-        if !world.cluster.coordinator(node)?.1.allows_deletion() {
+        if !world
+            .cluster
+            .coordinator(node)?
+            .1
+            .recovery
+            .now()
+            .allows_deletion::<Sound>()
+        {
             return Some(format!("node {node} has not reconciled its buckets"));
         }
         let node_id = layout_state.peer.me;

@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use trellis_node::cluster::ElectionResult;
+use trellis_cluster::ElectionResult;
 use trellis_spec::layout::{Epoch, Forced, Knowledge, Layout, LayoutVersion};
 use trellis_spec::quorum::NodeId;
 

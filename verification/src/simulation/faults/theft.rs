@@ -8,12 +8,12 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use trellis_node::store::NewKey;
 use trellis_s3api::store::ObjectStore;
 use trellis_spec::layout::{Layout, Member};
 use trellis_spec::quorum::majority;
 use trellis_spec::row::Placement;
 use trellis_spec::secret::{Membership, NodeKey};
+use trellis_store::NewKey;
 
 use super::replacement::{self, VICTIM};
 use crate::simulation::cluster::Response;

@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
-use trellis_node::cluster::DiskState;
-use trellis_node::store::ClusterStore;
+use trellis_cluster::DiskState;
+use trellis_cluster::health::census::census;
 use trellis_spec::healing::Blocker;
 use trellis_spec::layout::assign::Role;
 use trellis_spec::layout::{Member, Partition};
 use trellis_spec::row::Placement;
+use trellis_store::ClusterStore;
 
 use super::{await_role, disk, fail, has_role, pending, rearrange, set_period, start, stop};
 use crate::history::Condition;
@@ -337,7 +338,7 @@ impl Script<'_> {
         self.write_objects().await?;
         let (node, coordinator) = self.world.cluster.coordinator(0)?;
         let partitions: Vec<Partition> = self.world.cluster.first_layout().partitions().collect();
-        let counts = node.run(async move { coordinator.census(partitions).await }).await;
+        let counts = node.run(async move { census(&coordinator, partitions).await }).await;
         let bytes: u64 = counts.ok()?.values().map(|count| count.amount.bytes).sum();
         self.set_capacities(bytes * 100 / 90).await?;
         stop(self.world, SUBJECT);

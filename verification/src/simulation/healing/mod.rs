@@ -8,11 +8,11 @@ pub(super) mod guards;
 
 use std::time::Duration;
 
-use trellis_node::cluster::{DiskContents, DiskReport, DiskState};
-use trellis_node::store::ClusterStore;
+use trellis_cluster::{DiskContents, DiskReport, DiskState};
 use trellis_spec::healing::Pending;
 use trellis_spec::layout::assign::Role;
 use trellis_spec::layout::{Knowledge, Member};
+use trellis_store::ClusterStore;
 
 use super::cluster::Response;
 use super::config::forced::Choice;

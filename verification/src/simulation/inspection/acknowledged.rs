@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use trellis_node::cluster::LayoutSnapshot;
+use trellis_cluster::LayoutSnapshot;
 use trellis_spec::register::Cell;
 use trellis_spec::row::{Row, VersionId};
 

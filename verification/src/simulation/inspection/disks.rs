@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use trellis_node::cluster::{LayoutSnapshot, decode};
+use trellis_cluster::{LayoutSnapshot, decode};
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{Block, Object, Row, RowKey, VersionId};

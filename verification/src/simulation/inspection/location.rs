@@ -3,8 +3,7 @@
 //! The *shard map* lists a bucket's shards. A *move* transfers a range of keys to another shard. In its *joint stage*,
 //! requests go to both the source and the destination (docs/design/sharding.md).
 
-use trellis_node::cluster::{LayoutSnapshot, decode, shard_map_in};
-use trellis_node::testing::shares::fragment::common_prefix;
+use trellis_cluster::{LayoutSnapshot, decode, shard_map_in};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::flaw::Sound;
 use trellis_spec::layout::{Layout, LayoutVersion, Partition, retains_permanently};
@@ -12,6 +11,7 @@ use trellis_spec::recovery::damaged_partitions;
 use trellis_spec::register::Cell;
 use trellis_spec::row::{Address, Block, BlockName, BlockReference, BucketId, Placement, Row, RowKey, VersionId};
 use trellis_spec::shard::{Fence, ShardMap, object_key_of, relocate, shard_of_row};
+use trellis_storage::fragment::common_prefix;
 
 use super::disks::{ballot_of, cell, cells, layout_state};
 use crate::simulation::{Feature, World};

@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trellis_node::cluster::{LayoutSnapshot, Redundancy};
+use trellis_cluster::{LayoutSnapshot, Redundancy};
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::{NodeId, majority};
 use trellis_spec::row::{Address, Block, BucketId, Placement, RowKey, VersionId};

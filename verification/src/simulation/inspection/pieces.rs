@@ -1,11 +1,11 @@
 //! Finds the *pieces* of a block, its copies and fragments, on the simulated disks.
 
-use trellis_node::cluster::decode;
-use trellis_node::testing::shares::fragment;
+use trellis_cluster::decode;
 use trellis_spec::layout::Layout;
 use trellis_spec::quorum::majority;
 use trellis_spec::row::{BlockName, BlockReference};
 use trellis_spec::share::{Code, Pieces, Share};
+use trellis_storage::fragment;
 
 use crate::simulation::World;
 use crate::stored;

@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use trellis_cluster::encode;
+use trellis_env::Boxed;
+use trellis_env::simulation::{SimulatedNode, Simulation};
+use trellis_link::{Lane, LinkError, Message, Network, PeerId, Progress, Traffic, VERSION};
 use trellis_locks::Mutex;
 use trellis_model::worlds::rows::{ReplySummary, RequestSummary};
-use trellis_node::cluster::encode;
-use trellis_node::env::Boxed;
-use trellis_node::link::{Lane, LinkError, Message, Network, PeerId, Progress, Traffic, VERSION};
-use trellis_node::testing::simulation::{SimulatedNode, Simulation};
 use trellis_spec::layout::View;
 use trellis_spec::peer::CallReply;
 use trellis_spec::row::BlockReference;

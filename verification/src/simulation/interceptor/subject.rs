@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use trellis_cluster::{decode, elector_reply, elector_request};
+use trellis_link::Message;
 use trellis_model::operations::value::Key;
 use trellis_model::worlds::rows::{ReplySummary, RequestKind, RequestSummary, RowContent};
-use trellis_node::cluster::{decode, elector_reply, elector_request};
-use trellis_node::link::Message;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::Digest;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use trellis_node::store::ClusterStore;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::items::{
     Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
 };
+use trellis_store::ClusterStore;
 
 use crate::k2v::{Backend, Failure};
 use crate::simulation::Feature;

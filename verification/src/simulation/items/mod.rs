@@ -6,10 +6,10 @@ mod replicas;
 
 use std::time::Duration;
 
-use trellis_node::store::ClusterStore;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::items::{ItemStore, KeyRange};
+use trellis_store::ClusterStore;
 
 use super::World;
 use super::clients::session::{Session, WaitMode};

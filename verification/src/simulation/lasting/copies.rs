@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use trellis_node::cluster::decode;
-use trellis_node::storage::{Change, Rows, SpaceClass};
-use trellis_node::testing::disk::CORRUPT_VALUE;
+use trellis_cluster::decode;
 use trellis_spec::flaw::Sound;
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{Body, Object, Placement, Row, RowKey};
 use trellis_spec::shard::object_key_of;
+use trellis_storage::{CORRUPT_VALUE, Change, Rows, SpaceClass};
 
 use super::keys::{Key, Write};
 use super::{Kind, Loss};

@@ -7,7 +7,6 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use serde::Deserialize;
-use trellis_node::store::ClusterStore;
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
@@ -19,6 +18,7 @@ use trellis_s3api::store::listing::{Entry, PAGE_MAX_ENTRIES, Query, list_objects
 use trellis_s3api::store::scan::UploadBound;
 use trellis_s3api::store::versions::{DeleteObject, ObjectVersion, list_versions};
 use trellis_s3api::store::{ObjectStore, Origin, PutObject};
+use trellis_store::ClusterStore;
 
 use super::Loss;
 use crate::simulation::World;

@@ -14,8 +14,8 @@ pub(super) mod workload;
 
 use std::time::Duration;
 
-use trellis_node::storage::WriteAdmission;
 use trellis_spec::row::{BucketId, Placement};
+use trellis_storage::WriteAdmission;
 
 use super::World;
 use super::checks::redundancy;

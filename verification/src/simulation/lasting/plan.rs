@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use trellis_node::cluster::Limits;
+use trellis_cluster::Limits;
 
 use crate::simulation::Feature;
 use crate::simulation::config::forced::Choice;

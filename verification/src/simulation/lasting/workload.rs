@@ -1,12 +1,12 @@
 //! The buckets and clients of a run with lasting faults.
 
 use futures_util::{StreamExt, stream};
-use trellis_node::store::ClusterStore;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
 use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::ObjectStore;
+use trellis_store::ClusterStore;
 
 use super::keys::{Key, Kind, list, origin, send};
 use super::plan::BLOCK_BYTES;

@@ -5,19 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_node::cluster::Reason;
-use trellis_node::folder::NodeName;
-use trellis_node::storage::{BlockName, Blocks, MemoryBlocks};
-use trellis_node::store::ClusterStore;
-use trellis_node::testing::health::{
-    Diagnosis, NextStep, VersionedLossReport, handover_of, import_block, report_versioned_losses,
-};
-use trellis_node::testing::shares::fragment;
+use trellis_admin::{Diagnosis, NextStep};
+use trellis_cluster::folder::NodeName;
+use trellis_cluster::{Reason, VersionedLossReport, handover_of, import_block, report_versioned_losses};
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::versions::DeleteObject;
+use trellis_storage::{BlockName, Blocks, MemoryBlocks, fragment};
+use trellis_store::ClusterStore;
 
 use super::{Operator, newest};
 use crate::simulation::lasting::keys::{origin, send};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use trellis_node::cluster::ElectionResult;
-use trellis_node::testing::adoption::{adopt, are_irreplaceable, find_restored_nodes};
+use trellis_cluster::ElectionResult;
+use trellis_cluster::transition::adoption::{adopt, are_irreplaceable, find_restored_nodes};
 use trellis_spec::layout::{Epoch, Forced, Knowledge, Layout, LayoutRequirements, LayoutVersion, next_layout};
 use trellis_spec::quorum::NodeId;
 

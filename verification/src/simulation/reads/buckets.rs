@@ -5,13 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use md5::Md5;
 use sha2::{Digest, Sha256};
-use trellis_node::store::ClusterStore;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::object::Etag;
 use trellis_s3api::settings::consistency::{Consistency, ContentAddressing, ReadMode};
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::settings::{Setting, Settings, SettingsChange};
 use trellis_s3api::store::ObjectStore;
+use trellis_store::ClusterStore;
 
 use super::OPERATOR;
 use crate::history::Condition;

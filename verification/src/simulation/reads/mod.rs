@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use trellis_env::simulation::SimulatedNode;
 use trellis_locks::{Mutex, MutexGuard};
-use trellis_node::testing::simulation::SimulatedNode;
 use trellis_s3api::bucket::BucketInfo;
 
 use super::World;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_locks::Mutex;
-use trellis_node::store::ClusterStore;
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
@@ -15,6 +14,7 @@ use trellis_s3api::object::{InternalMetadataChange, ObjectInfo, ObjectKey};
 use trellis_s3api::reads::{Guarantee, Observed, SessionToken, offline, with_write_token};
 use trellis_s3api::store::{ObjectStore, Origin, PutObject};
 use trellis_s3api::tags;
+use trellis_store::ClusterStore;
 
 use super::buckets::{Bucket, Kind};
 use super::{Workload, search};

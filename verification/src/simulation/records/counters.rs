@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Formatter};
 use std::sync::Arc;
 
 use trellis_locks::Mutex;
-use trellis_node::store::assembly::GcRound;
+use trellis_store::assembly::GcRound;
 
 use crate::history::Condition;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_env::simulation::Simulation;
 use trellis_locks::Mutex;
-use trellis_node::testing::simulation::Simulation;
 use trellis_s3api::bucket::{BucketId, BucketInfo};
 use trellis_spec::shard::ShardMap;
 

@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
+use trellis_cluster::trace::Recorder;
 use trellis_locks::Mutex;
 use trellis_model::trace::TraceFile;
-use trellis_node::trace::Recorder;
 use trellis_spec::quorum::NodeId;
 
 /// The size limit for the trace of one incarnation of a node. Further records are dropped.

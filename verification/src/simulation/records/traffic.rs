@@ -2,10 +2,10 @@
 //!
 //! A *relay* is a request that makes a replica fetch a block from another replica.
 
-use trellis_node::cluster::{ReplicaService, decode, encode};
-use trellis_node::env::Boxed;
-use trellis_node::link::{Message, PeerId, Service};
-use trellis_node::testing::network::GARBAGE;
+use trellis_cluster::{ReplicaService, decode, encode};
+use trellis_env::Boxed;
+use trellis_env::tags::message::GARBAGE;
+use trellis_link::{Message, PeerId, Service};
 use trellis_spec::gate::Gate;
 use trellis_spec::hold::HoldId;
 use trellis_spec::layout::Refusal;

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trellis_node::storage::{BlockName, MemoryBlockDisk};
-use trellis_node::testing::shares::fragment;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::share::{Code, Pieces, Share};
+use trellis_storage::{BlockName, MemoryBlockDisk, fragment};
 
 /// The result of an access to a file.
 #[derive(Clone, Copy)]

@@ -4,11 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trellis_node::storage::{BlockName, MemoryBlockDisk};
 use trellis_spec::layout::Layout;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::share::Pieces;
 use trellis_spec::stamp::Stamp;
+use trellis_storage::{BlockName, MemoryBlockDisk};
 
 use super::blocks::pieces;
 use super::owners::Place;

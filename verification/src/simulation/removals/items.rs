@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trellis_node::cluster::decode;
+use trellis_cluster::decode;
 use trellis_spec::causal::Entry;
 use trellis_spec::row::{Blob, BucketId, RowKey};
 

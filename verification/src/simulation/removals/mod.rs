@@ -18,10 +18,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_env::simulation::Simulation;
 use trellis_locks::Mutex;
-use trellis_node::storage::{BlockName, MemoryBlockDisk, MemoryDisk};
-use trellis_node::testing::simulation::Simulation;
 use trellis_spec::quorum::NodeId;
+use trellis_storage::{BlockName, MemoryBlockDisk, MemoryDisk};
 
 use super::backup::LAYOUTS;
 use super::records::counters::Counters;

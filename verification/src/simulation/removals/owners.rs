@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trellis_node::cluster::decode;
+use trellis_cluster::decode;
 use trellis_spec::layout::{Epoch, Knowledge, Layout, LayoutVersion, Partition, View};
 use trellis_spec::quorum::{NodeId, majority};
 use trellis_spec::stamp::Stamp;

@@ -5,14 +5,14 @@ use std::fmt::{self, Display, Formatter};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use trellis_node::cluster::decode;
-use trellis_node::storage;
-use trellis_node::testing::shares::fragment;
+use trellis_cluster::decode;
 use trellis_spec::layout::{Epoch, Partition};
 use trellis_spec::register::{Accepted, Cell, OpId};
 use trellis_spec::row::{Address, BlockName, Body, BucketId, Manifest, Row, RowKey, VersionId};
 use trellis_spec::shard::{ShardId, relocate, shard_of_row};
 use trellis_spec::stamp::Stamp;
+use trellis_storage::Block;
+use trellis_storage::fragment;
 
 use super::owners::{Owners, Place};
 use crate::stored;
@@ -178,7 +178,7 @@ impl RowCopies {
         let stored_copy = |(key, place): &(RowKey, Place)| self.at(key, place).cloned().unwrap_or_default();
         let copy = changes.entry(target).or_insert_with_key(stored_copy);
         if table == stored::INLINE_BODIES {
-            copy.body = value.map(|body| storage::Block::from_data(body.clone()).name());
+            copy.body = value.map(|body| Block::from_data(body.clone()).name());
         } else {
             let cell = value.map(|head| decode::<Cell<Row>>(head));
             copy.is_corrupt = matches!(cell, Some(Err(_)));

@@ -3,13 +3,12 @@
 use std::future::poll_fn;
 
 use bytes::Bytes;
-use trellis_node::env::Boxed;
-use trellis_node::storage::{
-    Batch, Block, BlockName, BlockNames, Blocks, BlocksError, MemoryBlocks, MemoryRows, Position, Rows, RowsError,
-    SpaceClass, StorageFault, Urgency, Verification, Versioned, WriteAdmission,
-};
-use trellis_node::testing::shares::fragment;
+use trellis_env::Boxed;
 use trellis_spec::quorum::NodeId;
+use trellis_storage::{
+    Batch, Block, BlockName, BlockNames, Blocks, BlocksError, MemoryBlocks, MemoryRows, Position, Rows, RowsError,
+    SpaceClass, StorageFault, Urgency, Verification, Versioned, WriteAdmission, fragment,
+};
 
 use super::blocks::Access;
 use super::{Removals, is_mirrored};

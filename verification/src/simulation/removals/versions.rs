@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 use std::sync::Arc;
 
-use trellis_node::cluster::shard_map_in;
+use trellis_cluster::shard_map_in;
 use trellis_spec::flaw::Sound;
 use trellis_spec::register::Accepted;
 use trellis_spec::row::{Address, BlockName, BucketId, BucketState, Row, RowKey, VersionedKey};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use trellis_node::store::OpenObject;
 use trellis_spec::layout::Layout;
+use trellis_store::OpenObject;
 
 use super::election;
 use super::gc::Inquiry;

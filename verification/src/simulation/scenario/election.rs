@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use trellis_node::cluster::{ElectError, ElectionResult};
+use trellis_cluster::{ElectError, ElectionResult};
 use trellis_spec::layout::{Layout, LayoutHash, LayoutVersion};
 
 use crate::history::Outcome;

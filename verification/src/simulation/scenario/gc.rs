@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use trellis_cluster::Collector;
 use trellis_locks::{Mutex, MutexGuard};
-use trellis_node::cluster::Collector;
 use trellis_spec::block::{Dead, Finding};
 use trellis_spec::row::{BlockReference, VersionId};
 

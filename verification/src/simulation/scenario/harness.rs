@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_env::simulation::{SimulatedNode, Simulation};
 use trellis_locks::Mutex;
 use trellis_model::operations::coordinator::Outcome as ModelOutcome;
 use trellis_model::operations::script::{Kind, ScriptOp};
 use trellis_model::operations::value::{Condition as Guard, OpIndex};
 use trellis_model::worlds::rows::ReplayPlan;
-use trellis_node::testing::simulation::{SimulatedNode, Simulation};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::layout::Member;
 

@@ -34,15 +34,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_cluster::{Layouts, encode};
+use trellis_env::Env;
 use trellis_model::worlds::rows::{Collection, Force, ReplayPlan};
-use trellis_node::cluster::{Layouts, encode};
-use trellis_node::env::Env;
-use trellis_node::storage::Change;
 use trellis_spec::layout::{
     Announcement, Epoch, Forced, Knowledge, Layout, LayoutVersion, Member, Partition, View, initial,
 };
 use trellis_spec::row::{Address, BlockName, BucketId, Placement};
 use trellis_spec::stamp::Stamp;
+use trellis_storage::Change;
 
 use crate::simulation::World;
 use crate::simulation::cluster::SimulatedCluster;

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
+use trellis_cluster::Limits;
 use trellis_model::operations::script::Kind;
 use trellis_model::operations::value::OpIndex;
 use trellis_model::worlds::rows::{ReplayAction, ReplayPlan};
-use trellis_node::cluster::Limits;
 use trellis_spec::register::WriteMode;
 
 /// The straggler timeout of operations that time out in the scenario. All others use [`FOREVER`].

@@ -38,11 +38,11 @@ mod purger;
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
+use trellis_env::simulation::Simulation;
 use trellis_model::operations::value::{Key, OpIndex};
 use trellis_model::worlds::rows::{
     Action, ReplayAction, ReplayPlan, ReplayStep, ReplyDelivery, ReplySummary, RequestKind, RequestSummary, Verdict,
 };
-use trellis_node::testing::simulation::Simulation;
 
 use super::interceptor::subject::{describe_request, without_content};
 use super::interceptor::{MessageAge, node_name};

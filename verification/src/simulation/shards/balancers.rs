@@ -3,8 +3,8 @@
 
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, abortable};
+use trellis_env::{Boxed, Env};
 use trellis_locks::{Mutex, MutexGuard};
-use trellis_node::env::{Boxed, Env};
 
 /// The workers that have been started; `None` if nodes start without one.
 pub(crate) struct Balancers(Mutex<Option<Vec<AbortHandle>>>);

@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use trellis_node::store::ShardError;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::object::ObjectKey;
 use trellis_spec::shard::ShardMap;
+use trellis_store::ShardError;
 
 use super::{count_finished, permanent_buckets};
 use crate::simulation::World;

@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::time::Duration;
 
-use trellis_node::store::ClusterStore;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::versions::{VersionBound, VersionScan};
 use trellis_spec::shard::ShardMap;
 use trellis_spec::usage::Usage;
+use trellis_store::ClusterStore;
 
 use super::{count_finished, permanent_buckets};
 use crate::simulation::clients::transient::bucket_name;

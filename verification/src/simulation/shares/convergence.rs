@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trellis_node::cluster::decode;
-use trellis_node::testing::shares::is_coded;
+use trellis_cluster::decode;
+use trellis_cluster::wire::is_coded;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::layout::Layout;
 use trellis_spec::register::Cell;

@@ -10,7 +10,7 @@ mod requests;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use trellis_node::testing::simulation::SimulatedNode;
+use trellis_env::simulation::SimulatedNode;
 use trellis_s3api::bucket::BucketInfo;
 
 use super::World;

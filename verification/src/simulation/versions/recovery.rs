@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use trellis_node::cluster::decode;
+use trellis_cluster::decode;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::lock::{Bypass, LockChange};

@@ -3,7 +3,6 @@
 use std::future::Future;
 use std::time::Duration;
 
-use trellis_node::store::ClusterStore;
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
@@ -15,6 +14,7 @@ use trellis_s3api::store::multipart::Completion;
 use trellis_s3api::store::versions::{DeleteObject, ObjectVersion};
 use trellis_s3api::store::{ObjectStore, Origin, PutObject};
 use trellis_s3api::tags;
+use trellis_store::ClusterStore;
 
 use super::Log;
 use crate::history::Condition;

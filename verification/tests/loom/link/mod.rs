@@ -9,7 +9,7 @@ mod queue;
 
 mod calls;
 
-pub(crate) use trellis_node::link::{Lane, LinkError, Message};
+pub(crate) use trellis_link::{Lane, LinkError, Message};
 
 pub(crate) mod limits {
     //! A stub of the flow-control window, which never blocks a sender.

@@ -12,7 +12,7 @@ mod worker;
 use std::sync::Arc;
 
 use trellis_cluster::shards::ShardClient;
-use trellis_cluster::{ClusterError, Coordinator, ReleasedError};
+use trellis_cluster::{ClusterError, Coordinator};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
@@ -53,12 +53,6 @@ pub enum ShardError {
     /// The cluster could not serve the request.
     #[error(transparent)]
     Store(#[from] StoreError),
-}
-
-impl From<ReleasedError> for ShardError {
-    fn from(error: ReleasedError) -> Self {
-        ClusterError::from(error).into()
-    }
 }
 
 impl From<ClusterError> for ShardError {

@@ -109,7 +109,7 @@ fn two_full_replicas_that_each_miss_a_block_are_unblocked_by_a_deletion_or_a_rep
             for (node, block) in cluster.nodes[1..].iter().zip(&blocks) {
                 assert!(node.durable.blocks.lose(BlockName::of(block)));
                 node.durable.blocks.set_capacity(block.len() as u64 * 3 / 2);
-                node.coordinator.repairs().scrub_now();
+                node.coordinator.replica.repairs().scrub_now();
             }
             simulation.sleep(30 * SECOND).await;
             cluster.elect_owners(0, &[2, 3, 4]).await;

@@ -193,7 +193,7 @@ fn corrupt_current_rows_version_rows_and_marks_are_repaired() {
             assert_eq!(cluster.get(0, "a").await.unwrap(), body(2));
             simulation.sleep(REPAIR_TIME).await;
             assert!(keys.iter().all(|key| rows.get(key).is_ok()), "{letter:?}");
-            assert_eq!(coordinator.repairs().corrupt.get().count, 0);
+            assert_eq!(coordinator.replica.repairs().corrupt.get().count, 0);
             cluster.nodes[2].process.crash();
             assert_eq!(cluster.get(0, "a").await.unwrap(), body(2));
         });

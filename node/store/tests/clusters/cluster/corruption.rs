@@ -75,7 +75,7 @@ impl Cluster {
     }
 
     pub(super) fn corrupt_rows(&self, node: usize) -> Vec<String> {
-        self.nodes[node].coordinator.repairs().corrupt.get().first
+        self.nodes[node].coordinator.replica.repairs().corrupt.get().first
     }
 }
 
@@ -107,7 +107,7 @@ fn the_scrub_repairs_a_corrupt_body_that_no_client_reads() {
         cluster.put(0, "object", &body(1)).await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
         cluster.corrupt_body(0, 1);
-        cluster.nodes[0].coordinator.repairs().scrub_now();
+        cluster.nodes[0].coordinator.replica.repairs().scrub_now();
         simulation.sleep(REPAIR_TIME).await;
         cluster.nodes[1..].iter().for_each(|node| node.process.crash());
         assert!(cluster.has_body(0, "object", 1).await);

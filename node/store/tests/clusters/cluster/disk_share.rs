@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trellis_cluster::{Limits, Worker, WorkerReport};
+use trellis_cluster::{Limits, Worker, WorkerReport, worker_reports};
 
 use super::slow_fetches::{SECOND, distinct_body};
 use super::{Cluster, INLINE_MAX_BYTES, Simulation};
@@ -43,7 +43,7 @@ impl Cluster {
     }
 
     fn scrub_report(&self) -> WorkerReport {
-        let mut reports = self.nodes[0].coordinator.workers().into_iter();
+        let mut reports = worker_reports(&self.nodes[0].coordinator).into_iter();
         reports.find(|report| report.worker == Worker::Scrub).unwrap()
     }
 

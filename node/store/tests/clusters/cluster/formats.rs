@@ -59,7 +59,7 @@ fn a_coded_layout_raises_the_format_of_every_node_that_learns_it() {
             )
         };
         assert_eq!([0, 3].map(state), [(1, false); 2]);
-        proposer.coordinator.elect(coded).await.unwrap();
+        trellis_cluster::elect(&proposer.coordinator, coded).await.unwrap();
         gateway.coordinator.calls.exchange(proposer.member.id).await.unwrap();
         assert_eq!([0, 3].map(state), [(2, true); 2]);
     });

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::Limits;
 use trellis_cluster::inventory::repair_state::assigned_partitions;
+use trellis_cluster::{Limits, absent_nodes};
 use trellis_spec::layout::Partition;
 
 use super::{Cluster, Simulation};
@@ -97,7 +97,7 @@ fn outage_in_a_large_cluster_affects_only_the_partitions_shared_with_the_node() 
             let coordinator = &cluster.nodes[other].coordinator;
             let mut shared = assigned_partitions(&coordinator.layouts().now());
             shared.retain(|partition| layout.holds(failed, *partition));
-            assert!(coordinator.absent_nodes().contains_key(&failed), "node {other}");
+            assert!(absent_nodes(coordinator).contains_key(&failed), "node {other}");
             assert_eq!(cluster.replica_report(other).outdated, shared, "node {other}");
         }
 
@@ -106,8 +106,8 @@ fn outage_in_a_large_cluster_affects_only_the_partitions_shared_with_the_node() 
         simulation.sleep(23 * SECOND).await;
         for other in others() {
             let coordinator = &cluster.nodes[other].coordinator;
-            assert!(coordinator.absent_nodes().is_empty() && cluster.replica_report(other).outdated.is_empty());
-            let in_sync = coordinator.repairs().copies.in_sync();
+            assert!(absent_nodes(coordinator).is_empty() && cluster.replica_report(other).outdated.is_empty());
+            let in_sync = coordinator.replica.repairs().copies.in_sync();
             for (partition, comparison) in in_sync
                 .iter()
                 .filter(|(partition, _)| layout.is_block_partition(**partition))

@@ -53,7 +53,7 @@ fn corrupt_middle(cluster: &Cluster, table: u8) {
 
 /// Scrubs node 0. Its digests from before a corruption could otherwise confirm the copy of another node.
 async fn discard_digests(simulation: &Simulation, cluster: &Cluster) {
-    cluster.nodes[0].coordinator.repairs().scrub_now();
+    cluster.nodes[0].coordinator.replica.repairs().scrub_now();
     simulation.sleep(5 * SECOND).await;
 }
 
@@ -136,7 +136,7 @@ fn row_without_an_intact_copy_stays_listed_after_a_replacement_until_it_is_delet
             assert!(is_unreadable(&cluster, 3).await);
             cluster.delete(3, "middle").await.unwrap();
             simulation.sleep(HALF_MINUTE).await;
-            assert_eq!(cluster.nodes[3].coordinator.repairs().corrupt.get().count, 0);
+            assert_eq!(cluster.nodes[3].coordinator.replica.repairs().corrupt.get().count, 0);
         });
     }
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use trellis_admin::{NextStep, Verdict, simulated_status};
 use trellis_cluster::{
-    Imported, LostBlocks, LostObject, LostObjects, import_block, report_losses, report_versioned_losses,
+    Imported, LostBlocks, LostObject, LostObjects, compare_now, import_block, lost_objects, recheck_blocks,
+    report_losses, report_versioned_losses,
 };
 use trellis_s3api::body::Body;
 use trellis_s3api::object::Metadata;
@@ -71,7 +72,7 @@ impl Cluster {
             for filled_with in filled_with {
                 assert!(node.durable.blocks.lose(BlockName::of(&body(*filled_with))));
             }
-            node.coordinator.compare_now();
+            compare_now(&node.coordinator.replica);
         }
     }
 }
@@ -96,7 +97,7 @@ fn report_identifies_objects_copies_and_uploads_with_lost_blocks() {
         cluster.put(0, "good", &body(4)).await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
         assert_eq!(
-            cluster.nodes[0].coordinator.lost_objects(9).await,
+            lost_objects(&cluster.nodes[0].coordinator, 9).await,
             LostObjects::default()
         );
 
@@ -115,9 +116,9 @@ fn report_identifies_objects_copies_and_uploads_with_lost_blocks() {
             lost(unusual_key, None, &[]),
         ];
         for node in &cluster.nodes {
-            let report = node.coordinator.lost_objects(9).await;
+            let report = lost_objects(&node.coordinator, 9).await;
             assert_eq!((&report.objects[..], report.more), (&expected[..], 0));
-            let first_only = node.coordinator.lost_objects(1).await;
+            let first_only = lost_objects(&node.coordinator, 1).await;
             assert_eq!((first_only.objects.len(), first_only.more), (1, 3));
         }
         assert_eq!(
@@ -131,7 +132,7 @@ fn report_identifies_objects_copies_and_uploads_with_lost_blocks() {
             .put(0, unusual_key, &Bytes::from_static(b"again"))
             .await
             .unwrap();
-        let report = cluster.nodes[1].coordinator.lost_objects(9).await;
+        let report = lost_objects(&cluster.nodes[1].coordinator, 9).await;
         assert_eq!(report.objects, expected[..2]);
     });
 }
@@ -154,7 +155,7 @@ fn object_that_an_offline_node_may_have_is_unreadable_but_not_lost() {
         cluster.nodes[2].process.crash();
         for node in &cluster.nodes[..2] {
             assert!(node.durable.blocks.lose(BlockName::of(&body(1))));
-            node.coordinator.compare_now();
+            compare_now(&node.coordinator.replica);
         }
         simulation.sleep(REPAIR_ROUND).await;
         let report = report_losses(&cluster.nodes[0].coordinator, 9).await;
@@ -194,7 +195,7 @@ fn error_of_the_last_holder_is_attributed_to_its_disk_only_if_it_reports_a_fault
             simulation.sleep(SETTLE_TIME).await;
             for node in &cluster.nodes[..2] {
                 assert!(node.durable.blocks.lose(BlockName::of(&body(1))));
-                node.coordinator.recheck_blocks();
+                recheck_blocks(&node.coordinator.replica);
             }
             simulation.sleep(REPAIR_ROUND).await;
             let report = report_losses(&cluster.nodes[0].coordinator, 9).await;
@@ -215,7 +216,7 @@ fn object_on_a_missing_disk_is_unreadable_but_not_lost() {
         let node = &cluster.nodes[0];
         cluster.put(0, "cat", &body(1)).await.unwrap();
         node.durable.blocks.set_offline(true);
-        node.coordinator.recheck_blocks();
+        recheck_blocks(&node.coordinator.replica);
         simulation.sleep(SETTLE_TIME).await;
         let report = report_losses(&node.coordinator, 9).await;
         assert_eq!(report.blocks, LostObjects::default());
@@ -223,7 +224,7 @@ fn object_on_a_missing_disk_is_unreadable_but_not_lost() {
         assert_eq!(report.unreadable[0].disks.len(), 1);
 
         node.durable.blocks.set_offline(false);
-        node.coordinator.recheck_blocks();
+        recheck_blocks(&node.coordinator.replica);
         simulation.sleep(SETTLE_TIME).await;
         assert_eq!(cluster.next_steps().await, []);
     });
@@ -319,7 +320,7 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
         cluster.lose_everywhere(&[1, 2, 3]);
         simulation.sleep(SETTLE_TIME).await;
         let lost = async || {
-            let lost = cluster.nodes[1].coordinator.lost_objects(9).await.objects;
+            let lost = lost_objects(&cluster.nodes[1].coordinator, 9).await.objects;
             lost.into_iter().map(|object| object.key).collect::<Vec<_>>()
         };
         assert_eq!(lost().await, ["film", "legacy", "noncurrent"]);
@@ -375,7 +376,7 @@ fn outdated_record_of_a_loss_does_not_name_an_intact_object() {
         record.add(&reference);
         let partition = replica.partitions_of_rows()[0];
         replica.repairs().copies.record_unreadable(partition, &record);
-        let listed = async || cluster.nodes[1].coordinator.lost_objects(9).await.objects.len();
+        let listed = async || lost_objects(&cluster.nodes[1].coordinator, 9).await.objects.len();
         assert_eq!(listed().await, 0);
 
         for node in &cluster.nodes {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{Reason, Redundancy};
+use trellis_cluster::{Reason, Redundancy, assess_redundancy};
 use trellis_link::PeerId;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 
@@ -18,7 +18,7 @@ const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 
 impl Cluster {
     pub(super) async fn redundancy(&self, node: usize) -> Redundancy {
-        self.nodes[node].coordinator.redundancy().await
+        assess_redundancy(&self.nodes[node].coordinator).await
     }
 
     async fn unsynced(&self, node_index: usize) -> Vec<(usize, Reason)> {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::json;
-use trellis_cluster::{SINCE_IDENTITY, SINCE_SECRET_ROTATION, read_stale};
+use trellis_cluster::{SINCE_IDENTITY, SINCE_SECRET_ROTATION, force, read_stale};
 use trellis_s3api::access::identity::Context;
 use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName, Secret};
 use trellis_s3api::store::check::explain;
@@ -185,7 +185,7 @@ fn sole_survivor_of_a_forced_layout_keeps_a_deny_and_its_format() {
         cluster.nodes[1].process.crash();
         cluster.nodes[2].process.crash();
         let layout = cluster.forced_layout(0, 1, &[1, 2], &[1]);
-        store.coordinator.force(&layout).await.unwrap();
+        force(&store.coordinator, &layout).await.unwrap();
         cluster.await_transition(&simulation, 0).await;
         assert_eq!(store.coordinator.replica.rows_format(), SINCE_IDENTITY);
         for key in &keys {

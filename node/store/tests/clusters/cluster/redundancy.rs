@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{MissingCopies, Reason};
+use trellis_cluster::{MissingCopies, Reason, assess_redundancy, recheck_blocks};
 use trellis_link::PeerId;
 use trellis_storage::BlockName;
 
@@ -36,7 +36,7 @@ fn repeated_loss_of_a_block_is_reported_immediately_each_time() {
         simulation.sleep(REPAIR_ROUND).await;
         for times in 1..=3 {
             assert!(cluster.nodes[1].durable.blocks.lose(BlockName::of(&body)));
-            let report = cluster.nodes[0].coordinator.redundancy().await;
+            let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
             assert_eq!(report.full_until_us, None, "lost {times} times");
             simulation.sleep(Duration::from_secs(5)).await;
             let replica_report = cluster.replica_report(1);
@@ -61,7 +61,7 @@ fn block_that_is_being_stored_is_not_reported_as_missing() {
         };
         let check_reports = async {
             for _ in 0..1_000 {
-                let report = cluster.nodes[0].coordinator.redundancy().await;
+                let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
                 assert!(report.full_until_us.is_some(), "{:?}", report.lacks);
                 simulation.sleep(Duration::from_micros(700)).await;
             }
@@ -80,9 +80,9 @@ fn unavailable_disk_is_reported_as_the_cause() {
         for (is_offline, causes) in [(true, vec![Reason::DiskAway]), (false, vec![])] {
             // In a real node, the disk monitor triggers this check.
             cluster.nodes[1].durable.blocks.set_offline(is_offline);
-            cluster.nodes[1].coordinator.recheck_blocks();
+            recheck_blocks(&cluster.nodes[1].coordinator.replica);
             simulation.sleep(Duration::from_secs(10)).await;
-            let report = cluster.nodes[0].coordinator.redundancy().await;
+            let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
             assert_eq!(report.lacks.iter().map(|entry| entry.why).collect::<Vec<_>>(), causes);
         }
     });
@@ -103,7 +103,7 @@ fn disconnected_node_is_outdated_until_its_next_comparison() {
             .put(0, "meanwhile", &Bytes::from_static(b"small"))
             .await
             .unwrap();
-        let report = cluster.nodes[0].coordinator.redundancy().await;
+        let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
         assert!(
             report.lacks.iter().any(|entry| entry.why == Reason::Outdated),
             "{:?}",
@@ -117,7 +117,7 @@ fn disconnected_node_is_outdated_until_its_next_comparison() {
             "reconnecting does not replace a comparison"
         );
         simulation.sleep(Duration::from_secs(30)).await;
-        let report = cluster.nodes[0].coordinator.redundancy().await;
+        let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
         assert!(report.full_until_us.is_some(), "{:?}", report.lacks);
         let rows = |node: usize| {
             cluster
@@ -140,10 +140,10 @@ fn comparison_under_an_older_layout_does_not_prove_full_redundancy() {
             cluster.put(0, &format!("object {number}"), &body).await.unwrap();
         }
         simulation.sleep(REPAIR_ROUND).await;
-        let report = cluster.nodes[0].coordinator.redundancy().await;
+        let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
         assert!(report.full_until_us.is_some(), "{:?}", report.lacks);
         cluster.elect_owners(0, &[1, 2, 4]).await;
-        let report = cluster.nodes[0].coordinator.redundancy().await;
+        let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
         let new_node = cluster.nodes[3].member.id;
         let is_new = |entry: &MissingCopies| entry.node == new_node;
         assert!(
@@ -154,7 +154,7 @@ fn comparison_under_an_older_layout_does_not_prove_full_redundancy() {
         let mut report = report;
         for _ in 0..120 {
             simulation.sleep(Duration::from_secs(1)).await;
-            report = cluster.nodes[0].coordinator.redundancy().await;
+            report = assess_redundancy(&cluster.nodes[0].coordinator).await;
             if report.full_until_us.is_some() {
                 break;
             }

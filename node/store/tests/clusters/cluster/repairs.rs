@@ -10,7 +10,7 @@ use bytes::Bytes;
 use trellis_cluster::common::keyspace::physical;
 use trellis_cluster::coordinator::routing::place::Spread;
 use trellis_cluster::replica::Payload;
-use trellis_cluster::{MissingCopies, Reason, ReplicaReport, Worker};
+use trellis_cluster::{MissingCopies, Reason, ReplicaReport, Worker, assess_redundancy, compare_now, worker_reports};
 use trellis_env::tags::table::HEADS;
 use trellis_s3api::error::StoreError;
 use trellis_spec::digest::comparison::DigestScope;
@@ -32,6 +32,7 @@ impl Cluster {
     pub(crate) fn replica_report(&self, node_index: usize) -> ReplicaReport {
         let node = &self.nodes[node_index];
         node.coordinator
+            .replica
             .repairs()
             .replica_report(&node.process.env(), &node.coordinator.layouts().now())
     }
@@ -68,7 +69,9 @@ impl Cluster {
     }
 
     fn compare_everywhere(&self) {
-        self.nodes.iter().for_each(|node| node.coordinator.compare_now());
+        self.nodes
+            .iter()
+            .for_each(|node| compare_now(&node.coordinator.replica));
     }
 }
 
@@ -92,7 +95,7 @@ fn offline_node_receives_missed_writes_without_client_reads() {
             .await
             .unwrap();
         cluster.delete(1, "before").await.unwrap();
-        let report = cluster.nodes[0].coordinator.redundancy().await;
+        let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
         let offline: Vec<_> = report.lacks.iter().filter(|entry| entry.why == Reason::Away).collect();
         assert_eq!((offline.len(), offline[0].node), (1, cluster.nodes[2].member.id));
         assert_eq!((report.full_until_us, report.seconds_left()), (None, None));
@@ -111,7 +114,7 @@ fn offline_node_receives_missed_writes_without_client_reads() {
         // The other nodes have compared their replicas again, because the offline node may have had writes that they
         // missed.
         assert!((0..2).all(|node| cluster.replica_report(node).outdated.is_empty()));
-        let report = cluster.nodes[0].coordinator.redundancy().await;
+        let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
         assert!(
             report.lacks.is_empty() && report.full_until_us.is_some(),
             "{:?}",
@@ -141,7 +144,7 @@ fn corrupt_and_missing_blocks_are_detected_and_repaired() {
             names[..4].iter().all(|name| blocks(1).lose(*name)),
             "the node had these blocks"
         );
-        let report = cluster.nodes[0].coordinator.redundancy().await;
+        let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
         let entry = |entry: &MissingCopies| (entry.node, entry.why);
         let deficits: Vec<_> = report.lacks.iter().map(entry).collect();
         assert_eq!(
@@ -150,7 +153,7 @@ fn corrupt_and_missing_blocks_are_detected_and_repaired() {
             "the loss is reported immediately"
         );
         assert!(blocks(2).corrupt(names[5]));
-        cluster.nodes[2].coordinator.repairs().scrub_now();
+        cluster.nodes[2].coordinator.replica.repairs().scrub_now();
         simulation.sleep(REPAIR_ROUND).await;
         let replica_report = cluster.replica_report(1);
         assert!(
@@ -181,7 +184,7 @@ fn scrub_detects_missing_blocks() {
         cluster.put(0, "object", &body).await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
         assert!(cluster.nodes[1].durable.blocks.lose(BlockName::of(&body)));
-        cluster.nodes[1].coordinator.repairs().scrub_now();
+        cluster.nodes[1].coordinator.replica.repairs().scrub_now();
         simulation.sleep(Duration::from_secs(10)).await;
         let replica_report = cluster.replica_report(1);
         assert!(
@@ -199,7 +202,7 @@ fn missing_block_is_restored_if_a_peers_comparison_detects_it() {
         cluster.put(0, "object", &body).await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
         assert!(cluster.nodes[1].durable.blocks.lose(BlockName::of(&body)));
-        cluster.nodes[0].coordinator.compare_now();
+        compare_now(&cluster.nodes[0].coordinator.replica);
         simulation.sleep(Duration::from_secs(10)).await;
         let replica_report = cluster.replica_report(1);
         assert_eq!(replica_report.repaired.blocks, 1, "{replica_report:?}");
@@ -214,7 +217,7 @@ fn repair_does_not_wait_for_a_node_that_crashes_during_the_comparison() {
         cluster.put(0, "object", &body).await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
         assert!(cluster.nodes[1].durable.blocks.lose(BlockName::of(&body)));
-        cluster.nodes[1].coordinator.compare_now();
+        compare_now(&cluster.nodes[1].coordinator.replica);
         cluster.nodes[2].process.crash();
         simulation.sleep(Duration::from_secs(20)).await;
         let replica_report = cluster.replica_report(1);
@@ -314,14 +317,14 @@ fn scrub_detects_rows_that_are_missing_from_disk_but_not_from_the_tree() {
             "only the scrub reads the disk"
         );
         let scrub = || {
-            let workers = cluster.nodes[1].coordinator.workers();
+            let workers = worker_reports(&cluster.nodes[1].coordinator);
             workers
                 .into_iter()
                 .find(|report| report.worker == Worker::Scrub)
                 .unwrap()
         };
         assert_eq!(scrub().last_error, None);
-        cluster.nodes[1].coordinator.repairs().scrub_now();
+        cluster.nodes[1].coordinator.replica.repairs().scrub_now();
         simulation.sleep(REPAIR_ROUND).await;
         assert!(
             scrub()

@@ -10,7 +10,7 @@ use trellis_cluster::common::keyspace::PartitionEpoch;
 use trellis_cluster::coordinator::routing::place::Spread;
 use trellis_cluster::inventory::due::Priority;
 use trellis_cluster::replica::Payload;
-use trellis_cluster::{Amount, Worker, WorkerState};
+use trellis_cluster::{Amount, Worker, WorkerState, assess_redundancy, worker_reports};
 use trellis_link::{Lane, PeerId};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
@@ -152,7 +152,7 @@ fn old_tombstones_are_purged_everywhere_and_keys_stay_deleted() {
         simulation.sleep(PURGE_TIME).await;
         assert!((0..3).all(|node| cluster.object_rows(node).is_empty()));
         // The purge has caused no difference between digests, and so no repair.
-        let report = cluster.nodes[0].coordinator.redundancy().await;
+        let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
         assert!(report.full_until_us.is_some(), "{:?}", report.lacks);
         assert!(
             report
@@ -198,7 +198,7 @@ fn purge_waits_for_an_offline_replica_and_resumes_when_it_returns() {
         simulation.sleep(10 * AGE).await;
         assert!((0..2).all(|node| cluster.object_rows(node).len() == 2));
         let tombstone_gc = |cluster: &Cluster| {
-            let workers = cluster.nodes[0].coordinator.workers();
+            let workers = worker_reports(&cluster.nodes[0].coordinator);
             workers
                 .into_iter()
                 .find(|report| report.worker == Worker::TombstoneGc)
@@ -444,7 +444,11 @@ fn a_comparison_during_a_purge_restores_no_tombstones_and_does_not_reset_stalene
             let purge = place.envelope(Call::Forget(vec![(key.clone(), cell.ballot())]));
             let response = coordinator.replica.serve_call(purge, Payload::Nothing).await.0;
             assert_eq!(response, CallReply::Forgotten(1));
-            coordinator.repairs().due.add([epoch.partition], Priority::Routine);
+            coordinator
+                .replica
+                .repairs()
+                .due
+                .add([epoch.partition], Priority::Routine);
             simulation.sleep(Duration::from_millis(INTERVAL_MS)).await;
         }
         assert_eq!(cluster.object_rows(2), []);

@@ -67,7 +67,7 @@ fn time_until_writable(method: WriteMethod, age: Duration) -> (Duration, Option<
             waited += RETRY_INTERVAL;
             assert!(waited < MAX_WAIT, "writes are never accepted again");
             if waited == COLLECTOR_DELAY {
-                let reclaimable = coordinator.repairs().reclaimable.by_time();
+                let reclaimable = coordinator.replica.repairs().reclaimable.by_time();
                 predicted_us = reclaimable.keys().next().copied();
             }
         }

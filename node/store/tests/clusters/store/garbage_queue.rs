@@ -85,7 +85,7 @@ fn missed_garbage_waits_for_a_requested_or_scheduled_sweep() {
                 "a write or a restart caused a sweep"
             );
             match is_requested {
-                true => cluster.stores[4].coordinator.repairs().scrub_now(),
+                true => cluster.stores[4].coordinator.replica.repairs().scrub_now(),
                 false => cluster.sleep(110 * SECOND).await,
             }
             assert!(cluster.has_only_kept_blocks_soon().await);
@@ -175,7 +175,14 @@ fn waiting_space_is_reported_with_its_reason() {
         let (shared, size) = (bytes(1, 1), bytes(1, 2).len() as u64);
         let waiting = |cluster: &Cluster| {
             let reasons = [WaitReason::UploadTimeout, WaitReason::Quorum, WaitReason::Grace];
-            reasons.map(|reason| cluster.stores[0].coordinator.repairs().reclaimable.waiting_for(reason))
+            reasons.map(|reason| {
+                cluster.stores[0]
+                    .coordinator
+                    .replica
+                    .repairs()
+                    .reclaimable
+                    .waiting_for(reason)
+            })
         };
         cluster.put("old", &bytes(1, 3)).await.unwrap();
         cluster.put("shared", &shared).await.unwrap();
@@ -204,7 +211,7 @@ fn waiting_space_is_exact_for_objects_of_different_sizes() {
         };
         let mut cluster = Cluster::start_with(simulation, limits).await;
         let waiting = |cluster: &Cluster, reason| {
-            let reclaimable = &cluster.stores[0].coordinator.repairs().reclaimable;
+            let reclaimable = &cluster.stores[0].coordinator.replica.repairs().reclaimable;
             reclaimable.waiting_for(reason)
         };
         let video = [bytes(0, 10), vec![0; 1100]].concat();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use trellis_cluster::Migration;
+use trellis_cluster::{Migration, force, gossip_layouts};
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::BLOCK_REFERENCES;
 use trellis_s3api::settings::versioning::Versioning;
@@ -37,7 +37,7 @@ impl Cluster {
         let (spawner, store) = (self.nodes[node].env().spawner, &self.stores[node]);
         let migration = Migration::new(store.coordinator.clone(), Arc::new(store.clone()));
         spawner.spawn("migration", Box::pin(migration.run()));
-        spawner.spawn("gossip", Box::pin(store.coordinator.clone().gossip()));
+        spawner.spawn("gossip", Box::pin(gossip_layouts(store.coordinator.clone())));
         spawner.spawn("reconciliation", Box::pin(store.clone().reconcile_buckets()));
     }
 
@@ -53,7 +53,7 @@ impl Cluster {
             )),
             ..self.layout.clone()
         };
-        coordinator.force(&next).await.unwrap();
+        force(coordinator, &next).await.unwrap();
     }
 }
 

@@ -76,7 +76,7 @@ fn grace_period_starts_with_the_first_round_after_a_long_shutdown() {
         cluster.restart_with_clock(0, WEEK_US);
         // The first round is after 2 s, and the grace period lasts for 5 s.
         simulation.sleep(Duration::from_secs(4)).await;
-        let reclaimable = &cluster.nodes[0].coordinator.repairs().reclaimable;
+        let reclaimable = &cluster.nodes[0].coordinator.replica.repairs().reclaimable;
         assert!(reclaimable.waiting_for(WaitReason::Grace) > 0);
         assert!(!cluster.stored_blocks().is_empty());
         simulation.sleep(Duration::from_secs(6)).await;
@@ -94,6 +94,7 @@ fn scrub_that_is_due_starts_within_a_minute_of_waking() {
             simulation.sleep(Duration::from_secs(60)).await;
             let report = node
                 .coordinator
+                .replica
                 .repairs()
                 .workers
                 .of(&node.process.env(), Worker::Scrub);

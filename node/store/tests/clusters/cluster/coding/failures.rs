@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use trellis_cluster::{Collector, Imported, import_block};
+use trellis_cluster::{Collector, Imported, elect, import_block};
 use trellis_s3api::store::ObjectStore;
 use trellis_spec::row::{Block, Placement};
 use trellis_spec::share::Code;
@@ -68,7 +68,7 @@ fn corrupt_and_missing_fragments_are_bypassed_and_rebuilt() {
         assert!(first.names().into_iter().all(|name| first.corrupt(name)));
         assert!(second.names().into_iter().all(|name| second.lose(name)));
         cluster.assert_readable_everywhere(&simulation, "object", &body).await;
-        cluster.nodes[0].coordinator.repairs().scrub_now();
+        cluster.nodes[0].coordinator.replica.repairs().scrub_now();
         simulation.sleep(10 * SECOND).await;
         cluster.await_files(&simulation, &body, true).await;
         assert_eq!(first.corrupt_blocks(), []);
@@ -232,7 +232,7 @@ fn synced_owners_repair_their_fragments_while_an_offline_owner_stalls_a_transiti
         let (coordinator, disk) = (&cluster.nodes[0].coordinator, &cluster.nodes[0].durable.blocks);
         cluster.nodes[3].process.crash();
         let layout = cluster.layout_on(&[0, 1, 2, 3], |requirements| requirements.set_code(Some(Code::TwoTwo)));
-        coordinator.elect(layout).await.unwrap();
+        elect(coordinator, layout).await.unwrap();
         simulation.sleep(20 * SECOND).await;
         let view = coordinator.place(&Placement::Block(disk.names()[0])).view;
         assert!(view.lo < view.hi && cluster.is_synced(0));

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use trellis_cluster::{ConversionReport, ElectionResult, Limits};
+use trellis_cluster::{ConversionReport, ElectionResult, Limits, elect, force};
 use trellis_s3api::store::{ObjectReader, ObjectStore};
 use trellis_spec::layout::{Epoch, Forced, Layout, LayoutRequirements, barred, successor};
 use trellis_spec::share::{Code, Share};
@@ -105,8 +105,8 @@ impl Cluster {
             .iter()
             .for_each(|node| node.coordinator.calls.set_known_nodes(known.clone()));
         let result = match layout.forced {
-            Some(_) => coordinator.force(&layout).await,
-            None => coordinator.elect(layout).await,
+            Some(_) => force(coordinator, &layout).await,
+            None => elect(coordinator, layout).await,
         };
         assert_eq!(result.unwrap(), ElectionResult::Won);
     }

@@ -83,7 +83,7 @@ fn a_replica_that_was_offline_receives_writes_and_loses_replaced_values() {
         assert_ne!(cluster.item_rows(2), cluster.item_rows(0));
         simulation.sleep(REPAIR_TIME).await;
         assert!(cluster.item_rows(2) == cluster.item_rows(0));
-        assert_eq!(cluster.nodes[2].coordinator.repairs().repaired.total().rows, 3);
+        assert_eq!(cluster.nodes[2].coordinator.replica.repairs().repaired.total().rows, 3);
     });
 }
 
@@ -211,7 +211,7 @@ fn the_loss_of_any_row_is_repaired_and_never_spreads() {
                         table as char
                     );
                 }
-                assert_eq!(cluster.nodes[0].coordinator.repairs().corrupt.get().count, 0);
+                assert_eq!(cluster.nodes[0].coordinator.replica.repairs().corrupt.get().count, 0);
             });
         }
     }
@@ -270,7 +270,7 @@ fn a_failed_write_whose_only_copy_is_corrupt_is_discarded() {
         cluster.corrupt_first_row(0, ITEM_VALUES, corrupt());
         cluster.world.network.heal();
         simulation.sleep(REPAIR_TIME).await;
-        assert_eq!(cluster.nodes[0].coordinator.repairs().corrupt.get().count, 0);
+        assert_eq!(cluster.nodes[0].coordinator.replica.repairs().corrupt.get().count, 0);
         assert_eq!(cluster.item_rows(0), cluster.item_rows(1));
         cluster.nodes[2].process.crash();
         assert_eq!(cluster.read_item(0, "k").await, None);
@@ -288,7 +288,7 @@ fn a_single_node_rebuilds_an_item_row_and_lets_a_corrupt_value_be_replaced() {
 
         cluster.corrupt_first_row(0, ITEM_VALUES, corrupt());
         simulation.sleep(REPAIR_TIME).await;
-        let corrupt_rows = || cluster.nodes[0].coordinator.repairs().corrupt.get().first;
+        let corrupt_rows = || cluster.nodes[0].coordinator.replica.repairs().corrupt.get().first;
         assert_eq!(
             corrupt_rows(),
             [r#"the K2V item with partition key "inbox" and sort key "k" in bucket bucket"#]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trellis_cluster::Worker;
+use trellis_cluster::{Worker, lost_objects, worker_reports};
 
 use super::{NEW, SECOND, SEEK, Simulation, SlowCluster};
 
@@ -45,7 +45,7 @@ fn rebuild_of_rows_continues_after_an_outage() {
         slow.set_seek(SEEK);
         slow.replace_failed_node().await;
         let copied_rows = || {
-            let mut workers = slow.cluster.nodes[NEW].coordinator.workers().into_iter();
+            let mut workers = worker_reports(&slow.cluster.nodes[NEW].coordinator).into_iter();
             let migration = workers.find(|report| report.worker == Worker::Migration);
             migration.unwrap().done.rows as usize
         };
@@ -67,7 +67,7 @@ fn report_of_lost_objects_ends_in_time_and_counts_the_remaining_ones() {
         simulation.sleep(5 * SECOND).await;
         (0..NEW).for_each(|node| slow.lose_all_blocks(node));
         let coordinator = &slow.cluster.nodes[0].coordinator;
-        let is_listed = async || coordinator.lost_objects(usize::MAX).await.objects.len() == OBJECTS;
+        let is_listed = async || lost_objects(coordinator, usize::MAX).await.objects.len() == OBJECTS;
         slow.wait_until("repair", is_listed).await;
 
         // The rows of so few objects stay in memory, so distance stands in for seeks.
@@ -76,7 +76,7 @@ fn report_of_lost_objects_ends_in_time_and_counts_the_remaining_ones() {
             slow.cluster.world.network.set_distance(first, second, SECOND * 3 / 4);
         }
         let started = simulation.now();
-        let report = coordinator.lost_objects(usize::MAX).await;
+        let report = lost_objects(coordinator, usize::MAX).await;
         assert!(simulation.now() - started < 60 * SECOND, "the command has timed out");
         assert!((1..OBJECTS).contains(&report.objects.len()), "{}", report.objects.len());
         assert_eq!(report.objects.len() + report.more as usize, OBJECTS);

@@ -175,7 +175,7 @@ impl SlowCluster {
         };
         let (process, files) = (old.process.restart(), self.files(NEW));
         let node = start_node_with_blocks(&self.cluster.world, process, &old.member, old.durable.clone(), wrap);
-        node.coordinator.repairs().scrub.notify_one();
+        node.coordinator.replica.repairs().scrub.notify_one();
         self.cluster.nodes[NEW] = node;
         let is_drained = async || moved.lock().len() == files;
         self.measure_until("draining", is_drained).await
@@ -208,7 +208,7 @@ impl SlowCluster {
         self.set_seek(seek);
         let collector = Collector::new(node.coordinator.clone());
         env.spawner.spawn("collector", Box::pin(collector.run()));
-        node.coordinator.repairs().scrub_now();
+        node.coordinator.replica.repairs().scrub_now();
         let references = node.coordinator.replica.block_store().references();
         // The handover removes the files that have regained their references.
         let is_restored = async || references.walk(None, usize::MAX).unwrap().found.len() >= self.files(FAILED);

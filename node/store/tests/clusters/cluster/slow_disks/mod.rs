@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use trellis_cluster::Limits;
+use trellis_cluster::{Limits, compare_now, worker_reports};
 use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
@@ -131,7 +131,7 @@ impl SlowCluster {
         for name in node.durable.blocks.names() {
             node.durable.blocks.lose(name);
         }
-        node.coordinator.compare_now();
+        compare_now(&node.coordinator.replica);
     }
 
     fn files(&self, node: usize) -> usize {
@@ -145,7 +145,7 @@ impl SlowCluster {
     async fn wait_until(&self, what: &str, is_done: impl AsyncFn() -> bool) {
         let deadline = self.simulation.now() + JOB_TIMEOUT;
         while !is_done().await {
-            let workers = || Vec::from_iter(self.cluster.nodes.iter().map(|node| node.coordinator.workers()));
+            let workers = || Vec::from_iter(self.cluster.nodes.iter().map(|node| worker_reports(&node.coordinator)));
             assert!(
                 self.simulation.now() < deadline,
                 "{what} has not finished: {:?}",

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{ElectError, ElectionResult, Fenced, Overruled, Worker};
+use trellis_cluster::{ElectError, ElectionResult, Fenced, Overruled, Worker, elect, worker_reports};
 use trellis_link::PeerId;
 use trellis_s3api::error::StoreError;
 use trellis_spec::layout::{Epoch, Forced, Layout, LayoutVersion, Partition};
@@ -58,7 +58,7 @@ impl Cluster {
         owners: &[u16],
     ) -> Result<ElectionResult, ElectError> {
         let next = self.forced_layout(node, epoch, lost, owners);
-        self.nodes[node].coordinator.force(&next).await
+        trellis_cluster::force(&self.nodes[node].coordinator, &next).await
     }
 
     fn reason_not_to_serve(&self, node: usize) -> Option<Fenced> {
@@ -97,7 +97,7 @@ fn sole_survivor_of_three_continues_with_its_own_data() {
         cluster.world.network.heal();
         assert!(cluster.get(0, "object").await.is_err(), "most replicas have failed");
         assert!(matches!(
-            cluster.nodes[0].coordinator.elect(cluster.next_layout(0, &[1])).await,
+            elect(&cluster.nodes[0].coordinator, cluster.next_layout(0, &[1])).await,
             Err(ElectError::Unreached | ElectError::Unknown)
         ));
 
@@ -128,10 +128,7 @@ fn sole_survivor_of_three_continues_with_its_own_data() {
         assert!(cluster.put(1, "object", &new).await.is_err());
         assert_eq!(cluster.reason_not_to_serve(0), None);
         assert_eq!(cluster.get(0, "object").await.unwrap(), large);
-        let rejoin = cluster.nodes[0]
-            .coordinator
-            .elect(cluster.next_layout(0, &[1, 2]))
-            .await;
+        let rejoin = elect(&cluster.nodes[0].coordinator, cluster.next_layout(0, &[1, 2])).await;
         assert!(matches!(rejoin, Err(ElectError::Unfit(_))), "a lost node cannot rejoin");
     });
 }
@@ -166,7 +163,7 @@ fn sync_that_waits_for_a_dead_node_finishes_when_it_is_declared_lost() {
             .unwrap()
             .block_partition_of(&BlockName::of(&body).0);
         assert!(layouts.peer.knowledge.view(block_partition).lo < layouts.newest());
-        let workers = cluster.nodes[4].coordinator.workers();
+        let workers = worker_reports(&cluster.nodes[4].coordinator);
         let mover = workers.iter().find(|report| report.worker == Worker::Migration);
         let message = mover.unwrap().last_error.clone().unwrap().what;
         let dead = format!(
@@ -213,7 +210,7 @@ fn concurrent_force_and_election_agree_if_most_electors_survive() {
         cluster.world.network.lag(electing_peer, forcing_peer, lag);
         let (forced, applied) = futures_util::future::join(
             cluster.force(0, 1, &[4], &[1, 2, 3]),
-            cluster.nodes[1].coordinator.elect(cluster.next_layout(1, &[2, 3, 4])),
+            elect(&cluster.nodes[1].coordinator, cluster.next_layout(1, &[2, 3, 4])),
         )
         .await;
         let won = [&forced, &applied].map(|result| matches!(result, Ok(ElectionResult::Won)));
@@ -302,9 +299,12 @@ fn force_may_lose_less_than_it_declares_but_not_more() {
         let coordinator = &cluster.nodes[1].coordinator;
         let mut costlier = cluster.forced_layout(1, 1, &[0, 2, 3], &[2]);
         costlier.forced.as_mut().unwrap().doubtful.clear();
-        let result = coordinator.force(&costlier).await;
+        let result = trellis_cluster::force(coordinator, &costlier).await;
         assert!(matches!(result, Err(ElectError::Changed)), "{result:?}");
-        assert_eq!(coordinator.force(&draft).await.unwrap(), ElectionResult::Won);
+        assert_eq!(
+            trellis_cluster::force(coordinator, &draft).await.unwrap(),
+            ElectionResult::Won
+        );
     });
 }
 
@@ -353,10 +353,7 @@ fn new_nodes_replace_lost_ones_and_later_elections_succeed() {
             }
         }
         let next = cluster.forced_layout(3, 8, &[1, 2], &[4, 5]);
-        let elected = cluster.nodes[3]
-            .coordinator
-            .elect(Layout { forced: None, ..next })
-            .await;
+        let elected = elect(&cluster.nodes[3].coordinator, Layout { forced: None, ..next }).await;
         assert_eq!(elected.unwrap(), ElectionResult::Won);
     });
 }
@@ -374,10 +371,7 @@ fn exactly_one_of_two_forces_with_the_same_epoch_wins() {
         cluster.force(0, 5, &[1, 2], &[1]).await.unwrap();
         cluster.force(1, 5, &[0, 2], &[2]).await.unwrap();
         let next = cluster.forced_layout(1, 6, &[0, 2], &[2]);
-        let elected = cluster.nodes[1]
-            .coordinator
-            .elect(Layout { forced: None, ..next })
-            .await;
+        let elected = elect(&cluster.nodes[1].coordinator, Layout { forced: None, ..next }).await;
         assert_eq!(elected.unwrap(), ElectionResult::Won);
         simulation.sleep(SETTLE_TIME).await;
         for node in [0, 1] {
@@ -418,7 +412,7 @@ fn nodes_that_were_wrongly_declared_lost_yield_to_the_higher_epoch() {
         cluster.put(0, "object", &Bytes::from_static(b"forced")).await.unwrap();
         for _ in 0..2 {
             let forced = cluster.forced_layout(0, 2, &[1, 2, 3], &[1]);
-            let elected = cluster.nodes[0].coordinator.elect(Layout { forced: None, ..forced });
+            let elected = elect(&cluster.nodes[0].coordinator, Layout { forced: None, ..forced });
             assert_eq!(
                 elected.await.unwrap(),
                 ElectionResult::Won,

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{Limits, Reason};
+use trellis_cluster::health::absence::long_absent_nodes;
+use trellis_cluster::{Limits, Reason, assess_redundancy};
 
 use crate::cluster::{Cluster, INLINE_MAX_BYTES, Simulation};
 
@@ -31,7 +32,7 @@ fn node_can_be_added_and_redundancy_restored_before_a_dead_node_is_removed() {
         let dead = cluster.nodes[4].member.id;
         cluster.nodes[4].process.crash();
         simulation.sleep(Duration::from_secs(20)).await;
-        let report = cluster.nodes[0].coordinator.redundancy().await;
+        let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
         assert!(
             report
                 .lacks
@@ -42,7 +43,7 @@ fn node_can_be_added_and_redundancy_restored_before_a_dead_node_is_removed() {
             cluster.elect_members(1, members).await;
             cluster.await_transition(&simulation, 1).await;
             simulation.sleep(Duration::from_secs(100)).await;
-            let report = cluster.nodes[5].coordinator.redundancy().await;
+            let report = assess_redundancy(&cluster.nodes[5].coordinator).await;
             assert!(
                 report.lacks.is_empty() && report.full_until_us.is_some(),
                 "{:?}",
@@ -74,7 +75,7 @@ fn left_out_node_serves_clients_on_return_and_stores_data_after_the_next_layout(
         assert_eq!(cluster.get(3, "before").await.unwrap(), body(2));
         cluster.await_transition(&simulation, 0).await;
         simulation.sleep(Duration::from_secs(10)).await;
-        assert!(cluster.nodes[0].coordinator.long_absent_nodes().is_empty());
+        assert!(long_absent_nodes(&cluster.nodes[0].coordinator).is_empty());
         cluster.elect_members(0, &[1, 2, 3, 4]).await;
         cluster.await_transition(&simulation, 0).await;
         let layouts = cluster.nodes[3].coordinator.layouts().now();

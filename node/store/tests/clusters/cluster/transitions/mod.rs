@@ -23,8 +23,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_cluster::common::keyspace::PartitionEpoch;
+use trellis_cluster::health::absence::long_absent_nodes;
+use trellis_cluster::health::census::census;
 use trellis_cluster::trace::Recorder;
-use trellis_cluster::{Amount, ElectionResult, Layouts, Limits, Worker};
+use trellis_cluster::{Amount, ElectionResult, Layouts, Limits, Worker, assess_redundancy, elect, worker_reports};
 use trellis_s3api::error::StoreError;
 use trellis_spec::layout::{
     Announcement, Knowledge, Layout, LayoutRequirements, LayoutUpdate, LayoutVersion, Partition, barred, successor,
@@ -65,7 +67,7 @@ impl Cluster {
 
     /// Elects a layout with these owners.
     pub(crate) async fn elect_owners(&self, node: usize, owners: &[u16]) {
-        let elected = self.nodes[node].coordinator.elect(self.next_layout(node, owners)).await;
+        let elected = elect(&self.nodes[node].coordinator, self.next_layout(node, owners)).await;
         assert_eq!(elected.unwrap(), ElectionResult::Won);
     }
 
@@ -81,12 +83,13 @@ impl Cluster {
             members: members.collect(),
             ..newest.requirements()
         };
-        let absent = self.nodes[node_index].coordinator.long_absent_nodes();
+        let absent = long_absent_nodes(&self.nodes[node_index].coordinator);
         let requirements = requirements.without_offline(|node| absent.contains(&node));
         let barred = barred(knowledge, |partition| knowledge.view(partition).lo);
-        let request = self.nodes[node_index]
-            .coordinator
-            .elect(successor(newest, requirements, barred).unwrap());
+        let request = elect(
+            &self.nodes[node_index].coordinator,
+            successor(newest, requirements, barred).unwrap(),
+        );
         assert_eq!(request.await.unwrap(), ElectionResult::Won);
     }
 
@@ -230,7 +233,7 @@ fn census_predicts_the_amount_that_a_new_node_copies() {
         cluster.nodes[2].process.crash();
         let layouts = cluster.nodes[0].coordinator.layouts().now();
         let partitions: Vec<Partition> = layouts.peer.knowledge.newest().unwrap().partitions().collect();
-        let counts = cluster.nodes[0].coordinator.census(partitions.clone()).await;
+        let counts = census(&cluster.nodes[0].coordinator, partitions.clone()).await;
         assert_eq!(counts.len(), partitions.len());
         let expected: Amount = counts.values().map(|count| count.amount).sum();
         assert!(
@@ -241,7 +244,7 @@ fn census_predicts_the_amount_that_a_new_node_copies() {
         while !cluster.is_new_node_synced(&partitions) {
             simulation.sleep(Duration::from_millis(100)).await;
         }
-        let workers = cluster.nodes[3].coordinator.workers();
+        let workers = worker_reports(&cluster.nodes[3].coordinator);
         let copied = workers
             .iter()
             .find(|report| report.worker == Worker::Migration)
@@ -260,7 +263,7 @@ fn a_layout_is_followed_by_a_comparison_though_syncs_were_interrupted() {
             cluster.await_transition(&simulation, 0).await;
             // Much shorter than the interval of routine anti-entropy repair.
             simulation.sleep(Duration::from_secs(15)).await;
-            let expected = cluster.nodes[0].coordinator.redundancy().await;
+            let expected = assess_redundancy(&cluster.nodes[0].coordinator).await;
             assert!(expected.full_until_us.is_some(), "{seed}: {:?}", expected.lacks);
         });
     }
@@ -296,8 +299,8 @@ fn hold_concurrent_elections(seeds: Range<u64>) {
     for seed in seeds {
         Simulation::run(seed, |simulation| async move {
             let cluster = Cluster::start(&simulation, 5, 3).await;
-            let first = cluster.nodes[0].coordinator.elect(cluster.next_layout(0, &[1, 2, 4]));
-            let second = cluster.nodes[4].coordinator.elect(cluster.next_layout(4, &[2, 3, 5]));
+            let first = elect(&cluster.nodes[0].coordinator, cluster.next_layout(0, &[1, 2, 4]));
+            let second = elect(&cluster.nodes[4].coordinator, cluster.next_layout(4, &[2, 3, 5]));
             let (first, second) = futures_util::future::join(first, second).await;
             let (winning_node, winning_layout) = match (first.unwrap(), second.unwrap()) {
                 (ElectionResult::Won, ElectionResult::Lost(winner)) => (0, winner),

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_cluster::recheck_blocks;
 use trellis_link::PeerId;
 use trellis_spec::stamp::Stamp;
 use trellis_storage::BlockName;
@@ -51,7 +52,7 @@ fn remaining_owner_pulls_only_the_leaves_that_differ() {
         rows.purge(lost.epoch, &[&lost.key], Stamp::ZERO).unwrap();
         drop(rows);
         assert!(cluster.nodes[2].durable.blocks.lose(BlockName::of(&large(7))));
-        cluster.nodes[2].coordinator.recheck_blocks();
+        recheck_blocks(&cluster.nodes[2].coordinator.replica);
         cluster.elect_owners(1, &[1, 2, 3]).await;
         cluster.await_transition(&simulation, 1).await;
         simulation.sleep(Duration::from_secs(1)).await;

@@ -5,10 +5,11 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use trellis_cluster::{ElectionResult, Limits};
+use trellis_cluster::{ElectionResult, Limits, elect, force};
 use trellis_env::tags::table::BLOCK_REFERENCES;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::store::ObjectStore;
+use trellis_spec::flaw::Sound;
 use trellis_spec::layout::Layout;
 use trellis_storage::BlockName;
 
@@ -130,11 +131,11 @@ fn retained_block_outlasts_its_lost_row_even_if_the_node_owns_the_partition_agai
         simulation.sleep(MINUTE).await;
         let forced = cluster.forced_layout(4, 1, &LOST, &[5]);
         assert_eq!(
-            cluster.nodes[4].coordinator.force(&forced).await.unwrap(),
+            force(&cluster.nodes[4].coordinator, &forced).await.unwrap(),
             ElectionResult::Won
         );
         simulation.sleep(COLLECTION_TIME).await;
-        assert!(cluster.nodes[0].coordinator.allows_deletion());
+        assert!(cluster.nodes[0].coordinator.recovery.now().allows_deletion::<Sound>());
         assert_eq!(cluster.blocks_on(0), retained);
 
         let returned = Layout {
@@ -142,7 +143,7 @@ fn retained_block_outlasts_its_lost_row_even_if_the_node_owns_the_partition_agai
             ..cluster.forced_layout(4, 2, &LOST, &[1, 5])
         };
         assert_eq!(
-            cluster.nodes[4].coordinator.elect(returned).await.unwrap(),
+            elect(&cluster.nodes[4].coordinator, returned).await.unwrap(),
             ElectionResult::Won
         );
         cluster.await_transition(&simulation, 4).await;

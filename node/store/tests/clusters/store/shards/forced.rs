@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_admin::plan::draft_forced;
-use trellis_cluster::remove_departed_rows;
 use trellis_cluster::{Migration, RecoveryStage, Target};
+use trellis_cluster::{gossip_layouts, remove_departed_rows};
 use trellis_env::simulation::Simulation;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::error::StoreError;
@@ -27,6 +27,7 @@ use trellis_s3api::object::lock::LockChange;
 use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite, KeyRange};
 use trellis_s3api::store::{ObjectStore, PutObject};
+use trellis_spec::flaw::Sound;
 use trellis_spec::layout::{Epoch, Forced};
 use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{BlockName, Placement};
@@ -139,7 +140,7 @@ impl Disaster {
         let lost = self.lost.iter().map(|node| self.cluster.members[*node].id);
         let forced = Forced::assess(&knowledge, Epoch(1), lost.collect());
         let draft = draft_forced(&knowledge, self.cluster.layout.requirements(), &BTreeSet::new(), forced);
-        coordinator.force(&draft.unwrap().next).await.unwrap();
+        trellis_cluster::force(coordinator, &draft.unwrap().next).await.unwrap();
     }
 
     fn restart(&mut self, node: usize) {
@@ -148,7 +149,8 @@ impl Disaster {
         let coordinator = store.coordinator.clone();
         let migration = Migration::new(coordinator.clone(), Arc::new(store.clone()));
         env.spawner.spawn("migration", Box::pin(migration.run()));
-        env.spawner.spawn("gossip", Box::pin(coordinator.clone().gossip()));
+        env.spawner
+            .spawn("gossip", Box::pin(gossip_layouts(coordinator.clone())));
         let removal = async move { remove_departed_rows(&coordinator).await };
         env.spawner.spawn("removal", Box::pin(removal));
     }
@@ -169,8 +171,14 @@ impl Disaster {
         };
         for _ in 0..120 {
             self.cluster.sleep(Duration::from_secs(1)).await;
-            let is_done =
-                |node: usize| self.cluster.stores[node].coordinator.allows_deletion() && report(node).is_none();
+            let is_done = |node: usize| {
+                self.cluster.stores[node]
+                    .coordinator
+                    .recovery
+                    .now()
+                    .allows_deletion::<Sound>()
+                    && report(node).is_none()
+            };
             if self.survivors().into_iter().all(is_done) {
                 return;
             }
@@ -492,7 +500,7 @@ fn the_status_shows_why_a_reconciliation_does_not_finish() {
         assert!(coordinator.recovery.request());
         disaster.cluster.sleep(COLLECTION_TIME).await;
         let report = coordinator.replica.repairs().recovery.report().unwrap();
-        assert!(report.stage == RecoveryStage::Survey && !coordinator.allows_deletion());
+        assert!(report.stage == RecoveryStage::Survey && !coordinator.recovery.now().allows_deletion::<Sound>());
         assert!(report.to_string().contains("too few replicas of partition"), "{report}");
     });
 }

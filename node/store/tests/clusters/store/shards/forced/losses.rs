@@ -6,13 +6,14 @@
 use std::time::Duration;
 
 use trellis_cluster::{
-    AffectedRange, Imported, LossReport, RecoveryStage, Worker, WorkerState, import_block, report_losses,
+    AffectedRange, Imported, LossReport, RecoveryStage, Worker, WorkerState, import_block, lost_objects, report_losses,
 };
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::HEADS;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::ObjectStore;
+use trellis_spec::flaw::Sound;
 use trellis_spec::row::{BlockName, Placement};
 use trellis_storage::{CORRUPT_VALUE, Change};
 use trellis_store::common::ids::{bucket_id, parse_upload_id};
@@ -59,7 +60,7 @@ fn losing_the_first_shard_collects_no_block_of_another_and_reports_the_real_loss
         }
 
         disaster.reconcile().await;
-        let reported = coordinator.lost_objects(100).await.objects;
+        let reported = lost_objects(&coordinator, 100).await.objects;
         assert_eq!(Vec::from_iter(reported.iter().map(|object| &object.key)), lost);
         for name in lost.iter().chain(&intact[..1]) {
             disaster.put(name, b"restored").await.unwrap();
@@ -67,14 +68,14 @@ fn losing_the_first_shard_collects_no_block_of_another_and_reports_the_real_loss
         // A shard's restored fence keeps the blocks from being collected by nodes that have not read the shard map
         // since they started.
         disaster.survivors().into_iter().for_each(|node| disaster.restart(node));
-        assert!(disaster.store().coordinator.allows_deletion());
+        assert!(disaster.store().coordinator.recovery.now().allows_deletion::<Sound>());
         disaster.cluster.sleep(COLLECTION_TIME).await;
         for name in &intact[1..] {
             assert_eq!(disaster.get(name).await, Ok(block(name)));
         }
         assert_eq!(disaster.surviving_blocks().len(), intact.len() - 1);
         disaster.reconcile().await;
-        assert_eq!(disaster.store().coordinator.lost_objects(100).await.objects, []);
+        assert_eq!(lost_objects(&disaster.store().coordinator, 100).await.objects, []);
     });
 }
 

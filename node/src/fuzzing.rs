@@ -6,7 +6,6 @@
 //!
 //! [`Choices`] generates arbitrary values of any type, which can be checked against the same properties.
 
-mod choices;
 mod sessions;
 
 use std::fmt::Debug;
@@ -19,9 +18,10 @@ use trellis_cluster::gossip::{LayoutRequest, LayoutResponse};
 use trellis_cluster::jobs::scrub::log::ScrubLog;
 use trellis_cluster::peers::logs::{self, Greeting};
 use trellis_cluster::peers::trust::GreetingReply;
-use trellis_cluster::{Dates, decode, encode};
+use trellis_cluster::{Dates, assert_encoding_round_trip, decode, encode};
 use trellis_config::Config;
 use trellis_config::membership::{ContactsReply, ContactsRequest};
+use trellis_env::choices::{Choices, assert_json_round_trip};
 use trellis_link::Lane;
 use trellis_link::frame::{Batch, Frame, HEADER_BYTES, Header};
 use trellis_link::handshake::{decode_claims, decode_lane, encode_claims};
@@ -34,22 +34,7 @@ use trellis_storage::log::format::{
 };
 use trellis_storage::{BLOCK_MAX_BYTES, Change};
 
-pub use choices::Choices;
 pub use sessions::{sample_tokens, session_tokens, sts_requests};
-pub use trellis_cluster::assert_encoding_round_trip;
-pub use trellis_env::choices::assert_json_round_trip;
-#[doc(hidden)]
-pub use trellis_env::choices::assert_json_round_trip as is_kept_as_json;
-#[doc(hidden)]
-pub use trellis_identity::testing::fuzzing as identity;
-pub use trellis_mirror::backup::fuzz as backups;
-
-#[doc(hidden)]
-pub use self::{
-    assert_encoding_round_trip as is_kept, auxiliary_files as notes, check_json_round_trip as comes_back_as_json,
-    check_round_trip as comes_back, handshakes as hellos, layout_reply as answer_about_layouts,
-    layout_request as question_about_layouts, log_samples as logs, peer_replies as answers, peer_requests as questions,
-};
 
 /// Decodes a stream of frames from a peer connection. The first byte selects the lane: the connection for control
 /// messages, or that for bulk data.
