@@ -93,7 +93,7 @@ impl Endpoint {
         self
     }
 
-    pub(super) fn k2v(url: &str) -> Endpoint {
+    pub(crate) fn k2v(url: &str) -> Endpoint {
         Endpoint::new(url).for_service("k2v")
     }
 
