@@ -184,14 +184,19 @@ tests:
       - { series: 'trellis_backups{instance="a"}', values: "3x100" }
       - { series: 'trellis_backup_age_seconds{instance="a", backup="current"}', values: "180000+60x100" }
       - { series: 'trellis_backup_completed{instance="a", backup="current"}', values: "1x100" }
+      - { series: 'trellis_backup_max_age_seconds{instance="a", backup="current"}', values: "216000x100" }
       - { series: 'trellis_backup_age_seconds{instance="a", backup="old"}', values: "216000+60x100" }
       - { series: 'trellis_backup_completed{instance="a", backup="old"}', values: "1x100" }
+      - { series: 'trellis_backup_max_age_seconds{instance="a", backup="old"}', values: "216000x100" }
       - { series: 'trellis_backup_age_seconds{instance="b", backup="old"}', values: "216000+60x100" }
       - { series: 'trellis_backup_completed{instance="b", backup="old"}', values: "1x100" }
+      - { series: 'trellis_backup_max_age_seconds{instance="b", backup="old"}', values: "216000x100" }
       - { series: 'trellis_backup_age_seconds{instance="a", backup="failing"}', values: "86400+60x100" }
       - { series: 'trellis_backup_completed{instance="a", backup="failing"}', values: "0x100" }
+      - { series: 'trellis_backup_max_age_seconds{instance="a", backup="failing"}', values: "216000x100" }
       - { series: 'trellis_backup_age_seconds{instance="a", backup="new"}', values: "0+60x100" }
       - { series: 'trellis_backup_completed{instance="a", backup="new"}', values: "0x100" }
+      - { series: 'trellis_backup_max_age_seconds{instance="a", backup="new"}', values: "216000x100" }
     promql_expr_test:
       - expr: 'count by (alertname, backup) (ALERTS{alertstate="firing"})'
         eval_time: 30m
@@ -199,14 +204,12 @@ tests:
           - { labels: '{alertname="TrellisBackupOld", backup="old"}', value: 1 }
           - { labels: '{alertname="TrellisBackupNeverCompleted", backup="failing"}', value: 1 }
 
-  - name: a weekly backup is old only after its own limit, even if one node does not report that
+  - name: a weekly backup is old only after its own limit
     interval: 1m
     input_series:
       - { series: 'trellis_backup_age_seconds{instance="a", backup="weekly"}', values: "600000+60x100" }
       - { series: 'trellis_backup_completed{instance="a", backup="weekly"}', values: "1x100" }
       - { series: 'trellis_backup_max_age_seconds{instance="a", backup="weekly"}', values: "691200x100" }
-      - { series: 'trellis_backup_age_seconds{instance="released", backup="weekly"}', values: "600000+60x100" }
-      - { series: 'trellis_backup_completed{instance="released", backup="weekly"}', values: "1x100" }
       - { series: 'trellis_backup_age_seconds{instance="a", backup="missed"}', values: "691200+60x100" }
       - { series: 'trellis_backup_completed{instance="a", backup="missed"}', values: "1x100" }
       - { series: 'trellis_backup_max_age_seconds{instance="a", backup="missed"}', values: "691200x100" }

@@ -229,11 +229,11 @@ groups:
           summary: "{{ $labels.instance }} cannot deliver events to webhook {{ $labels.webhook }}"
           runbook: "`trellis webhook list` on that node shows the affected buckets and the error: docs/use/event-notifications.md"
 
-      # The threshold is the backup's --max-age. Nodes of 0.4.0 and earlier do not report it, so the default applies to them.
+      # The threshold is the backup's --max-age.
       - alert: TrellisBackupOld
         expr: >-
           max by (backup) (trellis_backup_age_seconds and trellis_backup_completed == 1)
-          > (max by (backup) (trellis_backup_max_age_seconds) or group by (backup) (trellis_backup_age_seconds) * 60 * 3600)
+          > max by (backup) (trellis_backup_max_age_seconds)
         for: 15m
         labels: { severity: critical }
         annotations:

@@ -1,7 +1,6 @@
 //! `trellis worker`.
 
 use clap::{Args, Subcommand};
-use trellis_admin::ClientError;
 use trellis_cluster::{ListedWorker, PartitionWork, Worker as WorkerKind, WorkerReport, WorkerState};
 
 use super::CliResult;
@@ -29,11 +28,7 @@ impl Worker {
     pub(super) fn run(self) -> CliResult {
         let Worker::List(List { admin }) = self;
         admin.with_node(async |mut node| {
-            let workers: Vec<ListedWorker> = match node.get("/v1/workers/all").await {
-                // The node still runs version 0.1.
-                Err(ClientError::Refused(error)) if error.status == 404 => node.get("/v1/workers").await?,
-                result => result?,
-            };
+            let workers: Vec<ListedWorker> = node.get("/v1/workers/all").await?;
             admin.print(&workers, |workers| to_text(workers))
         })
     }

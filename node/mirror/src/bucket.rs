@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hyper::Method;
 use trellis_locks::Mutex;
 use trellis_s3api::object::import::{HAS_ITEMS, INSPECT, LIFECYCLE_DAY_MS, ResolvedPolicy};
-use trellis_s3api::settings::compatibility::{Dialect, TAG};
+use trellis_s3api::settings::compatibility::Dialect;
 use trellis_s3api::settings::lifecycle::DAY_MS;
 
 use crate::client::{Call, Client, Reply, header};
@@ -37,8 +37,6 @@ pub(crate) struct Bucket {
     pub(crate) content_addressing: Option<String>,
     /// Whether the bucket has had K2V items; `None` if the store does not report that.
     pub(crate) has_items: Option<bool>,
-    /// Whether the responding node implements the bucket tag [`TAG`].
-    pub(crate) supports_compatibility_mode: bool,
     /// The length of a day in the store's lifecycle rules.
     pub(crate) day_ms: u64,
     /// The ID of the bucket's owner, if its ACL shows one.
@@ -131,7 +129,6 @@ impl Bucket {
             has_lock: Some(false),
             content_addressing: None,
             has_items: None,
-            supports_compatibility_mode: false,
             day_ms: DAY_MS,
             owner: None,
             lists_versions: true,
@@ -171,9 +168,6 @@ impl Bucket {
         bucket.has_items = reply
             .header(INSPECT)
             .map(|list| list.split(',').any(|name| name == HAS_ITEMS));
-        bucket.supports_compatibility_mode = reply
-            .header(INSPECT)
-            .is_some_and(|list| list.split(',').any(|name| name == TAG));
         let day_ms = reply.header(LIFECYCLE_DAY_MS).and_then(|text| text.parse().ok());
         bucket.day_ms = day_ms.unwrap_or(DAY_MS);
         bucket.read_features().await?;
@@ -237,7 +231,7 @@ impl Bucket {
         matches!(self.versioning, Versioning::Enabled | Versioning::Suspended)
     }
 
-    /// Whether the store is a release of Trellis that knows [`INSPECT`].
+    /// Whether the store is Trellis, which responds to [`INSPECT`].
     pub(crate) fn is_trellis(&self) -> bool {
         self.has_items.is_some()
     }
@@ -246,7 +240,8 @@ impl Bucket {
         self.dialect == Some(Dialect::Minio)
     }
 
-    /// Whether the store may be Garage, which has no versions, or an earlier release of Trellis, which sends no `Server`.
+    /// Whether the store may be Garage, which has no versions and sends no `Server`. Any doubt counts, so that no item is
+    /// left behind without a report.
     pub(crate) fn may_have_k2v(&self) -> bool {
         !self.lists_versions || self.server.is_empty()
     }

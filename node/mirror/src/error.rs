@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn corrupt_item_is_found_in_the_message_of_a_released_node() {
+    fn corrupt_item_is_found_in_the_message_of_a_node() {
         let error = Error::Rejected(Box::new(Rejection {
             profile: "node".to_owned(),
             operation: "ReadBatch",

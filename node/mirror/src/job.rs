@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use hyper::Method;
 use tokio::sync::{OnceCell, Semaphore};
 use trellis_locks::Mutex;
-use trellis_s3api::settings::compatibility::Dialect;
 
 use crate::bucket::{Bucket, VERSIONING, Versioning};
 use crate::client::Call;
@@ -45,8 +44,6 @@ pub(crate) struct Job {
     pub(crate) rejects_trailers: AtomicBool,
     /// Whether the destination's default encryption gives every copy another ETag.
     pub(crate) changes_etags: bool,
-    /// The compatibility mode that the destination has for this source.
-    pub(crate) compatibility_mode: Option<Dialect>,
     pub(crate) source_marks: Marks,
     pub(crate) destination_marks: Marks,
     /// The digests of the [excused](Job::excuse) keys.
@@ -91,7 +88,6 @@ impl Job {
             rejects_conditions: AtomicBool::new(false),
             rejects_trailers: AtomicBool::new(false),
             changes_etags: false,
-            compatibility_mode: None,
             source_marks: Marks::default(),
             destination_marks: Marks::default(),
             excused_keys: Mutex::default(),

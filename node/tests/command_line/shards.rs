@@ -104,7 +104,10 @@ fn fully_replicated_cluster_reports_one_shard_and_rejects_splits() {
 
     let report = admin.send(&operator, "GET /v1/buckets/photos/shards", "").body;
     let report: Value = serde_json::from_str(&report).unwrap();
-    assert_eq!(column(&report, "row_bytes"), [Value::Null]);
+    assert!(
+        matches!(&column(&report, "row_bytes")[..], [size] if size.is_u64()),
+        "{report}"
+    );
     assert_eq!(report["shards"][0]["nodes"][0], status["id"]);
 
     let split = |body: &str| admin.send(&operator, "POST /v1/buckets/photos/shards/split", body);

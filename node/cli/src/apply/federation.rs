@@ -401,18 +401,15 @@ impl FederationEdit {
     }
 }
 
-/// Creates a role. Unless it `requires_id`, it gets a new ID if the declared one was deleted, or if the node is too old for it.
+/// Creates a role. Unless it `requires_id`, it gets a new ID if the declared one was deleted.
 async fn import_role(node: &mut Client, request: &ImportedRole, requires_id: bool) -> Result<Role, ClientError> {
     match node.post("/v1/keys/import/role", request).await {
-        Err(ClientError::Refused(mut error))
-            if error.status == StatusCode::CONFLICT || error.status == StatusCode::NOT_FOUND =>
-        {
+        Err(ClientError::Refused(mut error)) if error.status == StatusCode::CONFLICT => {
             if requires_id {
-                let remedy = match error.status == StatusCode::CONFLICT {
-                    true => "which cannot be reused; replace it everywhere with one that differs in a digit",
-                    false => "which this node cannot assign; upgrade the node",
-                };
-                error.message = format!("a policy has the role's ID {}, {remedy}", request.id);
+                error.message = format!(
+                    "a policy has the role's ID {}, which cannot be reused; replace it everywhere with one that differs in a digit",
+                    request.id
+                );
                 return Err(ClientError::Refused(error));
             }
             let role: Role = node.post("/v1/roles", &request.role).await?;

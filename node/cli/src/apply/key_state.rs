@@ -93,7 +93,7 @@ fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::E
 }
 
 impl CurrentKeys {
-    /// Requests only what the file needs, so that a file without these settings also works with an older node.
+    /// Requests only what the file needs.
     pub(super) async fn read(node: &mut Client, declared: &DeclaredState) -> Result<CurrentKeys, ClientError> {
         let mut current = CurrentKeys::default();
         let has_state = |key: &DeclaredKey| key.disabled.is_some() || key.expires.is_some() || key.rate.is_some();

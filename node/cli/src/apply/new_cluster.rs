@@ -3,7 +3,6 @@
 //! A node's first start creates a key, and the buckets of `TRELLIS_BUCKETS`. They can collide with those of the snapshot, but
 //! are not later changes that a restore must preserve. No key is deleted, because its ID could never be used again.
 
-use hyper::StatusCode;
 use serde_json::Value;
 use trellis_admin::{BucketRedundancy, BucketReport, BucketSummary, Client, ClientError, KeyRename};
 use trellis_s3api::bucket::EVERYONE;
@@ -90,14 +89,8 @@ impl Preparation {
         for (id, name) in &self.renames {
             if !is_dry_run {
                 let request = KeyRename { name: name.clone() };
-                match node
-                    .post::<Value>(&format!("/v1/keys/{}/name", url_encode(id)), &request)
-                    .await
-                {
-                    // A node of 0.4.0 or earlier cannot rename keys. The restore identifies them by their IDs.
-                    Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => continue,
-                    renamed => drop(renamed?),
-                }
+                let path = format!("/v1/keys/{}/name", url_encode(id));
+                node.post::<Value>(&path, &request).await?;
             }
             note(format!("~ key {id}, renamed to {name}"));
         }

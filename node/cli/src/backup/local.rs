@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use hyper::StatusCode;
 use trellis_admin::{Client, ClientError, Endpoints};
 use trellis_config::variables::DATA_DIR;
 use trellis_mirror::Profile;
@@ -95,15 +94,6 @@ pub(super) async fn connect() -> Result<Client, Failure> {
         )
         .into()),
         connected => Ok(connected?),
-    }
-}
-
-pub(super) async fn endpoints(node: &mut Client) -> Result<Endpoints, Failure> {
-    match node.get("/v1/endpoints").await {
-        Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => {
-            Err("the node runs an older version than this command; restart it with this version".into())
-        }
-        endpoints => Ok(endpoints?),
     }
 }
 

@@ -113,12 +113,7 @@ impl RecordArgs {
         let run = json!(NewRun {
             max_age_s: self.max_age
         });
-        let record: Value = self.call(source, &route, Some(run)).await?;
-        // Nodes of 0.4.0 and earlier ignore the body of the request.
-        if self.max_age.is_some() && record["max_age_s"].is_null() {
-            note("warning: the node runs an older version, which ignores --max-age and allows 60 hours");
-        }
-        Ok(serde_json::from_value(record)?)
+        self.call(source, &route, Some(run)).await
     }
 
     /// Records that `trellis backup create` has failed. The cause can be the loss of the whole repository, which must not

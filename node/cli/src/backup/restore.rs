@@ -173,7 +173,7 @@ impl Restore {
         is_interrupted: &Cell<bool>,
     ) -> CliResult {
         let mut node = local::connect().await?;
-        let endpoints = local::endpoints(&mut node).await?;
+        let endpoints = node.get("/v1/endpoints").await?;
         // Restores of other objects have other keys, so they can run concurrently. A later snapshot keeps the key.
         let only = self.only.as_deref().unwrap_or_default().trim_end_matches('/');
         let scope = format!("{} {} {only}", self.dry_run, restore.summary.source);

@@ -7,38 +7,23 @@ use trellis_store::RightChange;
 use super::configuration::escape_controls;
 use crate::terminal::output::note;
 
-/// Everyone who can use a bucket; `None` if the node runs an earlier version.
-pub(super) async fn read(node: &mut Client, bucket: &str) -> Result<Option<BucketAccess>, ClientError> {
-    match node.get(&format!("/v1/buckets/{bucket}/access")).await {
-        Err(ClientError::Refused(error)) if error.status == 404 => Ok(None),
-        result => result,
-    }
+/// Everyone who can use a bucket.
+pub(super) async fn read(node: &mut Client, bucket: &str) -> Result<BucketAccess, ClientError> {
+    node.get(&format!("/v1/buckets/{bucket}/access")).await
 }
 
 /// Everyone who can use a bucket after a change of permissions. After a revocation, this includes the ACLs of objects, and
 /// warns about the access that remains.
-pub(super) async fn review(
-    node: &mut Client,
-    bucket: &str,
-    change: &NewRight,
-) -> Result<Option<BucketAccess>, ClientError> {
+pub(super) async fn review(node: &mut Client, bucket: &str, change: &NewRight) -> Result<BucketAccess, ClientError> {
     if !matches!(change.change, RightChange::DenyWrite | RightChange::DenyAll) {
         return read(node, bucket).await;
     }
     // A revocation from everyone has searched the objects already.
     let report = match change.key == EVERYONE {
         true => read(node, bucket).await?,
-        false => match node.get(&format!("/v1/buckets/{bucket}/access/objects")).await {
-            Err(ClientError::Refused(error)) if error.status == 404 => {
-                note("warning: the node runs an earlier version, which does not search the ACLs of objects");
-                read(node, bucket).await?
-            }
-            result => result?,
-        },
+        false => node.get(&format!("/v1/buckets/{bucket}/access/objects")).await?,
     };
-    if let Some(report) = &report {
-        warn_about_remaining(report, bucket, &change.key, change.change == RightChange::DenyWrite);
-    }
+    warn_about_remaining(&report, bucket, &change.key, change.change == RightChange::DenyWrite);
     Ok(report)
 }
 
@@ -141,7 +126,7 @@ fn warn_about_remaining(report: &BucketAccess, bucket: &str, key: &str, only_wri
 /// Warns if the writers of a bucket can avoid its quota.
 pub(crate) async fn warn_about_quota(node: &mut Client, bucket: &str) -> Result<(), ClientError> {
     let report = read(node, bucket).await?;
-    if let Some(report) = report.filter(|report| !report.bucket_creators.is_empty()) {
+    if !report.bucket_creators.is_empty() {
         note(format!(
             "warning: {} can create other buckets, which the quota of {bucket} does not limit; run `trellis key deny KEY \
              --create-buckets`, and remove s3:CreateBucket from the key's policies",

@@ -15,7 +15,7 @@ use crate::terminal::admin::{AdminArgs, seconds};
 /// serves them, and the result can be stale. Writes and listings always use a quorum.
 ///
 /// A setting that is not specified stays unchanged, except that `--mode linearizable` resets the others. Other nodes apply the
-/// change within `limits.metadata_cache_ttl_ms` (2 seconds by default). Nodes of earlier releases keep reading linearizably.
+/// change within `limits.metadata_cache_ttl_ms` (2 seconds by default).
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -18,8 +18,8 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
 use trellis_admin::{
-    BucketAccess, BucketConfiguration, BucketDetails, BucketReport, BucketSummary, ClientError, ListedBucket, NewAlias,
-    NewRight, NodeStatus, RightSummary,
+    BucketAccess, BucketConfiguration, BucketDetails, BucketReport, BucketSummary, ListedBucket, NewAlias, NewRight,
+    NodeStatus, RightSummary,
 };
 use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::exposure::{PublicThrough, WebsiteScope};
@@ -243,12 +243,7 @@ impl Show {
             let path = format!("/v1/buckets/{}", path_segment(&name)?);
             let bucket: BucketReport = node.get(&path).await?;
             warn_about_policy(&name, &bucket.policy_warnings);
-            let configuration = match node.get(&format!("{path}/configuration")).await {
-                // The node runs an earlier version.
-                Err(ClientError::Refused(error)) if error.status == 404 => None,
-                result => Some(result?),
-            };
-            // A node of an earlier version has no route for shards, and reports no bucket as sharded.
+            let configuration = node.get(&format!("{path}/configuration")).await?;
             let (sharding, nodes): (_, Vec<NodeStatus>) = match bucket.is_sharded {
                 true => (
                     Some(node.get(&format!("{path}/shards")).await?),
@@ -264,8 +259,8 @@ impl Show {
             };
             admin.print(&output, |output| {
                 let mut text = details(&output.bucket);
-                text.extend(output.configuration.as_ref().map(configuration::sections));
-                text.extend(output.access.as_ref().map(access::section));
+                text += &configuration::sections(&output.configuration);
+                text += &access::section(&output.access);
                 if let Some(ShardOutput { sharding }) = &output.shards {
                     text += &format!("\n\n{}", shards::report(sharding, &Names::of(&nodes)));
                 }
@@ -280,8 +275,8 @@ impl Show {
 struct ShowOutput {
     #[serde(flatten)]
     bucket: BucketReport,
-    access: Option<BucketAccess>,
-    configuration: Option<BucketConfiguration>,
+    access: BucketAccess,
+    configuration: BucketConfiguration,
     #[serde(flatten)]
     shards: Option<ShardOutput>,
 }
@@ -418,13 +413,10 @@ fn change_permission(
         let request = NewRight { key, change };
         let bucket: BucketSummary = node.post(&path, &request).await?;
         let mut others = vec![other_permissions(&bucket)];
-        if let Some(report) = access::review(&mut node, name, &request).await? {
-            others.extend(access::without_grant(&report));
-            others.extend(
-                report
-                    .search_timed_out
-                    .then(|| "possibly keys in the ACLs of objects".to_owned()),
-            );
+        let report = access::review(&mut node, name, &request).await?;
+        others.extend(access::without_grant(&report));
+        if report.search_timed_out {
+            others.push("possibly keys in the ACLs of objects".to_owned());
         }
         others.retain(|text| !text.is_empty());
         admin.print(&bucket, |bucket| match others.join(", ") {

@@ -95,9 +95,6 @@ impl MoveOptions {
             let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
             let names = Names::of(&nodes);
             let report: ShardReport = match node.post_within(START_TIMEOUT, &format!("{path}/{action}"), request).await {
-                Err(ClientError::Refused(error)) if error.message.starts_with("there is no POST") => {
-                    return Err("the node runs a version without shards; upgrade all nodes first".into());
-                }
                 Err(error @ ClientError::NoAnswer { .. }) => {
                     return Err(format!("{error}\nThe {action} may have started; check with {show_command} on any running node").into());
                 }

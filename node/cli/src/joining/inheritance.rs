@@ -9,7 +9,7 @@ use crate::CliResult;
 use crate::terminal::output::Messages;
 
 /// The warning for a cluster whose nodes sent no settings.
-pub(super) const NOT_INHERITED: &str = "the cluster did not send its settings, probably because it runs an older version. \
+pub(super) const NOT_INHERITED: &str = "the cluster did not send its settings. \
     Copy encryption.default, the webhooks and the other keys in docs/operate/shared-settings.md from the configuration \
     of another node, and restart this node";
 

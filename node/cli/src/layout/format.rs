@@ -81,12 +81,9 @@ pub(super) fn desired(replication_factor: u8, desired: u8) -> String {
     }
 }
 
-/// Formats the tolerance as a paragraph. A node of an earlier release reports none.
+/// Formats the tolerance as a paragraph.
 pub(super) fn tolerance(tolerance: &Tolerance) -> String {
-    match tolerance.summary.as_str() {
-        "" => String::new(),
-        summary => format!("\nTolerance: {summary}\n"),
-    }
+    format!("\nTolerance: {}\n", tolerance.summary)
 }
 
 /// Points out a change of the replication factor, or the reason why it cannot rise.

@@ -131,7 +131,6 @@ fn format_lost(report: &VersionedLossReport) -> String {
          its upload ID."
             .to_owned(),
     );
-    // A node of 0.4.0 or earlier lists no versions, so this advice does not depend on them.
     lines.push(
         "In a versioned bucket, the other versions of a key can be intact: do not overwrite or delete a key whose current \
          version is readable. Uploading an unencrypted version's content again, under any key, repairs it even if it is \

@@ -122,7 +122,7 @@ impl RunningFile {
         let rows = rows
             .upgrade()
             .ok_or_else(|| SaveError("the node has stopped".to_owned()))?;
-        // An older version would ignore the keychain, and admit revoked nodes.
+        // A binary that predates this format would ignore the keychain, and admit revoked nodes.
         if state.history().is_rotated() {
             let entered = rows.enter_format(SINCE_SECRET_ROTATION);
             entered.map_err(|error| SaveError(error.to_string()))?;

@@ -144,8 +144,7 @@ impl UnrecordedSecret {
             match verified {
                 Ok(Some(unverified)) => self = unverified,
                 Ok(None) => return,
-                // This happens only if the peers that store the keys run an earlier release, which does not check its
-                // secret.
+                // This happens only if the peers store keys from a release that did not check its secret.
                 Err(error) => return tracing::error!(%error, "the cluster runs with a wrong cluster secret"),
             }
         }

@@ -194,7 +194,7 @@ fn deny_publishing(statement: &Value) -> Option<Value> {
     (!resources.is_empty()).then_some(denial)
 }
 
-/// MinIO stores `/secret/a` as `secret/a`. A node of an earlier release keeps the slash, and must protect that key too.
+/// MinIO stores `/secret/a` as `secret/a`. Without compatibility mode the slash is kept, so that key is protected too.
 fn add_keys_with_slash(resources: &mut Vec<String>) {
     let paths = resources.iter().filter_map(|resource| resource.split_once('/'));
     let paths = paths.filter(|(_, key)| !key.is_empty() && !key.starts_with(['*', '/']));

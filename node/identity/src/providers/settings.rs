@@ -46,7 +46,6 @@ pub struct ProviderSettings {
     #[serde(default)]
     pub groups: BTreeMap<String, Vec<String>>,
     /// Pairs of a value of the groups claim and a role. The first pair that matches replaces the default role.
-    // Older nodes accept no tokens of a provider that has this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<(String, String)>,
     /// The role for console sign-in, and for requests that name no role.

@@ -217,8 +217,8 @@ impl Identity {
         })
     }
 
-    /// Applies each `Deny` of the trust policy to an ID token that has the groups and all kept claims. Earlier releases
-    /// fetch no userinfo for such a token, and an upgrade must not lift a `Deny`.
+    /// Applies each `Deny` of the trust policy to an ID token that has the groups and all kept claims. The userinfo
+    /// adds claims to such a token, which must not lift a `Deny` that the token alone meets.
     async fn check_token_denials(
         &self,
         provider: &Provider,

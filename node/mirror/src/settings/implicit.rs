@@ -97,15 +97,14 @@ impl Job {
                 );
             }
         }
-        self.compatibility_mode = Some(dialect).filter(|_| !self.options().dry_run);
         Ok(())
     }
 
     fn is_destination_trellis(&self) -> bool {
         let destination = &self.destination;
-        // A bucket is missing only in a dry run. Early releases of Trellis do not identify themselves.
+        // A bucket is missing only in a dry run.
         match destination.exists {
-            true => destination.is_trellis() || (destination.lists_versions && destination.may_have_k2v()),
+            true => destination.is_trellis(),
             false => self.keeps_times,
         }
     }
@@ -220,7 +219,7 @@ impl Job {
     }
 
     /// Returns `false` if a loss was reported.
-    pub(super) async fn add_compatibility_tag(&self, dialect: Dialect) -> Result<bool> {
+    async fn add_compatibility_tag(&self, dialect: Dialect) -> Result<bool> {
         let Some(mut tags) = read_tags(&self.destination).await? else {
             self.lose_setting(
                 TAGGING,
@@ -230,15 +229,6 @@ impl Job {
         };
         if tags.insert(TAG.to_owned(), dialect.name().to_owned()).is_some() {
             return Ok(true);
-        }
-        // Such a node would store the tag without checking the other nodes or the bucket's keys.
-        if self.destination.exists && !self.destination.supports_compatibility_mode {
-            self.lose_setting(
-                TAGGING,
-                "the destination runs an earlier release, so trellis-compatibility is not set; upgrade all nodes, and run \
-                 the mirror again",
-            );
-            return Ok(false);
         }
         self.write_setting(self.destination.put(TAGGING, None, tags::to_document(&tags)))
             .await

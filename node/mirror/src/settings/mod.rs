@@ -204,10 +204,6 @@ impl Job {
                 let is_applied = self.mirror_setting(setting).await?;
                 has_policy &= is_applied || setting.query != POLICY.query;
             }
-            // A node of an earlier release replaces this tag together with the others.
-            if let Some(dialect) = self.compatibility_mode.filter(|_| setting.query == TAGGING.query) {
-                self.add_compatibility_tag(dialect).await?;
-            }
         }
         Ok(())
     }

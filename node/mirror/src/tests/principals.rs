@@ -46,7 +46,7 @@ async fn guest_statuses(store: &Store) -> [u16; 2] {
     ]
 }
 
-/// A proxy through which the store reports no IDs, like one of an earlier release.
+/// A proxy through which the store reports no IDs.
 async fn without_ids(store: &Store) -> Profile {
     store.behind_proxy(|_, _| Fault::NoKeyIds).await
 }

@@ -206,10 +206,10 @@ impl Job {
     pub(crate) fn lose_time(&self, key: &str) {
         let detail = match self.policy().keeps_times {
             true => {
-                "the copy was written without an operator key or by a node of an earlier release, or the source's time is \
-                 in the future or before that of the previous version"
+                "the copy was written without an operator key, or the source's time is in the future or \
+                 before that of the previous version"
             }
-            false => "the destination is not a current release of Trellis, or its key is not an operator",
+            false => "the destination is not Trellis, or its key is not an operator",
         };
         self.lose(Loss::ModificationTimes, Some(key), detail.to_owned());
     }

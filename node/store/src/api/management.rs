@@ -441,8 +441,7 @@ impl ClusterStore {
     }
 
     /// Writes an entry, or deletes it if `text` is `None`. Returns `false` and changes nothing unless the entry is
-    /// still the one that the operation `expected_op` wrote, or is absent if `expected_op` is `None`. Fails while any
-    /// node is too old to read entries.
+    /// still the one that the operation `expected_op` wrote, or is absent if `expected_op` is `None`.
     pub fn change_entry(
         &self,
         kind: &str,

@@ -1,7 +1,7 @@
 //! Encodes and decodes a bucket's row: the base record that every release can read, plus settings and extension fields.
 //!
-//! A bucket without settings or fields uses the base format, so that older nodes can serve it. Any other bucket has an
-//! extended row, which they cannot read: a node that cannot enforce a bucket's policy must not serve the bucket.
+//! A bucket without settings or fields uses the base format. Any other bucket has an extended row, which raises the
+//! data format: a binary that cannot enforce a bucket's policy must not serve the bucket.
 //!
 //! The fields hold the bucket's [shard](trellis_spec::shard) map, whether it has K2V items, whether it is coded, and
 //! whether its lifecycle rules were confirmed after a [forced layout](trellis_spec::layout::Forced), which can roll the

@@ -297,8 +297,8 @@ impl EncryptionKeys {
             match step {
                 DeletionStep::Mark => {
                     mark_op = Some(self.mark_deleting(name).await?);
-                    // Nodes of earlier versions record no intents. This wait lets their cached key expire and their
-                    // writes end.
+                    // This wait lets the cached copies of the key expire, so that no node encrypts with it once a new
+                    // key can take its name. It also lets the writes in progress end instead of being fenced.
                     let limits = &self.coordinator.limits;
                     let in_use_ms = limits.control_cache_ms.saturating_add(limits.request_deadline_ms);
                     self.coordinator.env.clock.sleep(Duration::from_millis(in_use_ms)).await;

@@ -5,7 +5,7 @@ import { bytes, duration, shortId, some } from "./text.js";
 /**
  * @typedef {{ rows: number, blocks: number, bytes: number }} Amount
  * @typedef {{ at_least: Amount, at_most: Amount, uncounted: number }} Missing
- * @typedef {{ code?: string, severity?: "warning" | "error" | "critical", kind: string, node: string | null, summary: string, action: string | null }} Problem
+ * @typedef {{ code: string, severity: "warning" | "error" | "critical", kind: string, node: string | null, summary: string, action: string | null }} Problem
  * @typedef {"healthy" | "degraded" | "unavailable"} Verdict
  * @typedef {"this-node" | "connected" | "connecting" | "lost" | "failing" | "no-address"} LinkState
  * @typedef {{ id: string, name: string, role: "storage" | "gateway" | "absent" | "none", no_role: string | null, zone: string, capacity_bytes: number,

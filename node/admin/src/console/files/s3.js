@@ -112,10 +112,7 @@ export async function find(bucket, prefix, search, token) {
 /** @param {string} bucket @param {Texts} query @param {string | null} token @returns {Promise<Page>} */
 async function listing(bucket, query, token) {
   const asked = token ? { ...query, "continuation-token": token } : query;
-  const { text, headers } = await call("GET", `/${bucket}`, { query: asked });
-  if (query.search && headers.get("x-trellis-query-applied") !== "true") {
-    throw new Error("The node that responded does not support queries. Upgrade it, or use another search scope.");
-  }
+  const { text } = await call("GET", `/${bucket}`, { query: asked });
   const xml = parse(text);
   return {
     folders: [...xml.querySelectorAll("CommonPrefixes")].map((entry) => decodedKey(entry, "Prefix")),

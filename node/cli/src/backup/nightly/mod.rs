@@ -67,7 +67,7 @@ impl fmt::Display for Report {
 
 /// Sets up the backup. `given_key` is the value of `--key-file`, and `is_confirmed` that of `--yes`.
 pub(super) async fn set_up(address: &Address, given_key: Option<&Path>, is_confirmed: bool) -> Result<Report, Failure> {
-    let endpoints = local::endpoints(&mut local::connect().await?).await?;
+    let endpoints = local::connect().await?.get("/v1/endpoints").await?;
     let data_dir = AdminArgs::default().data_dir()?;
     let user = User::owner_of(&data_dir.metadata()?);
     let address = &match address {

@@ -25,7 +25,7 @@ pub(in crate::membership) struct Announcement {
     /// The addresses that the node advertises.
     pub(super) addresses: Vec<String>,
     pub(super) state: State,
-    /// The settings that a new node inherits from a member. Older versions do not send them.
+    /// The settings that a new node inherits from a member. They are absent if they do not fit into the reply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) settings: Option<SharedSettings>,
 }

@@ -165,8 +165,8 @@ impl AccessKeys {
         Ok(row.map(|row| (row, ancestors)))
     }
 
-    /// If `parent` has policies, hides the rows of its children from older versions, some of which would use a child
-    /// without reading its parent. This follows each write of the parent's policies and of a new child, so that of two
+    /// If `parent` has policies, hides the rows of its children from binaries before format 13, some of which would use
+    /// a child without reading its parent. This follows each write of the parent's policies and of a new child, so that of two
     /// concurrent writes, at least one sees the other.
     #[boxed]
     pub(crate) async fn hide_children(&self, parent: &str) -> Result<(), KeyError> {

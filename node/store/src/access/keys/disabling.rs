@@ -1,11 +1,10 @@
 //! Disables and enables access keys.
 //!
-//! A disabled key is stored as one that expired at time 0, so that earlier releases reject it too, whatever their clocks
-//! show. Another field of its row keeps the real expiry. If an earlier release replaces the expiry, the key is enabled
-//! again for all nodes alike.
+//! A disabled key is stored as one that expired at time 0, so that it is rejected whatever a clock shows. Another field of
+//! its row keeps the real expiry. In stored rows, only the expiry of 0 shows that a key is disabled.
 //!
 //! A *child* key is one that the owner of a bucket, its *parent*, has created for that bucket. It is suspended as soon as
-//! its parent is disabled. Some releases do not know about parents, so the row of each child is disabled as well.
+//! its parent is disabled. The row of each child records that as well, as it does in the data of every release.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};

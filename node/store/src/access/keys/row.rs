@@ -1,8 +1,8 @@
 //! Encodes and decodes an access key's row: the base record that every release can read, plus extension fields for the
 //! expiry time, operator access, rate limits and provenance.
 //!
-//! A key without extension fields uses the base format. Older nodes cannot read an extended row, so they never accept a
-//! key whose restrictions they cannot enforce.
+//! A key without extension fields uses the base format. An extended row raises the data format, so that no binary opens
+//! a key whose restrictions it cannot enforce.
 //!
 //! Versions before format 13 skip unknown fields, and would ignore a `Deny`. The row of a role, or of a key under
 //! policies, is therefore *hidden* from them: it is wrapped in an entry, so that they treat the key as deleted.
@@ -34,8 +34,8 @@ pub const ATTACHMENTS: u16 = 6;
 pub const ROLE: u16 = 7;
 /// An empty field that hides the row of a child key whose parent has policies.
 pub const HIDDEN: u16 = 8;
-/// The field for the description of a role, as text. It is not part of [`ROLE`], because earlier versions do not let
-/// anyone assume a role whose data has an unknown member.
+/// The field for the description of a role, as text. It is not part of [`ROLE`], because a node lets nobody assume
+/// a role whose data has an unknown member.
 pub const DESCRIPTION: u16 = 9;
 
 /// The decoded row of an access key.
@@ -99,7 +99,7 @@ impl KeyRow {
             role: take_json(&mut fields, ROLE),
             fields,
         };
-        // An older release, which does not know child keys, may have given this one permissions or a rate limit.
+        // A release that did not know child keys may have stored permissions or a rate limit for this one.
         if row.provenance.parent.is_some() {
             (row.is_operator, row.key.rights, row.rate) = (false, KeyRights::None, Rate::default());
         }

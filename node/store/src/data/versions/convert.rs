@@ -37,7 +37,7 @@ pub fn stored_id(id: &S3VersionId) -> Result<VersionId, StoreError> {
 }
 
 /// The version ID marker with which a listing resumes at the version `id` itself, rather than after it. It is the ID of
-/// the next higher stamp, which nodes of earlier releases accept too.
+/// the next higher stamp.
 pub(crate) fn marker_before(id: &S3VersionId) -> Option<S3VersionId> {
     let stamp = stored_id(id).ok()?.stamp()?;
     Some(client_id(VersionId::Stamped(Window::at_or_below(stamp, 1).below?)))

@@ -55,8 +55,7 @@ pub struct ShardSummary {
     /// The number of objects, including versions and delete markers. It is an estimate during a move.
     /// Null if no replica reported it.
     pub objects: Option<u64>,
-    /// The size of the metadata and inline bodies, without blocks. Null if too few replicas reported it, or if the
-    /// bucket has never been split.
+    /// The size of the metadata and inline bodies, without blocks. Null if too few replicas reported it.
     pub row_bytes: Option<u64>,
 }
 
@@ -131,10 +130,7 @@ impl Sharding {
     pub async fn report(&self, map: &ShardMap) -> Result<ShardReport, ShardError> {
         let layout = self.layout()?;
         let ids: Vec<ShardId> = map.shards().iter().map(|shard| shard.id).collect();
-        // Earlier releases cannot decode a request for a shard's size. Only a bucket that has been split proves that
-        // all nodes are new enough.
-        let measured_shards = if map.version() == 0 { Vec::new() } else { map.gates() };
-        let measured_shards = measured_shards.into_iter().map(|id| (map, id)).collect();
+        let measured_shards = map.gates().into_iter().map(|id| (map, id)).collect();
         let sizes = self.sizes(&layout, measured_shards, SIZES_TIMEOUT);
         let (mut usage, sizes) = join(self.coordinator.usage_of_shards(&ids), sizes).await;
         if let Some(overlap) = map.current_move().and_then(|moving| moving.overlap)

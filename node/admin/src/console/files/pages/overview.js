@@ -117,7 +117,6 @@ const Totals = ({ usage }) => html`<section class="card">
  */
 function Verdict({ status, shown }) {
   const { state, problems } = status.overall;
-  // Behind a load balancer, an older node may respond, which reports no protection, codes or severities.
   const protection = shown === VERDICTS[state] && status.protection;
   return html`<section class="card verdict ${shown.style}">
     <h2 role="status"><span aria-hidden="true">${shown.sign}</span> ${shown.title}</h2>
@@ -126,7 +125,7 @@ function Verdict({ status, shown }) {
       problems.length > 0 &&
       html`<ul>
         ${problems.map(
-          ({ code, severity = "warning", summary, action }) => html`<li key=${summary}>
+          ({ code, severity, summary, action }) => html`<li key=${summary}>
             <span class="tag ${severity === "warning" ? "warning" : "bad"}" title=${code}>${severity}</span>${" "}
             <${Message} text=${summary} /> ${action && html`<span class="hint action"><${Message} text=${action} /></span>`}
           </li>`,

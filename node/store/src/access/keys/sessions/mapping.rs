@@ -86,7 +86,7 @@ impl Mappings {
     pub(super) fn resolve(&self, session: &Session) -> Option<Vec<String>> {
         let mut claims = session.claims.iter();
         let Some((claim, values)) = claims.find_map(|(name, values)| Some((name.strip_prefix(VALUES)?, values))) else {
-            // Older nodes record only the groups.
+            // The token records no values of the claim, only the groups.
             let is_mapped = |group: &String| self.groups.values().any(|groups| groups.contains(group));
             return session.groups.iter().all(is_mapped).then(|| session.groups.clone());
         };

@@ -130,7 +130,6 @@ impl ClusterStore {
         duration_s: u64,
         signing_secret: Option<&'a Secret>,
     ) -> Result<TemporaryCredentials, IssueError> {
-        // An older node would reject the token.
         self.enter_identity_format().await?;
         // With a clock that is ahead, the session would last too long.
         session.issued_ms = self.coordinator.creation_ms().await.map_err(write_failed)?;
