@@ -127,7 +127,7 @@ livenessProbe:
   periodSeconds: 10
   timeoutSeconds: 5
   failureThreshold: 6
-# A pod stays in the Service while it can serve some requests. Images up to the first release of 0.2.0 need /health/ready.
+# A pod stays in the Service while it can serve some requests.
 readinessProbe:
   httpGet: { path: /health/serving, port: s3 }
   periodSeconds: 5

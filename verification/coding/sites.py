@@ -73,7 +73,7 @@ class Sites(Cluster):
         self.created += 1
         node = Node(self.directory, self.created, self.new, self.resources)
         node.id = node.must("node", "init" if self.nodes else "id").strip()
-        layout = INITIAL_LAYOUT.format(partitions=f"partitions = {PARTITIONS}", id=node.id, port=node.peer_port)
+        layout = INITIAL_LAYOUT.format(partitions=PARTITIONS, id=node.id, port=node.peer_port)
         node.settings = self.settings = self.settings or f'[admin]\nlisten = "off"\n{layout}'
         node.start(self.new)
         address = f"{node.id}@127.0.0.1:{node.peer_port}"

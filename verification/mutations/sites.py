@@ -16,7 +16,7 @@ ASSIGNMENTS = {"=", "+=", "-=", "*=", "/=", "%=", "|=", "&=", "^=", "<<=", ">>="
 HEADERS = {"if", "while", "match", "in"}
 SEPARATORS = {*ASSIGNMENTS, *HEADERS, ",", ";", ":", "=>", "->", "..", "..=", "else", "return", "break", "loop", "move"}
 UNMUTATED_MACROS = {"assert", "assert_eq", "debug_assert", "debug_assert_eq", "unreachable", "panic", "write"}
-UNMUTATED_ATTRIBUTES = re.compile(r"\[(cfg\(test\)|test\]|deprecated|doc\(hidden\))")
+UNMUTATED_ATTRIBUTES = re.compile(r"\[(cfg\(test\)|test\])")
 QUOTED_CHARS_MAX = 90
 SWITCH = "crate::mutation"
 
@@ -85,7 +85,7 @@ def instrument(source: str, edits: dict[int, Edit]) -> str:
 
 
 def functions(tokens: list[Token], source: str) -> Iterator[tuple[str, Token]]:
-    """Yields the names and bodies of the functions, except tests, released aliases and `const` functions."""
+    """Yields the names and bodies of the functions, except tests and `const` functions."""
     item: list[Token] = []
     for token in tokens:
         if token.text not in ("{", ";"):

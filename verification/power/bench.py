@@ -138,6 +138,5 @@ def create_buckets() -> None:
     client = Client(PORT)
     enable = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
     for target, body in (PLAIN, b""), (VERSIONED, b""), (f"{VERSIONED}?versioning", enable):
-        # The first releases have no versioning.
-        if (response := client.send("PUT", target, body)).status not in (200, 501):
+        if (response := client.send("PUT", target, body)).status != 200:
             raise Failure(f"PUT {target} fails: {response}")

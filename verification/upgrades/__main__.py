@@ -1,9 +1,9 @@
-"""Uses every feature of a released version while its cluster is upgraded, partly rolled back, and upgraded again.
+"""Uses every feature while a cluster of the previous release is upgraded node by node, and then rolled back.
 
     python3 verification/upgrades OLD-TRELLIS NEW-TRELLIS
 
-A feature that the old version lacks must be rejected cleanly, or work correctly, until the last node is upgraded. At
-the end, a node without a role still runs the old version, and must be unable to harm data that it cannot read.
+Some features are in use before the upgrade. The others, which raise the data format, are first used while the cluster
+is mixed. Each must then be served by both versions.
 
 The exit status is 1 if the cluster broke a guarantee, and 2 if it got stuck or a feature was not exercised.
 """
@@ -16,20 +16,19 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from operator import methodcaller
 from pathlib import Path
 
-from bystander import Bystander
 from client import Client
 from feature import Feature
 from harness import Stuck
 from keys import DisabledKeys, KeyPolicies, Sessions
 from nodes import Binary, Cluster, Node, Violation, until
 from objects import (
+    Coding,
     Encryption,
-    InternationalAlias,
     Items,
     LayoutChanges,
     ReadModes,
@@ -42,10 +41,9 @@ from versions import Lifecycle, Locks, VersionLifecycle, Versions
 STEP_INTERVAL_S = 0.5
 # The longest time for which a node uses the former settings of a bucket (`limits.metadata_cache_ttl_ms`).
 CACHE_TTL_S = 2.0
-LOG_TAIL_LINES = 8
 
 
-def concurrently(features: list[Feature], action: Callable[[Feature], object]) -> None:
+def concurrently(features: Sequence[Feature], action: Callable[[Feature], object]) -> None:
     with ThreadPoolExecutor(max(len(features), 1)) as pool:
         list(pool.map(action, features))
 
@@ -56,11 +54,13 @@ class Run:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster, self.client = cluster, Client(cluster)
         self.layouts, self.shards = LayoutChanges(self.client), Shards(self.client)
-        self.encryption, self.locks, self.items = Encryption(self.client), Locks(self.client), Items(self.client)
-        self.bystander, self.policies = Bystander(self.client), KeyPolicies(self.client)
-        kinds = (Versions, Lifecycle, VersionLifecycle, ReadModes, Search, DisabledKeys, Sessions, InternationalAlias)
-        others = [self.policies, *(kind(self.client) for kind in kinds)]
-        self.features: list[Feature] = [self.layouts, self.shards, self.encryption, self.locks, self.items, *others]
+        self.encryption = Encryption(self.client)
+        self.coding = Coding(self.client)
+        early = (Versions, Lifecycle, ReadModes, Search, DisabledKeys)
+        self.early: list[Feature] = [self.layouts, self.encryption, *(kind(self.client) for kind in early)]
+        self.late_via_old: list[Feature] = [self.shards, Locks(self.client), Items(self.client)]
+        self.late_via_new = [VersionLifecycle(self.client), KeyPolicies(self.client), Sessions(self.client)]
+        self.features = [*self.early, *self.late_via_old, *self.late_via_new, self.coding]
         self.rounds = itertools.count()
 
     def enabled(self) -> list[Feature]:
@@ -70,23 +70,25 @@ class Run:
         (first, second, third, last), old, new = self.cluster.nodes, self.cluster.old, self.cluster.new
         self.cluster.start()
         concurrently(self.features, lambda feature: feature.send(first, "PUT").expect(200))
-        self.enable_features(first)
+        self.enable(self.early, first)
         self.switch(second, new)
+        # Each of these needs a newer format than the one before, so each version has to accept the other as a reader.
+        self.enable(self.late_via_old, first)
+        second.must("cluster-secret", "rotate", "--yes")
+        self.cluster.wait_until_connected()
+        self.enable(self.late_via_new, second)
+        self.enable([self.coding], first)
         self.switch(third, new, layout_via=first)
         # The first node applies the lifecycle rules, so its old version must have done so before it is upgraded.
         self.exercise(is_old=True)
-        self.switch(second, old)
         self.switch(first, new, layout_via=third)
-        self.switch(last, new)
         self.exercise(is_old=False)
-        self.bystander.start()
-        self.switch(second, new)
-        if disabled := [feature.name for feature in self.features if not feature.is_enabled]:
-            raise Violation(f"these features are still rejected after the upgrade: {disabled}")
-        self.shards.finish(first)
-        self.cluster.wait_until_settled()
-        self.bystander.check([self.locks.bucket, self.items.bucket])
-        self.policies.check_bystander()
+        self.check_agreement()
+        self.switch(last, new)
+        self.verify_all()
+        self.switch(second, old, layout_via=last)
+        for node in (first, third, last):
+            self.switch(node, old)
         self.verify_all()
         for node in self.cluster.nodes:
             node.stop()
@@ -114,33 +116,31 @@ class Run:
             finally:
                 is_switched.set()
             clients.result()
-        self.enable_features(node)
-        self.enable_features(self.client.after(node))
 
-    def enable_features(self, node: Node) -> None:
-        """Tries to enable the remaining features through this node."""
+    def enable(self, features: Sequence[Feature], node: Node) -> None:
+        """Makes the first use of these features through this node."""
 
         def enable(feature: Feature) -> None:
-            feature.is_enabled = feature.enable(node)
-            if feature.is_enabled:
-                time.sleep(CACHE_TTL_S)
-                feature.step(node)
+            feature.enable(node)
+            feature.is_enabled = True
+            time.sleep(CACHE_TTL_S)
+            feature.step(node)
 
-        concurrently([feature for feature in self.features if not feature.is_enabled], enable)
+        concurrently(features, enable)
 
     def verify_all(self) -> None:
+        self.shards.finish(self.cluster.nodes[0])
+        self.cluster.wait_until_settled()
         for node in self.cluster.nodes:
             concurrently(self.enabled(), methodcaller("verify", node))
 
     def exercise(self, is_old: bool) -> None:
-        """Continues until one version has served each feature of the old version in the mixed cluster. Some uses
+        """Continues until one version has served each feature in the mixed cluster. Some uses
         depend on timing: for example, reads are local only once the replicas have been compared."""
         nodes = [node for node in self.cluster.nodes if self.cluster.is_old(node) == is_old]
 
         def unused() -> list[Feature]:
-            return [
-                feature for feature in self.features if feature.is_in(self.cluster.old) and not feature.uses[is_old]
-            ]
+            return [feature for feature in self.features if not feature.uses[is_old]]
 
         def use(feature: Feature) -> None:
             feature.advance(nodes[0])
@@ -155,19 +155,21 @@ class Run:
 
         until(f"the {'old' if is_old else 'new'} version has served every feature", is_complete)
 
+    def check_agreement(self) -> None:
+        """Nodes compare their settings by name and value, so two versions must describe the same settings alike."""
+        for node in self.cluster.nodes:
+            for problem in node.query("status")["overall"]["problems"]:
+                if problem["code"] in ("setting-differs", "node-too-old"):
+                    raise Violation(f"{node} reports: {problem['summary']}")
+
     def is_exercised(self, feature: Feature) -> bool:
-        if feature.is_in(self.cluster.old):
-            return feature.uses[True] > 0 and feature.uses[False] > 0
-        return feature.rejections + feature.uses[False] > 0
+        return feature.uses[True] > 0 and feature.uses[False] > 0
 
     def report(self) -> None:
         for feature in self.features:
             uses = f"{feature.uses[True]} uses through old nodes and {feature.uses[False]} through new ones"
             status = "exercised" if self.is_exercised(feature) else "NOT EXERCISED"
-            lack = (
-                "" if feature.is_in(self.cluster.old) else f"; not in the old version, {feature.rejections} rejections"
-            )
-            print(f"{feature.name:22} {status}: {uses}{lack}")
+            print(f"{feature.name:22} {status}: {uses}")
 
 
 def main() -> int:
@@ -185,14 +187,12 @@ def main() -> int:
         try:
             run.execute()
         except (Violation, Stuck) as error:
-            for node in run.cluster.nodes:
-                lines = node.log.read_text(errors="replace").splitlines() if node.log.exists() else []
-                print(f"--- the end of the log of {node}", *lines[-LOG_TAIL_LINES:], sep="\n")
+            run.cluster.print_logs()
             run.report()
             print(f"FAIL {error}")
             return 1 if isinstance(error, Violation) else 2
     run.report()
-    print(f"PASS every feature works or is rejected cleanly during an upgrade from {arguments.old.name}")
+    print(f"PASS every feature works during an upgrade from {arguments.old.name} and a rollback")
     return 0
 
 

@@ -3,11 +3,10 @@
 import base64
 import hashlib
 import itertools
-import time
 from collections import Counter
 
 from client import Client, Request, Response
-from nodes import TIMEOUT_S, Binary, Node, Violation, until
+from nodes import Node, Violation
 
 # Larger than an object that is stored inline.
 BLOCK_OBJECT_BYTES = 70_000
@@ -31,15 +30,9 @@ class Feature:
         self.numbers = itertools.count()
         # The checked uses while the cluster was mixed, by whether the node ran the old binary.
         self.uses: Counter[bool] = Counter()
-        self.rejections = 0
 
-    def is_in(self, binary: Binary) -> bool:
-        """Whether a version has the feature."""
-        raise NotImplementedError
-
-    def enable(self, node: Node) -> bool:
-        """Makes the first use of the feature. Returns False if that is rejected cleanly."""
-        return True
+    def enable(self, node: Node) -> None:
+        """Makes the first use of the feature."""
 
     def step(self, node: Node) -> None:
         """Changes some data through this node, and checks the result through another one."""
@@ -107,37 +100,3 @@ class Feature:
         self.objects[key] = content
         self.send(self.client.after(node), "GET", key).expect(200, body=content)
         return key, response
-
-    def must_wait(self) -> bool:
-        """Whether some node lacks the feature."""
-        return not self.is_in(self.cluster.old) and any(map(self.cluster.is_old, self.cluster.nodes))
-
-    def is_accepted(self, node: Node, request: Request) -> bool:
-        """Sends the first request that needs the feature. It must be rejected cleanly if a node lacks that."""
-        if not self.must_wait():
-            self.client.send(node, request).expect(200, 204)
-            return True
-
-        def names_old_nodes() -> bool:
-            message = self.client.send_once(node, request).expect(503).body.decode()
-            return all((other.id[:16] in message) == self.cluster.is_old(other) for other in self.cluster.nodes)
-
-        if self.cluster.is_old(node):
-            self.client.send_once(node, request).expect(400, 501)
-        else:
-            until(f"the rejection of {request} names exactly the old nodes", names_old_nodes)
-        self.rejections += 1
-        return False
-
-    def is_command_accepted(self, node: Node, *arguments: str) -> bool:
-        """Like `is_accepted`, for a command. It may also succeed, and is then checked like any enabled feature."""
-        deadline = time.monotonic() + TIMEOUT_S
-        while (result := node.command(*arguments)).returncode != 0:
-            needs_upgrade = "older version" in result.stderr
-            if self.must_wait() and (needs_upgrade or self.cluster.is_old(node)):
-                self.rejections += 1
-                return False
-            # A node learns of the last upgrade with a short delay.
-            if not needs_upgrade or time.monotonic() > deadline:
-                raise Violation(f"`trellis {' '.join(arguments)}` failed on {node}: {result.stderr.strip()}")
-        return True

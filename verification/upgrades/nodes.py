@@ -12,7 +12,8 @@ import harness
 from harness import Process, Stuck, kill, read_variables, reserve_ports
 
 TIMEOUT_S = 60
-# Few partitions make a layout change fast. Older versions of `trellis dev` cannot change the default.
+LOG_TAIL_LINES = 8
+# Few partitions make a layout change fast.
 PARTITIONS = 16
 # The length of a day for lifecycle rules. They are applied 24 times a day.
 LIFECYCLE_DAY_S = 4
@@ -20,7 +21,7 @@ LIFECYCLE_DAY_S = 4
 INITIAL_LAYOUT = """
 [initial_layout]
 replication_factor = 1
-{partitions}
+partitions = {partitions}
 [[initial_layout.nodes]]
 id = "{id}"
 zone = "zone-1"
@@ -43,17 +44,6 @@ class Binary:
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run([self.path, *arguments], capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
 
-    def offers(self, command: str, option: str = "") -> bool:
-        """Whether this version has a command, and that command has an option."""
-        text = help_text(self, command)
-        return text is not None and option in text
-
-
-@functools.cache
-def help_text(binary: Binary, command: str) -> str | None:
-    result = binary.run(*command.split(), "--help")
-    return result.stdout if result.returncode == 0 else None
-
 
 class Node:
     """One node and its process."""
@@ -67,28 +57,20 @@ class Node:
         self.settings = ""
         # Only `trellis dev` can shorten the day of lifecycle rules, and a server first applies them after an hour.
         self.has_short_days = False
+        self.has_k2v = True
         self.process: Process | None = None
         resources.callback(self.kill)
 
     def __str__(self) -> str:
         return f"node {self.number} ({self.binary.path.name})"
 
-    @property
-    def has_k2v(self) -> bool:
-        return self.binary.offers("dev", "--k2v")
-
-    def data_format(self) -> int:
-        return int((self.data / "format").read_text().split()[-1])
-
     def start(self, binary: Binary) -> None:
         self.binary = binary
-        is_dev = self.has_short_days and binary.offers("dev", "--lifecycle-day")
-        arguments = self.dev_arguments() if is_dev else self.server_arguments()
+        arguments = self.dev_arguments() if self.has_short_days else self.server_arguments()
         self.process = Process([binary.path, *arguments], self.log)
 
     def dev_arguments(self) -> list[str]:
-        k2v = ["--k2v", f"127.0.0.1:{self.k2v_port}"] if self.has_k2v else []
-        listeners = ["--s3", f"127.0.0.1:{self.s3_port}", "--admin", "off", *k2v]
+        listeners = ["--s3", f"127.0.0.1:{self.s3_port}", "--admin", "off", "--k2v", f"127.0.0.1:{self.k2v_port}"]
         return [
             "dev",
             "--nodes",
@@ -102,6 +84,7 @@ class Node:
 
     def server_arguments(self) -> list[str]:
         ports = {"s3": self.s3_port, "links": self.peer_port} | ({"k2v": self.k2v_port} if self.has_k2v else {})
+        # Version 0.1.0 does not know `data_dir`.
         text = f'data_folder = "{self.data.name}"\ncluster_secret_file = "cluster.secret"\n'
         text += 'first_access_key_file = "credentials.env"\n' if self.number == 1 else ""
         text += "".join(f'[{table}]\nlisten = "127.0.0.1:{port}"\n' for table, port in ports.items())
@@ -151,23 +134,18 @@ class Cluster:
     def __init__(self, directory: Path, old: Binary, new: Binary, resources: contextlib.ExitStack) -> None:
         self.directory, self.old, self.new = directory, old, new
         self.nodes = [Node(directory, number, old, resources) for number in (1, 2, 3, 4)]
-        # It is never upgraded, and has no role.
-        self.bystander = Node(directory, 5, old, resources)
         self.credentials: dict[str, str] = {}
 
     def start(self) -> None:
         first = self.nodes[0]
-        generate = ["config", "generate", "--nodes", "5", "--folder", str(self.directory)]
+        generate = ["config", "generate", "--nodes", "4", "--folder", str(self.directory)]
         self.old.run(*generate).check_returncode()
         (self.directory / "nodes").write_text("1\n")
-        partitions = ""
-        if self.old.offers("dev", "--partitions") or not self.old.offers("dev", "--lifecycle-day"):
-            (self.directory / "partitions").write_text(f"{PARTITIONS}\n")
-            partitions = f"partitions = {PARTITIONS}"
+        (self.directory / "partitions").write_text(f"{PARTITIONS}\n")
         self.credentials = read_variables(self.directory / "credentials.env")
         for node in self.nodes:
             node.id = node.must("node", "id").strip()
-            node.settings = INITIAL_LAYOUT.format(partitions=partitions, id=first.id, port=first.peer_port)
+            node.settings = INITIAL_LAYOUT.format(partitions=PARTITIONS, id=first.id, port=first.peer_port)
             node.start(self.old)
         self.wait_until_connected()
         for node, zone, capacity in zip(
@@ -178,18 +156,8 @@ class Cluster:
         first.must("layout", "apply")
         # The other nodes now know the first one, so its peer port may change, as it does with `trellis dev`.
         first.has_short_days = True
-        if self.old.offers("dev", "--lifecycle-day"):
-            self.switch(first, self.old)
+        self.switch(first, self.old)
         self.wait_until_settled()
-
-    def start_bystander(self) -> None:
-        """Starts the node without a role. It caches buckets and keys for long, and fails requests quickly."""
-        limits = "[limits]\ncontrol_cache_ms = 600_000\nrequest_deadline_ms = 1_000\n"
-        self.bystander.settings = self.nodes[0].settings + limits
-        self.bystander.id = self.bystander.must("node", "id").strip()
-        self.bystander.start(self.old)
-        self.nodes[1].must("node", "connect", f"{self.bystander.id}@127.0.0.1:{self.bystander.peer_port}")
-        until(f"{self.bystander} is connected", lambda: self.bystander.is_connected_to(len(self.nodes)))
 
     def switch(self, node: Node, binary: Binary) -> None:
         node.stop()
@@ -210,6 +178,11 @@ class Cluster:
             )
 
         until("the layout change has finished", is_settled)
+
+    def print_logs(self) -> None:
+        for node in self.nodes:
+            lines = node.log.read_text(errors="replace").splitlines() if node.log.exists() else []
+            print(f"--- the end of the log of {node}", *lines[-LOG_TAIL_LINES:], sep="\n")
 
     def is_old(self, node: Node) -> bool:
         return node.binary == self.old

@@ -2,11 +2,13 @@
 
 import base64
 import json
+import os
 
 from client import Client, Request
 from feature import Feature, md5_base64
-from nodes import Binary, Node, Violation, until
+from nodes import Node, Violation, until
 
+CODED_OBJECT_BYTES = 300_000
 CUSTOMER_KEY = bytes(range(32))
 SSE_C = {
     "x-amz-server-side-encryption-customer-algorithm": "AES256",
@@ -26,9 +28,6 @@ class LayoutChanges(Feature):
     def __init__(self, client: Client) -> None:
         super().__init__(client)
         self.capacities = ["200GB", "800GB"]
-
-    def is_in(self, binary: Binary) -> bool:
-        return True
 
     def step(self, node: Node) -> None:
         source, _ = self.put_and_get(node)
@@ -63,16 +62,11 @@ class Shards(Feature):
         super().__init__(client)
         self.is_split = False
 
-    def is_in(self, binary: Binary) -> bool:
-        return binary.offers("bucket split")
-
-    def enable(self, node: Node) -> bool:
+    def enable(self, node: Node) -> None:
         command = "merge" if self.is_split else "split"
-        if not self.is_command_accepted(node, "bucket", command, self.bucket[1:], "--at", "m", "--no-wait"):
-            return False
+        node.must("bucket", command, self.bucket[1:], "--at", "m", "--no-wait")
         self.is_split = not self.is_split
         self.record_use(self.cluster.is_old(node))
-        return True
 
     def step(self, node: Node) -> None:
         self.put_and_get(node, "a-")
@@ -104,13 +98,8 @@ class ReadModes(Feature):
         super().__init__(client)
         self.tokens: dict[str, str] = {}
 
-    def is_in(self, binary: Binary) -> bool:
-        return binary.offers("bucket consistency")
-
-    def enable(self, node: Node) -> bool:
-        return self.is_command_accepted(
-            node, "bucket", "consistency", self.bucket[1:], "--mode", "session", "--max-stale", "10s"
-        )
+    def enable(self, node: Node) -> None:
+        node.must("bucket", "consistency", self.bucket[1:], "--mode", "session", "--max-stale", "10s")
 
     def step(self, node: Node) -> None:
         key, (_, content) = f"key-{next(self.numbers) % 3}", self.new_object()
@@ -131,16 +120,13 @@ class ReadModes(Feature):
 
 
 class Search(Feature):
-    """Searches by user metadata. A node without the feature must not claim to have applied the query."""
+    """Searches by user metadata."""
 
     name = "search"
 
     def __init__(self, client: Client) -> None:
         super().__init__(client)
         self.matches: list[str] = []
-
-    def is_in(self, binary: Binary) -> bool:
-        return binary.offers("find")
 
     def step(self, node: Node) -> None:
         colour = "red" if len(self.objects) % 3 == 0 else "blue"
@@ -155,10 +141,7 @@ class Search(Feature):
         while True:
             page = self.send(node, "GET", query=query, headers=headers).expect(200)
             if page.headers.get("x-trellis-query-applied") != "true":
-                if not page.is_old or self.is_in(self.cluster.old):
-                    raise Violation(f"{page}, and ignored the query")
-                self.rejections += 1
-                return
+                raise Violation(f"{page}, and ignored the query")
             found += page.texts("Contents/Key")
             if page.texts("IsTruncated") != ["true"]:
                 break
@@ -181,14 +164,9 @@ class Encryption(Feature):
         super().__init__(client)
         self.customer_object = b"content of encryption under a customer key;"
 
-    def is_in(self, binary: Binary) -> bool:
-        return binary.offers("encryption-key") or binary.offers("secret")
-
-    def enable(self, node: Node) -> bool:
-        if not self.is_accepted(node, self.request("PUT", "customer", headers=SSE_C, body=self.customer_object)):
-            return False
+    def enable(self, node: Node) -> None:
+        self.send(node, "PUT", "customer", headers=SSE_C, body=self.customer_object).expect(200)
         self.objects["customer"] = self.customer_object
-        return True
 
     def step(self, node: Node) -> None:
         _, response = self.put_and_get(node, headers=SSE_S3)
@@ -222,18 +200,13 @@ class Items(Feature):
         super().__init__(client)
         self.items: dict[str, set[bytes]] = {}
 
-    def is_in(self, binary: Binary) -> bool:
-        return binary.offers("dev", "--k2v")
-
     def item_request(self, method: str, key: str, value: bytes = b"", token: str | None = None) -> Request:
         headers = {"accept": "application/json"} | ({CAUSALITY_TOKEN: token} if token else {})
         return Request(method, f"{self.bucket}/partition", {"sort_key": key}, headers, value, service="k2v")
 
-    def enable(self, node: Node) -> bool:
-        if not node.has_k2v or not self.is_accepted(node, self.item_request("PUT", "first", b"value")):
-            return False
+    def enable(self, node: Node) -> None:
+        self.client.send(node, self.item_request("PUT", "first", b"value")).expect(204)
         self.items["first"] = {b"value"}
-        return True
 
     def read(self, node: Node, key: str) -> str:
         """Checks an item, and returns its causality token."""
@@ -263,22 +236,21 @@ class Items(Feature):
             self.read(node, key)
 
 
-class InternationalAlias(Feature):
-    """An alias that older versions consider invalid does not keep them from serving and listing its bucket."""
+class Coding(Feature):
+    """A bucket whose blocks are stored as fragments of an erasure code."""
 
-    name = "international alias"
+    name = "coding"
 
-    def is_in(self, binary: Binary) -> bool:
-        return binary == self.cluster.new
-
-    def enable(self, node: Node) -> bool:
-        if self.is_in(node.binary):
-            node.must("bucket", "alias", self.bucket[1:], "xn--mller-kva.example")
-        return self.is_in(node.binary)
+    def enable(self, node: Node) -> None:
+        self.cluster.wait_until_settled()
+        node.must("layout", "config", "--erasure-code", "2+1")
+        node.must("layout", "apply")
+        self.cluster.wait_until_settled()
+        node.must("bucket", "redundancy", self.bucket[1:], "coded", "--yes")
 
     def step(self, node: Node) -> None:
-        _, response = self.put_and_get(node)
-        listing = self.client.send(node, Request("GET", "/")).expect(200)
-        if self.bucket[1:] not in listing.texts("Buckets/Bucket/Name"):
-            raise Violation(f"ListBuckets through {node} omits {self.bucket}")
+        key, content = f"{next(self.numbers):05}", os.urandom(CODED_OBJECT_BYTES)
+        response = self.send(node, "PUT", key, body=content).expect(200)
+        self.objects[key] = content
+        self.send(self.client.after(node), "GET", key).expect(200, body=content)
         self.record_use(response.is_old)

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from client import Client, Response
 from feature import Feature
-from nodes import LIFECYCLE_DAY_S, Binary, Node, Violation, until
+from nodes import LIFECYCLE_DAY_S, Node, Violation, until
 
 ENABLE_VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 ENABLE_LOCK = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>"
@@ -32,14 +32,10 @@ class Versions(Feature):
         self.versions: list[Version] = []
         self.deleted: set[str] = set()
 
-    def is_in(self, binary: Binary) -> bool:
-        return binary.offers("bucket versioning")
-
-    def enable(self, node: Node) -> bool:
-        if not self.versions:
-            self.send(node, "PUT", "key-0", body=LEGACY_CONTENT).expect(200)
-            self.versions.append(Version("key-0", "null", LEGACY_CONTENT))
-        return self.is_accepted(node, self.request("PUT", query={"versioning": ""}, body=ENABLE_VERSIONING))
+    def enable(self, node: Node) -> None:
+        self.send(node, "PUT", "key-0", body=LEGACY_CONTENT).expect(200)
+        self.versions.append(Version("key-0", "null", LEGACY_CONTENT))
+        self.send(node, "PUT", query={"versioning": ""}, body=ENABLE_VERSIONING).expect(200, 204)
 
     def add_version(self, node: Node, key: str, headers: dict[str, str] | None = None) -> tuple[Version, Response]:
         _, content = self.new_object()
@@ -94,15 +90,9 @@ class Locks(Versions):
 
     name = "locks"
 
-    def is_in(self, binary: Binary) -> bool:
-        return binary.offers("bucket lock")
-
-    def enable(self, node: Node) -> bool:
-        if not super().enable(node):
-            locked_write = self.request("PUT", "rejected", headers=RETENTION, body=b"not locked")
-            self.client.send_once(node, locked_write).expect(400, 501)
-            return False
-        return self.is_accepted(node, self.request("PUT", query={"object-lock": ""}, body=ENABLE_LOCK))
+    def enable(self, node: Node) -> None:
+        super().enable(node)
+        self.send(node, "PUT", query={"object-lock": ""}, body=ENABLE_LOCK).expect(200, 204)
 
     def step(self, node: Node) -> None:
         version, _ = self.add_version(node, "key-0", RETENTION if len(self.versions) % 2 else LEGAL_HOLD)
@@ -127,12 +117,9 @@ class Lifecycle(Feature):
         "later/", "<Expiration><Days>1000</Days></Expiration>"
     )
 
-    def is_in(self, binary: Binary) -> bool:
-        return binary.offers("dev", "--lifecycle-day")
-
-    def enable(self, node: Node) -> bool:
+    def enable(self, node: Node) -> None:
         document = f"<LifecycleConfiguration>{self.rules}</LifecycleConfiguration>".encode()
-        return self.is_accepted(node, self.request("PUT", query={"lifecycle": ""}, body=document))
+        self.send(node, "PUT", query={"lifecycle": ""}, body=document).expect(200, 204)
 
     def step(self, node: Node) -> None:
         self.put_and_get(node, "later/" if len(self.objects) % 2 else "unmatched/")
@@ -164,13 +151,12 @@ class VersionLifecycle(Locks):
         # The unlocked versions that have been replaced, with the time of that.
         self.noncurrent: dict[str, float] = {}
 
-    def enable(self, node: Node) -> bool:
-        if not super().enable(node):
-            return False
+    def enable(self, node: Node) -> None:
+        super().enable(node)
         legal_hold = b"<LegalHold><Status>ON</Status></LegalHold>"
         self.send(node, "PUT", "key-0", {"legal-hold": "", "versionId": "null"}, body=legal_hold).expect(200)
         document = f"<LifecycleConfiguration>{self.rules}</LifecycleConfiguration>".encode()
-        return self.is_accepted(node, self.request("PUT", query={"lifecycle": ""}, body=document))
+        self.send(node, "PUT", query={"lifecycle": ""}, body=document).expect(200, 204)
 
     def step(self, node: Node) -> None:
         """The versions are written by `advance`, so that the rules have little to scan."""

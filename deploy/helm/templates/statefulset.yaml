@@ -78,9 +78,6 @@ spec:
             - sh
             - -ec
             - |
-              # Kubernetes makes all files group-readable when it applies fsGroup, and Trellis 0.2.0 rejects such a key.
-              key=/var/lib/trellis/data/node.key
-              if [ -e "$key" ]; then chmod 600 "$key"; fi
               : "${ZONE:?the pod has no zone label, which requires Kubernetes 1.35; choose another zoneSource}"
               printf '%s\n' "$EXTRA_CONFIG" >/run/trellis/trellis.toml
               exec trellis discover --data /var/lib/trellis/data --links '{{ .Values.listenAddress }}:3901' \

@@ -28,15 +28,10 @@ pub(super) fn behind_proxies(
     Some((lines.join("\n") + "\n", listen_address?))
 }
 
-/// The configuration with the key names that every release accepts, so that any binary can run the node.
-pub(super) fn for_all_releases(text: &str) -> String {
-    text.replace("\ndata_dir = ", "\ndata_folder = ")
-}
-
 /// The configuration with another data directory.
 pub(super) fn with_data_directory(text: &str, directory: &str) -> String {
     let line = |line: &str| match key(line) {
-        Some("data_dir" | "data_folder") => format!("data_folder = \"{directory}\"\n"),
+        Some("data_dir") => format!("data_dir = \"{directory}\"\n"),
         Some(_) | None => format!("{line}\n"),
     };
     text.lines().map(line).collect()
@@ -87,9 +82,7 @@ fn without_k2v(text: &str) -> String {
 
 /// The data directory in a configuration.
 pub(super) fn data_directory(text: &str) -> Option<&str> {
-    text.lines()
-        .find(|line| matches!(key(line), Some("data_dir" | "data_folder")))
-        .and_then(value)
+    text.lines().find(|line| key(line) == Some("data_dir")).and_then(value)
 }
 
 /// The address at which peers connect to the node.
@@ -115,7 +108,7 @@ mod tests {
     use super::*;
 
     const GENERATED: &str =
-        "data_folder = \"node-1\"\n\n[s3]\nlisten = \"127.0.0.1:1\"\n\n[links]\nlisten = \"127.0.0.1:2\"\n
+        "data_dir = \"node-1\"\n\n[s3]\nlisten = \"127.0.0.1:1\"\n\n[links]\nlisten = \"127.0.0.1:2\"\n
 [[initial_layout.nodes]]\naddress = \"127.0.0.1:2\"\n[[initial_layout.nodes]]\naddress = \"127.0.0.1:3\"\n";
 
     #[test]
@@ -153,7 +146,6 @@ mod tests {
     #[test]
     fn data_directory_is_read_and_changed() {
         assert_eq!(data_directory(GENERATED), Some("node-1"));
-        assert_eq!(for_all_releases("#\ndata_dir = \"a\"\n"), "#\ndata_folder = \"a\"\n");
         assert_eq!(
             data_directory(&with_data_directory(GENERATED, "disk-1/node")),
             Some("disk-1/node")

@@ -9,11 +9,8 @@ use std::path::{Path, PathBuf};
 use super::disks::{SmallDisk, copy_directory};
 use super::links::Links;
 use super::member::Member;
-use super::{ClusterError, all_binaries_contain, command, configuration, io_error};
+use super::{ClusterError, command, configuration, io_error};
 use crate::s3client::Endpoint;
-
-/// The name of a file that `trellis` writes. Only binaries with the K2V key-value API contain this string.
-const K2V_ENDPOINTS_FILE: &str = "k2v-endpoints.txt";
 
 /// How the nodes are distributed over processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -99,12 +96,6 @@ impl Launch {
             .iter_mut()
             .for_each(|member| member.set_environment(environment.clone()));
         Ok(members)
-    }
-
-    /// Whether every binary of the run has the K2V API.
-    pub(crate) fn supports_k2v(&self) -> Result<bool, ClusterError> {
-        let binaries = std::iter::once(&self.binary).chain(&self.harness.other_binary);
-        all_binaries_contain(binaries.map(PathBuf::as_path), K2V_ENDPOINTS_FILE).map_err(io_error("reading the binary"))
     }
 
     /// The processes, configured to serve K2V, and the K2V endpoint of each node.
@@ -213,7 +204,7 @@ impl Launch {
 
     fn append_settings(&self) -> io::Result<()> {
         let settings = &self.harness.settings;
-        self.configure(|_, config| Ok(configuration::for_all_releases(config) + settings))
+        self.configure(|_, config| Ok(format!("{config}{settings}")))
     }
 
     /// Changes the configuration of every server.

@@ -208,13 +208,6 @@ impl Cluster {
         self.restart_process(member)
     }
 
-    /// Appends tables to the configuration of a server, for its next start.
-    pub(crate) fn add_settings(&self, member: usize, settings: &str) -> Result<(), ClusterError> {
-        let (path, to_error) = (self.launch.config(member), io_error("changing a configuration"));
-        let config = std::fs::read_to_string(&path).map_err(to_error)?;
-        std::fs::write(&path, config + settings).map_err(to_error)
-    }
-
     /// Runs a command of a server's current binary against that server, and returns its JSON output.
     pub(crate) async fn query(&self, member: usize, arguments: &[&str]) -> Result<serde_json::Value, ClusterError> {
         let output = self.members[member].query(&self.launch.config(member), arguments).await;

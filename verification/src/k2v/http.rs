@@ -28,18 +28,15 @@ pub(crate) struct HttpBackend {
     request_count: Cell<usize>,
     /// The idle connections to each endpoint.
     idle: RefCell<Vec<Vec<Connection>>>,
-    /// Whether some nodes run an earlier release.
-    has_older_nodes: bool,
 }
 
 impl HttpBackend {
-    pub(crate) fn new(target: Target, clock: Clock, has_older_nodes: bool) -> Self {
+    pub(crate) fn new(target: Target, clock: Clock) -> Self {
         HttpBackend {
             idle: RefCell::new(target.endpoints.iter().map(|_| Vec::new()).collect()),
             request_count: Cell::new(0),
             target,
             clock,
-            has_older_nodes,
         }
     }
 
@@ -48,17 +45,10 @@ impl HttpBackend {
         let idle = self.idle.borrow_mut()[node].pop();
         let mut connection = idle.unwrap_or_else(|| Connection::new(self.target.endpoints[node].clone()));
         let timeout = RESPONSE_TIMEOUT + Duration::from_secs(poll_timeout_s);
-        let start = self.now();
         let reply = connection.exchange(&request, &self.target.credentials, timeout).await;
         self.idle.borrow_mut()[node].push(connection);
-        // Release 80be3a2 responds to a poll with 304 as soon as it shuts down, even if it has not yet checked for
-        // changes.
-        let is_interrupted = self.has_older_nodes && self.now() - start < poll_timeout_s * 1_000_000_000;
         match reply {
             Ok(reply) if reply.status.is_server_error() => Err(Failure::Unknown(describe(&reply))),
-            Ok(reply) if reply.status == StatusCode::NOT_MODIFIED && is_interrupted => {
-                Err(Failure::Unknown(describe(&reply)))
-            }
             Ok(reply) => Ok(reply),
             Err(s3client::Failure::NotSent(reason)) => Err(Failure::NotSent(reason)),
             Err(s3client::Failure::NoResponse(reason)) => Err(Failure::Unknown(reason)),

@@ -73,20 +73,17 @@ impl Experiment {
         self.run_on(Cluster::start(&self.launch).await?, None).await
     }
 
-    /// Runs the experiment, and adds K2V clients to the mixed workload if every binary of the run has the K2V API.
+    /// Runs the experiment, and adds K2V clients to the mixed workload.
     pub async fn run_with_k2v(&self) -> Result<Outcome, ExperimentError> {
         match self.work {
-            WorkloadSpec::Mixed(mixed) if self.launch.supports_k2v()? => {
+            WorkloadSpec::Mixed(mixed) => {
                 let cluster = Cluster::start_with_k2v(&self.launch).await?;
-                let has_older_nodes = self.launch.harness.other_binary.is_some();
-                let items = Items::prepare(cluster.target(), cluster.k2v_endpoints(), mixed, has_older_nodes).await?;
+                let items = Items::prepare(cluster.target(), cluster.k2v_endpoints(), mixed).await?;
                 let mut outcome = self.run_on(cluster, Some(&items)).await?;
                 items.conclude(&mut outcome);
                 Ok(outcome)
             }
-            WorkloadSpec::Mixed(_) | WorkloadSpec::Race(_) | WorkloadSpec::Chain(_) | WorkloadSpec::Buckets(_) => {
-                self.run().await
-            }
+            WorkloadSpec::Race(_) | WorkloadSpec::Chain(_) | WorkloadSpec::Buckets(_) => self.run().await,
         }
     }
 

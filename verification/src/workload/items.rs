@@ -23,17 +23,11 @@ pub(super) struct Items {
     plan: ClientPlan,
     clock: Clock,
     log: Log,
-    has_older_nodes: bool,
 }
 
 impl Items {
     /// Creates the bucket through `s3`, and writes its first item through the K2V `endpoints`.
-    pub(super) async fn prepare(
-        s3: &Target,
-        endpoints: &[Endpoint],
-        mixed: Mixed,
-        has_older_nodes: bool,
-    ) -> Result<Self, WorkloadError> {
+    pub(super) async fn prepare(s3: &Target, endpoints: &[Endpoint], mixed: Mixed) -> Result<Self, WorkloadError> {
         let (_, mut target) = prepare(s3, &Arc::new(Recorder::start())).await?;
         target.endpoints = endpoints.to_vec();
         let plan = ClientPlan {
@@ -49,7 +43,6 @@ impl Items {
             plan,
             clock: Clock::start(),
             log: Log::default(),
-            has_older_nodes,
         };
         items.session(None).initialize().await;
         Ok(items)
@@ -88,6 +81,6 @@ impl Items {
         if let Some(node) = offline_node {
             target.endpoints.remove(node);
         }
-        Session::new(HttpBackend::new(target, self.clock, self.has_older_nodes), &self.log)
+        Session::new(HttpBackend::new(target, self.clock), &self.log)
     }
 }

@@ -6,21 +6,33 @@ use crate::tidy::{anchors, collect_text_files, root};
 
 const DIRECTORY: &str = "docs/";
 
-/// The pages that released binaries name, whether or not the current one does.
-const RELEASED: [&str; 13] = [
+/// The pages that the binary of the previous release names, whether or not the current one does.
+const RELEASED: [&str; 25] = [
     "deploy/containers.md",
     "deploy/install.md",
     "deploy/migrate.md",
     "deploy/move-configuration.md",
+    "deploy/relays.md",
+    "deploy/tls.md",
+    "operate/backup-schedule.md",
     "operate/backup.md",
     "operate/corrupt-files.md",
     "operate/declarative-configuration.md",
     "operate/disaster-recovery.md",
+    "operate/disks.md",
+    "operate/erasure-coding.md",
     "operate/large-clusters.md",
     "operate/recovery.md",
     "operate/shared-settings.md",
     "operate/stolen-machine.md",
+    "reference/admin-api.md",
     "reference/configuration.md",
+    "reference/failures.md",
+    "reference/memory.md",
+    "reference/migration.md",
+    "reference/mirror.md",
+    "reference/s3-compatibility.md",
+    "use/event-notifications.md",
 ];
 
 /// The problems of the references in a text: `PAGE`, `PAGE#anchor` and `"Heading" in PAGE`.

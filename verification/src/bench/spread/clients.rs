@@ -8,7 +8,6 @@ use bytes::Bytes;
 use fastrand::Rng;
 use futures_util::future::{join, join_all};
 use hyper::{Method, StatusCode};
-use tokio::sync::{RwLock, RwLockWriteGuard};
 
 use super::Keys;
 use crate::bench::latencies::Latencies;
@@ -39,8 +38,6 @@ pub(super) struct Clients {
     objects: Vec<Object>,
     /// The numbers of the objects, in key order.
     sorted: Vec<usize>,
-    /// One lock per node, which requests share and a restart holds exclusively.
-    nodes: Vec<RwLock<()>>,
     latencies: RefCell<Latencies>,
     failures: Cell<u64>,
 }
@@ -51,7 +48,7 @@ struct Object {
     seed: Cell<u64>,
 }
 
-/// Sends one request at a time, each to the next node that is not being restarted.
+/// Sends one request at a time, each to the next node.
 struct Client<'a> {
     shared: &'a Clients,
     connections: Vec<Connection>,
@@ -71,7 +68,6 @@ impl Clients {
         let mut sorted: Vec<usize> = (0..objects.len()).collect();
         sorted.sort_unstable_by_key(|number| &objects[*number].key);
         Clients {
-            nodes: system.target.endpoints.iter().map(|_| RwLock::new(())).collect(),
             system,
             size,
             objects,
@@ -89,11 +85,6 @@ impl Clients {
     /// The latencies of the requests since the previous call.
     pub(super) fn take_latencies(&self) -> Latencies {
         Latencies::merge([self.latencies.take()])
-    }
-
-    /// Waits for the requests in flight on a node, and keeps others away from it until the guard is dropped.
-    pub(super) async fn drain(&self, node: usize) -> RwLockWriteGuard<'_, ()> {
-        self.nodes[node].write().await
     }
 
     /// Writes every object once.
@@ -238,13 +229,7 @@ impl Client<'_> {
     /// Counts every result except 200 as a failure.
     async fn send(&mut self, request: &Request) -> Option<Reply> {
         let shared = self.shared;
-        // At most one node is drained at a time.
-        let _in_flight = loop {
-            self.node = (self.node + 1) % self.connections.len();
-            if let Ok(guard) = shared.nodes[self.node].try_read() {
-                break guard;
-            }
-        };
+        self.node = (self.node + 1) % self.connections.len();
         let clock = Clock::start();
         let response = self.connections[self.node].exchange(request, shared.system.credentials(), RESPONSE_TIMEOUT);
         let error = match response.await {

@@ -6,7 +6,6 @@
 
 mod clients;
 mod report;
-mod upgrade;
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -43,16 +42,13 @@ pub struct Spread {
     /// The order in which keys are written.
     #[arg(long, value_enum, default_value_t = Keys::Random)]
     keys: Keys,
-    /// Start and fill the cluster with this older binary, and then upgrade one node at a time.
-    #[arg(long, value_name = "OLD_BINARY")]
-    upgrade_from: Option<PathBuf>,
-    /// Override `limits.shard_min_imbalance_bytes` on the nodes that run --binary.
+    /// Override `limits.shard_min_imbalance_bytes`.
     #[arg(long)]
     min_imbalance_bytes: Option<u64>,
-    /// Override `limits.shard_interval_ms` on the nodes that run --binary.
+    /// Override `limits.shard_interval_ms`.
     #[arg(long)]
     interval_ms: Option<u64>,
-    /// The time within which the bucket must converge after it is filled or upgraded, in seconds.
+    /// The time within which the bucket must converge after it is filled, in seconds.
     #[arg(long, default_value_t = 900)]
     timeout_s: u64,
     /// A directory in which to keep the nodes' data and logs. The default is a temporary directory.
@@ -86,16 +82,6 @@ impl Spread {
         let rate = self.objects as f64 / seconds;
         println!("filled in {seconds:.1} s, {rate:.0} objects/s; {requests}");
 
-        let mut event = "the bucket was filled";
-        if self.upgrade_from.is_some() {
-            let (clock, settings) = (Clock::start(), self.settings());
-            let upgrade = upgrade::upgrade(&mut cluster, &clients, &settings, self.interval());
-            clients.with_light_load(upgrade).await?;
-            let (seconds, requests) = (clock.elapsed().as_secs_f64(), summary(&clients.take_latencies()));
-            println!("upgraded in {seconds:.1} s, with no split before the last node; {requests}");
-            event = "the upgrade";
-        }
-
         let mut problems = Vec::new();
         let convergence = report::converge(&cluster, self.interval(), Duration::from_secs(self.timeout_s));
         let convergence = clients.with_light_load(convergence).await;
@@ -103,7 +89,7 @@ impl Spread {
         match convergence {
             Ok((elapsed, shards)) => {
                 let seconds = elapsed.as_secs_f64();
-                println!("converged to {shards} shards {seconds:.1} s after {event}; {requests}");
+                println!("converged to {shards} shards {seconds:.1} s after the bucket was filled; {requests}");
             }
             Err(state) => problems.push(format!("no convergence within {} s: {state}", self.timeout_s)),
         }
@@ -135,13 +121,12 @@ impl Spread {
             return Err(format!("{} exists; remove it, or choose another --folder", directory.display()).into());
         }
         std::fs::create_dir_all(&directory)?;
-        let mut harness = Harness::default();
-        match self.upgrade_from {
-            Some(_) => harness.other_binary = Some(self.binary.clone()),
-            None => harness.settings = self.settings(),
-        }
+        let harness = Harness {
+            settings: self.settings(),
+            ..Harness::default()
+        };
         let launch = Launch {
-            binary: self.upgrade_from.as_ref().unwrap_or(&self.binary).clone(),
+            binary: self.binary.clone(),
             directory,
             nodes: NODES,
             shape: Shape::Servers,
@@ -152,7 +137,7 @@ impl Spread {
         Ok(Cluster::start(&launch).await?)
     }
 
-    /// The configuration that only the new binary accepts.
+    /// The limits that the options override.
     fn settings(&self) -> String {
         let limits = [
             ("shard_min_imbalance_bytes", self.min_imbalance_bytes),
