@@ -14,8 +14,6 @@ use crate::{LinkError, Message};
 /// The outgoing calls of one connection.
 pub(crate) struct Calling {
     pub(crate) connection: Connection,
-    /// The negotiated link version. The peer cannot decode messages of a later version.
-    pub version: u16,
     calls: Mutex<Calls>,
 }
 
@@ -52,10 +50,9 @@ impl Drop for AbandonGuard<'_> {
 }
 
 impl Calling {
-    pub(crate) fn new(connection: Connection, version: u16) -> Self {
+    pub(crate) fn new(connection: Connection) -> Self {
         Self {
             connection,
-            version,
             calls: Mutex::new(Calls::Open {
                 next_number: 0,
                 waiting: BTreeMap::new(),

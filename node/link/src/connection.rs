@@ -18,18 +18,19 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use trellis_env::Env;
 use trellis_locks::Mutex;
 
+use crate::Lane;
 use crate::frame::{Batch, Frame, HEADER_BYTES, Header, Violation};
 use crate::handshake::Stream;
 use crate::limits::{ServingPermit, Timing, Window};
-use crate::queue::{Queue, Sent, Share};
+use crate::queue::{Queue, Sent};
 use crate::traffic::{MEASURED_MIN_BYTES, Meters};
-use crate::{Lane, SINCE_FRAGMENTS};
 use delivery::{Deliveries, WrittenBatch};
-pub(crate) use heartbeat::{IDLE_INTERVAL, Idling, Side};
+pub(crate) use heartbeat::{IDLE_INTERVAL, Side};
 use reassembly::Reassembly;
 
 /// A new sample contributes 1/N to the moving average of the round-trip time.
@@ -62,16 +63,6 @@ pub(crate) trait Receive: Send + Sync {
     fn receive(&self, frame: Frame) -> Result<(), Violation>;
 }
 
-/// The other end of a connection.
-#[derive(Default)]
-pub(crate) struct Remote {
-    /// The negotiated link version.
-    pub(crate) version: u16,
-    /// Whether this node sends the requests.
-    pub(crate) sends_requests: bool,
-    pub(crate) meters: Arc<Meters>,
-}
-
 /// The state of a connection apart from its socket: the send queue, the window and the peer's liveness.
 pub(crate) struct Connection {
     pub env: Env,
@@ -79,30 +70,33 @@ pub(crate) struct Connection {
     pub window: Window,
     timing: Timing,
     queue: Queue,
-    remote: Remote,
+    side: Side,
+    /// The traffic counters of the peer, which all its connections share.
+    meters: Arc<Meters>,
     deliveries: Mutex<Deliveries>,
     last_received_us: AtomicU64,
     /// Zero until the first pong.
     round_trip_us: AtomicU64,
-    /// `None` if the peer needs a ping in every heartbeat interval.
-    idling: Option<Idling>,
+    /// Wakes the heartbeat of an idle connection when a request begins.
+    requested: Notify,
     /// Whether a frame has been partly received.
     is_receiving: AtomicBool,
 }
 
 impl Connection {
-    pub(crate) fn new(env: Env, lane: Lane, timing: Timing, idling: Option<Idling>, remote: Remote) -> Self {
+    pub(crate) fn new(env: Env, lane: Lane, timing: Timing, side: Side, meters: Arc<Meters>) -> Self {
         let connection = Self {
             env,
             lane,
             window: Window::new(lane),
             timing,
             queue: Queue::default(),
-            remote,
+            side,
+            meters,
             deliveries: Mutex::default(),
             last_received_us: AtomicU64::new(0),
             round_trip_us: AtomicU64::new(0),
-            idling,
+            requested: Notify::new(),
             is_receiving: AtomicBool::new(false),
         };
         connection.record_activity();
@@ -149,7 +143,7 @@ impl Connection {
         let sends_cancel = match sent {
             Sent::Nothing => false,
             Sent::Fragments => true,
-            Sent::Everything => self.lane == Lane::Bulk && self.remote.version >= SINCE_FRAGMENTS,
+            Sent::Everything => self.lane == Lane::Bulk,
         };
         if sends_cancel {
             self.send(Frame::Cancel { number }, None);
@@ -230,7 +224,7 @@ impl Connection {
             self.fill(reader, &mut payload, self.own_call_lane(true)).await?;
             if let Some(started_us) = started_us.filter(|_| self.lane == Lane::Bulk) {
                 let (start, end) = (Duration::from_micros(started_us), self.env.clock.monotonic());
-                self.remote.meters.received.rate().record(bytes, start, end);
+                self.meters.received.rate().record(bytes, start, end);
             }
         }
         Ok(header.complete(payload.into_inner().freeze())?)
@@ -246,7 +240,7 @@ impl Connection {
         while buffer.has_remaining_mut() {
             match reader.read_buf(buffer).await {
                 Ok(0) => return Err(CloseReason::Closed),
-                Ok(bytes) => self.remote.meters.received.count(bytes, own_call_lane),
+                Ok(bytes) => self.meters.received.count(bytes, own_call_lane),
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(CloseReason::Closed),
                 Err(error) => return Err(CloseReason::Io(error)),
             }
@@ -280,7 +274,7 @@ impl Connection {
         while batch.has_remaining() {
             match writer.write_buf(&mut batch).await? {
                 0 => return Err(io::ErrorKind::WriteZero.into()),
-                bytes => self.remote.meters.sent.count(bytes, own_call_lane),
+                bytes => self.meters.sent.count(bytes, own_call_lane),
             }
         }
         writer.flush().await?;
@@ -296,22 +290,19 @@ impl Connection {
         Ok(())
     }
 
-    /// The limit on the long messages in the next batch, which follows from the measured send rate.
-    fn share(&self) -> Share {
-        let rate = self.remote.meters.sent.rate().bytes_per_second();
+    /// The limit on the bytes of long messages in the next batch, which follows from the measured send rate.
+    fn share(&self) -> usize {
+        let rate = self.meters.sent.rate().bytes_per_second();
         let bytes = rate.and_then(|rate| usize::try_from(rate / BATCHES_PER_SECOND).ok());
-        Share {
-            bytes: bytes
-                .unwrap_or(LONG_BUDGET_INITIAL_BYTES)
-                .clamp(LONG_BUDGET_MIN_BYTES, self.lane.message_max_bytes()),
-            can_fragment: self.remote.version >= SINCE_FRAGMENTS,
-        }
+        bytes
+            .unwrap_or(LONG_BUDGET_INITIAL_BYTES)
+            .clamp(LONG_BUDGET_MIN_BYTES, self.lane.message_max_bytes())
     }
 
     /// The lane on which the bytes count as progress of this node's calls. Returns `None` unless they belong to a
     /// request that this node sends, or to its reply.
     fn own_call_lane(&self, is_message: bool) -> Option<Lane> {
-        (is_message && self.remote.sends_requests).then_some(self.lane)
+        (is_message && self.side == Side::Dialer).then_some(self.lane)
     }
 
     fn record_activity(&self) {
@@ -323,7 +314,7 @@ impl Connection {
         let now = self.env.clock.monotonic();
         self.deliveries
             .lock()
-            .confirm(number, now, &mut self.remote.meters.sent.rate());
+            .confirm(number, now, &mut self.meters.sent.rate());
         let sample = self.now_us().saturating_sub(number).max(1);
         let estimate = match self.round_trip_us.load(Ordering::Relaxed) {
             0 => sample,

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use crate::calling::Calling;
 use crate::connection::{IDLE_INTERVAL, Receive, Side};
 use crate::frame::{Frame, Violation};
-use crate::handshake::{self, Direction, HandshakeError, Session};
+use crate::handshake::{Direction, HandshakeError, Session};
 use crate::mesh::Shared;
 use crate::relay::ends::keep_relayed;
 use crate::roster::{FailureLog, Peer, Route};
@@ -196,6 +196,7 @@ pub(crate) async fn dial(
             failure.is_disagreement(),
             matches!(failure, HandshakeError::WrongKey(_)),
         );
+        shared.record_if_too_old(&failure);
         on_failure(&address, failure);
         if is_final {
             return None;
@@ -263,18 +264,18 @@ pub(crate) async fn use_connection(
 ) -> bool {
     let (stop, started_at) = (unneeded.child_token(), shared.env.clock.monotonic());
     let Session { stream, generation } = session;
-    let version = handshake::version(&stream);
-    let connection = shared.connection(peer.id, lane, version, Side::Dialer);
-    let calling = Arc::new(Calling::new(connection, version));
+    let connection = shared.connection(peer.id, lane, Side::Dialer);
+    let calling = Arc::new(Calling::new(connection));
+    peer.clear_too_old();
     shared.service.connected(peer.id);
     peer.set_connected(lane, Arc::clone(&calling), route.clone(), stop.clone());
     shared.roster.changed();
     match route {
         Route::Dialed(address) => {
-            tracing::info!(peer = %peer.id, address = address.as_str(), ?lane, version, "connected")
+            tracing::info!(peer = %peer.id, address = address.as_str(), ?lane, "connected")
         }
-        Route::Relayed(relay) => tracing::info!(peer = %peer.id, %relay, ?lane, version, "connected through a relay"),
-        Route::Reversed => tracing::info!(peer = %peer.id, ?lane, version, "connected through a reversed connection"),
+        Route::Relayed(relay) => tracing::info!(peer = %peer.id, %relay, ?lane, "connected through a relay"),
+        Route::Reversed => tracing::info!(peer = %peer.id, ?lane, "connected through a reversed connection"),
     }
     let receiver = Outgoing {
         peer,

@@ -9,20 +9,22 @@
 //! Each side verifies the other's hello, so both can log the reason for a failure. After a rotation of the secret, a
 //! further exchange follows (`generations`).
 
+mod error;
 mod generations;
 
 use std::io;
 use std::sync::Arc;
 
 use ring::hmac;
-use rustls::{AlertDescription, CertificateError, OtherError};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use rustls::server::Acceptor;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 use trellis_spec::secret::{History, Secret};
 
-use crate::tls::{self, Credentials, UnexpectedKey};
+use crate::tls::{self, Credentials};
 use crate::{Keychain, Lane, PeerId};
+pub use error::HandshakeError;
 use generations::Evidence;
 pub use generations::catch_up;
 
@@ -66,68 +68,6 @@ impl Session {
     }
 }
 
-/// The reason why a connection to or from a peer was not established. At most hellos were exchanged.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum HandshakeError {
-    /// The TCP connection failed or closed early, or a rotation of the cluster secret has excluded the peer.
-    #[error("connection failed: {0}")]
-    Io(String),
-    /// The handshake did not finish in time.
-    #[error("handshake timed out")]
-    TimedOut,
-    /// The other side's key is not that of the expected peer. Holds the presented key, if it is an ed25519 key.
-    #[error("a different node responded at this address{}", .0.map(|key| format!(": {key:.16}")).unwrap_or_default())]
-    WrongKey(Option<PeerId>),
-    /// The other side aborted the TLS handshake because it rejected a key.
-    #[error("the peer expects a different node at this address: {0}")]
-    Refused(String),
-    /// The other side does not use a compatible TLS configuration.
-    #[error("TLS failed: {0}; use the port for peer connections, not the S3 port")]
-    Tls(String),
-    /// The other side is not a Trellis node, or its version uses an unknown hello.
-    #[error("the peer sent an invalid handshake message")]
-    Malformed,
-    /// The other side uses a different protocol version.
-    #[error("protocol version differs: ours is {ours}, theirs {theirs}; run the same Trellis version on all nodes")]
-    VersionDiffers {
-        /// This node's version.
-        ours: u16,
-        /// The peer's version.
-        theirs: u16,
-    },
-    /// The other side has a different cluster secret.
-    #[error("cluster secret differs; copy the file specified by cluster_secret_file from one node to the other")]
-    SecretDiffers,
-    /// The other side has a different initial layout.
-    #[error(
-        "cluster layout differs: our hash starts with {ours}, theirs with {theirs}; [initial_layout] must be \
-         identical on all nodes, except for addresses"
-    )]
-    ClusterDiffers {
-        /// The first digits of this node's cluster hash.
-        ours: String,
-        /// The first digits of the peer's cluster hash.
-        theirs: String,
-    },
-}
-
-impl HandshakeError {
-    /// Whether the expected node responded, but differs in a cluster-wide setting. Trying another address cannot help.
-    pub(crate) fn is_disagreement(&self) -> bool {
-        match self {
-            HandshakeError::VersionDiffers { .. }
-            | HandshakeError::SecretDiffers
-            | HandshakeError::ClusterDiffers { .. } => true,
-            HandshakeError::Io(_)
-            | HandshakeError::TimedOut
-            | HandshakeError::WrongKey(_)
-            | HandshakeError::Refused(_)
-            | HandshakeError::Tls(_)
-            | HandshakeError::Malformed => false,
-        }
-    }
-}
-
 /// The credentials and settings for all of a node's handshakes.
 pub(crate) struct Handshaker {
     pub credentials: Credentials,
@@ -149,6 +89,8 @@ pub(crate) enum Caller {
     Discoverer(Stream),
     /// A node of another cluster with the same secret, which expected one of its peers at this address.
     Misdirected,
+    /// A machine that has only checked this node's link version, as it does before it joins.
+    VersionCheck,
 }
 
 /// Which side of a connection sends the requests.
@@ -177,11 +119,7 @@ impl Handshaker {
         peer: PeerId,
         lane: Lane,
     ) -> Result<Session, HandshakeError> {
-        let connector = TlsConnector::from(Arc::new(self.credentials.dial(peer)));
-        let connecting = connector.connect_with(tls::server_name(), prepare(socket)?, |session| {
-            tls::enlarge_buffer(session)
-        });
-        let mut stream = TlsStream::from(connecting.await?);
+        let mut stream = connect(&self.credentials, socket, peer).await?;
         let theirs = read_hello(&mut stream).await?;
         let binding = binding(&stream)?;
         let lane = match direction {
@@ -210,6 +148,9 @@ impl Handshaker {
                 false => Caller::Misdirected,
             });
         }
+        if !tls::is_link(alpn(&stream)) {
+            return Err(HandshakeError::TooOld(peer));
+        }
         let binding = binding(&stream)?;
         // The dialer chooses the lane, so the lane in this hello is ignored.
         let state = self.keychain.state();
@@ -219,6 +160,9 @@ impl Handshaker {
         );
         self.send_hello(&mut stream, history.current(), Role::Listens, lane, &binding)
             .await?;
+        if stream.fill_buf().await?.is_empty() {
+            return Ok(Caller::VersionCheck);
+        }
         let theirs = read_hello(&mut stream).await?;
         let session = self.authenticate(stream, history, (peer, Role::Dials, &theirs), &binding);
         let session = session.await?;
@@ -279,8 +223,9 @@ impl Handshaker {
     }
 
     async fn accept(&self, socket: TcpStream) -> Result<(PeerId, Stream), HandshakeError> {
-        let acceptor = TlsAcceptor::from(Arc::new(self.credentials.listen()));
-        let accepting = acceptor.accept_with(prepare(socket)?, |session| tls::enlarge_buffer(session));
+        let start = LazyConfigAcceptor::new(Acceptor::default(), prepare(socket)?).await?;
+        let config = Arc::new(self.credentials.listen(&start.client_hello()));
+        let accepting = start.into_stream_with(config, |session| tls::enlarge_buffer(session));
         let stream = TlsStream::from(accepting.await?);
         let peer = tls::peer_of(stream.get_ref().1.peer_certificates()).ok_or(HandshakeError::WrongKey(None))?;
         Ok((peer, stream))
@@ -361,6 +306,31 @@ impl Handshaker {
     }
 }
 
+/// Opens a TLS session with `peer`, in which both sides have agreed on a link version.
+async fn connect(credentials: &Credentials, socket: TcpStream, peer: PeerId) -> Result<Stream, HandshakeError> {
+    let connector = TlsConnector::from(Arc::new(credentials.dial(peer)));
+    let connecting = connector.connect_with(tls::server_name(), prepare(socket)?, |session| {
+        tls::enlarge_buffer(session)
+    });
+    let stream = TlsStream::from(connecting.await?);
+    match tls::is_link(alpn(&stream)) {
+        true => Ok(stream),
+        false => Err(HandshakeError::TooOld(peer)),
+    }
+}
+
+/// Checks that `peer` shares a link version with this node. This needs no cluster secret.
+pub(crate) async fn check_version(
+    credentials: &Credentials,
+    socket: TcpStream,
+    peer: PeerId,
+) -> Result<(), HandshakeError> {
+    let mut stream = connect(credentials, socket, peer).await?;
+    // Closing a socket with unread data would reset the connection, which the peer logs as a failure.
+    read_hello(&mut stream).await?;
+    Ok(stream.shutdown().await?)
+}
+
 fn key(secret: Secret) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, &secret.0)
 }
@@ -426,11 +396,6 @@ fn proof_input(role: Role, binding: &[u8; 32], claims: &[u8]) -> Vec<u8> {
     [role, binding, claims].concat()
 }
 
-/// The negotiated link version of the connection.
-pub(crate) fn version(stream: &Stream) -> u16 {
-    tls::negotiated_version(alpn(stream))
-}
-
 fn alpn(stream: &Stream) -> Option<&[u8]> {
     match stream {
         TlsStream::Client(stream) => stream.get_ref().1.alpn_protocol(),
@@ -456,37 +421,6 @@ fn binding(stream: &Stream) -> Result<[u8; 32], HandshakeError> {
 fn prepare(socket: TcpStream) -> io::Result<BufReader<TcpStream>> {
     crate::socket::tune(&socket)?;
     Ok(BufReader::with_capacity(READ_AHEAD_BYTES, socket))
-}
-
-impl From<io::Error> for HandshakeError {
-    fn from(error: io::Error) -> Self {
-        let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-        match tls {
-            Some(rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(presented)))) => {
-                Self::WrongKey(presented.downcast_ref().map(|UnexpectedKey(key)| *key))
-            }
-            Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => Self::WrongKey(None),
-            Some(rustls::Error::AlertReceived(alert)) if is_key_rejection(*alert) => {
-                Self::Refused(format!("{alert:?}"))
-            }
-            Some(other) => Self::Tls(other.to_string()),
-            None => Self::Io(error.to_string()),
-        }
-    }
-}
-
-/// Whether the alert means that the other side rejected the presented key. Other alerts are unrelated to a node's
-/// identity.
-fn is_key_rejection(alert: AlertDescription) -> bool {
-    matches!(
-        alert,
-        AlertDescription::AccessDenied
-            | AlertDescription::BadCertificate
-            | AlertDescription::CertificateRequired
-            | AlertDescription::CertificateUnknown
-            | AlertDescription::UnknownCA
-            | AlertDescription::UnsupportedCertificate
-    )
 }
 
 #[cfg(test)]

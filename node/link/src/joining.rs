@@ -13,7 +13,7 @@ use tokio_rustls::{TlsConnector, TlsStream};
 use trellis_env::{Boxed, Env};
 
 use crate::PeerId;
-use crate::handshake::{HandshakeError, Stream};
+use crate::handshake::{self, HandshakeError, Stream};
 use crate::identity::Identity;
 use crate::tls::{self, Credentials};
 
@@ -40,7 +40,8 @@ pub(crate) async fn respond(host: &dyn Host, joiner: PeerId, mut stream: Stream)
     rejection.map_or(Ok(()), |reason| Err(io::Error::other(reason)))
 }
 
-/// Sends a join request to the node with the key `host` at `address`, and returns the reply.
+/// Sends a join request to the node with the key `host` at `address`, and returns the reply. A host that is too old
+/// does not receive the request, so the invitation stays valid.
 pub async fn send_request(
     env: &Env,
     identity: &Identity,
@@ -48,7 +49,9 @@ pub async fn send_request(
     address: &str,
     request: &[u8],
 ) -> Result<Bytes, HandshakeError> {
-    let connector = TlsConnector::from(Arc::new(Credentials::new(identity).join(host)));
+    let credentials = Credentials::new(identity);
+    handshake::check_version(&credentials, crate::tcp::connect(env, address).await?, host).await?;
+    let connector = TlsConnector::from(Arc::new(credentials.join(host)));
     let socket = BufReader::new(crate::tcp::connect(env, address).await?);
     let mut stream = TlsStream::from(connector.connect(tls::server_name(), socket).await?);
     write(&mut stream, request).await?;

@@ -80,8 +80,6 @@ pub const SINCE_SKIPS: u16 = 12;
 pub const SINCE_SEARCH: u16 = 15;
 /// The first link version with K2V requests.
 pub const SINCE_ITEM_CALLS: u16 = 13;
-/// The first link version that tolerates silence on an idle connection.
-const SINCE_IDLE_CONNECTIONS: u16 = 14;
 /// The first link version in which nodes compare their migration progress by digests of ranges of partitions.
 pub const SINCE_RANGE_DIGESTS: u16 = 14;
 /// The first link version in which nodes announce their activity, so that idle peers need not poll them.

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use trellis_locks::Mutex;
 
 use crate::connection::{CloseReason, Connection, Side};
-use crate::handshake::{self, Caller, HandshakeError, Session};
+use crate::handshake::{Caller, HandshakeError, Session};
 use crate::mesh::Shared;
 use crate::relay::report::RelayedLink;
 use crate::relay::{Dispatch, circuit};
@@ -47,7 +47,6 @@ pub(crate) struct IncomingConnections {
 /// One incoming connection.
 pub(crate) struct IncomingConnection {
     pub connection: Arc<Connection>,
-    pub version: u16,
     pub origin: Origin,
     /// The latest report of the peer on this connection.
     pub relayed_links: Mutex<Vec<RelayedLink>>,
@@ -162,7 +161,9 @@ async fn respond(shared: Arc<Shared>, socket: TcpStream, from: SocketAddr, permi
             }
         }
         Ok(Caller::Misdirected) => shared.record_misdirected(from, true),
+        Ok(Caller::VersionCheck) => {}
         Err(failure) => {
+            shared.record_if_too_old(&failure);
             if matches!(failure, HandshakeError::Refused(_)) {
                 shared.record_misdirected(from, false);
             }
@@ -174,11 +175,9 @@ async fn respond(shared: Arc<Shared>, socket: TcpStream, from: SocketAddr, permi
 /// Serves the requests on an authenticated connection until it closes.
 pub(crate) async fn serve(shared: Arc<Shared>, peer: PeerId, lane: Lane, origin: Origin, session: Session) {
     let Session { stream, generation } = session;
-    let version = handshake::version(&stream);
-    let connection = Arc::new(shared.connection(peer, lane, version, Side::Listener));
+    let connection = Arc::new(shared.connection(peer, lane, Side::Listener));
     let entry = Arc::new(IncomingConnection {
         connection: Arc::clone(&connection),
-        version,
         origin,
         relayed_links: Mutex::default(),
         stop: shared.stop.child_token(),
@@ -198,7 +197,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, peer: PeerId, lane: Lane, origin:
         connection: Arc::clone(&entry),
     });
     let backlog = Arc::clone(&shared.backlog);
-    let serving = Serving::new(Arc::clone(&connection), peer, version, service, backlog);
+    let serving = Serving::new(Arc::clone(&connection), peer, service, backlog);
     let running = connection.run(stream, &serving, &entry.stop, shared.finish.cancelled());
     let close_reason = shared.run_during(generation, &entry.stop, running).await;
     serving.close();
@@ -229,6 +228,9 @@ impl IncomingConnections {
             replaced.stop.cancel();
         }
         drop(connections);
+        if let Some(peer) = shared.roster.get(id) {
+            peer.clear_too_old();
+        }
         if let Some((peer, source)) = shared.roster.get(id).zip(entry.origin.source()) {
             peer.set_source(source);
             peer.reachability_hints.send_modify(|count| *count += 1);

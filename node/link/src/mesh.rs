@@ -13,8 +13,8 @@ use trellis_env::{Boxed, Env};
 use trellis_locks::RwLock;
 
 use crate::backlog::NodeBacklog;
-use crate::connection::{CloseReason, Connection, Idling, Remote, Side};
-use crate::handshake::Handshaker;
+use crate::connection::{CloseReason, Connection, Side};
+use crate::handshake::{HandshakeError, Handshaker};
 use crate::joining::Host;
 use crate::limits::Timing;
 use crate::listening::{self, IncomingConnections};
@@ -25,8 +25,7 @@ use crate::roster::{PeerStatus, Roster};
 use crate::tls::Credentials;
 use crate::traffic::{Meters, Progress, Traffic};
 use crate::{
-    ClusterSecret, Identity, Keychain, Lane, LinkError, Message, Network, PeerId, Service, VERSION, dialing, fanout,
-    reversal,
+    ClusterSecret, Identity, Keychain, Lane, LinkError, Message, Network, PeerId, Service, dialing, fanout, reversal,
 };
 
 /// The configuration and dependencies of a [`Mesh`].
@@ -73,8 +72,6 @@ pub struct Directions {
     pub has_outgoing: bool,
     /// Whether the peer can send requests to this node.
     pub has_incoming: bool,
-    /// The link version, or [`VERSION`] without a connection.
-    pub version: u16,
     /// The time since the last byte on either connection, if there is one.
     pub silence: Option<Duration>,
 }
@@ -117,16 +114,22 @@ impl Shared {
         });
     }
 
-    /// Creates this node's side of a connection with a peer of this link version.
-    pub(crate) fn connection(&self, peer: PeerId, lane: Lane, version: u16, side: Side) -> Connection {
-        let idling = Idling::new(version, side);
+    /// Marks the peer, if the failure shows that it is too old. The handshake has proved its key, so nobody else can
+    /// cause this. A key that belongs to no peer can be anyone's, and is ignored.
+    pub(crate) fn record_if_too_old(&self, failure: &HandshakeError) {
+        if let HandshakeError::TooOld(id) = failure
+            && let Some(peer) = self.roster.get(*id)
+        {
+            peer.set_too_old(self.env.clock.monotonic());
+            self.roster.changed();
+        }
+    }
+
+    /// Creates this node's side of a connection with a peer.
+    pub(crate) fn connection(&self, peer: PeerId, lane: Lane, side: Side) -> Connection {
         let mut meters = self.meters.write();
-        let remote = Remote {
-            version,
-            sends_requests: side == Side::Dialer,
-            meters: Arc::clone(meters.entry(peer).or_default()),
-        };
-        Connection::new(self.env.clone(), lane, self.timing, idling, remote)
+        let meters = Arc::clone(meters.entry(peer).or_default());
+        Connection::new(self.env.clone(), lane, self.timing, side, meters)
     }
 
     /// Runs a connection, and closes it through `stop` when the cluster secret is no longer of this generation.
@@ -251,15 +254,13 @@ impl Mesh {
     pub fn directions(&self) -> Vec<Directions> {
         let directions = self.shared.roster.all().into_iter().map(|peer| {
             let (outgoing, incoming) = (peer.calling(Lane::Control), self.shared.incoming.control(peer.id));
-            let outgoing = outgoing.map(|calling| (calling.version, calling.connection.silence()));
-            let incoming = incoming.map(|entry| (entry.version, entry.connection.silence()));
-            let latest = outgoing.into_iter().chain(incoming).min_by_key(|(_, silence)| *silence);
+            let outgoing = outgoing.map(|calling| calling.connection.silence());
+            let incoming = incoming.map(|entry| entry.connection.silence());
             Directions {
                 peer: peer.id,
                 has_outgoing: outgoing.is_some(),
                 has_incoming: incoming.is_some(),
-                version: latest.map_or(VERSION, |(version, _)| version),
-                silence: latest.map(|(_, silence)| silence),
+                silence: outgoing.into_iter().chain(incoming).min(),
             }
         });
         directions.collect()
@@ -275,6 +276,13 @@ impl Mesh {
     /// proves the cluster secret; that caller is then kept.
     pub fn misdirected(&self) -> watch::Receiver<Option<Misdirected>> {
         self.shared.misdirected.subscribe()
+    }
+
+    /// The peers that are rejected because they share no link version with this node.
+    pub fn older_peers(&self) -> Vec<PeerId> {
+        let now = self.shared.env.clock.monotonic();
+        let peers = self.shared.roster.all().into_iter();
+        peers.filter(|peer| peer.is_too_old(now)).map(|peer| peer.id).collect()
     }
 
     /// Whether both lanes to a peer are connected.
@@ -315,16 +323,6 @@ impl Drop for Mesh {
 
 impl Network for Mesh {
     fn call(&self, to: PeerId, lane: Lane, message: Message) -> Boxed<'static, Result<Message, LinkError>> {
-        self.call_since(0, to, lane, message)
-    }
-
-    fn call_since(
-        &self,
-        version: u16,
-        to: PeerId,
-        lane: Lane,
-        message: Message,
-    ) -> Boxed<'static, Result<Message, LinkError>> {
         if let Err(too_large) = check_size(lane, &message) {
             return Box::pin(std::future::ready(Err(too_large)));
         }
@@ -333,8 +331,7 @@ impl Network for Mesh {
         }
         if let Some(peer) = self.shared.roster.get(to) {
             match peer.calling(lane) {
-                Some(calling) if calling.version >= version => return Box::pin(calling.call(message)),
-                Some(_) => {}
+                Some(calling) => return Box::pin(calling.call(message)),
                 None => peer.demand(lane).notify_one(),
             }
         }
@@ -347,11 +344,6 @@ impl Network for Mesh {
 
     fn traffic(&self, peer: PeerId) -> Traffic {
         self.shared.measure(peer, Meters::traffic)
-    }
-
-    fn version(&self, to: PeerId) -> u16 {
-        let calling = self.shared.roster.get(to).and_then(|peer| peer.calling(Lane::Control));
-        calling.map_or(VERSION, |calling| calling.version)
     }
 
     fn round_trip(&self, to: PeerId) -> Option<Duration> {

@@ -24,14 +24,6 @@ pub(crate) struct Queue {
     wake: Notify,
 }
 
-/// How much of the long messages a batch may contain.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Share {
-    pub(crate) bytes: usize,
-    /// Whether the peer accepts fragments. Otherwise the last message of a batch may exceed the share.
-    pub(crate) can_fragment: bool,
-}
-
 /// How much of a message had been sent when it was withdrawn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sent {
@@ -66,13 +58,13 @@ enum Phase {
 }
 
 impl Pending {
-    fn take_long(&mut self, batch: &mut Batch, share: Share) {
+    fn take_long(&mut self, batch: &mut Batch, share_bytes: usize) {
         let start = batch.len();
-        while batch.len() - start < share.bytes {
+        while batch.len() - start < share_bytes {
             let Some((mut frame, permit)) = self.long.pop_front() else {
                 break;
             };
-            let fragment = share.can_fragment.then(|| frame.split_fragment(share.bytes)).flatten();
+            let fragment = frame.split_fragment(share_bytes);
             self.is_fragmented = fragment.is_some();
             match fragment {
                 Some(fragment) => {
@@ -98,14 +90,14 @@ impl Queue {
     }
 
     /// Waits for the next batch. Returns `None` once the queue is finished and empty, or closed.
-    pub(crate) async fn next(&self, share: Share) -> Option<Batch> {
+    pub(crate) async fn next(&self, share_bytes: usize) -> Option<Batch> {
         while self.is_idle() {
             self.wake.notified().await;
         }
         // Tokio runs a newly woken task next. If the writer did not yield, it would send each frame alone, before other
         // tasks could add theirs to the batch.
         yield_now().await;
-        self.take(share)
+        self.take(share_bytes)
     }
 
     /// Removes what remains of the request or reply with this number.
@@ -130,7 +122,7 @@ impl Queue {
         is_empty && waiting.ping.is_none() && waiting.pong.is_none() && matches!(waiting.phase, Phase::Open)
     }
 
-    fn take(&self, share: Share) -> Option<Batch> {
+    fn take(&self, share_bytes: usize) -> Option<Batch> {
         let mut waiting = self.waiting.lock();
         let mut batch = Batch::default();
         if let Some(number) = waiting.ping.take() {
@@ -147,7 +139,7 @@ impl Queue {
             };
             batch.push(frame);
         }
-        waiting.take_long(&mut batch, share);
+        waiting.take_long(&mut batch, share_bytes);
         // The queue can be empty although it is open, because a frame was withdrawn after it had woken the writer.
         (!batch.is_empty() || matches!(waiting.phase, Phase::Open)).then(|| batch.seal())
     }

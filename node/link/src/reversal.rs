@@ -14,13 +14,13 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::Lane;
 use crate::dialing::{self, Dialed};
 use crate::frame::Frame;
 use crate::handshake::{Direction, Session, Stream};
 use crate::listening::{self, Origin};
 use crate::mesh::Shared;
 use crate::roster::Peer;
-use crate::{Lane, SINCE_REVERSED_CONNECTIONS};
 
 /// How long dialing is tried alone before a reversed connection is requested, and the interval between requests.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub(crate) async fn request(shared: &Shared, peer: &Peer, lane: Lane, is_handsha
     let (mut reachability_hints, mut reversed) = (peer.reachability_hints.subscribe(), peer.expect_reversed(lane));
     let control = || {
         let control = shared.incoming.control(peer.id);
-        control.filter(|control| control.version >= SINCE_REVERSED_CONNECTIONS && control.origin != Origin::Relayed)
+        control.filter(|control| control.origin != Origin::Relayed)
     };
     loop {
         let is_possible = control().is_some();

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use trellis_locks::{Mutex, MutexGuard, RwLock};
 
 use crate::calling::Calling;
+use crate::connection::IDLE_INTERVAL;
 use crate::handshake::{HandshakeError, Session};
 use crate::{Lane, PeerId};
 
@@ -28,12 +29,17 @@ pub(crate) struct Roster {
 /// The maximum number of distinct dial failures that are logged as warnings between two connections of a lane.
 const REASONS_MAX: usize = 16;
 
+/// How long a peer counts as too old after its last handshake. A running peer is dialed more often than this.
+const TOO_OLD_FOR: Duration = IDLE_INTERVAL.saturating_mul(2);
+
 /// One peer.
 pub(crate) struct Peer {
     pub id: PeerId,
     addresses: Mutex<Addresses>,
     /// Set if a different node responded at one of this peer's addresses.
     conflict: Mutex<Option<AddressConflict>>,
+    /// When a handshake last showed that the peer is too old, unless it has connected since.
+    too_old_at: Mutex<Option<Duration>>,
     /// Stops all tasks and outgoing connections of this peer.
     pub stop: CancellationToken,
     /// Incremented when the peer dials this node or its addresses change. Both suggest that it is reachable again.
@@ -244,6 +250,7 @@ impl Peer {
                 likeliest_first: addresses,
             }),
             conflict: Mutex::default(),
+            too_old_at: Mutex::default(),
             stop,
             reachability_hints: watch::Sender::new(0),
             control: slot(),
@@ -374,6 +381,18 @@ impl Peer {
             slot.stop.cancel();
         }
         is_silent
+    }
+
+    pub(crate) fn set_too_old(&self, now: Duration) {
+        *self.too_old_at.lock() = Some(now);
+    }
+
+    pub(crate) fn clear_too_old(&self) {
+        *self.too_old_at.lock() = None;
+    }
+
+    pub(crate) fn is_too_old(&self, now: Duration) -> bool {
+        self.too_old_at.lock().is_some_and(|at| now < at + TOO_OLD_FOR)
     }
 
     pub(crate) fn set_lost(&self, lane: Lane) {

@@ -18,8 +18,6 @@ use crate::{Lane, Message, PeerId, Service};
 pub(crate) struct Serving {
     pub(crate) connection: Arc<Connection>,
     peer: PeerId,
-    /// The link version of the connection.
-    version: u16,
     service: Arc<dyn Service>,
     /// Limits the number of requests that are served concurrently.
     slots: Arc<Semaphore>,
@@ -43,7 +41,6 @@ impl Serving {
     pub(crate) fn new(
         connection: Arc<Connection>,
         peer: PeerId,
-        version: u16,
         service: Arc<dyn Service>,
         node_backlog: Arc<NodeBacklog>,
     ) -> Self {
@@ -53,7 +50,6 @@ impl Serving {
             backlog: Backlog::new(node_backlog, connection.lane),
             connection,
             peer,
-            version,
             service,
             slots,
         }
@@ -76,7 +72,7 @@ impl Serving {
 
     fn serve(&self, number: u64, message: Message, credit: Credit) {
         let (slots, service, peer) = (Arc::clone(&self.slots), Arc::clone(&self.service), self.peer);
-        let (connection, version) = (Arc::clone(&self.connection), self.version);
+        let connection = Arc::clone(&self.connection);
         let (awaited, backlog) = (self.awaited.clone(), Arc::clone(&self.backlog));
         if let Some(awaited) = &awaited {
             awaited.lock().insert(number);
@@ -95,7 +91,7 @@ impl Serving {
                     _queued: None,
                 }),
             };
-            let reply = service.serve_versioned(peer, version, message).await;
+            let reply = service.serve(peer, message).await;
             guard.reply(reply, &backlog);
         };
         self.connection.env.spawner.spawn("serve", Box::pin(serving));

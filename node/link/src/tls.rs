@@ -12,8 +12,8 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls
 use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
 };
-use rustls::server::AlwaysResolvesServerRawPublicKeys;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{AlwaysResolvesServerRawPublicKeys, ClientHello};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{
@@ -27,25 +27,8 @@ use crate::identity::Identity;
 /// The bytes that precede an ed25519 key in its SubjectPublicKeyInfo (RFC 8410).
 const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
-/// The supported link versions, newest first, which are negotiated by ALPN (RFC 7301). Releases without ALPN use
-/// version 7.
-const VERSIONS: [(u16, &[u8]); 15] = [
-    (21, b"trellis/21"),
-    (20, b"trellis/20"),
-    (19, b"trellis/19"),
-    (18, b"trellis/18"),
-    (17, b"trellis/17"),
-    (16, b"trellis/16"),
-    (15, b"trellis/15"),
-    (14, b"trellis/14"),
-    (13, b"trellis/13"),
-    (12, b"trellis/12"),
-    (11, b"trellis/11"),
-    (10, b"trellis/10"),
-    (9, b"trellis/9"),
-    (8, b"trellis/8"),
-    (7, b"trellis/7"),
-];
+/// The supported link versions, newest first, which are negotiated by ALPN (RFC 7301).
+const LINK_PROTOCOLS: [&[u8]; 1] = [b"trellis/21"];
 
 /// The protocol of a machine that has an invitation and wants to join.
 const JOIN_PROTOCOL: &[u8] = b"trellis-join";
@@ -104,7 +87,10 @@ impl Credentials {
         // membership.
         config.resumption = Resumption::disabled();
         config.enable_sni = false;
-        config.alpn_protocols = alpn_protocols();
+        // A listener that shares no protocol aborts with an alert, which anyone could forge. Every listener prefers a link
+        // version to the join protocol, so one that selects the latter has stated, under its key, that it shares none.
+        config.alpn_protocols = link_protocols();
+        config.alpn_protocols.push(JOIN_PROTOCOL.to_vec());
         config
     }
 
@@ -115,8 +101,8 @@ impl Credentials {
         config
     }
 
-    /// The server configuration, which accepts any ed25519 key.
-    pub(crate) fn listen(&self) -> ServerConfig {
+    /// The server configuration for a dialer that has sent `hello`. It accepts any ed25519 key.
+    pub(crate) fn listen(&self, hello: &ClientHello<'_>) -> ServerConfig {
         let verifier = AnyKey {
             algorithms: self.provider.signature_verification_algorithms,
         };
@@ -126,16 +112,19 @@ impl Credentials {
             .with_client_cert_verifier(Arc::new(verifier))
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(Arc::clone(&self.key))));
         config.send_tls13_tickets = 0;
-        config.alpn_protocols = alpn_protocols();
-        config
-            .alpn_protocols
-            .extend([JOIN_PROTOCOL.to_vec(), DISCOVERY_PROTOCOL.to_vec()]);
+        let mut protocols = link_protocols();
+        protocols.extend([JOIN_PROTOCOL.to_vec(), DISCOVERY_PROTOCOL.to_vec()]);
+        // Without a common protocol, none is selected. The dialer then proves its key before it is rejected.
+        let mut offered = hello.alpn().into_iter().flatten();
+        if offered.any(|name| protocols.iter().any(|protocol| protocol == name)) {
+            config.alpn_protocols = protocols;
+        }
         config
     }
 }
 
-fn alpn_protocols() -> Vec<Vec<u8>> {
-    VERSIONS.iter().map(|(_, name)| name.to_vec()).collect()
+fn link_protocols() -> Vec<Vec<u8>> {
+    LINK_PROTOCOLS.map(<[u8]>::to_vec).into()
 }
 
 /// Whether the dialer selected the join protocol.
@@ -148,10 +137,9 @@ pub(crate) fn is_discovery(alpn: Option<&[u8]>) -> bool {
     alpn == Some(DISCOVERY_PROTOCOL)
 }
 
-/// The link version that ALPN selected.
-pub(crate) fn negotiated_version(alpn: Option<&[u8]>) -> u16 {
-    let entry = VERSIONS.iter().find(|(_, name)| Some(*name) == alpn);
-    entry.map_or(7, |(version, _)| *version)
+/// Whether both sides have agreed on a link version.
+pub(crate) fn is_link(alpn: Option<&[u8]>) -> bool {
+    alpn.is_some_and(|name| LINK_PROTOCOLS.contains(&name))
 }
 
 /// A placeholder server name. The rustls API requires one, but raw public keys do not use it.

@@ -36,7 +36,7 @@ use trellis_store::ClusterStore;
 use super::health::{Quorums, UnavailablePartitions};
 use super::local::setup_variables::SetupVariables;
 use super::local::warnings::{
-    HostMount, corrupt_rows, duplicate_node_warning, missing_objects, paused_lifecycles, rejected_node,
+    HostMount, corrupt_rows, duplicate_node_warning, missing_objects, older_node, paused_lifecycles,
 };
 use super::local::{clock, descriptors};
 use super::peers::nodes::nodes;
@@ -295,13 +295,12 @@ impl AdminContext {
             .duplicate()
             .map(|other| duplicate_node_warning(&other, &membership.own_contact()));
         let clock = clock::warning(coordinator.replica.dates().trust, components.env.clock.wall_us());
-        let older_nodes = trellis_cluster::older_nodes(coordinator);
         let mut problems = settings::problems(self);
         problems.extend(duplicate);
         problems.extend(connections::warnings(self));
         problems.extend(self.removed_node_warnings());
         problems.extend(clock);
-        problems.extend(older_nodes.iter().map(rejected_node));
+        problems.extend(components.mesh.older_peers().into_iter().map(older_node));
         problems.extend(paused_lifecycles(&components.store.paused_lifecycles()));
         problems.extend(missing_objects(coordinator.recovery.losses()));
         problems.extend(mount);

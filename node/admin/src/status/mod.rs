@@ -79,7 +79,7 @@ pub struct Status {
     /// The webhook queues of this node.
     #[serde(default)]
     pub webhooks: Vec<WebhookStatus>,
-    /// The nodes that run an older version. Data formats that they cannot read are not used until they are upgraded.
+    /// The nodes whose version is too old to connect to this one. They must be upgraded.
     #[serde(default)]
     pub older_nodes: Vec<String>,
     /// The first objects that have a block of which no replica remains. Null if there are none.

@@ -98,6 +98,9 @@ pub(super) async fn join_failure(address: &str, error: &HandshakeError) -> Strin
 /// `scope` is that of the addresses to which `address` resolves on this machine, if there are any.
 fn describe_failure(address: &str, scope: Option<Scope>, error: &HandshakeError) -> String {
     const NEW_INVITATION: &str = "run `trellis invite --address PUBLIC_HOST` on the inviting node";
+    if let HandshakeError::TooOld(_) = error {
+        return format!("cannot join through the inviting node at {address}: {error}");
+    }
     let has_response = !matches!(error, HandshakeError::Io(_) | HandshakeError::TimedOut);
     let port = port(address);
     match scope {

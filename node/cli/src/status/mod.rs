@@ -246,13 +246,12 @@ fn shares(shares: &SharesStatus) -> String {
     format!("\n{title:<9}{}", shares.summary.join("\n         "))
 }
 
-/// Lists the nodes that must be upgraded before newer features can be used.
+/// Lists the nodes that must be upgraded before they can connect to this one.
 fn upgrade_line(older_nodes: &[String]) -> String {
     match older_nodes {
         [] => String::new(),
         nodes => format!(
-            "\nupgrade  upgrade these nodes before using features that need a newer data format, such as versioning and Object \
-             Lock: {}",
+            "\nupgrade  upgrade these nodes to 0.5.0 or to this version, so that they can connect: {}",
             nodes.join(", ")
         ),
     }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::{decode, encode};
 use trellis_env::tags::message::CONNECTIVITY;
 use trellis_link::mesh::Directions;
-use trellis_link::{Lane, Mesh, Message, Network, PeerId, SINCE_REVERSED_CONNECTIONS};
+use trellis_link::{Lane, Mesh, Message, Network, PeerId};
 
 use super::{Membership, REPLY_TIMEOUT};
 
@@ -33,17 +33,9 @@ const REPORT_TTL: Duration = Duration::from_secs(25);
 /// The maximum number of peers that a node queries.
 const WITNESSES_MAX: usize = 10;
 
-/// A connection that is missing although both nodes are running.
+/// Two running nodes, neither of which can dial the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum MissingConnection {
-    /// Neither node can dial the other.
-    Between(PeerId, PeerId),
-    /// This node cannot dial the peer, whose version has no reversed connections (those that a peer opens on request,
-    /// because it cannot be dialed).
-    ToOlderPeer(PeerId),
-    /// The peer cannot dial this node, and its version has no reversed connections.
-    FromOlderPeer(PeerId),
-}
+pub struct MissingConnection(pub PeerId, pub PeerId);
 
 /// A peer that the sender of a query cannot reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,10 +48,6 @@ pub(super) struct UnreachablePeer {
 enum State {
     Connected,
     Unreachable,
-    /// A peer of an older version has dialed this node, but cannot be dialed.
-    IncomingOnly,
-    /// A peer of an older version has been dialed, but has not dialed this node.
-    OutgoingOnly,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -80,12 +68,9 @@ pub(super) struct Connectivity {
 
 impl State {
     fn of(directions: &Directions) -> Self {
-        let is_older = directions.version < SINCE_REVERSED_CONNECTIONS;
-        match (directions.has_outgoing, directions.has_incoming) {
-            (true, false) if is_older => State::OutgoingOnly,
-            (false, true) if is_older => State::IncomingOnly,
-            (true, _) => State::Connected,
-            (false, _) => State::Unreachable,
+        match directions.has_outgoing {
+            true => State::Connected,
+            false => State::Unreachable,
         }
     }
 }
@@ -146,17 +131,6 @@ impl Connectivity {
 
     fn missing(&self, me: PeerId, now: Duration) -> BTreeSet<MissingConnection> {
         let mut missing = BTreeSet::new();
-        for (peer, peer_state) in self
-            .peers
-            .iter()
-            .filter(|(_, peer_state)| peer_state.was_running_after(peer_state.since))
-        {
-            if peer_state.has_stayed(State::IncomingOnly, now) {
-                missing.insert(MissingConnection::ToOlderPeer(*peer));
-            } else if peer_state.has_stayed(State::OutgoingOnly, now) {
-                missing.insert(MissingConnection::FromOlderPeer(*peer));
-            }
-        }
         // A report counts only while it agrees with this node's own connections.
         let is_stable = |peer: &PeerId, state| {
             self.peers
@@ -169,7 +143,7 @@ impl Connectivity {
                 false => is_stable(sender, State::Connected) && is_stable(peer, State::Connected),
             };
             let pairs = peers.iter().filter(is_consistent);
-            missing.extend(pairs.map(|peer| MissingConnection::Between(*sender.min(peer), *sender.max(peer))));
+            missing.extend(pairs.map(|peer| MissingConnection(*sender.min(peer), *sender.max(peer))));
         }
         missing
     }
@@ -235,11 +209,9 @@ impl Membership {
 /// The peers to query: those whose public keys follow the key of this node in sorted order, which spreads the load in a
 /// large cluster.
 fn witnesses(me: PeerId, directions: &[Directions]) -> Vec<PeerId> {
-    let is_suitable =
-        |direction: &&Directions| direction.has_outgoing && direction.version >= SINCE_REVERSED_CONNECTIONS;
     let mut peers: Vec<PeerId> = directions
         .iter()
-        .filter(is_suitable)
+        .filter(|direction| direction.has_outgoing)
         .map(|direction| direction.peer)
         .collect();
     peers.sort_by_key(|peer| (*peer < me, *peer));
@@ -249,7 +221,6 @@ fn witnesses(me: PeerId, directions: &[Directions]) -> Vec<PeerId> {
 
 #[cfg(test)]
 mod tests {
-    use trellis_link::VERSION;
 
     use super::*;
 
@@ -266,7 +237,6 @@ mod tests {
             peer,
             has_outgoing,
             has_incoming,
-            version: VERSION,
             silence: (has_outgoing || has_incoming).then_some(Duration::ZERO),
         }
     }
@@ -286,7 +256,7 @@ mod tests {
         let mut b = stable(&[link(A, true, true), link(C, false, false)]);
         let running = a.confirm(B, &b.unreachable(now), now);
         b.reports.insert(B, (running, now));
-        let expected = BTreeSet::from([MissingConnection::Between(B, C)]);
+        let expected = BTreeSet::from([MissingConnection(B, C)]);
         assert_eq!((a.missing(A, now), b.missing(B, now)), (expected.clone(), expected));
 
         b.observe(&[link(A, true, true), link(C, true, true)], now);
@@ -310,17 +280,8 @@ mod tests {
     }
 
     #[test]
-    fn one_way_connection_is_reported_only_for_older_peers() {
-        let older = |directions| Directions {
-            version: SINCE_REVERSED_CONNECTIONS - 1,
-            ..directions
-        };
+    fn one_way_connection_is_not_reported() {
         let one_way = [link(B, true, false), link(C, false, true)];
         assert!(stable(&one_way).missing(A, seconds(20)).is_empty());
-        let expected = [MissingConnection::FromOlderPeer(B), MissingConnection::ToOlderPeer(C)];
-        assert_eq!(
-            stable(&one_way.map(older)).missing(A, seconds(20)),
-            BTreeSet::from(expected)
-        );
     }
 }

@@ -443,10 +443,6 @@ impl Service for GossipService {
     }
 
     fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message> {
-        self.serve_versioned(from, trellis_link::VERSION, message)
-    }
-
-    fn serve_versioned(&self, from: PeerId, version: u16, message: Message) -> Boxed<'static, Message> {
         let reply = self.membership.serve_connectivity(from, &message);
         if let Some(reply) = reply.or_else(|| self.membership.serve_settings(from, &message)) {
             return Box::pin(std::future::ready(reply));
@@ -463,7 +459,7 @@ impl Service for GossipService {
                     body: Bytes::new(),
                 }))
             }
-            None => self.inner.serve_versioned(from, version, message),
+            None => self.inner.serve(from, message),
         }
     }
 }

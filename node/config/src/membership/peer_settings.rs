@@ -14,7 +14,7 @@ use trellis_locks::Mutex;
 
 use trellis_env::secret_file;
 use trellis_env::tags::message::SETTINGS;
-use trellis_link::{Lane, Mesh, Message, Network, PeerId, PeerStatus, SINCE_SETTINGS};
+use trellis_link::{Lane, Mesh, Message, Network, PeerId, PeerStatus};
 
 use super::Membership;
 use crate::shared::{Difference, ListenAddresses, SharedSettings, Summary, differences};
@@ -117,12 +117,7 @@ impl Membership {
 
     /// Returns `false` if the exchange must be retried.
     async fn exchange_with(&self, mesh: &Mesh, peer: PeerId) -> bool {
-        if mesh.version(peer) < SINCE_SETTINGS {
-            // The peer may have been rolled back.
-            self.settings.summaries.lock().remove(&peer);
-            return true;
-        }
-        let call = mesh.call_since(SINCE_SETTINGS, peer, Lane::Control, self.own_report());
+        let call = mesh.call(peer, Lane::Control, self.own_report());
         let Ok(Ok(reply)) = self.env.timeout(EXCHANGE_TIMEOUT, call).await else {
             return false;
         };

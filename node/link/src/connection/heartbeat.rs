@@ -11,11 +11,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::sync::Notify;
 use trellis_env::Boxed;
 
 use super::{CloseReason, Connection};
-use crate::SINCE_IDLE_CONNECTIONS;
 use crate::fanout::until_tick;
 
 /// The mean interval between two pings on an idle connection.
@@ -38,22 +36,6 @@ pub(crate) enum Side {
     Listener,
 }
 
-/// The state of a connection whose peer accepts infrequent pings.
-pub(crate) struct Idling {
-    side: Side,
-    requested: Notify,
-}
-
-impl Idling {
-    /// Returns `None` if a peer of this link version needs a ping at every beat.
-    pub(crate) fn new(version: u16, side: Side) -> Option<Self> {
-        (version >= SINCE_IDLE_CONNECTIONS).then(|| Idling {
-            side,
-            requested: Notify::new(),
-        })
-    }
-}
-
 impl Connection {
     /// Pings until the peer is silent. It counts beats, not time, so that a stall of this node is not blamed on the
     /// peer.
@@ -62,12 +44,12 @@ impl Connection {
         let mut warm_up_beats = WARM_UP_BEATS;
         loop {
             let last_received_us = self.last_received_us.load(Ordering::Relaxed);
-            let peer_bytes = self.remote.meters.received.total_bytes();
+            let peer_bytes = self.meters.received.total_bytes();
             self.ping();
             self.env.clock.sleep(self.beat()).await;
             if self.last_received_us.load(Ordering::Relaxed) == last_received_us {
                 silent_beats += 1;
-                let is_peer_silent = self.remote.meters.received.total_bytes() == peer_bytes;
+                let is_peer_silent = self.meters.received.total_bytes() == peer_bytes;
                 peer_silent_beats = if is_peer_silent { peer_silent_beats + 1 } else { 0 };
             } else {
                 (silent_beats, peer_silent_beats) = (0, 0);
@@ -91,33 +73,33 @@ impl Connection {
 
     /// Signals that a request is being sent or received. Does nothing unless `side` is this end of the connection.
     pub(super) fn signal_request(&self, side: Side) {
-        if let Some(idling) = self.idling.as_ref().filter(|idling| idling.side == side) {
-            idling.requested.notify_one();
+        if self.side == side {
+            self.requested.notify_one();
         }
     }
 
     /// Whether pings can be skipped now.
     pub(super) fn is_idle(&self) -> bool {
-        self.idling.is_some() && self.window.is_empty() && !self.is_receiving.load(Ordering::Relaxed)
+        self.window.is_empty() && !self.is_receiving.load(Ordering::Relaxed)
     }
 
     /// Returns when the next ping is due.
     async fn wait_while_idle(&self) {
-        let Some(idling) = self.idling.as_ref().filter(|_| self.is_idle()) else {
+        if !self.is_idle() {
             return;
-        };
+        }
         let mut due = self.idle_timer();
         while self.is_idle() {
             tokio::select! {
                 biased;
                 () = &mut due => {
-                    if idling.side == Side::Dialer || self.silence() > 2 * IDLE_INTERVAL {
+                    if self.side == Side::Dialer || self.silence() > 2 * IDLE_INTERVAL {
                         return;
                     }
                     due = self.idle_timer();
                 }
                 // Most calls finish before the next beat, and need no ping.
-                () = idling.requested.notified() => self.first_beat_after(Duration::ZERO).await,
+                () = self.requested.notified() => self.first_beat_after(Duration::ZERO).await,
             }
         }
     }
@@ -144,17 +126,16 @@ mod tests {
 
     use super::*;
     use crate::frame::Frame;
-    use crate::{Lane, Message, Timing, VERSION};
+    use crate::{Lane, Message, Timing};
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    fn connection(simulation: &Simulation, version: u16, side: Side) -> Connection {
-        let idling = Idling::new(version, side);
+    fn connection(simulation: &Simulation, side: Side) -> Connection {
         Connection::new(
             simulation.node("node").env(),
             Lane::Control,
             Timing::default(),
-            idling,
+            side,
             Default::default(),
         )
     }
@@ -183,24 +164,21 @@ mod tests {
     }
 
     #[test]
-    fn idle_pings_are_rare_unless_the_peer_needs_them() {
+    fn idle_pings_are_rare() {
         Simulation::run(1, |simulation| async move {
-            for (version, expected) in [
-                (VERSION, WARM_UP_BEATS + 1..=WARM_UP_BEATS + 2),
-                (SINCE_IDLE_CONNECTIONS, WARM_UP_BEATS + 1..=WARM_UP_BEATS + 2),
-                (SINCE_IDLE_CONNECTIONS - 1, 145..=151),
-            ] {
-                let connection = connection(&simulation, version, Side::Dialer);
-                let pings = while_open(&connection, respond(&connection, MINUTE)).await;
-                assert!(expected.contains(&pings), "{pings} pings to version {version}");
-            }
+            let connection = connection(&simulation, Side::Dialer);
+            let pings = while_open(&connection, respond(&connection, MINUTE)).await;
+            assert!(
+                (WARM_UP_BEATS + 1..=WARM_UP_BEATS + 2).contains(&pings),
+                "{pings} pings"
+            );
         });
     }
 
     #[test]
     fn listener_pings_at_every_beat_during_a_partial_frame() {
         Simulation::run(2, |simulation| async move {
-            let listener = connection(&simulation, VERSION, Side::Listener);
+            let listener = connection(&simulation, Side::Listener);
             let peer = async {
                 assert_eq!(respond(&listener, MINUTE).await, WARM_UP_BEATS);
                 listener.is_receiving.store(true, Ordering::Relaxed);
@@ -219,7 +197,7 @@ mod tests {
                 (Side::Dialer, false, 41),
                 (Side::Listener, false, 101),
             ] {
-                let connection = connection(&simulation, VERSION, side);
+                let connection = connection(&simulation, side);
                 let silent_peer = async {
                     respond(&connection, Duration::from_secs(5)).await;
                     let (number, message) = (0, Message::default());

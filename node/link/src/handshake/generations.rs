@@ -10,9 +10,9 @@ use trellis_env::Env;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::secret::{Admission, History, Secret};
 
-use super::{Direction, HandshakeError, Handshaker, Stream, version};
+use super::{Direction, HandshakeError, Handshaker, Stream};
 use crate::tls::Credentials;
-use crate::{Identity, Keychain, Lane, PeerId, SINCE_SECRET_ROTATION, joining, tcp};
+use crate::{Identity, Keychain, Lane, PeerId, joining, tcp};
 
 /// The maximum size of an encoded history, which allows for thousands of members.
 const HISTORY_MAX_BYTES: usize = 256 << 10;
@@ -36,23 +36,16 @@ impl Handshaker {
     ) -> Result<u32, HandshakeError> {
         let reject = |reason: &str| Err(HandshakeError::Io(reason.to_owned()));
         let admission = history.admit::<NodeRules>(&evidence.peer.0, evidence.proven, evidence.is_rotated);
-        let is_older = version(stream) < SINCE_SECRET_ROTATION;
         let offer = match admission {
             Admission::Update => postcard::to_extend(history, Vec::new()).expect("writing to a vector cannot fail"),
             Admission::Serve | Admission::UnknownSecret | Admission::NotMember | Admission::Revoked => Vec::new(),
         };
-        let mut received = Ok(bytes::Bytes::new());
-        if !is_older {
-            received = match joining::write(stream, &offer).await {
-                Ok(()) => joining::read_up_to(stream, HISTORY_MAX_BYTES).await,
-                Err(error) => Err(error),
-            };
-        }
+        let received = match joining::write(stream, &offer).await {
+            Ok(()) => joining::read_up_to(stream, HISTORY_MAX_BYTES).await,
+            Err(error) => Err(error),
+        };
         match admission {
             Admission::Revoked => reject("the node was revoked"),
-            _ if is_older => {
-                reject("the cluster secret was rotated, which the peer's version does not support; upgrade it")
-            }
             Admission::NotMember => reject(
                 "the peer has an earlier cluster secret, and was left out of the rotation; if you trust that node, \
                  configure it with the current secret",

@@ -1,10 +1,11 @@
 //! Tests of the [hello](super) with which each side of a connection proves the cluster secret.
 
 use proptest::prelude::{Just, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
+use rustls::{AlertDescription, CertificateError, OtherError};
 
 use super::*;
 use crate::identity::{ClusterSecret, Identity};
-use crate::tls::{decode_key, encode_key};
+use crate::tls::{UnexpectedKey, decode_key, encode_key};
 
 const BINDING: [u8; 32] = [7; 32];
 

@@ -16,7 +16,7 @@ use crate::calling::Calling;
 use crate::handshake::{Session, Stream};
 use crate::listening::Origin;
 use crate::mesh::Shared;
-use crate::{PeerId, joining, socket};
+use crate::{Lane, PeerId, joining, socket};
 
 /// The maximum number of circuits through one relay. Two nodes need four: one for each lane and direction.
 pub(crate) const CIRCUITS_MAX: u32 = 1_024;
@@ -53,7 +53,7 @@ impl Default for Circuits {
 pub(super) fn target(shared: &Shared, from: PeerId, to: PeerId) -> Option<Arc<Calling>> {
     let has_dialed = matches!(shared.incoming.control(to)?.origin, Origin::Dialed(_));
     let is_allowed = has_dialed && from != to && shared.roster.get(from).is_some();
-    super::control(&*shared.roster.get(to).filter(|_| is_allowed)?)
+    shared.roster.get(to).filter(|_| is_allowed)?.calling(Lane::Control)
 }
 
 /// Reads the purpose of an authenticated leg.

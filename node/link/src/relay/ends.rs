@@ -53,7 +53,14 @@ async fn open_any(shared: &Shared, to: PeerId, lane: Lane, previous: Option<Peer
         // The peer may have just started, and is about to open a reversed connection.
         shared.env.clock.sleep(DIRECT_HEAD_START).await;
     }
-    let round_trip = |relay: PeerId| super::control(&*shared.roster.get(relay)?)?.connection.round_trip();
+    let round_trip = |relay: PeerId| {
+        shared
+            .roster
+            .get(relay)?
+            .calling(Lane::Control)?
+            .connection
+            .round_trip()
+    };
     relays.sort_by_cached_key(|relay| (Some(*relay) == previous, round_trip(*relay).unwrap_or(Duration::MAX)));
     for relay in relays {
         match open(shared, relay, to, lane).await {
@@ -75,7 +82,8 @@ pub(crate) async fn open(shared: &Shared, relay: PeerId, to: PeerId, lane: Lane)
     }
     let handshake = shared.handshaker.dial(Direction::Forward, leg.into_socket(), to, lane);
     let result = shared.env.timeout(shared.timing.handshake_timeout(), handshake).await;
-    result.unwrap_or(Err(HandshakeError::TimedOut))
+    let result = result.unwrap_or(Err(HandshakeError::TimedOut));
+    result.inspect_err(|failure| shared.record_if_too_old(failure))
 }
 
 /// Opens the second leg of a circuit, and starts to serve the peer at its other end.
@@ -83,7 +91,8 @@ pub(super) async fn dial_back(shared: Arc<Shared>, relay: PeerId, circuit: u64) 
     let leg = open_leg(&shared, relay, &Leg::Second { circuit }).await?;
     let handshake = shared.handshaker.respond(leg.into_socket());
     let result = shared.env.timeout(shared.timing.handshake_timeout(), handshake).await;
-    let Caller::Peer(peer, lane, session) = result.unwrap_or(Err(HandshakeError::TimedOut))? else {
+    let result = result.unwrap_or(Err(HandshakeError::TimedOut));
+    let Caller::Peer(peer, lane, session) = result.inspect_err(|failure| shared.record_if_too_old(failure))? else {
         return Err(HandshakeError::Malformed);
     };
     let serving = listening::serve(Arc::clone(&shared), peer, lane, Origin::Relayed, session);

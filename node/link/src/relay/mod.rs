@@ -27,8 +27,7 @@ use trellis_env::tags::message::CONNECTIVITY;
 use crate::calling::Calling;
 use crate::listening::IncomingConnection;
 use crate::mesh::{Shared, check_size};
-use crate::roster::Peer;
-use crate::{Lane, Message, PeerId, SINCE_RELAYED_CONNECTIONS, Service};
+use crate::{Lane, Message, PeerId, Service};
 use report::RelayedLink;
 
 /// The head of every [`Request`]. The query for missing connections has the same tag, but a longer head.
@@ -68,12 +67,8 @@ pub(crate) struct Dispatch {
 
 impl Service for Dispatch {
     fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message> {
-        self.serve_versioned(from, self.connection.version, message)
-    }
-
-    fn serve_versioned(&self, from: PeerId, version: u16, message: Message) -> Boxed<'static, Message> {
         if message.head != HEAD {
-            return self.shared.service.serve_versioned(from, version, message);
+            return self.shared.service.serve(from, message);
         }
         let mut reply = Message::default();
         match postcard::from_bytes(&message.body) {
@@ -95,12 +90,6 @@ impl Service for Dispatch {
         }
         Box::pin(std::future::ready(reply))
     }
-}
-
-/// The control connection to a peer, if its version supports relays.
-fn control(peer: &Peer) -> Option<Arc<Calling>> {
-    let calling = peer.calling(Lane::Control);
-    calling.filter(|calling| calling.version >= SINCE_RELAYED_CONNECTIONS)
 }
 
 /// Sends a request, and returns the body of its reply.

@@ -58,7 +58,9 @@ impl Reporter {
         }
         let (request, mut reports) = (&Request::Report(links.clone()), Vec::new());
         for peer in shared.roster.all() {
-            let Some(calling) = super::control(&peer) else { continue };
+            let Some(calling) = peer.calling(Lane::Control) else {
+                continue;
+            };
             let (id, connection) = (peer.id, Arc::downgrade(&calling));
             let is_current = match self.0.get(&id).filter(|(earlier, _)| earlier.ptr_eq(&connection)) {
                 Some((_, delivered)) => delivered.as_ref() == Some(&links),

@@ -97,9 +97,7 @@ impl Situation {
         if indirect.is_empty() {
             return Situation::default();
         }
-        let is_candidate = |peer: &Arc<Peer>| {
-            matches!(peer.route(Lane::Control), Some(Route::Dialed(_))) && super::control(peer).is_some()
-        };
+        let is_candidate = |peer: &Arc<Peer>| matches!(peer.route(Lane::Control), Some(Route::Dialed(_)));
         let candidates = shared.roster.all().into_iter().filter(is_candidate);
         Situation {
             indirect,
@@ -148,7 +146,7 @@ async fn search(shared: &Shared) {
 
 /// Updates the offer of one relay. Without a reply, the previous offer remains until the connection fails.
 async fn query(shared: &Shared, relay: PeerId, request: &Request) -> Option<()> {
-    let call = super::call(super::control(&*shared.roster.get(relay)?)?, request);
+    let call = super::call(shared.roster.get(relay)?.calling(Lane::Control)?, request);
     let reply = shared.env.timeout(REPLY_TIMEOUT, call).await.ok()??;
     let peers: BTreeSet<PeerId> = postcard::from_bytes(&reply).ok()?;
     let offers = &shared.relays.offers;

@@ -5,12 +5,9 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 use crate::frame::{Frame, HEADER_BYTES};
-use crate::queue::{Queue, Sent, Share};
+use crate::queue::{Queue, Sent};
 
-const SHARE: Share = Share {
-    bytes: 1_000,
-    can_fragment: true,
-};
+const SHARE_BYTES: usize = 1_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn tasks_that_are_ready_share_a_batch() {
@@ -21,7 +18,7 @@ async fn tasks_that_are_ready_share_a_batch() {
             let (queue, frame) = (queue.clone(), Frame::Failed { number });
             senders.spawn(async move { queue.push(|waiting| waiting.short.push_back((frame, None))) });
         }
-        queue.next(SHARE).await.map(|batch| batch.len())
+        queue.next(SHARE_BYTES).await.map(|batch| batch.len())
     });
     assert_eq!(outer.join_all().await, [Some(8 * HEADER_BYTES)]);
 }
@@ -39,17 +36,16 @@ async fn short_frames_pass_between_fragments_and_withdrawn_frames_are_not_sent()
             .long
             .extend([1, 2, 3].map(|number| (request(number, 2_500), None)))
     });
-    let fragment = HEADER_BYTES + SHARE.bytes;
-    assert_eq!(queue.next(SHARE).await.unwrap().len(), fragment);
+    let fragment = HEADER_BYTES + SHARE_BYTES;
+    assert_eq!(queue.next(SHARE_BYTES).await.unwrap().len(), fragment);
     queue.push(|waiting| waiting.short.push_back((request(4, 10), None)));
-    assert_eq!(queue.next(SHARE).await.unwrap().len(), HEADER_BYTES + 10 + fragment);
+    assert_eq!(
+        queue.next(SHARE_BYTES).await.unwrap().len(),
+        HEADER_BYTES + 10 + fragment
+    );
     let withdrawn = [2, 1, 4].map(|number| queue.withdraw(number));
     assert_eq!(withdrawn, [Sent::Nothing, Sent::Fragments, Sent::Everything]);
-    let older_peer = Share {
-        can_fragment: false,
-        ..SHARE
-    };
-    assert_eq!(queue.next(older_peer).await.unwrap().len(), HEADER_BYTES + 2_500);
+    assert_eq!(queue.next(2_500).await.unwrap().len(), HEADER_BYTES + 2_500);
     queue.finish();
-    assert!(queue.next(SHARE).await.is_none());
+    assert!(queue.next(SHARE_BYTES).await.is_none());
 }

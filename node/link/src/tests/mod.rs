@@ -9,6 +9,7 @@ mod proxy;
 mod rejections;
 mod relays;
 mod routers;
+mod versions;
 
 use std::future::Future;
 use std::sync::Arc;

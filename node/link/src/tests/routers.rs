@@ -66,7 +66,7 @@ async fn address_that_stalls_the_handshake_is_skipped() {
     .await;
 }
 
-/// The peer is stopped from opening a reversed connection, like one of an older version.
+/// The peer is stopped from opening a reversed connection.
 #[tokio::test]
 async fn renumbered_peer_is_dialed_at_the_source_address_of_its_connection() {
     with_timeout(async {

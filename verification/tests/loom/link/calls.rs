@@ -9,15 +9,12 @@ use super::calling::Calling;
 use super::connection::{Connection, Receive};
 use super::frame::{Batch, Frame, HEADER_BYTES, Header};
 use super::limits::Window;
-use super::queue::{Queue, Share};
+use super::queue::Queue;
 use super::{Lane, LinkError, Message};
 use crate::{explore, spawn};
 
 /// How much of the queue one batch may contain.
-const SHARE: Share = Share {
-    bytes: 1,
-    can_fragment: false,
-};
+const SHARE_BYTES: usize = 1;
 
 /// Decodes a batch, as the peer would.
 fn frames(mut batch: Batch) -> Vec<Frame> {
@@ -42,7 +39,7 @@ fn frames_queued_before_finish_are_written_once() {
             let queue = queue.clone();
             spawn(move || {
                 let mut written = Vec::new();
-                while let Some(batch) = block_on(queue.next(SHARE)) {
+                while let Some(batch) = block_on(queue.next(SHARE_BYTES)) {
                     written.extend(frames(batch));
                 }
                 written
@@ -67,13 +64,13 @@ fn every_call_gets_a_reply_or_a_connection_error() {
             window: Window,
             queue: Queue::default(),
         };
-        let calling = Arc::new(Calling::new(connection, 8));
+        let calling = Arc::new(Calling::new(connection));
         let callers = [(); 2].map(|()| {
             let calling = calling.clone();
             spawn(move || block_on(calling.call(Message::default())))
         });
         // The peer replies to the first batch, and disconnects.
-        for frame in frames(block_on(calling.connection.queue.next(SHARE)).unwrap()) {
+        for frame in frames(block_on(calling.connection.queue.next(SHARE_BYTES)).unwrap()) {
             let Frame::Request { number, message } = frame else {
                 panic!("{frame:?}")
             };

@@ -64,8 +64,10 @@ impl AdminContext {
         let mut assembled = self.assemble(Some(Arc::new(survey)), storage).await;
         let Assembled { status, shares, .. } = &mut assembled;
         status.moves = moves;
-        let older_nodes = cluster::older_nodes(coordinator);
-        status.older_nodes = older_nodes.iter().map(ToString::to_string).collect();
+        let older_peers = self.inner.components.mesh.older_peers().into_iter();
+        status.older_nodes = older_peers
+            .map(|peer| format!("node {peer:.16} runs an older version"))
+            .collect();
         if status.copies.lacks.iter().any(|missing| missing.why == Reason::Lost) {
             status.lost = Some(cluster::lost_objects(coordinator, LOST_OBJECTS_SHOWN).await);
         }

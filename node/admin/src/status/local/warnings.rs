@@ -5,8 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join3;
-use trellis_cluster::{CorruptRows, LossRecords, OlderNode};
+use trellis_cluster::{CorruptRows, LossRecords};
 use trellis_config::membership::Contact;
+use trellis_link::PeerId;
 use trellis_s3api::bucket::BucketName;
 use trellis_storage::matches_host_mount;
 
@@ -104,9 +105,14 @@ pub(crate) fn missing_objects(losses: LossRecords<'_>) -> Option<Problem> {
     (!losses.missing_keys(None, 1).is_empty()).then(|| Problem::new(ProblemCode::ObjectsMissing, summary, action))
 }
 
-/// The warning about a node that runs an older version.
-pub(crate) fn rejected_node(older: &OlderNode) -> Problem {
-    Problem::new(ProblemCode::NodeTooOld, older.to_string(), "upgrade or stop that node")
+/// The warning about a peer that shares no link version with this node.
+pub(crate) fn older_node(peer: PeerId) -> Problem {
+    let summary = format!("node {peer:.16} runs a version that is too old, so this node rejects its connections");
+    Problem::new(
+        ProblemCode::NodeTooOld,
+        summary,
+        "upgrade that node to 0.5.0 or to this version",
+    )
 }
 
 /// The warning about another process that uses this node's identity.

@@ -26,31 +26,15 @@ pub(crate) fn warnings(context: &AdminContext) -> Vec<Problem> {
 
 fn describe(missing: MissingConnection, own_key: PeerId, nodes: &[NodeStatus]) -> Option<Problem> {
     let find = |peer: PeerId| nodes.iter().find(|node| node.id.starts_with(&peer.to_string()));
-    let (from, to, older_peer) = match missing {
-        MissingConnection::Between(first, second) => (first, second, None),
-        MissingConnection::ToOlderPeer(peer) => (own_key, peer, Some(peer)),
-        MissingConnection::FromOlderPeer(peer) => (peer, own_key, Some(peer)),
-    };
+    let MissingConnection(from, to) = missing;
     let endpoints = [find(from)?, find(to)?];
     // Other nodes do not need a node without a role, but its own operator needs to know why it is cut off.
     if endpoints.iter().any(|node| node.role == NodeRole::None) && ![from, to].contains(&own_key) {
         return None;
     }
     let [from, to] = endpoints.map(|node| node_label(nodes, &node.id));
-    let (summary, action) = match older_peer {
-        None => (
-            format!("{from} and {to} are both running, but neither can connect to the other"),
-            "forward the peer port to one of them and allow it in the firewall, or add a relay or a VPN \
-             (docs/deploy/relays.md); a relay needs a current version on all three nodes"
-                .to_owned(),
-        ),
-        Some(older_peer) => {
-            let older_peer = node_label(nodes, &find(older_peer)?.id);
-            (
-                format!("{from} cannot connect to {to}, although the opposite direction works"),
-                format!("upgrade {older_peer}, whose version needs both directions, or forward the peer port to {to}"),
-            )
-        }
-    };
+    let summary = format!("{from} and {to} are both running, but neither can connect to the other");
+    let action = "forward the peer port to one of them and allow it in the firewall, or add a relay or a VPN \
+                  (docs/deploy/relays.md)";
     Some(Problem::new(ProblemCode::ConnectionMissing, summary, action))
 }

@@ -40,6 +40,8 @@ impl ClusterSetting {
             HandshakeError::SecretDiffers => Some(ClusterSetting::ClusterSecret),
             HandshakeError::ClusterDiffers { .. } => Some(ClusterSetting::InitialLayout),
             HandshakeError::VersionDiffers { .. } => Some(ClusterSetting::Version),
+            // The peer must change, whatever the other nodes run, so it is reported as a problem of its own.
+            HandshakeError::TooOld(_) => None,
             HandshakeError::Io(_)
             | HandshakeError::TimedOut
             | HandshakeError::WrongKey(_)

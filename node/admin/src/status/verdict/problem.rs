@@ -166,7 +166,7 @@ codes! {
     SettingDiffers = "setting-differs", Warning, Warning, Cluster;
     /// The zone or address in a variable of this container is not that of its node.
     VariableIgnored = "variable-ignored", Warning, Warning, Local;
-    /// A node's version cannot read the data that this node stores.
+    /// A node's version is too old to connect to this one.
     NodeTooOld = "node-too-old", Warning, Warning, Local;
     /// A node that was removed from the layout has connected again.
     RemovedNodeConnected = "removed-node-connected", Warning, Warning, Local;
