@@ -664,8 +664,6 @@ flaws! {
     HealingWithoutAgreement,
     /// A node is not left out automatically while any reachable node is connected to it.
     HealingIgnoresWitness,
-    /// No layout is proposed automatically while a reachable node is too old to report its connections.
-    HealingIgnoresOlderNode,
     /// The healing timers survive a restart.
     HealingTimersLostOnRestart,
     /// The healing timers advance only while their node is connected to a majority.

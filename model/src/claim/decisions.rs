@@ -378,7 +378,6 @@ pub(super) fn healing() -> Claim {
         mutants: vec![
             mutant(Flaw::HealingWithoutAgreement, HealingTimers, "TlLE"),
             mutant(Flaw::HealingIgnoresWitness, HealingTimers, "TlE"),
-            mutant(Flaw::HealingIgnoresOlderNode, HealingTimers, "o:TlE"),
             mutant(Flaw::HealingTimersLostOnRestart, HealingTimers, "TR"),
             mutant(Flaw::HealingCountsInMinority, HealingTimers, "TPE"),
             mutant(Flaw::HealingCountsSuspension, HealingTimers, "TSE"),

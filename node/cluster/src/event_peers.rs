@@ -2,7 +2,7 @@
 
 use trellis_env::Boxed;
 use trellis_env::tags::message::EVENTS;
-use trellis_link::{Message, SINCE_EVENTS};
+use trellis_link::Message;
 use trellis_spec::events::OrderReply;
 use trellis_spec::quorum::NodeId;
 
@@ -54,9 +54,6 @@ impl Nodes for EventPeers {
 
     fn query<'a>(&'a self, node: NodeId, queries: &'a [EventQuery]) -> Boxed<'a, QueryOutcome> {
         Box::pin(async move {
-            if !self.calls.supports(node, SINCE_EVENTS) {
-                return QueryOutcome::Unsupported;
-            }
             let message = tagged(EVENTS, &queries);
             let reply = self.calls.send_once(node, message).await;
             let replies = reply.and_then(|reply| decode(&reply.head).ok());

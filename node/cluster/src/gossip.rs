@@ -12,7 +12,7 @@ mod rounds;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_env::tags::message::GOSSIP;
-use trellis_link::{Message, SINCE_RANGE_DIGESTS};
+use trellis_link::Message;
 use trellis_spec::layout::{Announcement, Decree, Layout, LayoutHash, LayoutMark, LayoutVersion};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Reply, Request};
@@ -371,7 +371,7 @@ impl Calls {
     /// peer's newest version, or `None` if it does not reply.
     pub async fn exchange(&self, node: NodeId) -> Option<LayoutVersion> {
         let gossip = Gossip::summary(&self.layouts().now());
-        let mut request = match self.is_large_cluster() && self.supports(node, SINCE_RANGE_DIGESTS) {
+        let mut request = match self.is_large_cluster() {
             true => LayoutRequest::Ranges(gossip, Vec::new()),
             false => LayoutRequest::Gossip(gossip),
         };

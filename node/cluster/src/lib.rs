@@ -79,7 +79,7 @@ pub use health::reason::Reason;
 pub use health::redundancy::{
     Missing, MissingCopies, Redundancy, UnderReplicated, assess_redundancy, survey_redundancy,
 };
-pub use health::traffic::{NodeHistory, TrafficReply, traffic_of_peers};
+pub use health::traffic::{NodeHistory, traffic_of_peers};
 pub use health::workers::{ListedWorker, worker_reports};
 pub use inventory::contact::Absence;
 pub use inventory::conversion::{ConversionPause, ConversionReport};

@@ -95,8 +95,6 @@ pub(crate) trait Node {
     fn recovery(&self) -> &RecoveryState;
     fn layouts(&self) -> &Layouts;
     fn trust(&self) -> Trust;
-    /// Whether all members support a [usage scan](trellis_spec::block::usage).
-    fn can_scan_usage(&self) -> bool;
 }
 
 /// Shows that the conditions of a job held a moment ago. A job requests one for each page or step.
@@ -152,11 +150,10 @@ pub(crate) fn is_reconciled(node: &dyn Node) -> bool {
     node.recovery().now().allows_deletion::<NodeRules>()
 }
 
-/// The partitions in which a forced layout may have lost references that this node has yet to restore. The nodes of an
-/// earlier release cannot be scanned, and do not wait for a scan either.
+/// The partitions in which a forced layout may have lost references that this node has yet to restore.
 pub(crate) fn partitions_awaiting_references(node: &dyn Node) -> BTreeSet<Partition> {
     let (forced, restored) = (node.recovery().now().forced, node.recovery().usage_scan().restored);
-    if may_delete_blocks::<NodeRules>(forced, restored) || !node.can_scan_usage() {
+    if may_delete_blocks::<NodeRules>(forced, restored) {
         return BTreeSet::new();
     }
     damaged_partitions(&node.layouts().now().peer.knowledge, restored)

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use trellis_env::CollectTree;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::message::SECRET;
-use trellis_link::{Keychain, Message, PeerId, SINCE_SECRET_ROTATION};
+use trellis_link::{Keychain, Message, PeerId};
 use trellis_spec::secret::{Disclosure, History, NodeKey, SecretId};
 
 use crate::coordinator::Coordinator;
@@ -101,14 +101,6 @@ pub async fn survey_switched(coordinator: &Coordinator, history: &History, resen
     switched
 }
 
-/// Those of `members` that are connected, and run a version that cannot rotate the secret.
-pub fn too_old(coordinator: &Coordinator, members: &BTreeSet<NodeKey>) -> Vec<PeerId> {
-    let peers = members.iter().map(|key| PeerId(*key));
-    peers
-        .filter(|peer| coordinator.calls.version_of(*peer) < SINCE_SECRET_ROTATION)
-        .collect()
-}
-
 async fn send_to_all(
     coordinator: &Coordinator,
     members: &BTreeSet<NodeKey>,
@@ -134,7 +126,7 @@ async fn send(
     let env = &coordinator.env;
     let until = env.clock.monotonic() + resend_time;
     loop {
-        let call = (coordinator.calls).call_peer(SINCE_SECRET_ROTATION, PeerId(member), message.clone());
+        let call = coordinator.calls.call_peer(PeerId(member), message.clone());
         if let Ok(Ok(reply)) = env.timeout(timeout, call).await {
             return Some((member, untagged(SECRET, &reply)?));
         }

@@ -15,7 +15,7 @@ use crate::{Lane, Message};
 /// The maximum size of a control message, including head and body. It fits a row with an inline body of 64 KiB, or a
 /// page of a listing.
 const CONTROL_MESSAGE_MAX_BYTES: usize = 1 << 20;
-/// The maximum size of a bulk message. It fits a K2V item that merges the values of several replicas.  
+/// The maximum size of a bulk message. It fits a K2V item that merges the values of several replicas.
 const BULK_MESSAGE_MAX_BYTES: usize = 8 << 20;
 
 /// Messages up to this size overtake longer ones.

@@ -53,8 +53,6 @@ pub struct Evidence {
     pub elected_ms: BTreeMap<LayoutVersion, u64>,
     /// The observations of the reachable members, including the deciding node.
     pub observations: BTreeMap<NodeId, Observation>,
-    /// The reachable members that run a version without healing.
-    pub older_nodes: BTreeSet<NodeId>,
     /// The members that have been revoked.
     pub revoked: BTreeSet<NodeId>,
 }
@@ -62,7 +60,7 @@ pub struct Evidence {
 impl Evidence {
     /// Whether a node has replied.
     pub(super) fn is_online(&self, node: NodeId) -> bool {
-        self.observations.contains_key(&node) || self.older_nodes.contains(&node)
+        self.observations.contains_key(&node)
     }
 
     /// The observation of a node that is online and serves requests.

@@ -133,8 +133,6 @@ impl<'a, R: Rules> Guards<'a, R> {
         let evidence = self.evidence;
         let is_held = evidence.due_us < evidence.hold_until_us;
         Self::guard(Flaw::HealingIgnoresHold, is_held.then_some(Blocker::Hold))?;
-        let older_node = evidence.older_nodes.first().copied();
-        Self::guard(Flaw::HealingIgnoresOlderNode, older_node.map(Blocker::OlderNode))?;
         let is_minority = self.voters().count() < self.quorum();
         Self::guard(
             Flaw::HealingWithoutAgreement,

@@ -42,8 +42,6 @@ pub enum RoleChange {
 pub enum Blocker {
     /// An operator has suspended healing.
     Hold,
-    /// This reachable node runs a version that reports no observations.
-    OlderNode(NodeId),
     /// Fewer than a majority of the storage nodes are reachable and serving.
     NoMajority,
     /// This node is connected to the node that would be left out.

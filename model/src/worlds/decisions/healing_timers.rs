@@ -1,7 +1,7 @@
 //! The timing of automatic layouts ([`trellis_spec::healing`]), while one node's connections come and go.
 //!
 //! Three storage nodes and a gateway form the *core*. The fourth storage node is the *subject*. In the initial state,
-//! `a` makes the subject absent, `e` adds an absent node to the core, and `o` gives the gateway an older version.
+//! `a` makes the subject absent, and `e` adds an absent node to the core.
 //!
 //! | Letter | Actor |
 //! |---|---|
@@ -57,7 +57,6 @@ pub(super) struct Cluster {
     reach: Reach,
     is_partitioned: bool,
     was_suspended: bool,
-    has_older_gateway: bool,
     is_revoked: bool,
     hold_ticks: u64,
     /// The timers of each node by its number: in memory, and on disk.
@@ -148,9 +147,6 @@ impl Cluster {
     }
 
     fn evidence(&self, decider: NodeId) -> Evidence {
-        let is_older = |node: &NodeId| self.has_older_gateway && *node == GATEWAY;
-        let (older_nodes, reachable): (BTreeSet<_>, BTreeSet<_>) =
-            self.connected(decider).into_iter().partition(is_older);
         let observe = |node: NodeId| {
             let mut observation = healthy(self.newest(), 0);
             observation.timers = self.timers[node.0 as usize].0.clone();
@@ -164,8 +160,7 @@ impl Cluster {
             knowledge: self.knowledge.clone(),
             announcements: all_synced(self.newest(), |_| true),
             elected_ms: (self.knowledge.newest_first().map(|layout| (layout.version, 0))).collect(),
-            observations: reachable.into_iter().map(observe).collect(),
-            older_nodes,
+            observations: self.connected(decider).into_iter().map(observe).collect(),
             revoked: self.is_revoked.then_some(SUBJECT).into_iter().collect(),
         }
     }
@@ -231,7 +226,6 @@ impl System for Cluster {
             reach: Reach::Nobody,
             is_partitioned: false,
             was_suspended: false,
-            has_older_gateway: flags.contains('o'),
             is_revoked: false,
             hold_ticks: 0,
             timers: vec![Default::default(); 6],

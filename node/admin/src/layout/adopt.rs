@@ -81,12 +81,6 @@ pub async fn adopt(context: &AdminContext, request: Adopt) -> Result<AdoptionRep
 
 fn objection(knowledge: &Knowledge, nodes: &RestoredNodes, request: &Adopt) -> Option<String> {
     let list = |nodes| join_short_ids(&names(knowledge, nodes));
-    if !nodes.outdated.is_empty() {
-        return Some(format!(
-            "these nodes run an earlier release, and must be upgraded first: {}",
-            list(&nodes.outdated)
-        ));
-    }
     if nodes.rejected.is_empty() {
         return Some("no reachable node is rejected as an older copy, so there is nothing to adopt".to_owned());
     }

@@ -123,8 +123,6 @@ pub struct NodeWork {
 pub enum DiskReportState {
     /// The node reported its disks.
     Told,
-    /// The node runs an older version that cannot report them.
-    OlderVersion,
     /// The node did not respond in time.
     NoAnswer,
 }

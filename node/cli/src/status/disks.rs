@@ -19,7 +19,6 @@ fn rows(node: &NodeDisks, name: &str) -> Vec<[String; 6]> {
     let dash = || "-".to_owned();
     let no_report = match node.told {
         DiskReportState::Told => None,
-        DiskReportState::OlderVersion => Some("not reported by this version"),
         DiskReportState::NoAnswer => Some("NO RESPONSE"),
     };
     if let Some(reason) = no_report {

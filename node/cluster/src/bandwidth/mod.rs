@@ -17,7 +17,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use trellis_env::Env;
 use trellis_env::tags::message::BANDWIDTH;
-use trellis_link::{Message, SINCE_BANDWIDTH};
+use trellis_link::Message;
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::quorum::NodeId;
 
@@ -26,8 +26,6 @@ use budget::{Budget, TransferSize};
 pub use cache::LimitsCache;
 use throughput::{Samples, Throughput};
 
-/// The tag of a [`BandwidthRequest`], and the version of the peer protocol that introduced it.
-pub(crate) const BANDWIDTH_MESSAGE: (u8, u16) = (BANDWIDTH, SINCE_BANDWIDTH);
 /// A node reports only its busiest links, so that the report of a cluster grows linearly with its size.
 const REPORTED_LINKS_MAX: usize = 16;
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use trellis_env::tags::message::BANDWIDTH;
 use trellis_env::{CollectTree, boxed};
 use trellis_locks::Mutex;
 use trellis_spec::layout::LayoutVersion;
@@ -15,7 +16,7 @@ use trellis_spec::quorum::NodeId;
 use super::Coordinator;
 use crate::bandwidth::budget::{Budget, TransferSize};
 use crate::bandwidth::limit::BandwidthLimits;
-use crate::bandwidth::{BANDWIDTH_MESSAGE, BandwidthRequest, ReadKind, Reservation};
+use crate::bandwidth::{BandwidthRequest, ReadKind, Reservation};
 use crate::layouts::LayoutSnapshot;
 use crate::peers::active_layouts::active_layouts;
 
@@ -43,7 +44,7 @@ struct Account {
     large_lock: tokio::sync::Mutex<()>,
     /// The bytes that were reserved and not used.
     credit_bytes: AtomicU64,
-    /// A local budget that is used instead of the sender's if the sender runs an earlier release, or does not reply.
+    /// A local budget that is used instead of the sender's if the sender does not reply.
     budget: Mutex<Budget>,
 }
 
@@ -100,14 +101,14 @@ fn zone_of(snapshot: &LayoutSnapshot, node: NodeId) -> Option<&str> {
 
 impl Coordinator {
     /// Reports background reads to their source. Returns how long to rest, so that they stay within the source's [share
-    /// of disk time](crate::inventory::disk_share). A source that runs an earlier release requests no rest.
+    /// of disk time](crate::inventory::disk_share).
     #[boxed]
     pub(crate) async fn report_reads(&self, source: NodeId, kind: ReadKind, reads: u32) -> Duration {
         if source == self.me() {
             return self.replica.charge_reads(kind, reads);
         }
         let request = BandwidthRequest::ChargeReads(kind, reads);
-        let reply = self.calls.query(source, BANDWIDTH_MESSAGE, &request, TIMEOUT).await;
+        let reply = self.calls.query(source, BANDWIDTH, &request, TIMEOUT).await;
         reply.unwrap_or_default()
     }
 
@@ -179,8 +180,8 @@ impl Coordinator {
         let mut cached = account.configured.lock().await;
         if self.env.clock.monotonic() >= cached.1 {
             let request = BandwidthRequest::Configured;
-            let reply: Option<Option<u64>> = self.calls.query(sender, BANDWIDTH_MESSAGE, &request, TIMEOUT).await;
-            // A sender that runs an earlier release has no configured limit, so this node's limit applies to it.
+            let reply: Option<Option<u64>> = self.calls.query(sender, BANDWIDTH, &request, TIMEOUT).await;
+            // Until the sender has reported a limit, this node's limit applies to it.
             *cached = (
                 reply.unwrap_or(cached.0.or(own_limit)),
                 self.env.clock.monotonic() + CONFIGURED_TTL,
@@ -243,7 +244,7 @@ impl Coordinator {
             return self.replica.bandwidth.reserve(&self.env, reservation);
         }
         let request = BandwidthRequest::Reserve(reservation);
-        let reply: Option<u64> = self.calls.query(sender, BANDWIDTH_MESSAGE, &request, TIMEOUT).await;
+        let reply: Option<u64> = self.calls.query(sender, BANDWIDTH, &request, TIMEOUT).await;
         reply.unwrap_or_else(|| reservation.apply(&mut account.budget.lock(), &self.env))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use trellis_env::boxed;
 use trellis_env::tags::message::HANDOVER;
-use trellis_link::{Lane, Message, SINCE_HANDOVER};
+use trellis_link::{Lane, Message};
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
 use trellis_spec::quorum::NodeId;
@@ -31,11 +31,6 @@ impl Coordinator {
         former.into_iter().collect()
     }
 
-    /// Whether a node is connected, and serves [`Self::call_handover`].
-    pub(crate) fn serves_handover(&self, node: NodeId) -> bool {
-        self.is_connected(node) && self.calls.supports(node, SINCE_HANDOVER)
-    }
-
     /// The body of a node's reply; `None` if the request fails or makes no progress.
     #[boxed]
     pub(crate) async fn call_handover<'a>(
@@ -45,7 +40,7 @@ impl Coordinator {
         request: HandoverRequest,
         body: Bytes,
     ) -> Option<Bytes> {
-        if self.calls.is_excluded() || !self.serves_handover(node) {
+        if self.calls.is_excluded() || !self.is_connected(node) {
             return None;
         }
         let call = HandoverCall {
@@ -63,7 +58,7 @@ impl Coordinator {
                 ..tagged(HANDOVER, &call)
             };
             self.pace_background_to(node, message.size_bytes() as u64).await;
-            let pending_reply = self.calls.call_remote(node, Lane::Bulk, place.partition, message, None);
+            let pending_reply = self.calls.call_remote(node, Lane::Bulk, place.partition, message);
             let reply = self
                 .calls
                 .transfer(node, Lane::Bulk, self.block_timeout(), pending_reply);

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use trellis_env::boxed;
-use trellis_link::{Lane, SINCE_SUMMARIES};
+use trellis_link::Lane;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Accepted, Fetch, Reply, Request};
@@ -30,7 +30,7 @@ impl Coordinator {
             gate: None,
             request: Request::Read(Fetch::Head),
         };
-        let reply = self.call_nearby(&place, |_| call).await?;
+        let reply = self.call_nearby(&place, call).await?;
         let CallReply::Row {
             reply: Reply::Row { accepted },
             ..
@@ -47,8 +47,7 @@ impl Coordinator {
         let shard_end = place.row_end(&span.from, &span.to);
         let has_next_shard = shard_end.is_some();
         span.to = shard_end.unwrap_or(span.to);
-        let call = |node| V::call(&span, self.calls.supports(node, SINCE_SUMMARIES));
-        let page = V::page(self.call_nearby(&place, call).await?)?;
+        let page = V::page(self.call_nearby(&place, V::call(&span)).await?)?;
         let live_rows = page.rows.into_iter().filter(|(_, row)| row.content.live().is_some());
         let mut keys: Vec<RowKey> = live_rows.map(|(key, _)| key).collect();
         if let Some(bucket) = place.sharded_bucket() {
@@ -57,10 +56,10 @@ impl Coordinator {
         Some((keys, has_next_shard || page.bound.is_some()))
     }
 
-    async fn call_nearby(&self, place: &Place, call: impl FnOnce(NodeId) -> Call) -> Option<CallReply> {
+    async fn call_nearby(&self, place: &Place, call: Call) -> Option<CallReply> {
         let is_nearby = |node: &NodeId| self.is_connected(*node) && self.calls.is_in_own_zone(*node);
         let node = self.nearest_first(place.sets.members()).into_iter().find(is_nearby)?;
-        let reply = self.call_member(place, node, Lane::Control, call(node));
+        let reply = self.call_member(place, node, Lane::Control, call);
         let (reply, _) = self.env.timeout(GUESS_TIMEOUT, reply).await.ok()?;
         Some(reply)
     }

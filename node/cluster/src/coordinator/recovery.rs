@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_link::SINCE_HANDOVER;
 use trellis_spec::date::Trust;
 use trellis_spec::layout::Partition;
 use trellis_spec::register::Request;
@@ -30,11 +29,6 @@ impl Node for Coordinator {
 
     fn trust(&self) -> Trust {
         self.replica.dates().trust
-    }
-
-    fn can_scan_usage(&self) -> bool {
-        let mut members = self.calls.newest_members().into_iter();
-        members.all(|node| self.calls.supports(node, SINCE_HANDOVER))
     }
 }
 

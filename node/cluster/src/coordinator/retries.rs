@@ -76,7 +76,7 @@ impl Coordinator {
     async fn notify_improvement(&self) {
         let place = self.place(&Placement::System);
         let mut nodes = self.calls.newest_members();
-        nodes.retain(|node| *node != self.me() && self.serves_handover(*node));
+        nodes.retain(|node| *node != self.me() && self.is_connected(*node));
         let notify = |node| self.call_share(node, &place, BlockName::default(), ShareRequest::Improved, Bytes::new());
         _ = (self
             .env

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use trellis_env::tags::message::SHARES;
 use trellis_env::{Boxed, boxed};
-use trellis_link::{Lane, Message, SINCE_SHARES};
+use trellis_link::{Lane, Message};
 use trellis_locks::Mutex;
 use trellis_spec::layout::Layout;
 use trellis_spec::peer::CallReply;
@@ -125,7 +125,7 @@ impl Coordinator {
             request,
         };
         let failure = (CallReply::Failed, Bytes::new());
-        if self.calls.is_excluded() || !self.calls.supports(node, SINCE_SHARES) {
+        if self.calls.is_excluded() {
             return Box::pin(std::future::ready(failure));
         }
         if node != self.me() {
@@ -133,7 +133,7 @@ impl Coordinator {
                 body,
                 ..tagged(SHARES, &call)
             };
-            return self.calls.call_remote(node, Lane::Bulk, place.partition, message, None);
+            return self.calls.call_remote(node, Lane::Bulk, place.partition, message);
         }
         let replica = self.replica.clone();
         Box::pin(async move {

@@ -37,8 +37,8 @@ pub trait Nodes: Send + Sync {
 pub enum QueryOutcome {
     /// One reply for each query.
     Replies(Vec<OrderReply>),
-    /// The node runs an older version that does not support the query.
-    Unsupported,
+    /// The node was not queried, because it has been silent for long.
+    Skipped,
     /// The node did not reply.
     NoReply,
 }
@@ -116,7 +116,7 @@ impl<'a> Barriers<'a> {
             async move {
                 let outcome = match (node == me, should_skip) {
                     (true, _) => QueryOutcome::Replies(queue.serve_queries(&queries, in_batch)),
-                    (false, true) => QueryOutcome::Unsupported,
+                    (false, true) => QueryOutcome::Skipped,
                     (false, false) => nodes.query(node, &queries).await,
                 };
                 (node, keys, outcome)
@@ -149,7 +149,7 @@ impl Peers {
                 self.silent.lock().remove(&node);
                 replies
             }
-            QueryOutcome::Unsupported => vec![OrderReply::Clear; query_count],
+            QueryOutcome::Skipped => vec![OrderReply::Clear; query_count],
             QueryOutcome::Replies(_) | QueryOutcome::NoReply => {
                 let mut silent = self.silent.lock();
                 let silence = silent.entry(node).or_insert(Silence {

@@ -11,7 +11,7 @@ use super::condition::{Inquiry, StatusServer, decode_status, encode_status};
 use crate::coordinator::Coordinator;
 use crate::layouts::recovery::RecoveryState;
 
-/// The reply of an earlier release has no `audited` field, and so is no evidence.
+/// A node's reply to the query for its audit.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AuditReply {
     /// The newest forced layout, if this node has no lost objects and has finished searching for them. Otherwise zero.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use trellis_env::tags::message::BANDWIDTH;
 use trellis_env::{CollectTree, boxed};
 use trellis_link::fanout::until_tick;
 use trellis_spec::quorum::NodeId;
@@ -12,7 +13,7 @@ use trellis_spec::row::{Address, Row};
 
 use super::local::read_stale;
 use crate::bandwidth::limit::{BandwidthLimits, LIMITS_ENTRY};
-use crate::bandwidth::{BANDWIDTH_MESSAGE, BandwidthRequest, UplinkReport};
+use crate::bandwidth::{BandwidthRequest, UplinkReport};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Target;
 
@@ -61,7 +62,7 @@ fn parse(row: Option<Row>) -> Option<BandwidthLimits> {
     }
 }
 
-/// Queries these nodes for their links. A report is `None` if the node does not reply or runs an earlier release.
+/// Queries these nodes for their links. A report is `None` if the node does not reply.
 pub async fn uplink_reports(coordinator: &Coordinator, nodes: Vec<NodeId>) -> Vec<Option<UplinkReport>> {
     let query = |node| async move {
         if node == coordinator.me() {
@@ -70,7 +71,7 @@ pub async fn uplink_reports(coordinator: &Coordinator, nodes: Vec<NodeId>) -> Ve
         let request = BandwidthRequest::Report;
         coordinator
             .calls
-            .query::<UplinkReport>(node, BANDWIDTH_MESSAGE, &request, REPLY_TIMEOUT)
+            .query::<UplinkReport>(node, BANDWIDTH, &request, REPLY_TIMEOUT)
             .await
     };
     join_all(nodes.into_iter().map(query)).await

@@ -18,16 +18,13 @@ impl StatusServer<'_> {
     }
 }
 
-/// The bulletin of a node, which may be this one. It is empty if the node has none, does not reply, or runs an older
-/// release, whose reply has no body. With `reload`, the node also reads the destinations again.
+/// The bulletin of a node, which may be this one. It is empty if the node has none, or does not reply. With `reload`,
+/// the node also reads the destinations again.
 #[boxed]
 pub async fn bulletin_of(coordinator: &Coordinator, node: NodeId, reload: bool) -> Bytes {
     let calls = &coordinator.calls;
     if node == calls.me {
         return calls.own_status().bulletin_reply(reload).body;
-    }
-    if !calls.supports_condition(node) {
-        return Bytes::new();
     }
     let request = encode_status(&Inquiry::Bulletin { reload });
     let reply = calls.send_once(node, request).await;

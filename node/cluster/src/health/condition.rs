@@ -1,8 +1,7 @@
 //! The messages by which nodes query each other's *condition*, such as the state of their disks and workers, and report
 //! missed writes.
 //!
-//! They are JSON, so that later versions can add fields, which older versions ignore. Nodes with version 7 of the peer
-//! protocol do not support these messages, and are not queried.
+//! They are JSON, so that later versions can add fields, which older versions ignore.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -87,9 +86,9 @@ pub struct Condition {
     pub work: Vec<WorkProgress>,
     /// Whether it rejects all requests, because of its data directory or a forced layout.
     pub is_excluded: bool,
-    /// Its clock, in milliseconds since the Unix epoch. Older versions omit it.
+    /// Its clock, in milliseconds since the Unix epoch.
     pub wall_ms: Option<u64>,
-    /// The size of its partitions at their last counts. Older versions omit it.
+    /// The size of its partitions at their last counts.
     pub stored_bytes: Option<u64>,
     /// Its backlog of conversions between copies and [shares](trellis_spec::share). Omitted if the cluster has never
     /// had shares.
@@ -109,9 +108,7 @@ impl Condition {
 pub enum ConditionReply {
     /// The node reported its condition.
     Condition(Condition),
-    /// The node runs a version that does not support the query.
-    Unknown,
-    /// The node did not reply in time.
+    /// The node sent no valid reply in time.
     Nothing,
 }
 
@@ -120,7 +117,7 @@ impl ConditionReply {
     pub fn condition(&self) -> Option<&Condition> {
         match self {
             ConditionReply::Condition(condition) => Some(condition),
-            ConditionReply::Unknown | ConditionReply::Nothing => None,
+            ConditionReply::Nothing => None,
         }
     }
 }
@@ -158,9 +155,9 @@ impl StatusServer<'_> {
             self.replica.repairs().probe.notify_one();
         }
         if let Inquiry::MissedBy(node, partitions) = &inquiry {
-            let (misses, now_us) = (&self.replica.repairs().contact.misses, self.replica.env.clock.wall_us());
+            let misses = &self.replica.repairs().contact.misses;
             for partition in partitions {
-                misses.record_forwarded(*node, *partition, now_us);
+                misses.record_forwarded(*node, *partition);
             }
         }
         if let Inquiry::Missed(partitions) = inquiry {
@@ -195,17 +192,13 @@ impl Calls {
         StatusServer { replica: &self.replica }
     }
 
-    /// The reply of a node, which may be this one, to an inquiry. An earlier release replies with its condition to those
-    /// that it does not support.
+    /// The reply of a node, which may be this one, to an inquiry.
     pub(crate) async fn status_reply(&self, node: NodeId, inquiry: &Inquiry) -> Option<Message> {
         let request = encode_status(inquiry);
         if node == self.me {
             return Some(Box::pin(self.own_status().serve(&request.head[1..])).await);
         }
-        match self.supports_condition(node) {
-            true => self.send_once(node, request).await,
-            false => None,
-        }
+        self.send_once(node, request).await
     }
 
     /// Sends an inquiry to a node, without retries.
@@ -214,13 +207,9 @@ impl Calls {
         if node == self.me {
             return ConditionReply::Condition(self.own_status().handle_inquiry(inquiry.clone()).await);
         }
-        if !self.supports_condition(node) {
-            return ConditionReply::Unknown;
-        }
-        match self.send_once(node, encode_status(inquiry)).await {
-            Some(reply) => decode_status(&reply).map_or(ConditionReply::Unknown, ConditionReply::Condition),
-            None => ConditionReply::Nothing,
-        }
+        let reply = self.send_once(node, encode_status(inquiry)).await;
+        let condition = reply.and_then(|reply| decode_status(&reply));
+        condition.map_or(ConditionReply::Nothing, ConditionReply::Condition)
     }
 }
 

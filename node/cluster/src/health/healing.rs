@@ -11,7 +11,7 @@ use trellis_env::CollectTree;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::layout_record;
 use trellis_env::tags::table::LAYOUTS;
-use trellis_link::{Message, PeerId, SINCE_HEALING};
+use trellis_link::{Message, PeerId};
 use trellis_spec::healing::{DiskSpace, Evidence, Observation, Sample, Timers};
 use trellis_spec::layout::Member;
 use trellis_spec::quorum::NodeId;
@@ -37,14 +37,6 @@ pub struct Timekeeper<'a> {
     sampled_at: Duration,
     /// The most time that one sample counts for.
     elapsed_max: Duration,
-}
-
-/// The result of querying a member for its observation.
-enum Reply {
-    Observation(Observation),
-    /// The node runs a version without healing.
-    Unsupported,
-    Unreachable,
 }
 
 impl<'a> Timekeeper<'a> {
@@ -133,29 +125,24 @@ pub async fn collect_evidence(coordinator: &Coordinator) -> Evidence {
     };
     let nodes = connected_members(&coordinator.replica).into_iter();
     let queries = nodes.map(|node| async move { (node, query(coordinator, node).await) });
-    for (node, reply) in join_all(queries).await {
-        match reply {
-            Reply::Observation(observation) => _ = evidence.observations.insert(node, observation),
-            Reply::Unsupported => _ = evidence.older_nodes.insert(node),
-            Reply::Unreachable => {}
-        }
+    for (node, observation) in join_all(queries).await {
+        evidence
+            .observations
+            .extend(observation.map(|observation| (node, observation)));
     }
     evidence.due_us = coordinator.due_us();
     evidence
 }
 
-async fn query(coordinator: &Coordinator, node: NodeId) -> Reply {
-    let calls = &coordinator.calls;
+async fn query(coordinator: &Coordinator, node: NodeId) -> Option<Observation> {
     if node == coordinator.me() {
-        return Reply::Observation(observe(&coordinator.replica).await);
+        return Some(observe(&coordinator.replica).await);
     }
-    if !calls.supports(node, SINCE_HEALING) {
-        return Reply::Unsupported;
-    }
-    match calls.send_once(node, encode_status(&Inquiry::Healing)).await {
-        Some(reply) => serde_json::from_slice(&reply.body).map_or(Reply::Unsupported, Reply::Observation),
-        None => Reply::Unreachable,
-    }
+    let reply = coordinator
+        .calls
+        .send_once(node, encode_status(&Inquiry::Healing))
+        .await?;
+    serde_json::from_slice(&reply.body).ok()
 }
 
 impl StatusServer<'_> {

@@ -16,7 +16,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 struct IsJoining(AtomicBool);
 
-/// The reply of an earlier release has no `is_joining` field.
+/// The reply to [`Inquiry::Joining`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct JoiningReply {
@@ -40,9 +40,6 @@ pub fn set_joining(coordinator: &Coordinator, is_joining: bool) {
 /// if it does not reply.
 #[boxed]
 pub async fn is_joining(coordinator: &Coordinator, node: NodeId) -> Option<bool> {
-    if node != coordinator.me() && !coordinator.calls.supports_condition(node) {
-        return Some(false);
-    }
     let reply = coordinator.calls.status_reply(node, &Inquiry::Joining);
     let reply = coordinator.env.timeout(QUERY_TIMEOUT, reply).await.ok()??;
     decode_status(&reply).map(|reply: JoiningReply| reply.is_joining)

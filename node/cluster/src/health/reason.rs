@@ -46,8 +46,7 @@ pub enum Reason {
     Clock,
     /// The node was unreachable during a write, and has not run anti-entropy repair since it was notified.
     Missed,
-    /// The node found a difference and is copying the missing data. Older versions also report this before their first
-    /// anti-entropy repair.
+    /// The node found a difference and is copying the missing data.
     Comparing,
     /// The node has not run anti-entropy repair since it started.
     Starting,

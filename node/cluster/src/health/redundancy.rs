@@ -12,7 +12,6 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
 use trellis_env::{CollectTree, boxed};
-use trellis_link::SINCE_QUIET_PEERS;
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 
@@ -138,7 +137,7 @@ pub async fn survey_redundancy(coordinator: &Coordinator) -> Redundancy {
 }
 
 async fn query_replicas(coordinator: &Coordinator, node: NodeId, is_brief: bool) -> Option<ReplicaReport> {
-    let request = match is_brief && coordinator.calls.supports(node, SINCE_QUIET_PEERS) {
+    let request = match is_brief {
         true => LayoutRequest::BriefEvidence,
         false => LayoutRequest::Evidence,
     };
@@ -192,7 +191,7 @@ async fn assess(coordinator: &Coordinator, is_brief: bool) -> Redundancy {
             report = request_report().await.or(report);
         }
         if let Some(report) = &report {
-            misses.on_report(member.id, requested_at, report, max_skew_us(coordinator));
+            misses.on_report(member.id, requested_at, report);
         }
         (member.id, report, condition.unwrap_or(ConditionReply::Nothing))
     });
@@ -222,11 +221,6 @@ async fn assess(coordinator: &Coordinator, is_brief: bool) -> Redundancy {
         add_sizes(coordinator, &mut reports.nodes).await;
     }
     combine_reports(&snapshot, reports)
-}
-
-/// The maximum allowed clock skew between two nodes.
-fn max_skew_us(coordinator: &Coordinator) -> u64 {
-    coordinator.limits.clock_skew_max_ms.saturating_mul(1000)
 }
 
 /// Combines the reports of all nodes.

@@ -26,22 +26,6 @@ pub struct NodeHistory {
     pub samples: Vec<(u64, Sample)>,
 }
 
-/// The result of querying a node for its history.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TrafficReply {
-    History(NodeHistory),
-    /// The node runs a release that keeps no history.
-    Unsupported,
-    Unreachable,
-}
-
-impl TrafficReply {
-    /// Decodes a node's reply. Older releases reply to an unknown query with their general status, which has no body.
-    pub fn decode(reply: &Message) -> TrafficReply {
-        serde_json::from_slice(&reply.body).map_or(TrafficReply::Unsupported, TrafficReply::History)
-    }
-}
-
 impl NodeHistory {
     /// The history of this node.
     pub fn of(replica: &Replica) -> Self {
@@ -60,17 +44,14 @@ impl StatusServer<'_> {
 }
 
 impl Calls {
-    async fn traffic_at(&self, node: NodeId) -> TrafficReply {
-        if !self.supports_condition(node) {
-            return TrafficReply::Unsupported;
-        }
-        let reply = self.send_once(node, encode_status(&Inquiry::Traffic)).await;
-        reply.as_ref().map_or(TrafficReply::Unreachable, TrafficReply::decode)
+    async fn traffic_at(&self, node: NodeId) -> Option<NodeHistory> {
+        let reply = self.send_once(node, encode_status(&Inquiry::Traffic)).await?;
+        serde_json::from_slice(&reply.body).ok()
     }
 }
 
-/// Queries the other nodes of the newest layout concurrently.
-pub async fn traffic_of_peers(coordinator: &Coordinator) -> Vec<(Member, TrafficReply)> {
+/// Queries the other nodes of the newest layout concurrently. A history is `None` if the node does not reply.
+pub async fn traffic_of_peers(coordinator: &Coordinator) -> Vec<(Member, Option<NodeHistory>)> {
     let snapshot = coordinator.layouts().now();
     let peers = snapshot
         .members()
@@ -79,7 +60,7 @@ pub async fn traffic_of_peers(coordinator: &Coordinator) -> Vec<(Member, Traffic
     let queries = peers.map(|member| async move {
         let query = coordinator.calls.traffic_at(member.id);
         let reply = coordinator.env.timeout(REPLY_TIMEOUT, query).await;
-        (member, reply.unwrap_or(TrafficReply::Unreachable))
+        (member, reply.ok().flatten())
     });
     join_all(queries).await
 }

@@ -1,9 +1,8 @@
 //! Tracks the writes that this node coordinated and that a majority stored, but some replica did not.
 //!
 //! That replica is notified of the affected partitions, and repairs them. A record is kept until the replica, after the
-//! notification, reports the partition as in sync. Older versions do not support the notification, so their records are
-//! kept until a comparison that started after the write. The records are lost in a restart, but the other nodes detect
-//! the restart ([`crate::inventory::contact`]) and compare their replicas.
+//! notification, reports the partition as in sync. The records are lost in a restart, but the other nodes detect the
+//! restart ([`crate::inventory::contact`]) and compare their replicas.
 
 use std::collections::BTreeMap;
 
@@ -46,46 +45,33 @@ struct MissRecord {
     reason: Miss,
     /// The logical time at which the miss was recorded.
     recorded: u64,
-    /// The time of the write, in microseconds by this node's clock.
-    at_us: u64,
-    notification: Notification,
+    /// The logical time at which the node was notified.
+    notified: Option<u64>,
     /// Whether this node has forwarded the notification to another node, or has received it for forwarding.
     is_forwarded: bool,
 }
 
-/// Whether the node has been notified of the missed write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Notification {
-    Pending,
-    /// It was notified at this logical time.
-    SentAt(u64),
-    /// Its version does not support notifications.
-    Unsupported,
-}
-
 impl Misses {
     /// Records that a node missed a write.
-    pub(crate) fn record(&self, node: NodeId, partition: Partition, reason: Miss, at_us: u64) {
-        self.insert(node, partition, reason, at_us, false);
+    pub(crate) fn record(&self, node: NodeId, partition: Partition, reason: Miss) {
+        self.insert(node, partition, reason, false);
     }
 
     /// Records a missed write that another node coordinated, and cannot report itself.
-    pub(crate) fn record_forwarded(&self, node: NodeId, partition: Partition, at_us: u64) {
-        self.insert(node, partition, Miss::Unreached, at_us, true);
+    pub(crate) fn record_forwarded(&self, node: NodeId, partition: Partition) {
+        self.insert(node, partition, Miss::Unreached, true);
     }
 
-    fn insert(&self, node: NodeId, partition: Partition, reason: Miss, at_us: u64, is_forwarded: bool) {
+    fn insert(&self, node: NodeId, partition: Partition, reason: Miss, is_forwarded: bool) {
         {
             let mut table = self.table();
             // This node's own record has the more precise reason.
             let existing = table.missed.get(&(node, partition)).filter(|_| is_forwarded);
             let reason = existing.map_or(reason, |existing| existing.reason);
-            let (recorded, notification) = (table.next(), Notification::Pending);
             let missed = MissRecord {
                 reason,
-                recorded,
-                at_us,
-                notification,
+                recorded: table.next(),
+                notified: None,
                 is_forwarded,
             };
             table.missed.insert((node, partition), missed);
@@ -98,7 +84,7 @@ impl Misses {
         let table = self.table();
         let mut pending: BTreeMap<NodeId, Vec<Partition>> = BTreeMap::new();
         for ((node, partition), missed) in &table.missed {
-            if missed.notification == Notification::Pending {
+            if missed.notified.is_none() {
                 pending.entry(*node).or_default().push(*partition);
             }
         }
@@ -108,7 +94,7 @@ impl Misses {
     /// The partitions of which a node must be notified, and whose notification has not been forwarded.
     pub(crate) fn unforwarded(&self, node: NodeId) -> Vec<Partition> {
         let table = self.table();
-        let is_due = |missed: &MissRecord| missed.notification == Notification::Pending && !missed.is_forwarded;
+        let is_due = |missed: &MissRecord| missed.notified.is_none() && !missed.is_forwarded;
         let due = table
             .missed
             .iter()
@@ -126,23 +112,17 @@ impl Misses {
         }
     }
 
-    /// Records that a node was notified of its misses up to the logical time `until`, or does not support
-    /// notifications.
-    pub(crate) fn record_notification(&self, node: NodeId, until: u64, is_supported: bool) {
+    /// Records that a node was notified of its misses up to the logical time `until`.
+    pub(crate) fn record_notification(&self, node: NodeId, until: u64) {
         let mut table = self.table();
         let now = table.next();
-        let notification = if is_supported {
-            Notification::SentAt(now)
-        } else {
-            Notification::Unsupported
-        };
         let node_records = table
             .missed
             .iter_mut()
             .filter(|((record_node, _), _)| *record_node == node);
         node_records
             .filter(|(_, missed)| missed.recorded <= until)
-            .for_each(|(_, missed)| missed.notification = notification);
+            .for_each(|(_, missed)| missed.notified = Some(now));
     }
 
     /// Advances the logical clock. A report that is requested after this call reflects all earlier notifications.
@@ -151,22 +131,15 @@ impl Misses {
     }
 
     /// Removes the records that a node's report shows to be repaired. The report was requested at the logical time
-    /// `requested`, and clocks may differ by `skew_us`.
-    pub(crate) fn on_report(&self, node: NodeId, requested: u64, report: &ReplicaReport, skew_us: u64) {
+    /// `requested`.
+    pub(crate) fn on_report(&self, node: NodeId, requested: u64, report: &ReplicaReport) {
         let is_in_sync = |partition: &Partition| {
             ![&report.unsynced, &report.doubtful]
                 .iter()
                 .any(|partitions| partitions.contains(partition))
         };
         self.table().missed.retain(|(record_node, partition), missed| {
-            let has_compared = match missed.notification {
-                Notification::Pending => false,
-                Notification::SentAt(notified) => notified < requested,
-                Notification::Unsupported => {
-                    let is_new = report.whole_until_us > missed.at_us.saturating_add(skew_us);
-                    is_new && !report.outdated.contains(partition)
-                }
-            };
+            let has_compared = missed.notified.is_some_and(|notified| notified < requested);
             *record_node != node || !has_compared || !is_in_sync(partition)
         });
     }

@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use trellis_spec::layout::{Announcement, AnnouncementSet};
 
-/// The number of ranges into which the partitions are divided. It is part of link version 14.
+/// The number of ranges into which the partitions are divided. It is part of the link protocol.
 const RANGES: usize = 128;
 
 /// The digests of one state of [`AnnouncementSet`].

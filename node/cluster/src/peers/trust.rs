@@ -325,7 +325,6 @@ impl PeerTrust {
 
     async fn greet_once(&self, network: Arc<dyn Network>, peer: PeerId, report: Report) -> Option<()> {
         let greeting = self.record_report(peer, report.commits);
-        // Earlier releases ignore the flag that follows the greeting.
         let message = tagged(GREETING, &(greeting, report.is_active));
         let sent_at = self.env.clock.monotonic();
         let pending_reply = network.call(peer, Lane::Control, message);

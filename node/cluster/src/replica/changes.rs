@@ -1,14 +1,12 @@
-//! Cheap checks by which idle nodes find that there is no work for anti-entropy repair or garbage collection.
+//! Cheap checks by which idle nodes find that there is no work for anti-entropy repair.
 //!
 //! A *fingerprint* combines the replies that a replica would give in a comparison of one partition of rows: the root of
 //! its digest tree, and the version vector of its K2V items. One request covers all partitions that two nodes share.
 
-use std::sync::atomic::Ordering;
-
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_env::tags::message::CHANGES;
-use trellis_link::{Message, SINCE_QUIET_PEERS};
+use trellis_link::Message;
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::Digest;
 use trellis_spec::layout::{LayoutMark, Partition, View};
@@ -19,8 +17,6 @@ use super::digest::{BETWEEN_STEPS, Digests};
 use super::fencing::RequestContext;
 use crate::wire::{encode, tagged, untagged};
 
-/// The tag of a [`ChangesRequest`], and the link version that introduced it.
-pub(crate) const CHANGES_MESSAGE: (u8, u16) = (CHANGES, SINCE_QUIET_PEERS);
 /// The number of fingerprints that are computed before other tasks can run.
 const STEP_PARTITIONS: usize = 32;
 
@@ -29,7 +25,7 @@ pub(crate) type Fingerprints = Vec<Option<Digest>>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ChangesRequest {
-    /// Requests [`Replica::change_count`].
+    /// Not sent. It reserves variant 0, because the encoding depends on the order of the variants.
     Count,
     /// Requests `Option<Fingerprints>`, which is `None` if their digest is the expected one.
     Fingerprints {
@@ -51,15 +47,10 @@ pub(crate) fn digest_of(value: &impl Serialize) -> Digest {
 }
 
 impl Replica {
-    /// A number that changes whenever this node stores a row or restarts.
-    pub(crate) fn change_count(&self) -> u64 {
-        self.change_count.load(Ordering::Relaxed)
-    }
-
     /// The reply to a message, if it is a [`ChangesRequest`].
     pub(super) async fn serve_changes(&self, message: &Message) -> Option<Message> {
         Some(match untagged::<ChangesRequest>(CHANGES, message)? {
-            ChangesRequest::Count => tagged(CHANGES, &self.change_count()),
+            ChangesRequest::Count => return None,
             ChangesRequest::Fingerprints {
                 view,
                 newest,

@@ -22,7 +22,7 @@ use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::layouts::{LayoutSnapshot, LayoutsError};
 use crate::wire::{DecodeError, encode};
 
-/// The body of the reply with which a replica abstains from a corrupt row. Earlier releases send none, and ignore it.
+/// The body of the reply with which a replica abstains from a corrupt row.
 pub(crate) const CORRUPT_ROW: &[u8] = b"corrupt";
 
 /// The parts of a request that epoch fencing checks.

@@ -113,8 +113,6 @@ pub struct Replica {
     pub limits: Limits,
     /// The time of the greatest stamp that was accepted here.
     greatest_us: AtomicU64,
-    /// Counts the changes of rows. It starts at the current time, so that it differs after a restart.
-    change_count: AtomicU64,
     /// The log position that must be durable for all rows that syncs have copied.
     pub copied: AtomicU64,
     /// Whether the peers trust this node; `None` if trust is not checked.
@@ -148,7 +146,6 @@ impl Replica {
         let block_deadline = Duration::from_millis(limits.block_deadline_ms);
         let replica = Replica {
             block_queue: DiskQueue::new(env.clone(), blocks.disk_count(), block_deadline),
-            change_count: AtomicU64::new(env.clock.wall_us()),
             block_store: BlockStore::new(env.clone(), layouts.clone(), rows.clone(), blocks),
             held_keys: HeldKeys::new(env.clone(), &limits),
             reader: RowReader::new(
@@ -292,7 +289,6 @@ impl Replica {
     /// Records that a row with this stamp was stored.
     pub(crate) fn record_stamp(&self, stamp: Stamp) {
         self.greatest_us.fetch_max(stamp.time, Ordering::Relaxed);
-        self.change_count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// The time of the greatest stamp that was accepted here.

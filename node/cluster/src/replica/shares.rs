@@ -62,7 +62,7 @@ pub(crate) enum ShareRequest {
     /// Fails with [`CallReply::Full`] if the node has no space for new rows. The block and the view are ignored.
     CheckSpace,
     /// Reports that the sender has regained space or data, so that failed repairs may succeed. The block and the view are
-    /// ignored. It needs link version 21.
+    /// ignored.
     Improved,
 }
 

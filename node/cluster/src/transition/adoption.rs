@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use trellis_env::seeded::NodeRules;
-use trellis_link::SINCE_RECALL;
 use trellis_spec::layout::{Knowledge, Layout};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 
@@ -20,8 +19,6 @@ pub struct RestoredNodes {
     pub rejected: BTreeSet<NodeId>,
     /// The storage nodes that did not reply.
     pub offline: BTreeSet<NodeId>,
-    /// The nodes that run an earlier release, which would trust a majority of restored replicas.
-    pub outdated: BTreeSet<NodeId>,
 }
 
 /// Learns the newest layout from any reachable node, and then queries all members.
@@ -40,21 +37,17 @@ pub async fn find_restored_nodes(coordinator: &Coordinator) -> RestoredNodes {
     let mut nodes = RestoredNodes::default();
     for (node, reply) in members.into_iter().zip(replies) {
         match reply {
-            Some(Some(standing)) => nodes.rejected.extend(standing.is_older_copy.then_some(node)),
-            Some(None) => nodes.outdated.extend([node]),
+            Some(standing) => nodes.rejected.extend(standing.is_older_copy.then_some(node)),
             None => nodes.offline.extend(storage.get(&node)),
         }
     }
     nodes
 }
 
-/// Returns `None` without a reply, and `Some(None)` for an earlier release.
-async fn standing_of(coordinator: &Coordinator, node: NodeId) -> Option<Option<Standing>> {
+/// Returns `None` without a reply.
+async fn standing_of(coordinator: &Coordinator, node: NodeId) -> Option<Standing> {
     if node == coordinator.me() {
-        return Some(coordinator.replica.peer_trust().map(PeerTrust::standing));
-    }
-    if !coordinator.calls.supports(node, SINCE_RECALL) {
-        return Some(None);
+        return coordinator.replica.peer_trust().map(PeerTrust::standing);
     }
     let reply = coordinator.calls.send_once(node, recall_query()).await?;
     Some(decode_recall(&reply)?.1)

@@ -22,7 +22,6 @@ mod gc_blocks_rate_limit;
 mod health_condition;
 mod health_lost;
 mod health_redundancy;
-mod health_traffic;
 mod inventory_contact;
 mod inventory_reclaimable;
 mod inventory_traffic;

@@ -83,7 +83,7 @@ impl Relays {
 struct Situation {
     /// For each peer without a direct connection: its relay, and whether it has an incoming connection.
     indirect: BTreeMap<PeerId, (Option<PeerId>, bool)>,
-    /// The peers that this node has dialed, and that support relays.
+    /// The peers that this node has dialed.
     candidates: Vec<PeerId>,
 }
 

@@ -10,7 +10,7 @@ use trellis_cluster::secrets::{self, RECONNECT_TIME};
 use trellis_cluster::{Replica, stale_system_table};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_link::{Keychain, PeerId, SaveError};
+use trellis_link::{Keychain, SaveError};
 use trellis_s3api::bucket::{AccessKey, Secret as SecretAccessKey};
 use trellis_s3api::encryption::DEFAULT_KEY;
 use trellis_s3api::error::StoreError;
@@ -30,9 +30,6 @@ const KIND: &str = "cluster-secret";
 /// Why a rotation did not finish. It can always be run again, on any member.
 #[derive(Debug, thiserror::Error)]
 pub enum RotationError {
-    /// Some members cannot rotate the secret. Nothing was changed.
-    #[error("these nodes run a version that cannot rotate the cluster secret: {}; upgrade them first", list(.0))]
-    TooOld(Vec<PeerId>),
     /// The protocol has ended without switching to a new secret.
     #[error("{}", describe(*.0))]
     Failed(RotationFailure),
@@ -55,11 +52,6 @@ pub struct OutdatedKey {
     pub is_operator: bool,
     /// The generation of the cluster secret that encrypts it.
     pub generation: u32,
-}
-
-fn list(nodes: &[PeerId]) -> String {
-    let ids: Vec<String> = nodes.iter().map(|node| format!("{node:.16}")).collect();
-    ids.join(", ")
 }
 
 fn describe(failure: RotationFailure) -> &'static str {
@@ -93,10 +85,6 @@ impl ClusterStore {
     #[doc(hidden)]
     #[boxed]
     pub async fn rotate_cluster_secret(&self, membership: Membership) -> Result<(), RotationError> {
-        let too_old = secrets::too_old(&self.coordinator, &(&membership.members - &membership.revoked));
-        if !too_old.is_empty() {
-            return Err(RotationError::TooOld(too_old));
-        }
         self.switch_to_new_secret(membership).await?;
         self.survey_switched(RECONNECT_TIME).await;
         for name in self.outdated_encryption_keys().await? {

@@ -36,7 +36,7 @@ pub struct NodeBandwidth {
     pub name: String,
     /// The current limit on the background traffic that the node sends to other zones. Null if none is known.
     pub background_limit_bytes_per_s: Option<u64>,
-    /// The links on which the node sends the most, at most 16. Null if it did not respond or runs an older version.
+    /// The links on which the node sends the most, at most 16. Null if it did not respond.
     pub links: Option<Vec<LinkStatus>>,
 }
 

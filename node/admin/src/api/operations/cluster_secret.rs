@@ -332,8 +332,7 @@ fn ids(names: impl IntoIterator<Item = NodeName>) -> Vec<String> {
 impl From<RotationError> for AdminError {
     fn from(error: RotationError) -> Self {
         let status = match error {
-            RotationError::TooOld(_)
-            | RotationError::Failed(RotationFailure::Conflict | RotationFailure::CoordinatorExcluded) => {
+            RotationError::Failed(RotationFailure::Conflict | RotationFailure::CoordinatorExcluded) => {
                 StatusCode::CONFLICT
             }
             RotationError::Failed(RotationFailure::TooFewHolders | RotationFailure::ProposalUnreachable)

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use trellis_cluster::folder::NodeName;
-use trellis_cluster::{INTERVAL_MS, INTERVALS, NodeHistory, Sample, TrafficReply, traffic_of_peers};
+use trellis_cluster::{INTERVAL_MS, INTERVALS, NodeHistory, Sample, traffic_of_peers};
 
 use crate::status::context::AdminContext;
 
@@ -63,8 +63,6 @@ struct TrafficSource {
 enum TrafficSourceState {
     /// The requests since the node's last start are included.
     Included,
-    /// The node runs a release that keeps no traffic history.
-    OlderVersion,
     /// The node did not respond in time.
     Unreachable,
 }
@@ -89,7 +87,7 @@ pub(crate) async fn show(context: &AdminContext) -> Traffic {
     // The end time is read before the peers are queried. Otherwise a slow peer would make the last interval appear
     // longer than the period that its samples cover.
     let end_ms = context.now_ms();
-    let local_reply = TrafficReply::History(NodeHistory::of(&coordinator.replica));
+    let local_reply = Some(NodeHistory::of(&coordinator.replica));
     let peers = traffic_of_peers(coordinator).await.into_iter();
     let peers = peers.map(|(member, reply)| (NodeName::of(&member).to_string(), reply));
     combine(
@@ -98,15 +96,14 @@ pub(crate) async fn show(context: &AdminContext) -> Traffic {
     )
 }
 
-fn combine(end_ms: u64, replies: impl Iterator<Item = (String, TrafficReply)>) -> Traffic {
+fn combine(end_ms: u64, replies: impl Iterator<Item = (String, Option<NodeHistory>)>) -> Traffic {
     let first_interval = (end_ms / INTERVAL_MS + 1).saturating_sub(INTERVALS);
     let (mut sums, mut total) = (vec![Sample::default(); INTERVALS as usize], Sample::default());
     let mut nodes = Vec::new();
     for (id, reply) in replies {
         let (state, version, samples) = match reply {
-            TrafficReply::History(history) => (TrafficSourceState::Included, Some(history.version), history.samples),
-            TrafficReply::Unsupported => (TrafficSourceState::OlderVersion, None, Vec::new()),
-            TrafficReply::Unreachable => (TrafficSourceState::Unreachable, None, Vec::new()),
+            Some(history) => (TrafficSourceState::Included, Some(history.version), history.samples),
+            None => (TrafficSourceState::Unreachable, None, Vec::new()),
         };
         for (interval, sample) in samples {
             let index = interval
@@ -135,9 +132,9 @@ mod tests {
 
     use super::*;
 
-    fn history(intervals: &[u64]) -> TrafficReply {
+    fn history(intervals: &[u64]) -> Option<NodeHistory> {
         let samples: Vec<_> = intervals.iter().map(|at| json!([at, { "sent_bytes": 1 }])).collect();
-        TrafficReply::History(from_value(json!({ "version": "1", "samples": samples })).unwrap())
+        Some(from_value(json!({ "version": "1", "samples": samples })).unwrap())
     }
 
     #[test]
@@ -146,8 +143,7 @@ mod tests {
         let replies = [
             history(&[first_interval - 1, first_interval, last_interval]),
             history(&[last_interval, last_interval + 1]),
-            TrafficReply::Unsupported,
-            TrafficReply::Unreachable,
+            None,
         ];
         let replies = replies.into_iter().map(|reply| (String::new(), reply));
         let traffic = combine(last_interval * INTERVAL_MS + 1, replies);
@@ -158,9 +154,6 @@ mod tests {
             (3, first_interval * INTERVAL_MS)
         );
         let states: Vec<_> = traffic.nodes.iter().map(|node| &node.state).collect();
-        assert_eq!(
-            json!(states),
-            json!(["included", "included", "older-version", "unreachable"])
-        );
+        assert_eq!(json!(states), json!(["included", "included", "unreachable"]));
     }
 }

@@ -12,7 +12,7 @@ import { bytes, duration, shortId, some } from "./text.js";
  *   tags: string[], host: string | null, address: string | null, state: LinkState, round_trip_ms: number | null, problem: string | null
  *   }} Node
  * @typedef {{ folder: string, holds: string, size_bytes: number | null, free_bytes: number | null, state: string, why: string | null }} Disk
- * @typedef {{ id: string, told: "told" | "older-version" | "no-answer", disks: Disk[] }} NodeDisks
+ * @typedef {{ id: string, told: "told" | "no-answer", disks: Disk[] }} NodeDisks
  * @typedef {{ state: "done" | "moving" } | { state: "copying", shares: number } | { state: "waiting", nodes: string[] }} Transition
  * @typedef {{ id: string, is_empty: boolean, summary: string }} FormerOwner
  * @typedef {{ id: string, version: string, uptime_seconds: number, overall: { state: Verdict, problems: Problem[] }, nodes: Node[], disks: NodeDisks[],

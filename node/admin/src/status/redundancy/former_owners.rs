@@ -49,8 +49,8 @@ impl AdminContext {
 
 fn summary(report: Option<&HandoverReport>, nodes: &[NodeStatus]) -> String {
     let Some(report) = report else {
-        return "does not report whether it has handed over its data, and may run an older version: keep its \
-                directories until all replicas are in sync and no data is lost"
+        return "does not report whether it has handed over its data: keep its directories \
+                until all replicas are in sync and no data is lost"
             .to_owned();
     };
     if report.is_complete() {
@@ -79,7 +79,7 @@ fn summary(report: Option<&HandoverReport>, nodes: &[NodeStatus]) -> String {
         };
         let labels: Vec<String> = report.silent.iter().map(label).collect();
         reasons.push(format!(
-            "it needs a confirmation from {} (start, upgrade or replace any that is offline or runs an older version)",
+            "it needs a confirmation from {} (start or replace any that is offline)",
             labels.join(", ")
         ));
     }

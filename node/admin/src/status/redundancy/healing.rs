@@ -107,10 +107,6 @@ impl AdminContext {
                 "hold",
                 "a hold is in effect; `trellis layout hold off` ends it".to_owned(),
             ),
-            Blocker::OlderNode(node) => (
-                "older-node",
-                format!("{} runs an older version; upgrade it", name(node)),
-            ),
             Blocker::NoMajority => (
                 "majority",
                 "this node cannot reach a majority of the storage nodes".to_owned(),

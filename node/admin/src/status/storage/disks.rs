@@ -295,7 +295,6 @@ pub(crate) fn node_disks(redundancy: &Redundancy, name: impl Fn(NodeId) -> Strin
             id: name(*node),
             told: match reply {
                 ConditionReply::Condition(_) => DiskReportState::Told,
-                ConditionReply::Unknown => DiskReportState::OlderVersion,
                 ConditionReply::Nothing => DiskReportState::NoAnswer,
             },
             disks: reply

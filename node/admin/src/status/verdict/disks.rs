@@ -72,7 +72,7 @@ pub(super) fn faults(status: &Status) -> Vec<Diagnosis> {
              }| (&node.id, directory, *state, reason.as_ref()),
         )
     });
-    // A node outside the layout is not in `disks`, and neither is a node of an older version.
+    // A node outside the layout is not in `disks`.
     let data_state = match status.storage.taking {
         WriteAdmission::Everything => DiskState::InUse,
         WriteAdmission::Upkeep => DiskState::NearlyFull,

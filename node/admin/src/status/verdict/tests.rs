@@ -209,7 +209,7 @@ fn any_second_node_that_rejects_writes_makes_the_cluster_unavailable() {
     // A rejected write is evidence only for a node that cannot report its disks.
     set_missing_data(&mut one_offline, &[("b", Reason::DiskFull)]);
     assert_eq!(assess(&one_offline).0, Verdict::Degraded);
-    one_offline.disks[1].told = crate::status::DiskReportState::OlderVersion;
+    one_offline.disks[1].told = crate::status::DiskReportState::NoAnswer;
     assert_eq!(assess(&one_offline).0, Verdict::Unavailable);
 }
 

@@ -213,8 +213,6 @@ impl Coordinator {
                     }
                 }
                 (CallReply::Block, data) if data.len() == within.len() => return Ok(data),
-                // An older node sends the whole block.
-                (CallReply::Block, data) if data.len() == block.length as usize => return Ok(data.slice(within)),
                 (CallReply::NoBlock | CallReply::Block, _) => {}
                 // A replica that fails may still have the block.
                 (_, body) => {
@@ -246,13 +244,13 @@ impl Coordinator {
         node: NodeId,
         read: &BlockRead,
     ) -> Boxed<'a, SizedReply<ReplyWithBody>> {
-        let call = match read.verifier == Verifier::Replica && self.calls.supports_fetch_within(node) {
-            true => Call::FetchWithin {
+        let call = match read.verifier {
+            Verifier::Replica => Call::FetchWithin {
                 block: read.block.name,
                 from: read.within.start,
                 to: read.within.end,
             },
-            false => Call::FetchBlock(read.block.name),
+            Verifier::Both => Call::FetchBlock(read.block.name),
         };
         let Some(mut queued) = read.queued.lock().take_if(|_| node == self.me()) else {
             return self.request_data(place, node, call);

@@ -17,7 +17,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use trellis_env::Boxed;
-use trellis_link::{Lane, SINCE_FRAGMENTS};
+use trellis_link::Lane;
 use trellis_spec::quorum::NodeId;
 
 use super::Coordinator;
@@ -317,8 +317,7 @@ impl<'a, T> Fetch<'a, T> {
         };
         for (index, attempt) in std::mem::take(&mut self.attempts).into_iter().enumerate() {
             let is_duplicate = index > best || index < best && attempt.is_delivering;
-            // An older node sends its reply even if the request is cancelled.
-            if is_duplicate && self.coordinator.calls.supports(attempt.source.node, SINCE_FRAGMENTS) {
+            if is_duplicate {
                 self.untried.push(attempt.source);
                 self.backoff = self.backoff.saturating_mul(2);
             } else {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_link::{Lane, SINCE_ITEM_CALLS};
+use trellis_link::Lane;
 use trellis_s3api::budget;
 use trellis_spec::causal::{Input, Rejection, Request, Response, Step, is_rejected_by_all};
 use trellis_spec::listing::abridge::Omissions;
@@ -292,9 +292,6 @@ impl Calls {
             budget::record_received(|| encoded_bytes(&response.reply));
             budget::stop_if_exceeded().await;
             return response;
-        }
-        if !self.supports(node, SINCE_ITEM_CALLS) {
-            return ItemResponse::failed();
         }
         let mut is_bulk = matches!(call, ItemCall::Summary | ItemCall::Pull(_));
         loop {

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use trellis_env::tags::message::WATCHES;
-use trellis_link::SINCE_ITEM_CALLS;
 use trellis_locks::Mutex;
 use trellis_spec::quorum::NodeId;
 
@@ -159,9 +158,6 @@ impl Listeners {
     async fn listen(&self, node: NodeId, listen: Listen) -> Option<Fired> {
         if node == self.calls.me {
             return Some(self.calls.replica.items().listen(listen).await);
-        }
-        if !self.calls.supports(node, SINCE_ITEM_CALLS) {
-            return None;
         }
         let message = tagged(WATCHES, &listen);
         decode(&self.calls.send_once(node, message).await?.head).ok()

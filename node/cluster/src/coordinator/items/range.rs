@@ -167,7 +167,7 @@ impl ItemClient<'_> {
         let mut is_abridged = !needs_deleted;
         loop {
             let place = self.place(&range.parent);
-            is_abridged = is_abridged && self.coordinator.can_omit_dead_rows(&place);
+            is_abridged = is_abridged && place.can_omit_dead_rows();
             let (mut content_from, count) = self.coordinator.recipients(&place, Audience::All);
             content_from.truncate(count);
             let call = if is_abridged {

@@ -8,14 +8,12 @@ use std::time::Duration;
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_link::SINCE_CANCELLED_WRITES;
 use trellis_spec::causal::{Command, Dot, Token, Value};
 use trellis_spec::row::{Blob, RowKey};
 
 use super::{ItemClient, ItemError};
 use crate::common::item_keys::NO_ITEM;
 use crate::coordinator::Coordinator;
-use crate::coordinator::routing::place::Place;
 use crate::coordinator::rows::operations::ClusterError;
 
 /// How often a write reads a full item again, because other nodes keep adding equal values.
@@ -114,30 +112,23 @@ impl ItemClient<'_> {
     #[boxed]
     async fn end_rejected(&self, write: &mut PendingWrite, is_rejected_by_all: bool) {
         let Some(value) = write.current.take() else { return };
-        let place = self.place(&write.key);
-        if is_rejected_by_all && self.can_cancel(&place) {
+        if is_rejected_by_all {
             return self.cancel(&write.key, value.dot).await;
         }
-        self.coordinator.dots.record_full_item(place.partition, &write.key);
-        if !is_rejected_by_all {
-            write.undecided.push(value.dot);
-            write.replace_equal_values(&[value]);
-        }
+        let partition = self.place(&write.key).partition;
+        self.coordinator.dots.record_full_item(partition, &write.key);
+        write.undecided.push(value.dot);
+        write.replace_equal_values(&[value]);
     }
 
     /// Cancels an attempt that every replica has shed because its disk is overloaded.
     #[boxed]
     async fn end_shed(&self, write: &mut PendingWrite) {
-        let place = self.place(&write.key);
-        if let Some(value) = write.current.take().filter(|_| self.can_cancel(&place)) {
+        if let Some(value) = write.current.take() {
+            let place = self.place(&write.key);
             let command = Command::Write(Value::cancellation(value.dot));
             let _ = self.run(&NO_ITEM.to_vec(), place, command, None).await;
         }
-    }
-
-    fn can_cancel(&self, place: &Place) -> bool {
-        let calls = &self.coordinator.calls;
-        (place.sets.members().into_iter()).all(|node| calls.supports(node, SINCE_CANCELLED_WRITES))
     }
 
     /// Fills the gap that a dot would leave in the partition's vector. If this fails, only the gap remains.

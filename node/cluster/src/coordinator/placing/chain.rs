@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use trellis_link::SINCE_RELAYS;
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::quorum::NodeId;
 
@@ -60,22 +59,16 @@ impl Loads {
             slow_replicas.retain(|(node, _)| !calls.is_in_own_zone(*node));
         }
         let best_rate = slow_replicas.iter().map(|(_, rate)| *rate).max()?;
-        let can_fetch = |node| calls.supports(node, SINCE_RELAYS);
         // A peer whose rate has not been measured yet stays a candidate, so that it can be measured.
         let is_measured = |node| calls.traffic(node).sent.bytes_per_second.is_some();
         let candidates = slow_replicas
             .iter()
             .filter(|(node, rate)| *rate >= best_rate / SLOWER_MAX || !is_measured(*node));
-        // A node of an older release cannot fetch from other replicas. It is preferred as the source, because this node
-        // must send it the data in any case.
         let source = candidates
             .map(|(node, _)| *node)
-            .min_by_key(|node| (can_fetch(*node), self.load_of(*node).copies))?;
-        let others = slow_replicas
-            .iter()
-            .map(|(node, _)| *node)
-            .filter(|node| *node != source);
-        let targets: Vec<NodeId> = others.filter(|node| can_fetch(*node)).collect();
+            .min_by_key(|node| self.load_of(*node).copies)?;
+        let nodes = slow_replicas.iter().map(|(node, _)| *node);
+        let targets: Vec<NodeId> = nodes.filter(|node| *node != source).collect();
         (!targets.is_empty()).then_some(Chain { source, targets })
     }
 

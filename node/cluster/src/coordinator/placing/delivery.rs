@@ -15,7 +15,7 @@ use futures_util::future::Shared;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_link::{Lane, SINCE_RELAYS};
+use trellis_link::Lane;
 use trellis_spec::block::{Placing, StoreReply};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
@@ -280,7 +280,7 @@ impl Delivery {
             }
             let (peer, request) = (calls.peer_of(target)?, StoreFrom { envelope, source }.to_message());
             // On the bulk lane, requests that wait for their fetch would take the slots of those that carry data.
-            let reply = calls.network.call_since(SINCE_RELAYS, peer, Lane::Control, request);
+            let reply = calls.network.call(peer, Lane::Control, request);
             let (timeout, relay_counts) = (block_timeout.saturating_mul(RELAY_TIMEOUTS), loads.clone());
             let message = tokio::select! {
                 biased;

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 use trellis_env::boxed;
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
-use trellis_link::{Lane, SINCE_LARGE_BLOCKS};
+use trellis_link::Lane;
 use trellis_spec::block::Stored;
 use trellis_spec::peer::CallReply;
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict};
@@ -122,15 +122,15 @@ impl Coordinator {
     /// - On a slow link, because a replica passes a block on only when it is complete.
     /// - With deduplication, which needs the same block boundaries in every upload.
     /// - With compression, because every range read decompresses its whole block.
-    /// - Beside a node of an earlier release, which prefetches a fixed number of whole blocks.
     pub fn try_use_large_blocks(&self, extra_bytes: usize) -> Option<SemaphorePermit<'_>> {
         let snapshot = self.layouts().now();
         let needs_small_blocks = self.uplink.deduplicates()
             || self.uplink.compresses()
-            || snapshot.newest_layout()?.members.iter().any(|member| {
-                !self.calls.supports(member.id, SINCE_LARGE_BLOCKS)
-                    || member.role.stores() && self.calls.slow_rate(member.id).is_some()
-            });
+            || snapshot
+                .newest_layout()?
+                .members
+                .iter()
+                .any(|member| member.role.stores() && self.calls.slow_rate(member.id).is_some());
         if needs_small_blocks {
             return None;
         }

@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trellis_env::tags::message::HOLD;
 use trellis_env::{Boxed, CollectTree, Env};
-use trellis_link::{Lane, LinkError, Message, Network, PeerId, SINCE_CONDITION, SINCE_HOLDS, SINCE_PARTS_OF_BLOCKS};
+use trellis_link::{Lane, LinkError, Message, Network, PeerId};
 use trellis_locks::RwLock;
 use trellis_s3api::budget;
 use trellis_spec::hold::HoldId;
@@ -73,8 +73,8 @@ impl Calls {
         self.call_holding(node, lane, envelope, payload, None)
     }
 
-    /// Like [`Self::call`]. If `holder` is set, the call *holds* its key on a node that supports this: the node delays
-    /// other writes of the key.
+    /// Like [`Self::call`]. If `holder` is set, the call *holds* its key on the node, which delays other writes of
+    /// the key.
     pub(in crate::coordinator) fn call_holding(
         &self,
         node: NodeId,
@@ -101,18 +101,12 @@ impl Calls {
                 reply
             });
         }
-        let message = Message {
-            head: encode(&envelope),
-            body: payload.into_bytes(),
+        let head = match holder {
+            Some(id) => tagged(HOLD, &(id, &envelope)).head,
+            None => encode(&envelope),
         };
-        let holding = holder.map(|id| {
-            let body = message.body.clone();
-            Box::new(Message {
-                body,
-                ..tagged(HOLD, &(id, &envelope))
-            })
-        });
-        self.call_remote(node, lane, partition, message, holding)
+        let body = payload.into_bytes();
+        self.call_remote(node, lane, partition, Message { head, body })
     }
 
     /// Whether this node must not serve. Coordinating with only the other replicas would be safe, but a visible failure
@@ -128,7 +122,6 @@ impl Calls {
         lane: Lane,
         partition: Partition,
         message: Message,
-        holding: Option<Box<Message>>,
     ) -> Boxed<'static, ReplyWithBody> {
         let calls = self.clone();
         Box::pin(async move {
@@ -139,7 +132,7 @@ impl Calls {
             }
             let mut deferred_at = None;
             loop {
-                let received = calls.send(node, lane, &message, holding.as_deref()).await;
+                let received = calls.send(node, lane, &message).await;
                 match &received.0 {
                     CallReply::Refused(Refusal::NeedLayout(version)) => {
                         calls.deferred.add(node, lane, message.size_bytes());
@@ -188,8 +181,8 @@ impl Calls {
         })
     }
 
-    /// Resends a message until there is a reply. A peer that supports holds receives `holding` instead.
-    async fn send(&self, node: NodeId, lane: Lane, message: &Message, holding: Option<&Message>) -> ReplyWithBody {
+    /// Resends a message until there is a reply.
+    async fn send(&self, node: NodeId, lane: Lane, message: &Message) -> ReplyWithBody {
         let Some(peer) = self.peer_of(node) else {
             return (CallReply::Failed, Bytes::new());
         };
@@ -204,11 +197,7 @@ impl Calls {
                     false => continue,
                 }
             }
-            let call = match holding.filter(|_| self.network.version(peer) >= SINCE_HOLDS) {
-                Some(holding) => self.network.call_since(SINCE_HOLDS, peer, lane, holding.clone()),
-                None => self.network.call(peer, lane, message.clone()),
-            };
-            match call.await {
+            match self.network.call(peer, lane, message.clone()).await {
                 Ok(reply) => {
                     budget::record_received(|| reply.size_bytes());
                     let (reply, body) = decode_reply(reply);
@@ -232,41 +221,28 @@ impl Calls {
 
     /// Sends a message once, and waits at most for the request deadline.
     pub(crate) async fn send_once(&self, node: NodeId, message: Message) -> Option<Message> {
-        self.send_once_since(0, node, message).await
-    }
-
-    /// Like [`Self::send_once`], but only over a connection with at least this link version.
-    pub(crate) async fn send_once_since(&self, since: u16, node: NodeId, message: Message) -> Option<Message> {
-        let call = self.call_peer(since, self.peer_of(node)?, message);
+        let call = self.call_peer(self.peer_of(node)?, message);
         let reply = self.env.timeout(self.deadline, call).await.ok().and_then(Result::ok);
         self.record_contact(node, reply.is_some());
         reply
     }
 
-    /// Sends a request with a tag that version `since` of the peer protocol introduced, once. Returns `None` without a
-    /// valid reply within `timeout`, which does not count as a sign that the node is unreachable.
+    /// Sends a tagged request once. Returns `None` without a valid reply within `timeout`, which
+    /// does not count as a sign that the node is unreachable.
     pub(crate) async fn query<T: DeserializeOwned>(
         &self,
         node: NodeId,
-        (tag, since): (u8, u16),
+        tag: u8,
         request: &(impl Serialize + Sync),
         timeout: Duration,
     ) -> Option<T> {
-        let peer = self.peer_of(node).filter(|_| self.supports(node, since))?;
-        let call = self
-            .network
-            .call_since(since, peer, Lane::Control, tagged(tag, request));
+        let call = self.call_peer(self.peer_of(node)?, tagged(tag, request));
         untagged(tag, &self.env.timeout(timeout, call).await.ok()?.ok()?)
     }
 
-    /// Sends a message once to a peer that need not be in any layout, if it supports this link version.
-    pub(crate) fn call_peer(
-        &self,
-        since: u16,
-        peer: PeerId,
-        message: Message,
-    ) -> Boxed<'static, Result<Message, LinkError>> {
-        self.network.call_since(since, peer, Lane::Control, message)
+    /// Sends a message once to a peer that need not be in any layout.
+    pub(crate) fn call_peer(&self, peer: PeerId, message: Message) -> Boxed<'static, Result<Message, LinkError>> {
+        self.network.call(peer, Lane::Control, message)
     }
 
     /// Adopts the newer view for which a node has rejected a request.
@@ -305,24 +281,6 @@ impl Calls {
         nodes.sort();
         nodes.dedup();
         nodes
-    }
-
-    /// Whether the node supports the messages of [`crate::health::condition`].
-    pub(crate) fn supports_condition(&self, node: NodeId) -> bool {
-        self.supports(node, SINCE_CONDITION)
-    }
-
-    /// Whether the node supports [`trellis_spec::peer::Call::FetchWithin`].
-    pub(crate) fn supports_fetch_within(&self, node: NodeId) -> bool {
-        self.supports(node, SINCE_PARTS_OF_BLOCKS)
-    }
-
-    /// Whether the node supports the messages of this link version.
-    pub(crate) fn supports(&self, node: NodeId, version: u16) -> bool {
-        node == self.me
-            || self
-                .peer_of(node)
-                .is_none_or(|peer| self.network.version(peer) >= version)
     }
 
     /// The link version of the connection to a peer, or this node's version if there is none.

@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use trellis_env::tags::message::RELEASE;
-use trellis_link::SINCE_HOLDS;
 use trellis_locks::Mutex;
 use trellis_spec::hold::{Escalation, HoldId, Retry};
-use trellis_spec::quorum::{NodeId, Verdict, Vote};
+use trellis_spec::quorum::NodeId;
 use trellis_spec::stamp::Stamp;
 
 use crate::coordinator::Coordinator;
@@ -87,21 +86,17 @@ impl<'a> Hold<'a> {
 
     /// Places the hold, and makes the requests to `place` carry it.
     pub(in crate::coordinator) fn attach(&self, place: &mut Place) {
-        if place.holder.is_none() && self.is_supported(place) {
+        if place.holder.is_none() {
             place.holder = Some(Arc::clone(self.holder()));
         }
     }
 
-    /// Records a rejection. Returns `None` if the replicas cannot hold the key, so that the attempt retries as a writer
-    /// does.
-    pub(in crate::coordinator) fn on_rejection(&self, escalation: &mut Escalation, place: &Place) -> Option<NextTry> {
-        if !self.is_supported(place) {
-            return None;
-        }
+    /// Records a rejection, and places the hold.
+    pub(in crate::coordinator) fn on_rejection(&self, escalation: &mut Escalation) -> NextTry {
         let (was_holding, retry) = (escalation.is_holding(), escalation.on_rejection());
         self.place();
         let needs_backoff = was_holding && retry == Retry::Reread;
-        Some(NextTry { retry, needs_backoff })
+        NextTry { retry, needs_backoff }
     }
 
     /// Declares that the next attempt is a read.
@@ -139,15 +134,6 @@ impl<'a> Hold<'a> {
             })
         })
     }
-
-    /// Whether the replicas that support holds form a quorum.
-    fn is_supported(&self, place: &Place) -> bool {
-        let vote = |member| match self.coordinator.calls.supports(place.node_of(member), SINCE_HOLDS) {
-            true => Vote::Yes,
-            false => Vote::No,
-        };
-        place.sets.verdict(vote) == Verdict::Reached
-    }
 }
 
 impl Drop for Hold<'_> {
@@ -165,7 +151,7 @@ impl Drop for Hold<'_> {
         let calls = coordinator.calls.clone();
         let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
         let send_releases = async move {
-            let release = |node| calls.query::<()>(node, (RELEASE, SINCE_HOLDS), &id, timeout);
+            let release = |node| calls.query::<()>(node, RELEASE, &id, timeout);
             join_all(nodes.into_iter().map(release)).await;
         };
         coordinator.env.spawner.spawn("release a hold", Box::pin(send_releases));

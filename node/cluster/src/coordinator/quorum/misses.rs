@@ -46,10 +46,10 @@ impl PendingAcks {
     }
 
     fn record_miss(&self, node: NodeId, miss: Miss) {
-        let (misses, at_us) = (&self.replica.repairs().contact.misses, self.replica.env.clock.wall_us());
+        let misses = &self.replica.repairs().contact.misses;
         let replica = self.route.as_ref().and_then(|route| route.destination_replica(node));
         let (node, partition) = replica.unwrap_or((node, self.partition));
-        misses.record(node, partition, miss, at_us);
+        misses.record(node, partition, miss);
     }
 }
 

@@ -3,7 +3,7 @@
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_link::{Lane, SINCE_SUMMARIES};
+use trellis_link::Lane;
 use trellis_spec::gate::Gate;
 use trellis_spec::listing::abridge::{Omissions, is_dead};
 use trellis_spec::listing::unreadable::listed_instead;
@@ -165,7 +165,7 @@ impl Coordinator {
         filter: ReplyFilter,
         abridgement: Option<&Abridgement>,
     ) -> Scan<V> {
-        let abridgement = abridgement.filter(|_| self.can_omit_dead_rows(place));
+        let abridgement = abridgement.filter(|_| place.can_omit_dead_rows());
         let end = place.row_end(&span.from, &span.to);
         let clipped = end.clone().map(|to| Span { to, ..span.clone() });
         let span = clipped.as_ref().unwrap_or(span);
@@ -173,7 +173,7 @@ impl Coordinator {
         let mut calls = FuturesUnordered::new();
         for node in self.nearest_first(place.sets.members()) {
             listing.record_event(|run| run.events.push(ListingEvent::Asked(node)));
-            let call = V::call(span, self.calls.supports(place.node_of(node), SINCE_SUMMARIES));
+            let call = V::call(span);
             let pending_reply = self.call_abridged(place, node, Lane::Control, call, abridgement);
             calls.push(async move { (node, pending_reply.await) });
         }

@@ -13,7 +13,7 @@ use crate::replica::cells::object_counts::ObjectCounts;
 
 impl Coordinator {
     /// Like [`Self::usage_with_items`], and also divides the objects of each bucket by kind. The counts are `None` while
-    /// the replicas are counting their rows after a start, run an earlier version, or store a moving range twice.
+    /// the replicas are counting their rows after a start, or store a moving range twice.
     #[boxed]
     pub async fn usage_with_counts(
         &self,

@@ -3,7 +3,7 @@
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_link::{Lane, SINCE_SEARCH};
+use trellis_link::Lane;
 use trellis_spec::gate::Gate;
 use trellis_spec::machine::Machine;
 use trellis_spec::peer::{Call, CallReply, KeyRange};
@@ -11,7 +11,7 @@ use trellis_spec::row::RowKey;
 use trellis_spec::search::{Hit, Request, Search, SearchStep, Section};
 
 use crate::coordinator::Coordinator;
-use crate::coordinator::routing::place::{Place, Spread};
+use crate::coordinator::routing::place::Spread;
 use crate::coordinator::routing::route::is_redirection;
 use crate::coordinator::rows::operations::ClusterError;
 
@@ -25,12 +25,12 @@ pub struct SearchRound {
 
 impl Coordinator {
     /// Runs one round in the shard where the range starts. Returns `None` if the range must be read as ordinary pages,
-    /// because a replica does not support searches, or too few replicas served this one.
+    /// because too few replicas served this one.
     #[boxed]
     pub async fn search(&self, range: &KeyRange, query: &str) -> Result<Option<SearchRound>, ClusterError> {
         let mut place = self.place_key(range.bucket, &range.from, Spread::Majorities);
         let mut deadline = self.deadline_at(&place);
-        'place: while self.supports_search(&place) {
+        'place: loop {
             let end = place.key_end().filter(|end| end.starts_with(&range.prefix)).cloned();
             let call = Call::Search(Box::new(Request {
                 range: range.clone(),
@@ -74,17 +74,11 @@ impl Coordinator {
                 }
             }
             let mut sections = search.sections().unwrap_or_default();
-            let Some(last) = sections.last_mut() else { break };
+            let Some(last) = sections.last_mut() else {
+                return Ok(None);
+            };
             last.end = last.end.take().or(end);
             return Ok(Some(SearchRound { sections, gate }));
         }
-        Ok(None)
-    }
-
-    /// Whether all replicas support search requests. A majority is not enough, because some of its members may be
-    /// offline.
-    pub(in crate::coordinator) fn supports_search(&self, place: &Place) -> bool {
-        let mut members = place.sets.members().into_iter();
-        members.all(|member| self.calls.supports(place.node_of(member), SINCE_SEARCH))
     }
 }

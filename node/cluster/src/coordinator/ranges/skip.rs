@@ -13,7 +13,7 @@ use futures_util::future::{join_all, join3};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_link::{Lane, SINCE_SKIPS};
+use trellis_link::Lane;
 use trellis_spec::listing::{Skip, SkipStep};
 use trellis_spec::machine::Machine;
 use trellis_spec::peer::{Call, CallReply, KeyRange};
@@ -139,12 +139,6 @@ impl Coordinator {
     /// Skips the tombstones at the start of a range. If the replicas differ, a binary search gets to within a page of
     /// the first difference.
     async fn skip_at(&self, place: &Place, span: &Span) -> Option<Skipped> {
-        // The nodes that support skipping may not be an online majority, and the request would then wait for its
-        // deadline.
-        let supports_skips = |member| self.calls.supports(place.node_of(member), SINCE_SKIPS);
-        if !place.sets.members().into_iter().all(supports_skips) {
-            return None;
-        }
         let end = place.row_end(&span.from, &span.to).unwrap_or_else(|| span.to.clone());
         let deadline = Duration::from_millis(self.limits.request_deadline_ms);
         let (mut from, mut limit, mut is_searching) = (span.from.clone(), SKIPPED_MAX, false);

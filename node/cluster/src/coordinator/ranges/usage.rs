@@ -12,7 +12,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::message::USAGE;
-use trellis_link::{Message, SINCE_OBJECT_COUNTS, SINCE_USAGE};
+use trellis_link::Message;
 use trellis_spec::layout::{Partition, View};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::row::{BucketId, ITEM_SHARDS, Placement};
@@ -72,11 +72,7 @@ pub(super) struct PartitionQuery {
 impl Calls {
     async fn query_usage(&self, node: NodeId, request: UsageRequest, with_counts: bool) -> UsageReply {
         if node != self.me {
-            if !self.supports(node, SINCE_USAGE) {
-                return UsageReply::default();
-            }
             let head = [&[USAGE], &encode(&request)[..]].concat().into();
-            let with_counts = with_counts && self.supports(node, SINCE_OBJECT_COUNTS);
             let body = Bytes::from_static(if with_counts { WITH_COUNTS } else { &[] });
             let Some(reply) = self.send_once(node, Message { head, body }).await else {
                 return UsageReply::default();

@@ -70,28 +70,15 @@ impl Coordinator {
     /// Like [`Self::list_current`], with the headers of each object.
     #[boxed]
     pub async fn list_current_heads(&self, range: &KeyRange) -> Result<KeyPage<Option<Hit>>, ClusterError> {
-        if self.supports_search(&self.place_key(range.bucket, &range.from, Spread::Majorities)) {
-            let page_in = |reply| {
-                let CallReply::CurrentHeads(page) = reply else {
-                    return None;
-                };
-                Some(page)
+        let page_in = |reply| {
+            let CallReply::CurrentHeads(page) = reply else {
+                return None;
             };
-            let (call, convert_row) = (Call::ListCurrentHeads(range.clone()), |row: Row| row.object().map(hit));
-            return self
-                .merge_current(range, call, page_in, convert_row, hit, OnCorruption::Fail)
-                .await;
-        }
-        // Older nodes list only summaries, so each object is read.
-        let limit = range.limit.min(REPAIR_BATCH_ROWS as u32);
-        let KeyPage { keys, bound, gate } = self.list_current(&KeyRange { limit, ..range.clone() }).await?;
-        let live = keys.into_iter().filter_map(|(key, summary)| summary.map(|_| key));
-        let keys = self
-            .read_current(range, live.collect(), hit, OnCorruption::Fail)
-            .await?
-            .into_iter()
-            .collect();
-        Ok(KeyPage { keys, bound, gate })
+            Some(page)
+        };
+        let (call, convert_row) = (Call::ListCurrentHeads(range.clone()), |row: Row| row.object().map(hit));
+        self.merge_current(range, call, page_in, convert_row, hit, OnCorruption::Fail)
+            .await
     }
 
     /// Merges the pages of a quorum, and reads the suspects. `convert_row` and `convert_object` convert the two kinds
@@ -256,7 +243,7 @@ impl Coordinator {
         let mut deadline = self.deadline_at(&place);
         let mut abridgement = Some(&Abridgement::DeadRows);
         'place: loop {
-            abridgement = abridgement.filter(|_| self.can_omit_dead_rows(&place));
+            abridgement = abridgement.filter(|_| place.can_omit_dead_rows());
             let (mut calls, mut pages) = (FuturesUnordered::new(), Replies::new());
             for member in place.sets.members() {
                 let pending_reply = self.call_abridged(&place, member, Lane::Control, call.clone(), abridgement);

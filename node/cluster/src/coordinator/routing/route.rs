@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use trellis_env::seeded::NodeRules;
 use trellis_env::{Boxed, boxed};
-use trellis_link::{Lane, SINCE_ABRIDGED_PAGES};
+use trellis_link::Lane;
 use trellis_spec::layout::{Partition, View};
 use trellis_spec::local;
 use trellis_spec::peer::{Call, CallReply};
@@ -95,6 +95,12 @@ impl Place {
     /// The bucket, if its rows are stored under the IDs of shards.
     pub(in crate::coordinator) fn sharded_bucket(&self) -> Option<BucketId> {
         Some(self.route.as_ref()?.header.fence.bucket)
+    }
+
+    /// Whether the replicas can agree on the dead rows that they omit. Digests cover the stored keys, which differ
+    /// between the two shards of a joint place.
+    pub(in crate::coordinator) fn can_omit_dead_rows(&self) -> bool {
+        !self.is_joint()
     }
 
     /// Whether requests need the quorums of two shards.
@@ -229,13 +235,6 @@ impl Coordinator {
         call: Call,
     ) -> Boxed<'static, ReplyWithBody> {
         self.call_abridged(place, member, lane, call, None)
-    }
-
-    /// Whether the replicas of a place can agree on the dead rows that they omit. Digests cover the stored keys, which
-    /// differ between the two shards of a joint place.
-    pub(in crate::coordinator) fn can_omit_dead_rows(&self, place: &Place) -> bool {
-        let is_current = |node| self.calls.supports(node, SINCE_ABRIDGED_PAGES);
-        !place.is_joint() && place.sets.members().into_iter().all(is_current)
     }
 
     /// Like [`Self::call_member`], for a page from which the member may omit rows.

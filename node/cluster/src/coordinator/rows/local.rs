@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_link::{Lane, SINCE_LOCAL_READS};
+use trellis_link::Lane;
 use trellis_spec::local::{Connectivity, Mode, Report, Request, Response};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
@@ -129,9 +129,7 @@ impl Coordinator {
     /// both shards.
     fn local_replicas(&self, place: &Place, replicas: Replicas) -> Vec<NodeId> {
         let mut nodes = self.nearest_first(place.sets.members());
-        nodes.retain(|node| {
-            !place.is_joint() && self.is_connected(*node) && self.calls.supports(*node, SINCE_LOCAL_READS)
-        });
+        nodes.retain(|node| !place.is_joint() && self.is_connected(*node));
         if replicas == Replicas::Nearest {
             nodes.truncate(1);
         }

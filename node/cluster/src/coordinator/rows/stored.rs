@@ -151,7 +151,7 @@ impl Coordinator {
             let pending_reply = self.call_member(place, node, Lane::Bulk, call);
             self.calls.transfer(node, Lane::Bulk, timeout, pending_reply)
         };
-        // Nodes of earlier versions support only this request, but replicas reject it if the shard has a fence.
+        // Replicas reject an ordinary read if the shard has a fence.
         if self.local_fence(place.partition, stored_key).is_none() {
             let read = Call::Row {
                 key: stored_key.clone(),

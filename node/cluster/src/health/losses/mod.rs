@@ -123,8 +123,7 @@ pub struct AffectedRange {
     pub has_surviving_replica: bool,
 }
 
-/// The JSON header of a page. The keys follow in the body of the message. The reply of an earlier release has no
-/// `missing_keys` field.
+/// The JSON header of a page. The keys follow in the body of the message.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PageHead {
     missing_keys: usize,
@@ -141,16 +140,13 @@ impl StatusServer<'_> {
 }
 
 impl Calls {
-    /// One page of the keys that a node has recorded as missing. `None` if the node does not reply, or does not support
-    /// the query.
+    /// One page of the keys that a node has recorded as missing. `None` if the node does not reply.
     async fn missing_keys_at(&self, node: NodeId, after: Option<VersionedKey>) -> Option<Vec<VersionedKey>> {
         let reply = if node == self.me {
             self.own_status().missing_keys_page(after.as_ref())
-        } else if self.supports_condition(node) {
+        } else {
             self.send_once(node, encode_status(&Inquiry::MissingKeys(after)))
                 .await?
-        } else {
-            return None;
         };
         decode_status::<PageHead>(&reply)?;
         decode(&reply.body).ok()

@@ -46,8 +46,7 @@ pub struct LostRow {
     pub is_confirmed: bool,
 }
 
-/// The JSON header of a page. The rows follow in the body of the message. The reply of an earlier release has no
-/// `lost_rows` field.
+/// The JSON header of a page. The rows follow in the body of the message.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PageHead {
     lost_rows: usize,
@@ -61,14 +60,12 @@ impl StatusServer<'_> {
 }
 
 impl Calls {
-    /// One page of a node's lost rows. `None` if the node does not reply, or does not support the query.
+    /// One page of a node's lost rows. `None` if the node does not reply.
     async fn lost_rows_at(&self, node: NodeId, after: Option<LostKey>) -> Option<LostRows> {
         let reply = if node == self.me {
             self.own_status().lost_rows_page(after.as_ref())
-        } else if self.supports_condition(node) {
-            self.send_once(node, encode_status(&Inquiry::LostRows(after))).await?
         } else {
-            return None;
+            self.send_once(node, encode_status(&Inquiry::LostRows(after))).await?
         };
         decode_status::<PageHead>(&reply)?;
         decode(&reply.body).ok()

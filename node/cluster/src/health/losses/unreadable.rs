@@ -45,7 +45,7 @@ pub struct NeededDisk {
     pub directory: Option<String>,
 }
 
-/// The reply of an earlier release has no `possible_holders` field.
+/// A node's reply to the query for the possible holders of a block.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct HoldersReply {
     possible_holders: BTreeSet<PossibleHolders>,

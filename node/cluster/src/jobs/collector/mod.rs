@@ -210,7 +210,7 @@ impl Collector {
 
     /// Runs the steps of a round. A step that fails, for example on a full disk, does not prevent the later ones.
     async fn collect(&mut self, sweep_time: Duration) -> Result<(), BlockStoreError> {
-        let is_sweeping = self.start_sweep_if_due().await;
+        let is_sweeping = self.start_sweep_if_due();
         let last_commit = self.coordinator.replica.last_commit();
         if !is_sweeping && last_commit.is_some() && last_commit == self.idle_at {
             return Ok(());

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_env::tags::garbage_record::{DROPPED, NOTICES};
 use trellis_env::tags::message::GARBAGE;
-use trellis_link::{Message, SINCE_GARBAGE_NOTICES};
+use trellis_link::Message;
 use trellis_spec::block::RefersToBlocks;
 use trellis_spec::layout::Partition;
 use trellis_spec::quorum::NodeId;
@@ -100,8 +100,7 @@ pub(super) fn is_named(replica: &Replica, (version, partition, key): &Lookup) ->
 #[boxed]
 pub(super) async fn send(coordinator: &Coordinator, node: NodeId, request: Request) -> Option<Vec<bool>> {
     let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
-    let message = (GARBAGE, SINCE_GARBAGE_NOTICES);
-    coordinator.calls.query(node, message, &request, timeout).await
+    coordinator.calls.query(node, GARBAGE, &request, timeout).await
 }
 
 fn prefix_of(recipient: NodeId) -> Bytes {
@@ -128,8 +127,7 @@ pub(super) fn next_for(
 /// Turns the versions that this node's rows have dropped into stored notices.
 #[boxed]
 pub(super) async fn create(coordinator: &Coordinator) -> Result<(), CellsError> {
-    let (cells, mut recipients) = (coordinator.replica.cells(), coordinator.layouts().now().storage_nodes());
-    recipients.retain(|node| coordinator.calls.supports(*node, SINCE_GARBAGE_NOTICES));
+    let (cells, recipients) = (coordinator.replica.cells(), coordinator.layouts().now().storage_nodes());
     let mut from = record_key(DROPPED, &[]);
     let end = end_of(&from);
     loop {
@@ -192,11 +190,10 @@ async fn deliver(coordinator: &Coordinator) -> Result<bool, CellsError> {
         .all(|result| matches!(result, Ok(true))))
 }
 
-/// Notices are discarded if the node has left the layout, or runs a release that checks all its data instead.
+/// Notices are discarded if the node has left the layout.
 async fn deliver_to(coordinator: &Coordinator, node: NodeId) -> Result<bool, CellsError> {
     let (cells, mut after) = (coordinator.replica.cells(), Bytes::new());
-    let is_needed = coordinator.layouts().now().storage_nodes().contains(&node)
-        && coordinator.calls.supports(node, SINCE_GARBAGE_NOTICES);
+    let is_needed = coordinator.layouts().now().storage_nodes().contains(&node);
     while let Some((key, notice)) = next_for(cells.rows.as_ref(), node, &after)? {
         if is_needed && send(coordinator, node, Request::Notice(notice)).await.is_none() {
             return Ok(false);

@@ -7,12 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_env::tags::garbage_record::SWEEP;
-use trellis_link::{SINCE_GARBAGE_NOTICES, SINCE_QUIET_PEERS};
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::RowKey;
@@ -28,7 +26,6 @@ use crate::blocks::dependents::{Dependent, PART, record_key};
 use crate::common::keyspace::CellsError;
 use crate::coordinator::routing::place::Spread;
 use crate::inventory::reclaimable::WaitReason;
-use crate::replica::changes::{CHANGES_MESSAGE, ChangesRequest};
 use crate::wire::{decode, encode, encoded_bytes};
 
 /// The tables of annotations, attempt logs, pages and parts.
@@ -39,15 +36,11 @@ const URGENT_INTERVAL_S: u64 = 24 * 3600;
 const DEPENDENTS_PER_STEP: usize = 16;
 /// The maximum number of lookups in one request.
 const REQUEST_LOOKUPS: usize = 64;
-/// The timeout for the change count of an earlier release.
-const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state of the sweeps.
 #[derive(Default)]
 pub(super) struct Sweep {
     progress: Progress,
-    /// The change counts of the nodes that send no notices, before the last sweep.
-    change_counts: Vec<Option<u64>>,
     /// Whether the last round has used up its time for the sweep.
     pub is_behind: bool,
     /// Whether a sweep has started since the last notice, and since the start of the process.
@@ -111,11 +104,10 @@ impl Collector {
     }
 
     /// Returns whether a sweep is in progress.
-    pub(super) async fn start_sweep_if_due(&mut self) -> bool {
+    pub(super) fn start_sweep_if_due(&mut self) -> bool {
         if self.sweep.progress.next.is_some() {
             return true;
         }
-        let change_counts = self.change_counts().await;
         let (coordinator, progress) = (&self.coordinator, &self.sweep.progress);
         let interval_s = match self.speed {
             Speed::Urgent => coordinator.limits.scrub_pause_s.min(URGENT_INTERVAL_S),
@@ -129,30 +121,11 @@ impl Collector {
             || coordinator.due_us().abs_diff(progress.started_us) / 1_000_000 >= interval_s
             // A removed node may have had undelivered notices, and a forced layout can lose rows.
             || progress.layout != coordinator.layouts().now().newest()
-            || (progress.has_gaps && self.unreachable_nodes().is_empty())
-            || change_counts.as_ref() != Some(&self.sweep.change_counts);
+            || (progress.has_gaps && self.unreachable_nodes().is_empty());
         if is_due {
-            self.sweep.change_counts = change_counts.unwrap_or_else(|| vec![None]);
             self.start_sweep();
         }
         is_due
-    }
-
-    /// Queries the nodes that send no notices for the number of their changes. `None` if one of them has no count.
-    async fn change_counts(&self) -> Option<Vec<Option<u64>>> {
-        let (calls, mut queries) = (&self.coordinator.calls, Vec::new());
-        for node in self.coordinator.layouts().now().storage_nodes() {
-            if !calls.supports(node, SINCE_QUIET_PEERS) {
-                return None;
-            } else if !calls.supports(node, SINCE_GARBAGE_NOTICES) {
-                queries.push(async move {
-                    calls
-                        .query(node, CHANGES_MESSAGE, &ChangesRequest::Count, COUNT_TIMEOUT)
-                        .await
-                });
-            }
-        }
-        Some(join_all(queries).await)
     }
 
     fn unreachable_nodes(&self) -> Vec<NodeId> {
@@ -290,9 +263,7 @@ impl Collector {
             for (owner, version) in subject.owners() {
                 let place = coordinator.place_at(&owner);
                 let mut nodes = coordinator.place_of(place.partition, Spread::Majorities).sets.members();
-                nodes.retain(|node| {
-                    !unreachable.contains(node) && coordinator.calls.supports(*node, SINCE_GARBAGE_NOTICES)
-                });
+                nodes.retain(|node| !unreachable.contains(node));
                 let distance = |node: &NodeId| {
                     (
                         *node != coordinator.me(),

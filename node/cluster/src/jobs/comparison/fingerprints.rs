@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use trellis_env::tags::message::CHANGES;
 use trellis_env::{CollectTree, boxed};
-use trellis_link::SINCE_QUIET_PEERS;
 use trellis_spec::digest::comparison::{Comparison, DigestScope, Roots};
 use trellis_spec::digest::leaves::{Digest, LeafSet};
 use trellis_spec::layout::Partition;
@@ -19,7 +19,7 @@ use crate::coordinator::routing::place::{Place, Spread};
 use crate::differences::Difference;
 use crate::inventory::copies::SyncCheck;
 use crate::inventory::due::CheckGuard;
-use crate::replica::changes::{CHANGES_MESSAGE, ChangesRequest, Fingerprints, digest_of};
+use crate::replica::changes::{ChangesRequest, Fingerprints, digest_of};
 use crate::replica::rows::local::StartedComparison;
 
 /// The time after which a peer is left out.
@@ -86,13 +86,11 @@ impl super::Comparison {
         remaining
     }
 
-    /// Starts the comparison of a partition, if it was in sync and has only the newest layout and current replicas.
+    /// Starts the comparison of a partition, if it was in sync and has only the newest layout.
     async fn candidate(&self, partition: Partition, check: &SyncCheck) -> Option<Candidate<'_>> {
         let place = self.coordinator.place_of(partition, Spread::Majorities);
-        let is_current = |node| self.coordinator.calls.supports(node, SINCE_QUIET_PEERS);
         let is_eligible = (place.view.lo, place.view.hi) == (check.layout, check.layout)
-            && self.repairs().copies.is_in_sync(partition)
-            && place.sets.members().into_iter().all(is_current);
+            && self.repairs().copies.is_in_sync(partition);
         let guard = is_eligible.then(|| self.repairs().due.claim(partition))??;
         let started = self.coordinator.replica.rows().start_comparison(partition).await;
         Some(Candidate { guard, place, started })
@@ -119,7 +117,7 @@ impl super::Comparison {
         // The peer adopts the view, so a crash must not undo it here.
         self.coordinator.layouts().durable().await.ok()?;
         let calls = &self.coordinator.calls;
-        let reply: Option<Fingerprints> = calls.query(node, CHANGES_MESSAGE, &request, REPLY_TIMEOUT).await?;
+        let reply: Option<Fingerprints> = calls.query(node, CHANGES, &request, REPLY_TIMEOUT).await?;
         Some((
             node,
             partitions.into_iter().zip(reply.unwrap_or(expected)).collect_tree(),

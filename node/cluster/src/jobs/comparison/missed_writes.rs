@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use trellis_link::SINCE_RELAYS;
 use trellis_spec::layout::Partition;
 use trellis_spec::quorum::NodeId;
 
@@ -31,8 +30,7 @@ pub(crate) async fn report_missed_writes(coordinator: &Coordinator) {
             }
             let notifications = pending.into_iter().map(|(node, partitions)| async move {
                 match coordinator.calls.inquire(node, &Inquiry::Missed(partitions)).await {
-                    ConditionReply::Condition(_) => misses.record_notification(node, until, true),
-                    ConditionReply::Unknown => misses.record_notification(node, until, false),
+                    ConditionReply::Condition(_) => misses.record_notification(node, until),
                     // The notification is retried until the node replies.
                     ConditionReply::Nothing => forward(coordinator, node, until).await,
                 }
@@ -47,11 +45,7 @@ pub(crate) async fn report_missed_writes(coordinator: &Coordinator) {
 /// logical time of the failed notification.
 async fn forward(coordinator: &Coordinator, node: NodeId, until: u64) {
     let (calls, misses) = (&coordinator.calls, &coordinator.replica.repairs().contact.misses);
-    let can_forward = |other: &NodeId| {
-        ![node, calls.me].contains(other)
-            && calls.round_trip_to(*other).is_some()
-            && calls.supports(*other, SINCE_RELAYS)
-    };
+    let can_forward = |other: &NodeId| ![node, calls.me].contains(other) && calls.round_trip_to(*other).is_some();
     let mut by_forwarder: BTreeMap<NodeId, Vec<Partition>> = BTreeMap::new();
     for partition in misses.unforwarded(node) {
         let replicas = coordinator.place_of(partition, Spread::Majorities).sets.members();

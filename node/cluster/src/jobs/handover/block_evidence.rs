@@ -119,7 +119,7 @@ impl Pass<'_> {
     ) -> Option<(OwnerBlock, Vec<BlockReference>)> {
         // The reply to a verification covers only the references in the request, so those of the owner are listed first.
         let inspection = async {
-            self.coordinator.serves_handover(owner).then_some(())?;
+            self.coordinator.is_connected(owner).then_some(())?;
             self.coordinator.inspect_block(owner, place, block).await
         };
         let references = self.query(owner, (ReadKind::Block, 0), inspection).await?.references;

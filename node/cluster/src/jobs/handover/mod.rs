@@ -6,7 +6,6 @@
 mod block_evidence;
 mod blocks;
 mod departed;
-mod older_owners;
 mod pass;
 pub(crate) mod report;
 mod row_evidence;

@@ -24,7 +24,7 @@ pub struct HandoverReport {
     pub awaits_sync: bool,
     /// Whether some data is kept permanently, because a forced layout may have lost it.
     pub is_retained: bool,
-    /// The owners whose evidence is missing, because they are offline, fail, or run an earlier release.
+    /// The owners whose evidence is missing, because they are offline or fail.
     pub silent: BTreeSet<NodeId>,
     /// The number of block references, inline bodies and K2V values whose content the owners do not have intact.
     pub needed: u64,
@@ -107,7 +107,7 @@ impl HandoverState {
     }
 }
 
-/// The reply of an earlier release has no `handover` field.
+/// The reply to [`Inquiry::Handover`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct HandoverReply {
     handover: HandoverReport,
@@ -121,10 +121,10 @@ impl StatusServer<'_> {
     }
 }
 
-/// The report of a node, which may be this one. `None` if the node does not reply, or runs an earlier release.
+/// The report of a node, which may be this one. `None` if the node does not reply.
 #[boxed]
 pub async fn handover_of(coordinator: &Coordinator, node: NodeId) -> Option<HandoverReport> {
-    if node != coordinator.me() && !coordinator.serves_handover(node) {
+    if node != coordinator.me() && !coordinator.is_connected(node) {
         return None;
     }
     let reply = coordinator.calls.status_reply(node, &Inquiry::Handover).await?;

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt, stream};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::gate::contents_are_dead;
@@ -16,7 +15,6 @@ use trellis_spec::row::{Address, BucketId, Placement, Row, VersionedKey, bucket_
 use trellis_spec::shard::{ShardMap, object_key_of, relocate};
 use trellis_spec::version::RowId;
 
-use super::older_owners;
 use super::pass::Pass;
 use crate::bandwidth::ReadKind;
 use crate::common::item_keys::bucket_in;
@@ -31,8 +29,6 @@ use crate::wire::{decode, shard_map_in};
 
 /// The number of places at which a row is looked for: its partition, its shard, and the same for its version's row.
 const ROUNDS: usize = 4;
-/// The number of concurrent reads from an owner that runs an earlier release.
-const CONCURRENT_READS: usize = 16;
 
 /// A row or a value of this node, and where the owners store it.
 struct Candidate {
@@ -198,7 +194,7 @@ impl Pass<'_> {
                 }
             }
             for (candidate, report) in open.into_iter().zip(reports) {
-                report.into_iter().for_each(|report| candidate.record(owner, report));
+                candidate.record(owner, report);
             }
         }
     }
@@ -209,18 +205,10 @@ impl Pass<'_> {
         place: &'a Place,
         owner: NodeId,
         subjects: Vec<Subject>,
-    ) -> Option<Vec<Option<Report>>> {
+    ) -> Option<Vec<Report>> {
         let coordinator = self.coordinator;
-        if coordinator.is_connected(owner) && !coordinator.serves_handover(owner) {
-            let reads = subjects
-                .into_iter()
-                .map(|subject| older_owners::report(coordinator, place, owner, subject));
-            let reads = stream::iter(reads.collect::<Vec<_>>()).buffered(CONCURRENT_READS);
-            return reads.try_collect().await.ok();
-        }
         let reply = coordinator.call_handover(owner, place, HandoverRequest::Report(subjects), Bytes::new());
-        let reports: Vec<Report> = decode(&reply.await?).ok()?;
-        Some(reports.into_iter().map(Some).collect())
+        decode(&reply.await?).ok()
     }
 
     /// Acts on the verdict. Returns the candidate if it must be looked for in another place.

@@ -7,7 +7,7 @@
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use trellis_env::boxed;
-use trellis_link::{Lane, SINCE_RECENT_ROWS};
+use trellis_link::Lane;
 use trellis_spec::digest::leaves::{Extent, LEAVES, LeafSet};
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Call, CallReply};
@@ -66,11 +66,7 @@ impl Migration {
 impl PartitionSync<'_, SuspectLeaves> {
     async fn repair_recent_rows(&self, since: LastComplete, repaired_rows: &mut u64) -> Option<()> {
         let coordinator = self.coordinator;
-        let is_source = |node: &NodeId| {
-            *node != coordinator.me()
-                && coordinator.is_connected(*node)
-                && coordinator.calls.supports(*node, SINCE_RECENT_ROWS)
-        };
+        let is_source = |node: &NodeId| *node != coordinator.me() && coordinator.is_connected(*node);
         let source = (coordinator.nearest_first(self.place.sets.members()).into_iter()).find(is_source)?;
         let complete_us = match since {
             LastComplete::At(time_us) => time_us,

@@ -6,13 +6,11 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_link::{Lane, SINCE_ITEM_CALLS};
+use trellis_link::Lane;
 use trellis_locks::Mutex;
 use trellis_spec::causal::rescue::{LostValues, Rescue};
 use trellis_spec::causal::sync::{Pull, SyncStep};
-use trellis_spec::digest::leaves::Digest;
 use trellis_spec::layout::Partition;
-use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use trellis_spec::row::{BlockName, RowKey};
 use trellis_storage::SpaceClass;
@@ -23,7 +21,6 @@ use crate::common::item_keys::bucket_in;
 use crate::common::row_names::describe_item;
 use crate::health::losses::keys::bucket_name;
 use crate::inventory::retries::Cause;
-use crate::replica::Payload;
 use crate::replica::items::message::{ItemCall, ItemReply, SourceState};
 use crate::wire::encode;
 
@@ -199,19 +196,10 @@ impl<S: Scope> PartitionSync<'_, S> {
     }
 
     async fn source_state(&self, node: NodeId) -> Option<SourceState> {
-        let calls = &self.coordinator.calls;
-        if calls.supports(node, SINCE_ITEM_CALLS) {
-            let ItemReply::Summary(state) = self.request_items(node, ItemCall::Summary).await? else {
-                return None;
-            };
-            return Some(state);
-        }
-        // A node of an older release has no items. It must still adopt the view, or it could accept items under an
-        // older view after an upgrade.
-        let envelope = self.place.envelope(Call::Leaves(Digest::default()));
-        let call = calls.call(node, Lane::Control, envelope, Payload::Nothing);
-        let (reply, _) = self.coordinator.env.timeout(self.step_timeout(), call).await.ok()?;
-        (matches!(reply, CallReply::Leaves(_)) && !calls.supports(node, SINCE_ITEM_CALLS)).then(SourceState::default)
+        let ItemReply::Summary(state) = self.request_items(node, ItemCall::Summary).await? else {
+            return None;
+        };
+        Some(state)
     }
 
     /// Imports one source, and returns whether that completed the sync. If its values do not fit, this fails after

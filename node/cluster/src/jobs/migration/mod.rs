@@ -64,9 +64,6 @@ use due::{due, is_due};
 use rate_limiter::RateLimiter;
 use scope::{Everything, Purpose, RemainingLeaves, Scope, SuspectLeaves};
 
-/// The first link version whose nodes serve blocks and inline bodies of partitions that they have left.
-const SINCE_FORMER_OWNERS: u16 = 16;
-
 /// Resolves bucket deletions that block a sync.
 pub trait Gatekeeper: Send + Sync {
     /// Determines whether a bucket is deleted, when replicas reject the repair of a row because of its deletion. An
@@ -388,10 +385,7 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
         let retired = layouts.find(|layout| layout.version < self.place.view.lo);
         let mut owners = retired.map_or_else(Vec::new, |layout| layout.replicas(self.place.partition));
         owners.retain(|node| {
-            *node != coordinator.me()
-                && !pulled.contains(node)
-                && coordinator.round_trip_to(*node).is_some()
-                && coordinator.calls.supports(*node, SINCE_FORMER_OWNERS)
+            *node != coordinator.me() && !pulled.contains(node) && coordinator.round_trip_to(*node).is_some()
         });
         owners
     }

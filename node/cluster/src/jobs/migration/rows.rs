@@ -8,7 +8,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_env::{Boxed, CollectTree};
-use trellis_link::{Lane, SINCE_ABRIDGED_PAGES};
+use trellis_link::Lane;
 use trellis_locks::Mutex;
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::layout::{Pulled, Sync, SyncInput, SyncStep};
@@ -352,7 +352,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         (pass.round, pass.pages, pass.obstacles) = (round, page_sizes, Obstacles::new());
     }
 
-    /// Requests a page, without the rows that are in `own` if the source supports that.
+    /// Requests a page, without the rows that are in `own` if the source is another node.
     fn pull(
         &self,
         node: NodeId,
@@ -361,7 +361,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         timeout: Duration,
     ) -> Boxed<'static, Option<ReplyWithBody>> {
         let calls = &self.coordinator.calls;
-        let own = own.filter(|_| node != calls.me && calls.supports(node, SINCE_ABRIDGED_PAGES));
+        let own = own.filter(|_| node != calls.me);
         let pending = (self.coordinator).call_abridged(&self.place, node, Lane::Bulk, pull, own.map(|own| &own.runs));
         calls.transfer(node, Lane::Bulk, timeout, pending)
     }

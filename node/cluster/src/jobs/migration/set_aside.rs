@@ -107,7 +107,7 @@ impl SetAside {
             Cause::Unknown
         } else if self.is_full {
             Cause::LocalRows
-        } else if self.full_nodes.iter().any(|node| coordinator.serves_handover(*node)) {
+        } else if self.full_nodes.iter().any(|node| coordinator.is_connected(*node)) {
             Cause::FullPeer
         } else {
             Cause::Unknown

@@ -20,7 +20,7 @@ use crate::common::amount::Amount;
 use crate::common::job::Job;
 use crate::coordinator::Coordinator;
 use crate::layouts::recovery::UsageScanRecord;
-use crate::permit::{Node, Removal, may_run, owns, partitions_awaiting_references};
+use crate::permit::{Removal, may_run, owns, partitions_awaiting_references};
 use scan::Scan;
 
 /// The number of files without references that one scan decides. It limits the memory to 16 MiB.
@@ -56,7 +56,7 @@ pub(super) async fn run(coordinator: &Coordinator) {
         let is_useful = recovery.usage_scan().restored < recovery.now().forced
             || is_requested && !runner.has_failed()
             || has_clean_audit(coordinator) && have_all_connected(coordinator);
-        if is_useful && may_run(coordinator, Job::UsageScan) && coordinator.can_scan_usage() && runner.try_attempt() {
+        if is_useful && may_run(coordinator, Job::UsageScan) && runner.try_attempt() {
             let is_finished = restore_and_clean(coordinator).await == Outcome::Cleaned;
             is_requested &= !is_finished;
             runner.record(!is_finished);

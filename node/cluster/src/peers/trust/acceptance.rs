@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use trellis_env::Env;
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_env::tags::message::RECALL;
-use trellis_link::{Lane, Message, Network, PeerId, SINCE_RECALL};
+use trellis_link::{Lane, Message, Network, PeerId};
 use trellis_spec::incarnation::{
     Position, Start, adoption_at_rejection, applies_adoption, checks_before_report, was_reported,
 };
@@ -27,8 +27,7 @@ use crate::wire::{decode, head_only, tagged};
 /// detect it, so acceptance by all known nodes does not prove that the data directory is current.
 const STARTS_KEPT: usize = 1_000;
 
-/// The state of the replying node, which follows the position in a reply to [`recall_query`]. Earlier releases neither
-/// send nor read it.
+/// The state of the replying node, which follows the position in a reply to [`recall_query`].
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Standing {
     /// The last adoption that the node has applied, or zero.
@@ -41,10 +40,8 @@ pub(crate) fn recall_query() -> Message {
     head_only(Bytes::from_static(&[RECALL]))
 }
 
-pub(crate) fn decode_recall(reply: &Message) -> Option<(Option<Position>, Option<Standing>)> {
-    let encoded = reply.head.strip_prefix(&[RECALL])?;
-    let standing = decode::<(Option<Position>, Standing)>(encoded).ok();
-    Some((decode(encoded).ok()?, standing.map(|(_, standing)| standing)))
+pub(crate) fn decode_recall(reply: &Message) -> Option<(Option<Position>, Standing)> {
+    decode(reply.head.strip_prefix(&[RECALL])?).ok()
 }
 
 /// The refusal that an earlier incarnation has recorded, if any.
@@ -154,8 +151,7 @@ impl PeerTrust {
             let needs_check = is_later || !state.is_current_for(peer) || state.refusal.is_some();
             (state.unchecked.get(&peer).copied(), needs_check)
         };
-        let can_check = self.is_tracked && network.version(peer) >= SINCE_RECALL;
-        let pending_reply = (needs_check && can_check).then(|| network.call(peer, Lane::Control, recall_query()));
+        let pending_reply = (needs_check && self.is_tracked).then(|| network.call(peer, Lane::Control, recall_query()));
         // Waiting for the reply must not prevent the network from being dropped at shutdown.
         let weak = Arc::downgrade(&network);
         drop(network);
@@ -190,9 +186,12 @@ impl PeerTrust {
         let Some(missing) = stored.filter(|stored| !is_contained(stored) && !lacks(NodeFlaw::OldCopyUnnoticed)) else {
             return Some(());
         };
-        if let Some(Standing { adoption, .. }) = standing {
+        {
             let reports = &mut self.peer_logs().reports;
-            reports.record_adoption(adoption_at_rejection::<NodeRules>(reports.adoption(), adoption)?);
+            reports.record_adoption(adoption_at_rejection::<NodeRules>(
+                reports.adoption(),
+                standing.adoption,
+            )?);
         }
         if missing.incarnation == last.incarnation {
             // This process was rolled back. The acceptance that it remembers is no sign of a second process.

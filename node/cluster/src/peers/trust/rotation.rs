@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use tokio::sync::Notify;
 use trellis_env::boxed;
 use trellis_link::fanout::{is_large, rotation_rounds, until_tick};
-use trellis_link::{Network, PeerId, SINCE_QUIET_PEERS};
+use trellis_link::{Network, PeerId};
 
 use super::PeerTrust;
 use crate::peers::logs::persist_periodically;
@@ -176,8 +176,6 @@ async fn greet_peer(trust: Weak<PeerTrust>, greeter: Greeter, peer: PeerId, posi
             || schedule.failures > 0
             || !is_accepted(&trust)
             || now.saturating_sub(greeted_at) >= idle_interval(greeter.interval, peers)
-            // An earlier release does not announce its activity.
-            || network.version(peer) < SINCE_QUIET_PEERS
             || network.round_trip(peer).is_none();
         if !is_due {
             drop(network);

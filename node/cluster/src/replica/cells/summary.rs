@@ -39,8 +39,8 @@ pub trait Listable: Shape {
     fn decode_stored(stored: &[u8]) -> Result<Cell<Self>, DecodeError>;
     /// Converts a row. Returns `None` if it is of another kind.
     fn of(row: Row) -> Option<Self>;
-    /// The request for a page. `supports_summaries` is whether the receiver supports summaries.
-    fn call(span: &Span, supports_summaries: bool) -> Call;
+    /// The request for a page.
+    fn call(span: &Span) -> Call;
     /// Wraps a page in a reply.
     fn into_reply(page: Scanned<RowKey, Self>) -> CallReply;
     /// Extracts the page from a reply, if it has one.
@@ -67,7 +67,7 @@ impl Listable for Row {
         Some(row)
     }
 
-    fn call(span: &Span, _: bool) -> Call {
+    fn call(span: &Span) -> Call {
         let (from, to, gate) = (span.from.clone(), span.to.clone(), span.gate.clone());
         let limit = span.replica_limit();
         Call::Scan { from, to, limit, gate }
@@ -111,10 +111,7 @@ impl Listable for Summary {
         row.object().map(summarize)
     }
 
-    fn call(span: &Span, supports_summaries: bool) -> Call {
-        if !supports_summaries {
-            return Row::call(span, supports_summaries);
-        }
+    fn call(span: &Span) -> Call {
         let (from, to, gate) = (span.from.clone(), span.to.clone(), span.gate.clone());
         let limit = span.replica_limit();
         Call::Summarize { from, to, limit, gate }
@@ -125,16 +122,8 @@ impl Listable for Summary {
     }
 
     fn page(reply: CallReply) -> Option<Scanned<RowKey, Self>> {
-        if let CallReply::Summaries(page) = reply {
-            return Some(page);
-        }
-        // An older node sends the heads of the rows.
-        let Scanned { rows, bound, gate } = Row::page(reply)?;
-        let rows = rows
-            .into_iter()
-            .map(|(key, accepted)| Some((key, map_accepted(accepted, Summary::of)?)));
-        let rows = rows.collect::<Option<_>>()?;
-        Some(Scanned { rows, bound, gate })
+        let CallReply::Summaries(page) = reply else { return None };
+        Some(page)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Removes the rows that a requester does not need from a page.
 //!
 //! The request is an ordinary call with an [`Abridgement`] in its body, and the body of the reply describes the omitted
-//! rows. Earlier releases ignore the request's body, and send a complete page.
+//! rows.
 
 use std::time::Duration;
 

@@ -28,7 +28,7 @@ pub(crate) struct UsageRequest {
 pub(crate) type UsageReports = Vec<Option<Vec<UsageCounters>>>;
 
 /// The highest version among the fences of the queried shards, for each bucket that has any. If it is above that of the
-/// sender's shard map, the query has missed a shard. It is the body of the response, which earlier versions ignore.
+/// sender's shard map, the query has missed a shard. It is the body of the response.
 pub(crate) type MapVersions = BTreeMap<BucketId, u64>;
 
 /// The body of a query that also requests [`ObjectCounts`]. The body of its response is then the pair of [`MapVersions`] and

@@ -5,7 +5,6 @@ use std::time::Duration;
 use trellis_cluster::bandwidth::limit::{BandwidthLimit, BandwidthLimits, LIMITS_ENTRY};
 use trellis_cluster::coordinator::background::NodeLimit;
 use trellis_cluster::{Reason, Worker, assess_redundancy};
-use trellis_link::SINCE_BANDWIDTH;
 use trellis_spec::row::Blob;
 
 use super::slow_fetches::{MIB, SECOND, SLOW_BYTES_PER_S, distinct_body, min_transfer_time};
@@ -228,19 +227,5 @@ fn traffic_within_a_zone_is_not_limited_and_its_nodes_share_the_limit() {
                 .await;
             assert_eq!(limit, NodeLimit::Share(Some(share)));
         }
-    });
-}
-
-#[test]
-fn receiver_applies_the_limit_for_a_sender_of_an_earlier_release() {
-    Simulation::run(5, |simulation| async move {
-        let cluster = Cluster::with_one_sender(&simulation, 1, 8 * MIB).await;
-        cluster
-            .world
-            .network
-            .set_version(cluster.peer_id(0), SINCE_BANDWIDTH - 1);
-        cluster.configure_limit(1);
-        cluster.elect_owners(0, &[2]).await;
-        cluster.run_limited(&simulation, &[0], || cluster.has_migrated()).await;
     });
 }

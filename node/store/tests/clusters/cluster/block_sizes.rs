@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use futures_util::future::join_all;
 use trellis_cluster::Limits;
-use trellis_link::SINCE_LARGE_BLOCKS;
 use trellis_storage::BlockName;
 
 use super::slow_fetches::{MIB, SECOND, distinct_body};
@@ -21,22 +20,13 @@ impl Cluster {
 }
 
 #[test]
-fn block_size_depends_on_links_peers_and_settings() {
+fn block_size_depends_on_links_and_settings() {
     type Setup = fn(&Cluster);
-    let cases: [(Setup, usize); 5] = [
+    let cases: [(Setup, usize); 4] = [
         (|_| {}, 4),
         (Cluster::slow_down_uplinks, 1),
         (|cluster| cluster.nodes[0].coordinator.uplink.set_deduplicates(true), 1),
         (|cluster| cluster.nodes[0].coordinator.uplink.set_compresses(true), 1),
-        (
-            |cluster| {
-                cluster
-                    .world
-                    .network
-                    .set_version(cluster.peer_id(1), SINCE_LARGE_BLOCKS - 1)
-            },
-            1,
-        ),
     ];
     for (number, (setup, expected_mib)) in cases.into_iter().enumerate() {
         Simulation::run(1, move |simulation| async move {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use trellis_cluster::Limits;
-use trellis_link::{SINCE_ABRIDGED_PAGES, VERSION};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite, KeyRange};
 use trellis_s3api::store::scan::{Scan, UploadBound, UploadScan};
@@ -145,7 +144,7 @@ impl Cluster {
 }
 
 #[test]
-fn dead_rows_cross_the_network_only_beside_an_earlier_release() {
+fn dead_rows_do_not_cross_the_network() {
     for table in [
         Table::Objects,
         Table::Current,
@@ -155,12 +154,11 @@ fn dead_rows_cross_the_network_only_beside_an_earlier_release() {
     ] {
         Simulation::run(1, move |simulation| async move {
             let cluster = Cluster::with_dead_rows(&simulation, table, 1000).await;
-            for (node, version) in [(0, VERSION), (GATEWAY, VERSION), (GATEWAY, SINCE_ABRIDGED_PAGES - 1)] {
-                cluster.world.network.set_version(cluster.peer_id(1), version);
+            for node in [0, GATEWAY] {
                 let before = cluster.exchanged_bytes(node);
                 assert_eq!(cluster.first_page_keys(node, table).await, LIVE.map(name), "{table:?}");
                 let bytes = cluster.exchanged_bytes(node) - before;
-                assert_eq!(bytes < 10_000, version == VERSION, "{table:?} at {node}: {bytes} bytes");
+                assert!(bytes < 10_000, "{table:?} at {node}: {bytes} bytes");
             }
         });
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_cluster::{Collector, Limits, Replicas, Target, survey_redundancy};
-use trellis_link::SINCE_QUIET_PEERS;
 use trellis_spec::date::Trust;
 use trellis_spec::local::Mode;
 use trellis_spec::register::Fetch;
@@ -78,23 +77,6 @@ fn survey_transfers_the_sizes_of_partitions_only_if_data_is_missing() {
         cluster.nodes[2].process.crash();
         let missing = survey_redundancy(&cluster.nodes[0].coordinator).await.missing();
         assert!(missing.at_most.rows > 0 && missing.uncounted == 0, "{missing:?}");
-    });
-}
-
-#[test]
-fn peer_of_an_earlier_release_gets_a_status_message_in_every_interval() {
-    Simulation::run(2, |simulation| async move {
-        let cluster = Cluster::idle(&simulation).await;
-        cluster
-            .world
-            .network
-            .set_version(cluster.peer_id(2), SINCE_QUIET_PEERS - 1);
-        let replies = || cluster.nodes[2].pulled.replies.load(Ordering::Relaxed);
-        for _ in 0..10 {
-            let before = replies();
-            simulation.sleep(PROMPTLY).await;
-            assert!(replies() >= before + 2);
-        }
     });
 }
 

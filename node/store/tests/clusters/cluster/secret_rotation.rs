@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use trellis_link::{PeerId, SINCE_SECRET_ROTATION};
+use trellis_link::PeerId;
 use trellis_s3api::object::hex;
 use trellis_spec::flaw::Sound;
 use trellis_spec::row::Blob;
@@ -98,27 +98,6 @@ fn forged_decision_is_replaced_only_once_every_member_has_replied() {
 
         cluster.world.network.heal();
         simulation.sleep(Duration::from_secs(1)).await;
-        cluster.revoke_through(0).await.unwrap();
-        assert_eq!(cluster.generations(), [1, 1, 1, 0]);
-    });
-}
-
-#[test]
-fn older_member_prevents_a_rotation_unless_it_is_revoked() {
-    Simulation::run(3, |simulation| async move {
-        let cluster = Cluster::with_keychains(&simulation).await;
-        let [member, outsider] = [1, 3].map(|node| PeerId(cluster.nodes[node].member.key));
-        for peer in [member, outsider] {
-            cluster.world.network.set_version(peer, SINCE_SECRET_ROTATION - 1);
-        }
-        let result = cluster.revoke_through(0).await;
-        assert!(
-            matches!(&result, Err(RotationError::TooOld(nodes)) if *nodes == [member]),
-            "{result:?}"
-        );
-        assert_eq!(cluster.generations(), [0; 4]);
-
-        cluster.world.network.set_version(member, SINCE_SECRET_ROTATION);
         cluster.revoke_through(0).await.unwrap();
         assert_eq!(cluster.generations(), [1, 1, 1, 0]);
     });

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
-use trellis_link::SINCE_RELAYS;
 use trellis_spec::block::Data;
 use trellis_storage::BlockName;
 
@@ -142,19 +141,6 @@ fn replicas_that_cannot_reach_each_other_get_their_copies_from_the_uploader() {
         cluster.put(0, "large", &body).await.unwrap();
         simulation.sleep(DRAIN_TIME).await;
         cluster.assert_three_replicas(&body).await;
-    });
-}
-
-#[test]
-fn older_replica_is_the_source_of_the_chain() {
-    Simulation::run(7, |simulation| async move {
-        let (cluster, body) = (Cluster::on_slow_links(&simulation, 3).await, distinct_body(1, 4 * MIB));
-        let network = &cluster.world.network;
-        network.set_version(cluster.peer_id(2), SINCE_RELAYS - 1);
-        cluster.put(0, "large", &body).await.unwrap();
-        simulation.sleep(DRAIN_TIME).await;
-        cluster.assert_three_replicas(&body).await;
-        assert!(network.sent_bytes(cluster.peer_id(0), cluster.peer_id(1)) < MIB as u64);
     });
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use trellis_cluster::peers::logs::locked;
-use trellis_link::{PeerId, SINCE_RECALL};
+use trellis_link::PeerId;
 
 use super::{Cluster, DurableState, SETTLE_TIME, Simulation, start_node};
 
@@ -55,24 +55,20 @@ impl Cluster {
 }
 
 #[test]
-fn rejection_is_permanent_also_if_the_witness_runs_an_earlier_release() {
-    for version in [SINCE_RECALL - 1, SINCE_RECALL] {
-        Simulation::run(1, move |simulation| async move {
-            let mut cluster = Cluster::with_restored_node(&simulation).await;
-            let witness = PeerId(cluster.nodes[WITNESS].member.key);
-            cluster.world.network.set_version(witness, version);
-            cluster.reboot(&simulation, WITNESS).await;
-            assert!(cluster.is_older_copy(RESTORED));
+fn rejection_is_permanent() {
+    Simulation::run(1, |simulation| async move {
+        let mut cluster = Cluster::with_restored_node(&simulation).await;
+        cluster.reboot(&simulation, WITNESS).await;
+        assert!(cluster.is_older_copy(RESTORED));
 
-            cluster.nodes[WITNESS].process.crash();
-            cluster.reboot(&simulation, ABSENT).await;
-            for _ in 0..RESTARTS {
-                cluster.reboot(&simulation, RESTORED).await;
-                assert!(cluster.is_older_copy(RESTORED));
-            }
-            assert!(cluster.get(ABSENT, "object").await.is_err());
-        });
-    }
+        cluster.nodes[WITNESS].process.crash();
+        cluster.reboot(&simulation, ABSENT).await;
+        for _ in 0..RESTARTS {
+            cluster.reboot(&simulation, RESTORED).await;
+            assert!(cluster.is_older_copy(RESTORED));
+        }
+        assert!(cluster.get(ABSENT, "object").await.is_err());
+    });
 }
 
 #[test]

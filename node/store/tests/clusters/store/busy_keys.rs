@@ -9,8 +9,8 @@ use futures_util::future::{join, join_all};
 use futures_util::{StreamExt, stream};
 use trellis_cluster::Limits;
 use trellis_env::simulation::Simulation;
+use trellis_link::PeerId;
 use trellis_link::simulated::Faults;
-use trellis_link::{PeerId, SINCE_HOLDS};
 use trellis_s3api::body::Body;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::InternalMetadataChange;
@@ -210,25 +210,6 @@ fn many_readers_starve_neither_each_other_nor_the_writers() {
             }
         });
     }
-}
-
-#[test]
-fn older_replica_serves_the_requests_of_a_holder() {
-    Simulation::run(1, |simulation| async move {
-        let cluster = &Cluster::with_versioning(simulation, Versioning::Enabled).await;
-        cluster.put("hot", b"first").await.unwrap();
-        (cluster.network).set_version(PeerId(cluster.members[2].key), SINCE_HOLDS - 1);
-        cluster.move_apart(ROUND_TRIP);
-        let is_done = &Cell::new(false);
-        let writers = join_all([1, 2].map(|node| cluster.keep_writing(node, WriteCondition::none(), is_done)));
-        let reader = async {
-            for _ in 0..10 {
-                cluster.version_ids(0).await.unwrap();
-            }
-            is_done.set(true);
-        };
-        join(writers, reader).await;
-    });
 }
 
 #[test]

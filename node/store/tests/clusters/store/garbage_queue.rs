@@ -9,7 +9,6 @@ use trellis_cluster::inventory::reclaimable::WaitReason;
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::garbage_record::{CANDIDATES, DEPENDENTS, NOTICES, SWEEP};
 use trellis_env::tags::table::GARBAGE;
-use trellis_link::{PeerId, SINCE_GARBAGE_NOTICES};
 use trellis_storage::Change;
 
 use super::collection::{Cluster, block_hashes, bytes, limits};
@@ -91,22 +90,6 @@ fn missed_garbage_waits_for_a_requested_or_scheduled_sweep() {
             assert!(cluster.has_only_kept_blocks_soon().await);
         });
     }
-}
-
-#[test]
-fn writes_cause_sweeps_beside_an_earlier_release() {
-    Simulation::run(3, |simulation| async move {
-        let cluster = Cluster::with_checked_objects(simulation, limits()).await;
-        for member in &cluster.members[..4] {
-            cluster
-                .network
-                .set_version(PeerId(member.key), SINCE_GARBAGE_NOTICES - 1);
-        }
-        cluster.sleep(5 * SECOND).await;
-        cluster.lose_hints(4, Some(DEPENDENTS)).await;
-        cluster.delete("old").await.unwrap();
-        assert!(cluster.has_only_kept_blocks_soon().await);
-    });
 }
 
 #[test]

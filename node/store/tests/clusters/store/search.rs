@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use trellis_env::simulation::Simulation;
-use trellis_link::{PeerId, SINCE_SEARCH};
+use trellis_link::PeerId;
 use trellis_s3api::body::Body;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::InternalMetadataChange;
@@ -89,7 +89,7 @@ impl Cluster {
 
 #[test]
 fn a_lagging_replica_changes_no_result() {
-    for (is_versioned, has_old_node) in [(false, false), (false, true), (true, false), (true, true)] {
+    for is_versioned in [false, true] {
         Simulation::run(1, |simulation| async move {
             let cluster = Cluster::start(simulation).await;
             for name in ["deleted", "legacy", "replaced", "retagged"] {
@@ -106,12 +106,7 @@ fn a_lagging_replica_changes_no_result() {
             cluster.retag("retagged", "mars").await;
             cluster.retag("promoted", "moon").await;
             cluster.isolate_only(0).await;
-            if has_old_node {
-                cluster
-                    .network
-                    .set_version(PeerId(cluster.members[1].key), SINCE_SEARCH - 1);
-            }
-            assert_eq!(cluster.sections(2).await.is_none(), has_old_node);
+            assert!(cluster.sections(2).await.is_some());
             for limit in [1000, 1] {
                 assert_eq!(cluster.search_keys(2, "", limit).await, ["legacy", "new", "promoted"]);
             }

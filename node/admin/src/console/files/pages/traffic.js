@@ -9,7 +9,7 @@ import { html } from "../ui.js";
  * @typedef {"requests" | "client_errors" | "server_errors" | "received_bytes" | "sent_bytes"} Counter
  * @typedef {"latency_p50_us" | "latency_p99_us"} Percentile
  * @typedef {Record<Counter, number> & Record<Percentile, number | null>} Totals
- * @typedef {{ id: string, state: "included" | "older-version" | "unreachable", version: string | null }} Source
+ * @typedef {{ id: string, state: "included" | "unreachable", version: string | null }} Source
  * @typedef {{ start_ms: number, end_ms: number, interval_ms: number, intervals: Totals[], total: Totals,
  *   nodes: Source[] }} Traffic
  */
@@ -59,9 +59,9 @@ export function TrafficCharts({ traffic, nodes }) {
       series: [rate("Downloaded", "first", "sent_bytes", bytes), rate("Uploaded", "second", "received_bytes", bytes)],
     },
   ];
-  const name = (/** @type {Source} */ { id, state }) => {
+  const name = (/** @type {Source} */ { id }) => {
     const node = nodes.find((node) => node.id === id);
-    return `${called(node, id)} (${state === "unreachable" ? "no response" : "older version"})`;
+    return `${called(node, id)} (no response)`;
   };
   const omitted = traffic.nodes.filter(({ state }) => state !== "included");
   return html`

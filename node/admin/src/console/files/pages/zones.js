@@ -27,7 +27,6 @@ export function ZoneMap({ status, sources }) {
   const zones = [...new Set(status.nodes.map(({ zone }) => zone))].sort((a, b) => +!a - +!b || a.localeCompare(b));
   const versionOf = (/** @type {Node} */ { id }) => {
     const source = sources.find((source) => source.id === id);
-    if (source?.state === "older-version") return "older version";
     return source?.version && source.version !== status.version ? `version ${source.version}` : null;
   };
   return html`<div class="zones">

@@ -11,7 +11,7 @@ use crate::bandwidth::ReadKind;
 use crate::blocks::block_store::BlockStoreError;
 use crate::common::amount::Amount;
 use crate::coordinator::blocks::BlockFailure;
-use crate::jobs::migration::{Interrupted, PartitionSync, SINCE_FORMER_OWNERS, Scope};
+use crate::jobs::migration::{Interrupted, PartitionSync, Scope};
 
 /// The nodes that have supplied a block, and the size of the part that was stored.
 type Fetched = Option<(Vec<NodeId>, u64)>;
@@ -66,7 +66,6 @@ impl<'a, S: Scope> Search<'a, S> {
         if fetched.is_none() {
             let mut former = coordinator.former_owners(self.sync.place.partition);
             former.retain(|node| *node != coordinator.me() && !sources.contains(node) && !retired.contains(node));
-            former.retain(|node| coordinator.calls.supports(*node, SINCE_FORMER_OWNERS));
             if !former.is_empty() {
                 fetched = self.fetch_copy(&[], &former, |_| true).await?;
             }

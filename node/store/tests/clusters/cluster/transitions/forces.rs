@@ -141,15 +141,11 @@ fn sync_that_waits_for_a_dead_node_finishes_when_it_is_declared_lost() {
         cluster.put(0, "object", &body).await.unwrap();
         cluster.put(0, "small", &Bytes::from_static(b"small")).await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
-        // The first node keeps its data, because the fourth never syncs. Nobody can copy from the first node when the
-        // others lose a block, because it runs an older release, which does not serve partitions that it has left.
-        cluster
-            .world
-            .network
-            .set_version(PeerId(cluster.nodes[0].member.key), 15);
         cluster.nodes[3].process.crash();
         cluster.elect_owners(0, &[2, 3, 4]).await;
         cluster.await_transition(&simulation, 0).await;
+        // The former owner would supply the block that the others lose.
+        cluster.nodes[0].process.crash();
         for node in &cluster.nodes[1..3] {
             assert!(node.durable.blocks.lose(BlockName::of(&body)));
         }
@@ -188,11 +184,6 @@ fn sync_that_waits_for_a_dead_node_finishes_when_it_is_declared_lost() {
         simulation.sleep(SETTLE_TIME).await;
         assert!(cluster.get(4, "object").await.is_err(), "the object is lost");
         assert_eq!(cluster.get(4, "small").await.unwrap(), Bytes::from_static(b"small"));
-        let former = cluster.nodes[0].coordinator.replica.block_store();
-        assert!(
-            former.has_any(block_partition).unwrap(),
-            "a former owner keeps what may be the only copy"
-        );
     });
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use trellis_cluster::{Collector, HandoverReport, Limits, handover_of};
 use trellis_env::tags::table::{HEADS, INLINE_BODIES};
-use trellis_link::{PeerId, SINCE_HANDOVER, VERSION};
 use trellis_s3api::error::StoreError;
 use trellis_storage::BlockName;
 
@@ -292,27 +291,6 @@ fn purged_deletion_is_not_undone() {
         cluster.start_former_owner(&simulation).await;
         cluster.assert_handed_over().await;
         assert_eq!(cluster.get(1, "deleted").await, Err(StoreError::NoSuchKey));
-    });
-}
-
-#[test]
-fn blocks_are_kept_until_an_owner_can_verify_them() {
-    Simulation::run(8, |simulation| async move {
-        let mut cluster = Cluster::start(&simulation, 4, 3).await;
-        cluster.put(0, "object", &large(1)).await.unwrap();
-        cluster.replace_offline_node(&simulation).await;
-        let keys = OWNERS.map(|owner| PeerId(cluster.nodes[owner].member.key));
-        for key in keys {
-            cluster.world.network.set_version(key, SINCE_HANDOVER - 1);
-        }
-        cluster.start_former_owner(&simulation).await;
-        assert_eq!(cluster.nodes[0].durable.blocks.names().len(), 1);
-        let report = handover_of(&cluster.nodes[0].coordinator, cluster.nodes[0].member.id);
-        assert_eq!(report.await.unwrap().silent.len(), OWNERS.len());
-
-        cluster.world.network.set_version(keys[0], VERSION);
-        simulation.sleep(MINUTE).await;
-        cluster.assert_handed_over().await;
     });
 }
 
