@@ -60,68 +60,8 @@ pub use relay::report::RelayedLink;
 pub use roster::{AddressConflict, LaneState, LaneStatus, PeerStatus};
 pub use traffic::{Flow, Progress, RateEstimate, Traffic};
 
-/// The newest link version, which determines the messages that nodes can exchange.
+/// The link version, which determines the messages that nodes can exchange.
 pub const VERSION: u16 = 21;
-/// The oldest supported link version, which is that of the first release.
-pub const FIRST_VERSION: u16 = 7;
-/// The first link version in which nodes report their health to each other.
-pub const SINCE_CONDITION: u16 = 8;
-/// The first link version with range reads of blocks.
-pub const SINCE_PARTS_OF_BLOCKS: u16 = 9;
-/// The first link version with queries for bucket usage.
-pub const SINCE_USAGE: u16 = 10;
-/// The first link version in which nodes query each other for older pending events.
-pub const SINCE_EVENTS: u16 = 11;
-/// The first link version in which listings transfer only summaries of objects.
-pub const SINCE_SUMMARIES: u16 = 11;
-/// The first link version in which listings skip tombstones.
-pub const SINCE_SKIPS: u16 = 12;
-/// The first link version in which replicas evaluate search filters.
-pub const SINCE_SEARCH: u16 = 15;
-/// The first link version with K2V requests.
-pub const SINCE_ITEM_CALLS: u16 = 13;
-/// The first link version in which nodes compare their migration progress by digests of ranges of partitions.
-pub const SINCE_RANGE_DIGESTS: u16 = 14;
-/// The first link version in which nodes announce their activity, so that idle peers need not poll them.
-pub const SINCE_QUIET_PEERS: u16 = 16;
-/// The first link version in which nodes reserve bandwidth at the sender of background traffic.
-pub const SINCE_BANDWIDTH: u16 = 16;
-/// The first link version in which nodes compare their settings.
-pub const SINCE_SETTINGS: u16 = 16;
-/// The first link version in which nodes report their observations for automatic re-replication.
-pub const SINCE_HEALING: u16 = 16;
-/// The first link version with local reads.
-pub const SINCE_LOCAL_READS: u16 = 15;
-/// The first link version in which a node can ask a peer how far the node's own commit log was last seen to extend.
-pub const SINCE_RECALL: u16 = 16;
-/// The first link version with reversed connections, and with reports of missing connections.
-pub const SINCE_REVERSED_CONNECTIONS: u16 = 16;
-/// The first link version in which long messages are sent in fragments, and calls can be cancelled.
-pub const SINCE_FRAGMENTS: u16 = 16;
-/// The first link version in which a replica can be requested to fetch a new block from another replica.
-pub const SINCE_RELAYS: u16 = 16;
-/// The first link version in which a replica repeats its rejection of a K2V write, so that the write can be cancelled.
-pub const SINCE_CANCELLED_WRITES: u16 = 16;
-/// The first link version in which a read can ask replicas to delay the writes of its key.
-pub const SINCE_HOLDS: u16 = 16;
-/// The first link version in which a usage reply can count current objects separately from versions.
-pub const SINCE_OBJECT_COUNTS: u16 = 16;
-/// The first link version in which the cluster secret can be rotated.
-pub const SINCE_SECRET_ROTATION: u16 = 16;
-/// The first link version in which nodes notify each other of dropped versions.
-pub const SINCE_GARBAGE_NOTICES: u16 = 18;
-/// The first link version in which replicas can omit dead or known rows from a page.
-pub const SINCE_ABRIDGED_PAGES: u16 = 18;
-/// The first link version whose nodes transfer blocks above 1 MiB within their memory limits.
-pub const SINCE_LARGE_BLOCKS: u16 = 18;
-/// The first link version in which a node can be the relay or an end of a relayed connection.
-const SINCE_RELAYED_CONNECTIONS: u16 = 19;
-/// The first link version in which a layout can have an erasure code or a witness.
-pub const SINCE_SHARES: u16 = 20;
-/// The first link version in which owners verify their data for a former owner, and fetch lost content from it.
-pub const SINCE_HANDOVER: u16 = 21;
-/// The first link version in which a replica lists its recent rows for a node that is catching up.
-pub const SINCE_RECENT_ROWS: u16 = 21;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
@@ -182,21 +122,6 @@ pub trait Network: Send + Sync {
     /// the future, which discards whatever has not been sent yet.
     fn call(&self, to: PeerId, lane: Lane, message: Message) -> Boxed<'static, Result<Message, LinkError>>;
 
-    /// Like [`Self::call`], but fails with [`LinkError::NotConnected`] unless the connection has at least this link
-    /// version.
-    fn call_since(
-        &self,
-        version: u16,
-        to: PeerId,
-        lane: Lane,
-        message: Message,
-    ) -> Boxed<'static, Result<Message, LinkError>> {
-        if self.version(to) < version {
-            return Box::pin(std::future::ready(Err(LinkError::NotConnected)));
-        }
-        self.call(to, lane, message)
-    }
-
     /// The bytes that this node's calls to the peer have transferred on a lane. They never decrease.
     fn progress(&self, _peer: PeerId, _lane: Lane) -> Progress {
         Progress::default()
@@ -209,23 +134,12 @@ pub trait Network: Send + Sync {
 
     /// The estimated round-trip time of a small message to the peer, if it is known.
     fn round_trip(&self, to: PeerId) -> Option<Duration>;
-
-    /// The link version negotiated with the peer, which cannot decode newer messages. Without a connection, nothing can
-    /// be sent, and this returns [`VERSION`].
-    fn version(&self, _to: PeerId) -> u16 {
-        VERSION
-    }
 }
 
 /// Serves requests from peers.
 pub trait Service: Send + Sync + 'static {
     /// Returns the reply to `message` from the peer `from`.
     fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message>;
-
-    /// Returns the reply to a message that arrived on a connection of this link version. Networks call this method.
-    fn serve_versioned(&self, from: PeerId, _version: u16, message: Message) -> Boxed<'static, Message> {
-        self.serve(from, message)
-    }
 
     /// Called for each new connection to or from a peer, before it carries a request.
     fn connected(&self, _peer: PeerId) {}

@@ -9,7 +9,6 @@ pub mod bandwidth;
 pub mod bulletin;
 pub mod census;
 pub mod condition;
-pub mod format;
 pub mod healing;
 pub mod joining;
 pub(crate) mod local;

@@ -95,8 +95,6 @@ struct State {
     lags: BTreeMap<Path, Duration>,
     /// The directions that drop all messages, and the time at which each was cut.
     cuts: BTreeMap<Path, Duration>,
-    /// The link versions of nodes that stand for older releases.
-    versions: BTreeMap<PeerId, u16>,
     keychains: BTreeMap<PeerId, Arc<Keychain>>,
     bandwidth: Bandwidth,
     routers: Routers,
@@ -120,7 +118,6 @@ impl SimulatedNetwork {
             distances: BTreeMap::new(),
             lags: BTreeMap::new(),
             cuts: BTreeMap::new(),
-            versions: BTreeMap::new(),
             keychains: BTreeMap::new(),
             bandwidth: Bandwidth::default(),
             routers: Routers::default(),
@@ -166,11 +163,6 @@ impl SimulatedNetwork {
         self.state(|state| state.lags.insert((from, to), delay));
     }
 
-    /// Makes the other nodes treat a node as one with an older link version.
-    pub fn set_version(&self, node: PeerId, version: u16) {
-        self.state(|state| state.versions.insert(node, version));
-    }
-
     /// Drops all messages in one direction. The other direction is unaffected.
     pub fn cut(&self, from: PeerId, to: PeerId) {
         let now = self.simulation.now();
@@ -198,11 +190,6 @@ impl SimulatedNetwork {
 
     fn state<T>(&self, step: impl FnOnce(&mut State) -> T) -> T {
         step(&mut self.state.lock())
-    }
-
-    fn version_of(&self, node: PeerId) -> u16 {
-        let older = self.state(|state| state.versions.get(&node).copied());
-        older.unwrap_or(crate::VERSION)
     }
 
     fn faults(&self) -> Faults {
@@ -275,8 +262,7 @@ impl SimulatedNetwork {
             Some(AttachedNode { node, service }) => {
                 self.simulation
                     .record(("deliver", from, to, lane, message.head.as_ref(), message.body.len()));
-                let version = self.version_of(from);
-                node.run(async move { service.serve_versioned(from, version, message).await })
+                node.run(async move { service.serve(from, message).await })
                     .await
                     .map_err(|_| LinkError::Lost)
             }
@@ -321,10 +307,6 @@ impl Network for Endpoint {
 
     fn traffic(&self, peer: PeerId) -> Traffic {
         self.network.traffic((self.me, peer))
-    }
-
-    fn version(&self, to: PeerId) -> u16 {
-        self.network.version_of(to)
     }
 
     fn round_trip(&self, to: PeerId) -> Option<Duration> {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trellis_env::simulation::SimulatedNode;
 
 use super::{Path, SimulatedNetwork};
-use crate::{LinkError, PeerId, RelayedLink, SINCE_RELAYED_CONNECTIONS};
+use crate::{LinkError, PeerId, RelayedLink};
 
 #[derive(Default)]
 pub(super) struct Routers {
@@ -96,9 +96,7 @@ impl SimulatedNetwork {
                 .filter(|node| !state.routers.dial_out_only.contains(node));
             reachable.copied().collect()
         });
-        let is_supported = |node| self.version_of(node) >= SINCE_RELAYED_CONNECTIONS;
-        let serves = |relay, end| is_supported(relay) && is_supported(end) && self.is_admitted(end, relay);
-        relays.retain(|relay| ends.iter().all(|end| serves(*relay, *end)));
+        relays.retain(|relay| ends.iter().all(|end| self.is_admitted(*end, *relay)));
         relays
     }
 

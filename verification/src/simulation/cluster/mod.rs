@@ -359,6 +359,9 @@ impl SimulatedCluster {
             .with_disks(self.disk_probe(index))
             .connect(self.open_keychain(&slot.machine(), &env), attach)
             .expect("the event queue can be read at a start");
+        if self.interceptor.is_some() {
+            assembled.coordinator.disable_holds();
+        }
         // The worker named "standing" checks whether the peers accept this node's data.
         self.start_workers(&assembled, &env, |name| {
             self.interceptor.is_none() || name == "standing"

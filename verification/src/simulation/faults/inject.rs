@@ -60,7 +60,7 @@ pub(crate) enum DiskFault {
     None,
 }
 
-/// Injects faults until `until`. Only crashes, clock errors, lost data and older link versions outlast this call.
+/// Injects faults until `until`. Only crashes, clock errors and lost data outlast this call.
 pub(crate) async fn run(world: &World, until: Duration) {
     let (params, is_storm) = (&world.params, world.params.pace == Pace::Storm);
     let (has_bad_links, is_decaying) = (params.injects(FaultClass::Links), params.damage == Some(Damage::Decay));

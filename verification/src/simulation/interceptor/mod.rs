@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use trellis_cluster::encode;
 use trellis_env::Boxed;
 use trellis_env::simulation::{SimulatedNode, Simulation};
-use trellis_link::{Lane, LinkError, Message, Network, PeerId, Progress, Traffic, VERSION};
+use trellis_link::{Lane, LinkError, Message, Network, PeerId, Progress, Traffic};
 use trellis_locks::Mutex;
 use trellis_model::worlds::rows::{ReplySummary, RequestSummary};
 use trellis_spec::layout::View;
@@ -30,8 +30,6 @@ use subject::{Subject, describe_request, reference};
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The polling interval during that time.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// The version of the peer protocol during a scenario. It predates K2V items, because the model's syncs transfer none.
-const VERSION_WITHOUT_ITEMS: u16 = 12;
 
 /// Holds and releases messages. Clones share their state.
 #[derive(Clone)]
@@ -241,7 +239,7 @@ impl Interceptor {
         let _ = release.map(|release| release.send(()));
     }
 
-    fn intercept(&self, message: &Message) -> Option<CallReply> {
+    fn intercept(&self, message: &Message) -> Option<Message> {
         self.state.lock().subject.as_ref()?.intercept(message)
     }
 
@@ -327,8 +325,8 @@ impl Network for InterceptedNetwork {
         // The keys of simulated nodes are their numbers, counted from one.
         let path = (node, usize::from(to.0[0]).saturating_sub(1));
         Box::pin(async move {
-            if let Some(outcome) = interceptor.intercept(&message) {
-                return Ok(response(&outcome));
+            if let Some(reply) = interceptor.intercept(&message) {
+                return Ok(reply);
             }
             let (responder, receiver) = oneshot::channel();
             let responder: Responder = Arc::new(Mutex::new(Some(responder)));
@@ -360,12 +358,5 @@ impl Network for InterceptedNetwork {
 
     fn traffic(&self, peer: PeerId) -> Traffic {
         self.network.traffic(peer)
-    }
-
-    fn version(&self, _to: PeerId) -> u16 {
-        match self.interceptor.state.lock().subject {
-            Some(_) => VERSION_WITHOUT_ITEMS,
-            None => VERSION,
-        }
     }
 }

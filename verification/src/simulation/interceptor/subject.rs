@@ -4,17 +4,18 @@
 
 use std::collections::BTreeMap;
 
-use trellis_cluster::{decode, elector_reply, elector_request};
+use trellis_cluster::{decode, elector_reply, elector_request, empty_summary_reply};
 use trellis_link::Message;
 use trellis_model::operations::value::Key;
 use trellis_model::worlds::rows::{ReplySummary, RequestKind, RequestSummary, RowContent};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::digest::comparison::DigestScope;
-use trellis_spec::digest::leaves::Digest;
 use trellis_spec::layout::{Layout, Partition, Refusal, View, pulled_rows};
 use trellis_spec::peer::{Call, CallReply, Envelope};
 use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, Placement, RowKey, gate_and_fence_keys};
 use trellis_spec::stamp::Stamp;
+
+use super::response;
 
 /// The number of shards in a bucket's index.
 const SHARDS: u16 = 1;
@@ -54,7 +55,7 @@ impl Subject {
 
     /// A substitute reply to a request that a node sends while it copies a partition, but that the model does not have.
     /// If the request were delivered, the replica would learn the sender's layouts earlier than in the model.
-    pub(crate) fn intercept(&self, message: &Message) -> Option<CallReply> {
+    pub(crate) fn intercept(&self, message: &Message) -> Option<Message> {
         let Subject::Rows(rows) = self else { return None };
         let block_partition = rows.block.map(|(_, partition)| partition);
         let request = decode::<Envelope>(&message.head).ok()?;
@@ -64,12 +65,14 @@ impl Subject {
         // A node pulls the gates separately first. The model has no such pull: its first page of rows also carries the
         // gate and the limit up to which tombstones were purged.
         if matches!(&request.call, Call::Pull { from: Some(from), .. } if *from == gate_and_fence_keys().start) {
-            return Some(CallReply::Pulled(pulled_rows([], Stamp::ZERO, 0)));
+            return Some(response(&CallReply::Pulled(pulled_rows([], Stamp::ZERO, 0))));
         }
         // If the request for digests fails, the node pulls all rows, as in the model.
-        let digest = (request.call == Call::Digest(DigestScope::Everything)).then_some(CallReply::Failed);
-        // A node sends this request instead of copying K2V items, if the peer's version predates them.
-        digest.or_else(|| (request.call == Call::Leaves(Digest::default())).then_some(CallReply::Leaves(None)))
+        if request.call == Call::Digest(DigestScope::Everything) {
+            return Some(response(&CallReply::Failed));
+        }
+        // The model's syncs transfer no K2V items, and a scenario stores none.
+        (request.call == Call::Items).then(empty_summary_reply)
     }
 
     /// Summarises a reply. Returns `None` if the replica does not know the layout yet, so that the request will be

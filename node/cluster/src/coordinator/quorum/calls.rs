@@ -283,11 +283,6 @@ impl Calls {
         nodes
     }
 
-    /// The link version of the connection to a peer, or this node's version if there is none.
-    pub(crate) fn version_of(&self, peer: PeerId) -> u16 {
-        self.network.version(peer)
-    }
-
     pub(crate) fn round_trip_to(&self, node: NodeId) -> Option<Duration> {
         self.network.round_trip(self.peer_of(node)?)
     }

@@ -48,6 +48,18 @@ pub(in crate::coordinator) struct NextTry {
     pub(in crate::coordinator) needs_backoff: bool,
 }
 
+#[derive(Default)]
+struct HoldsDisabled(AtomicBool);
+
+impl Coordinator {
+    /// Makes reads retry as writers do. Replays of the model checker's scenarios need this, because its model of rows
+    /// has no holds.
+    pub fn disable_holds(&self) {
+        let is_disabled = self.replica.private.get::<HoldsDisabled>();
+        is_disabled.0.store(true, Ordering::Relaxed);
+    }
+}
+
 impl Holder {
     /// Records that a request to `node` carries the hold, and returns its ID.
     pub(in crate::coordinator) fn enlist(&self, node: NodeId) -> HoldId {
@@ -86,17 +98,21 @@ impl<'a> Hold<'a> {
 
     /// Places the hold, and makes the requests to `place` carry it.
     pub(in crate::coordinator) fn attach(&self, place: &mut Place) {
-        if place.holder.is_none() {
+        if place.holder.is_none() && self.is_enabled() {
             place.holder = Some(Arc::clone(self.holder()));
         }
     }
 
-    /// Records a rejection, and places the hold.
-    pub(in crate::coordinator) fn on_rejection(&self, escalation: &mut Escalation) -> NextTry {
+    /// Records a rejection, and places the hold. Returns `None` if holds are disabled, so that the attempt retries as a
+    /// writer does.
+    pub(in crate::coordinator) fn on_rejection(&self, escalation: &mut Escalation) -> Option<NextTry> {
+        if !self.is_enabled() {
+            return None;
+        }
         let (was_holding, retry) = (escalation.is_holding(), escalation.on_rejection());
         self.place();
         let needs_backoff = was_holding && retry == Retry::Reread;
-        NextTry { retry, needs_backoff }
+        Some(NextTry { retry, needs_backoff })
     }
 
     /// Declares that the next attempt is a read.
@@ -121,6 +137,11 @@ impl<'a> Hold<'a> {
         let Coordinator { env, limits, .. } = self.coordinator;
         let deadline = holder.placed_at + Duration::from_millis(limits.request_deadline_ms);
         self.needs_reread.swap(false, Ordering::Relaxed) && env.clock.monotonic() < deadline
+    }
+
+    fn is_enabled(&self) -> bool {
+        let is_disabled = self.coordinator.replica.private.get::<HoldsDisabled>();
+        !is_disabled.0.load(Ordering::Relaxed)
     }
 
     fn holder(&self) -> &Arc<Holder> {

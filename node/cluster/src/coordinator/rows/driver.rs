@@ -98,7 +98,7 @@ impl Coordinator {
                     Some(Input::Deadline)
                 }
                 Step::Again { above } => {
-                    let retry = row.hold.map(|hold| hold.on_rejection(&mut escalation));
+                    let retry = row.hold.and_then(|hold| hold.on_rejection(&mut escalation));
                     if retry.is_none_or(|retry| retry.needs_backoff) {
                         self.back_off(&mut retries, retry.map_or(contention, |_| Contention::Queued))
                             .await;

@@ -337,7 +337,7 @@ impl<'a> Driver<'a> {
     /// Backs off after a rejection, unless the key is about to be held. A read may instead be replaced by a new read,
     /// which starts when the next stamp is supplied.
     async fn prepare_retry(&mut self, retries: &mut Retries) {
-        let next = self.hold.map(|hold| hold.on_rejection(&mut self.escalation));
+        let next = self.hold.and_then(|hold| hold.on_rejection(&mut self.escalation));
         if next.is_none_or(|next| next.needs_backoff) {
             // The repairs of a holder carry its hold too.
             let contention = self

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use trellis_link::Message;
 use trellis_spec::causal::index::{Occupancy, Totals};
 use trellis_spec::causal::range::{RangeReport, Scanned};
 use trellis_spec::causal::sync::{SourcePage, Summary};
 use trellis_spec::causal::{Marker, Request, Response};
+use trellis_spec::gate::Gate;
 use trellis_spec::listing::Tombstones;
 use trellis_spec::peer::CallReply;
 use trellis_spec::quorum::NodeId;
@@ -18,6 +20,7 @@ use super::watches::WatchId;
 use crate::common::item_keys::{DirectedKey, ItemRange};
 use crate::replica::ReplyWithBody;
 use crate::replica::fencing::CORRUPT_ROW;
+use crate::wire::encode;
 
 /// A request, and how to respond to it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -101,6 +104,16 @@ pub(crate) enum ItemReply {
     TooLarge,
     /// A page, and the digest of the deleted items that it omits.
     Abridged(Scanned<DirectedKey, Blob>, Tombstones),
+}
+
+/// The reply of a replica without items to the request for its summary. The simulator substitutes it for a real one.
+pub fn empty_summary_reply() -> Message {
+    let head = encode(&CallReply::Items {
+        gate: Gate::Open,
+        is_rejected: false,
+    });
+    let body = encode(&ItemReply::Summary(SourceState::default()));
+    Message { head, body }
 }
 
 /// The reply to a call about items, with its decoded body.

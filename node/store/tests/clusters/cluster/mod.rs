@@ -138,16 +138,9 @@ struct CountingService {
 
 impl Service for CountingService {
     fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message> {
-        self.serve_versioned(from, trellis_link::VERSION, message)
-    }
-
-    fn serve_versioned(&self, from: PeerId, version: u16, message: Message) -> Boxed<'static, Message> {
         let call = decode::<Envelope>(&message.head).map(|envelope| envelope.call);
         let is_pull = matches!(call, Ok(Call::Pull { .. } | Call::PullReferences { .. }));
-        let (pending, pulled) = (
-            self.service.serve_versioned(from, version, message),
-            self.pulled.clone(),
-        );
+        let (pending, pulled) = (self.service.serve(from, message), self.pulled.clone());
         Box::pin(async move {
             let response = pending.await;
             pulled.replies.fetch_add(1, Ordering::Relaxed);

@@ -113,7 +113,7 @@ impl<S: Service> Service for Metered<Arc<S>> {
         let (meter, service) = (self.meter.clone(), self.inner.clone());
         Box::pin(charged_to(account, async move {
             meter.charge_message(&message);
-            let reply = service.serve_versioned(from, trellis_link::VERSION, message).await;
+            let reply = service.serve(from, message).await;
             meter.charge_message(&reply);
             reply
         }))
