@@ -211,10 +211,9 @@ fn evaluator_accepts_the_proved_invariants_and_rejects_a_false_one() {
 #[test]
 fn byte_order_mark_and_crlf_do_not_change_a_system() {
     let saved = format!("\u{feff}{}\r\n", text().replace('\n', "\r\n"));
-    assert_eq!(
-        format!("{:?}", System::parse(&saved).unwrap()),
-        format!("{:?}", system())
-    );
+    let file = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("system-from-windows");
+    fs::write(&file, saved).unwrap();
+    assert_eq!(format!("{:?}", System::read(&file).unwrap()), format!("{:?}", system()));
 }
 
 #[test]

@@ -117,9 +117,9 @@ impl ConfigFile {
             path: path.to_owned(),
             source,
         })?;
-        let text = text::decode(&bytes).map_err(|problem| ConfigError::Toml {
+        let text = trellis_text::decode(&bytes).map_err(|problem| ConfigError::Toml {
             path: path.to_owned(),
-            problem,
+            problem: problem.to_string(),
         })?;
         let mut file = Self::parse_with(Some(&text), path, &Variables::from_environment())?;
         file.node.resolve_paths(path.parent().unwrap_or(Path::new("")));

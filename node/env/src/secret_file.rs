@@ -11,7 +11,6 @@ use rustix::process::{getegid, getgroups};
 use crate::advice::advice;
 use crate::blocking;
 use crate::ownership::{inherit_owner, parent_dir};
-use crate::text;
 
 /// The permission bits for the group and for other users.
 const FOREIGN_ACCESS_BITS: u32 = 0o077;
@@ -79,8 +78,8 @@ fn read_private(path: &Path) -> Result<Option<Vec<u8>>, SecretFileError> {
 
 /// Like [`read`], but decodes the content as text.
 pub fn read_text(path: &Path) -> Result<Option<String>, SecretFileError> {
-    let text = read(path)?.map(|bytes| text::decode(&bytes)).transpose();
-    text.map_err(|_| malformed(path, "text"))
+    let text = read(path)?.map(|bytes| trellis_text::decode(&bytes)).transpose();
+    text.map_err(|_| malformed(path, "valid text; save the file as UTF-8"))
 }
 
 /// Whether only a group of this process can access the file, and the whole directory is handed to that group.
@@ -120,7 +119,7 @@ pub fn read_provided(path: &Path) -> Result<String, String> {
             "{shown_path} is larger than 64 KiB; it must contain only the value"
         ));
     }
-    let text = text::decode(&bytes).map_err(|problem| format!("{shown_path}: {problem}"))?;
+    let text = trellis_text::decode(&bytes).map_err(|problem| format!("{shown_path}: {problem}"))?;
     match text.trim() {
         "" => Err(format!("{shown_path} is empty")),
         value => Ok(value.to_owned()),
@@ -218,10 +217,31 @@ mod tests {
     }
 
     #[test]
-    fn invalid_text_is_reported_as_malformed() {
+    fn secret_is_the_same_however_it_was_saved() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("secret");
-        write(&path, &[0xff]).unwrap();
-        assert!(matches!(read_text(&path), Err(SecretFileError::Malformed { .. })));
+        let marked = "\u{feff}größe 7\r\n";
+        let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for saved in ["größe 7\r\n".as_bytes(), marked.as_bytes(), &utf16] {
+            write(&path, saved).unwrap();
+            assert_eq!(read_text(&path).unwrap().as_deref(), Some("größe 7\r\n"));
+            assert_eq!(read_provided(&path).as_deref(), Ok("größe 7"));
+        }
+    }
+
+    #[test]
+    fn undecodable_secret_is_rejected_with_the_file_and_the_next_step() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("secret");
+        for saved in [b"gr\xf6\xdfe".as_slice(), b"p\0w\0", b"\0p\0w"] {
+            write(&path, saved).unwrap();
+            for error in [
+                read_text(&path).unwrap_err().to_string(),
+                read_provided(&path).unwrap_err(),
+            ] {
+                assert!(error.starts_with(path.to_str().unwrap()), "{error}");
+                assert!(error.ends_with("save the file as UTF-8"), "{error}");
+            }
+        }
     }
 }

@@ -1,40 +1,4 @@
-//! Decoding of hand-written text files, and hints about look-alike characters that editors insert.
-
-/// Decodes UTF-8 or UTF-16, and removes any byte order mark. The error describes the problem and, if possible, its
-/// line.
-pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let text = match utf16(bytes) {
-        Some(units) => {
-            let text = String::from_utf16(&units).ok().filter(|text| !text.contains('\0'));
-            text.ok_or_else(|| "the file is not readable text; save it as UTF-8".to_owned())?
-        }
-        None => {
-            let text = str::from_utf8(bytes).map_err(|error| {
-                let before = bytes.iter().take(error.valid_up_to());
-                let line = before.filter(|byte| **byte == b'\n').count() + 1;
-                format!("line {line} is not valid UTF-8; save the file as UTF-8")
-            })?;
-            text.strip_prefix('\u{feff}').unwrap_or(text).to_owned()
-        }
-    };
-    // Convert the CR line endings of classic Mac OS.
-    Ok(match text.contains('\n') {
-        true => text,
-        false => text.replace('\r', "\n"),
-    })
-}
-
-/// The code units of a UTF-16 text, which is detected by a byte order mark or by a zero byte in its first character.
-fn utf16(bytes: &[u8]) -> Option<Vec<u16>> {
-    let (unit, bytes): (fn([u8; 2]) -> u16, _) = match bytes {
-        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
-        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
-        [first, 0, ..] if *first != 0 => (u16::from_le_bytes, bytes),
-        [0, first, ..] if *first != 0 => (u16::from_be_bytes, bytes),
-        _ => return None,
-    };
-    Some(bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect())
-}
+//! Quotes in hand-written values, and hints about look-alike characters that editors insert.
 
 /// Removes the quotes around a value. Compose's list syntax and `docker run --env-file` pass them on to the process.
 pub fn unquote(value: &str) -> &str {
@@ -101,37 +65,6 @@ fn classify_lookalike(character: char) -> Option<(&'static str, &'static str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const TEXT: &str = "# Büro\r\nzone = \"büro\"\r\n";
-
-    #[test]
-    fn all_supported_encodings_decode_to_same_text() {
-        let utf16 = |unit: fn(u16) -> [u8; 2], mark: &str| -> Vec<u8> {
-            format!("{mark}{TEXT}").encode_utf16().flat_map(unit).collect()
-        };
-        for mark in ["", "\u{feff}"] {
-            for saved in [
-                format!("{mark}{TEXT}").into_bytes(),
-                utf16(u16::to_le_bytes, mark),
-                utf16(u16::to_be_bytes, mark),
-            ] {
-                assert_eq!(decode(&saved).as_deref(), Ok(TEXT), "{saved:?}");
-            }
-        }
-        assert_eq!(decode(b"").as_deref(), Ok(""));
-        assert_eq!(decode(b"a = 1\rb = 2\r").as_deref(), Ok("a = 1\nb = 2\n"));
-    }
-
-    #[test]
-    fn invalid_text_is_rejected_with_line_number() {
-        let latin1 = decode(b"a = 1\n# B\xfcro\n").unwrap_err();
-        assert!(latin1.contains("line 2") && latin1.contains("UTF-8"), "{latin1}");
-        assert!(decode(&[0xff, 0xfe, 0x00, 0xd8]).is_err(), "half of a character");
-        assert!(
-            decode(&[0xff, 0xfe, 0x00, 0x00, 0x61, 0x00, 0x00, 0x00]).is_err(),
-            "UTF-32"
-        );
-    }
 
     #[test]
     fn lookalike_characters_in_toml_are_described() {

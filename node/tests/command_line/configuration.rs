@@ -160,6 +160,12 @@ fn configuration_accepts_crlf_byte_order_marks_and_utf16() {
         fs::write(&config, encoded).unwrap();
         assert_eq!(ok(&check), check_output);
     }
+    fs::write(&config, utf16(&dos)).unwrap();
+    let error = fails(1, &check);
+    assert!(
+        error.contains(&config) && error.contains("save the file as UTF-8"),
+        "{error}"
+    );
     fs::write(&config, plain.replace("\"zone-1\"", "“zone-1”")).unwrap();
     let error = fails(1, &check);
     assert!(error.contains("“, a typographic quotation mark"), "{error}");

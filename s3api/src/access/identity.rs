@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub use super::policy::identity::{IdentityPolicy, InvalidPolicy};
 pub use facts::Context;
 pub(crate) use facts::{ContextFacts, principal_arn, principal_type};
-pub use files::{decode_text, from_minio};
+pub use files::from_minio;
 pub use folders::Folder;
 pub(super) use user::{SessionFacts, caller_values};
 

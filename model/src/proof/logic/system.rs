@@ -106,8 +106,8 @@ impl System {
     /// Reads a file. Errors name the file and the line.
     pub fn read(path: &Path) -> io::Result<System> {
         let name = path.display();
-        let text =
-            fs::read_to_string(path).map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))?;
+        let bytes = fs::read(path).map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))?;
+        let text = trellis_text::decode(&bytes).map_err(|error| io::Error::other(format!("{name}: {error}")))?;
         System::parse(&text).map_err(|error| io::Error::other(format!("{name}: {error}")))
     }
 
@@ -342,7 +342,7 @@ fn unique(name: &str, is_taken: bool) -> Parsed<String> {
 /// The declarations without comments, and their line numbers. An indentation of four spaces continues a declaration.
 fn declarations(text: &str) -> Vec<(usize, String)> {
     let mut declarations: Vec<(usize, String)> = Vec::new();
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+    for (number, line) in (1..).zip(text.lines()) {
         let code = line.split('#').next().unwrap_or_default();
         match declarations.last_mut() {
             _ if code.trim().is_empty() => {}

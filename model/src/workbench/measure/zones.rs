@@ -48,7 +48,10 @@ impl Zones {
 
     /// Reads and validates a JSON file that describes custom zones.
     pub fn read(file: &Path) -> io::Result<Self> {
-        let read = fs::read(file).and_then(|text| Zones::parse(&text));
+        let read = fs::read(file).and_then(|bytes| {
+            let text = trellis_text::decode(&bytes).map_err(io::Error::other)?;
+            Zones::parse(text.as_bytes())
+        });
         read.map_err(|error| io::Error::other(format!("{}: {error}", file.display())))
     }
 

@@ -40,7 +40,7 @@ pub(super) struct DeclaredState {
 impl DeclaredState {
     /// Parses a file with the same tolerance for encodings, and the same hints, as the configuration of a node.
     pub(super) fn parse(bytes: &[u8]) -> Result<DeclaredState, String> {
-        let text = text::decode(bytes)?;
+        let text = trellis_text::decode(bytes).map_err(|error| error.to_string())?;
         let mut declared: DeclaredState = toml::from_str(&text).map_err(|error| match error.message() {
             // The usual message quotes the line, which would put the secret in a log.
             message if message.starts_with("unknown field `secret") => {

@@ -7,7 +7,7 @@ use std::path::Path;
 use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::Value;
 use trellis_admin::{bucket_name, check_key_id, check_key_secret};
-use trellis_env::{secret_file, text};
+use trellis_env::secret_file;
 use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_s3api::front::document::{Document, Kind};
 use trellis_s3api::object::hex;
@@ -125,7 +125,7 @@ fn documents(bucket: &DeclaredBucket, directory: &Path) -> Result<DeclaredDocume
                 let bytes = std::fs::read(&path).map_err(|error| format!("cannot read the file: {error}"));
                 (
                     format!("{setting}: {}", path.display()),
-                    bytes.and_then(|bytes| text::decode(&bytes)),
+                    bytes.and_then(|bytes| trellis_text::decode(&bytes).map_err(|error| error.to_string())),
                 )
             }
         };

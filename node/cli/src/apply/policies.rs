@@ -7,7 +7,7 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::Value;
 use trellis_admin::{AttachmentChange, Client, ClientError, GroupChange, GroupReport, NewPolicy, PolicyReport};
-use trellis_s3api::access::identity::{IdentityPolicy, decode_text};
+use trellis_s3api::access::identity::IdentityPolicy;
 use trellis_store::access::identity::{ATTACHED_MAX, Attachments, check_name};
 use trellis_store::{KeyReport, KeySummary};
 
@@ -137,7 +137,7 @@ impl PolicyInputs {
                 let path = directory.join(file);
                 let in_file = |problem: String| format!("{origin}: {}: {problem}", path.display());
                 let bytes = std::fs::read(&path).map_err(|error| in_file(format!("cannot read the file: {error}")))?;
-                decode_text(&bytes).map_err(|error| in_file(error.0))?
+                trellis_text::decode(&bytes).map_err(|error| in_file(error.to_string()))?
             }
         };
         let policy = IdentityPolicy::parse(&text).map_err(|error| format!("{origin}: {error}"))?;

@@ -296,6 +296,10 @@ fn file_is_read_however_it_was_saved() {
         assert_eq!(DeclaredState::parse(&saved), Ok(parse(FILE)));
     }
     for (saved, cause) in [
+        (
+            FILE.chars().flat_map(|character| [character, '\0']).collect(),
+            "as UTF-8",
+        ),
         (FILE.replacen("= ", "=\u{a0}", 1), "U+00A0"),
         (FILE.replace("\"home\"", "“home”"), "typographic"),
         (FILE.replace("\"2TB\"", "2"), "such as 2TB"),

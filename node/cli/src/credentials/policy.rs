@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use trellis_admin::{AttachmentChange, Client, GroupChange, GroupReport, NewPolicy, PolicyReport};
-use trellis_s3api::access::identity::{IdentityPolicy, decode_text, from_minio};
+use trellis_s3api::access::identity::{IdentityPolicy, from_minio};
 use trellis_s3api::access::survey::UNMATCHABLE;
 use trellis_store::access::identity::{Attachments, check_name};
 
@@ -223,13 +223,12 @@ pub(super) fn read_policy(path: &Path, is_from_minio: bool) -> Result<String, St
     if length as u64 == FILE_MAX_BYTES {
         return Err(format!("{}: a policy can have at most 20 KiB", path.display()));
     }
-    let text = decode_text(&bytes).and_then(|text| {
-        let text = unwrap_export(text);
-        match is_from_minio {
-            true => from_minio(&text),
-            false => IdentityPolicy::parse(&text).map(|_| text),
-        }
-    });
+    let text = trellis_text::decode(&bytes).map_err(|problem| format!("{}: {problem}", path.display()))?;
+    let text = unwrap_export(text);
+    let text = match is_from_minio {
+        true => from_minio(&text),
+        false => IdentityPolicy::parse(&text).map(|_| text),
+    };
     text.map_err(|problem| format!("{}: {problem}", path.display()))
 }
 
@@ -277,4 +276,28 @@ pub(super) fn list(names: &[String]) -> String {
 fn policy_path(name: &str) -> Result<String, String> {
     check_name("policy", name).map_err(|error| error.to_string())?;
     Ok(format!("/v1/policies/{}", url_encode(name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn policy_file_is_decoded_or_rejected_with_its_name() {
+        let text = r#"{"Version": "2012-10-17",
+            "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::photos/größe"}]}"#;
+        let utf16 = |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_be_bytes).collect() };
+        let marked = format!("\u{feff}{text}");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for saved in [marked.clone().into_bytes(), utf16(&marked)] {
+            std::fs::write(file.path(), saved).unwrap();
+            assert_eq!(read_policy(file.path(), false).as_deref(), Ok(text));
+        }
+        std::fs::write(file.path(), utf16(text)).unwrap();
+        let expected = format!(
+            "{}: line 1 is not valid text; save the file as UTF-8",
+            file.path().display()
+        );
+        assert_eq!(read_policy(file.path(), false), Err(expected));
+    }
 }

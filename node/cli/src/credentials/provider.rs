@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 use trellis_admin::Client;
-use trellis_env::{secret_file, text};
+use trellis_env::secret_file;
 use trellis_identity::{
     NewProvider, ProviderChange, ProviderReport, ProviderSecret, ProviderSettings, TokenCheck, TokenTest,
     TokenTestReport, parse_key_set,
@@ -357,8 +357,10 @@ pub(crate) fn read_text(file: &Path) -> Result<String, String> {
     let content = match read() {
         Err(error) => Err(format!("cannot read the file: {error}")),
         Ok(bytes) if bytes.len() as u64 > FILE_MAX_BYTES => Err("the file is larger than 1 MiB".to_owned()),
-        Ok(bytes) if bytes.trim_ascii().is_empty() => Err("the file is empty".to_owned()),
-        Ok(bytes) => text::decode(&bytes),
+        Ok(bytes) => match trellis_text::decode(&bytes) {
+            Ok(text) if text.trim_ascii().is_empty() => Err("the file is empty".to_owned()),
+            decoded => decoded.map_err(|error| error.to_string()),
+        },
     };
     content.map_err(|problem| format!("{}: {problem}", file.display()))
 }

@@ -215,5 +215,6 @@ impl Discover {
 }
 
 fn read_config(path: &Path) -> Result<String, SecretFileError> {
-    std::fs::read_to_string(path).map_err(io_error(path))
+    let bytes = std::fs::read(path).map_err(io_error(path))?;
+    trellis_text::decode(&bytes).map_err(|error| io_error(path)(std::io::Error::other(error)))
 }

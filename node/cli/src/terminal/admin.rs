@@ -129,7 +129,7 @@ pub(crate) fn data_dir_of(config: &Path) -> Result<PathBuf, ConfigError> {
         Ok(config) => return Ok(config.data_folder),
         Err(error) => error,
     };
-    let text = trellis_env::text::decode(&std::fs::read(config).unwrap_or_default()).unwrap_or_default();
+    let text = trellis_text::decode(&std::fs::read(config).unwrap_or_default()).unwrap_or_default();
     let in_line = |line: &str| {
         let table: toml::Table = line.parse().ok()?;
         let value = table.get("data_dir").or(table.get("data_folder"))?;

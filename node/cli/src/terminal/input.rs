@@ -13,14 +13,18 @@ const PASTE_PAUSE_DECISECONDS: u8 = 3;
 /// Reads one line, without surrounding white space. `noun` names the value in errors. A second line is rejected, because a
 /// value that was cut is often still valid.
 pub(crate) fn read_line(prompt: &str, noun: &str) -> io::Result<String> {
-    let text = match stdin().is_terminal() {
-        true => read_paste(prompt)?,
-        false => io::read_to_string(stdin().take(INPUT_MAX_BYTES))?,
-    };
-    only_line(&text, noun).map_err(io::Error::other)
+    let mut bytes = Vec::new();
+    if stdin().is_terminal() {
+        bytes = read_paste(prompt)?.into_bytes();
+    } else {
+        stdin().take(INPUT_MAX_BYTES).read_to_end(&mut bytes)?;
+    }
+    only_line(&bytes, noun).map_err(io::Error::other)
 }
 
-fn only_line(text: &str, noun: &str) -> Result<String, String> {
+fn only_line(bytes: &[u8], noun: &str) -> Result<String, String> {
+    let text = trellis_text::decode(bytes).map_err(|problem| format!("standard input: {problem}"))?;
+    // A program that passes on a file can add a second byte order mark, which must not become part of a secret.
     let line = text.trim_start_matches('\u{feff}').trim();
     if line.is_empty() {
         Err(format!("standard input contains no {noun}"))
@@ -55,17 +59,25 @@ mod tests {
     use super::only_line;
 
     #[test]
-    fn wrapped_value_is_rejected_instead_of_cut() {
-        assert_eq!(
-            only_line("\u{feff}\r\n a secret \r\n\r\n", "secret").unwrap(),
-            "a secret"
-        );
+    fn value_is_the_same_however_it_was_saved() {
+        let marked = "\u{feff}\r\n a secret \r\n\r\n";
+        let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let marked_twice = format!("\u{feff}{marked}");
+        for saved in [marked.as_bytes(), marked_twice.as_bytes(), &utf16] {
+            assert_eq!(only_line(saved, "secret").unwrap(), "a secret");
+        }
+    }
+
+    #[test]
+    fn wrapped_or_undecodable_value_is_rejected() {
         for (text, cause) in [
             ("ab\ncd\n", "line break"),
             ("ab\rcd", "line break"),
             (" \n", "no secret"),
+            ("a\0b\0", "as UTF-8"),
         ] {
-            assert!(only_line(text, "secret").unwrap_err().contains(cause), "{text:?}");
+            let error = only_line(text.as_bytes(), "secret").unwrap_err();
+            assert!(error.contains(cause), "{text:?}: {error}");
         }
     }
 }

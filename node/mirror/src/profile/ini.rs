@@ -9,30 +9,16 @@ use crate::error::{Error, Result};
 /// The settings of one section by their lower-case names. A nested setting is named `PARENT.NAME`.
 pub(super) type Section = BTreeMap<String, String>;
 
-/// Reads a text file in UTF-8 or UTF-16, which Windows PowerShell writes. Returns `None` if the file does not exist.
+/// Reads a text file. Returns `None` if it does not exist.
 pub(crate) fn read_text(path: &Path) -> Result<Option<String>> {
-    let error = |cause: &str| Error::Other(format!("cannot read {}: {cause}", path.display()));
-    match std::fs::read(path) {
-        Ok(bytes) => decode(&bytes).map(Some).ok_or_else(|| error("save the file as UTF-8")),
-        Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(None),
-        Err(cause) => Err(error(&cause.to_string())),
-    }
-}
-
-pub(super) fn decode(bytes: &[u8]) -> Option<String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.as_chunks::<2>().0.iter().copied().map(unit).collect();
-        String::from_utf16(&units).ok()
+    let error = |cause: String| Error::Other(format!("cannot read {}: {cause}", path.display()));
+    let bytes = match std::fs::read(path) {
+        Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(None),
+        read => read.map_err(|cause| error(cause.to_string()))?,
     };
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(u16::from_be_bytes)?,
-        // Comments in another encoding are harmless.
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
-    // Files that were concatenated have several byte order marks.
-    let text = text.replace("\n\u{feff}", "\n");
-    Some(text.trim_start_matches('\u{feff}').to_owned())
+    let text = trellis_text::decode(&bytes).map_err(|cause| error(cause.to_string()))?;
+    // Files that were concatenated have further byte order marks.
+    Ok(Some(text.replace("\n\u{feff}", "\n")))
 }
 
 /// Parses a file into its sections, whose names have single spaces. An error never repeats a line, which may contain a

@@ -83,6 +83,7 @@ fn files_are_read_as_editors_and_people_write_them() {
             .replace("aws_access_key_id =", "AWS_ACCESS_KEY_ID:")
             .replace(":3900", ":3900/"),
         indented,
+        format!("\u{feff}[other]\n\u{feff}{CONFIG}"),
     ];
     for bytes in texts.map(String::into_bytes).into_iter().chain([utf16]) {
         let profile = load("home", &bytes, "", &[]).unwrap();
@@ -96,6 +97,17 @@ fn files_are_read_as_editors_and_people_write_them() {
         assert_eq!(profile.endpoint, Endpoint::parse("http://127.0.0.1:3900"));
         assert_eq!(profile.k2v_endpoint, Endpoint::parse("https://localhost/k2v"));
         assert!(profile.is_virtual_hosted);
+    }
+}
+
+#[test]
+fn undecodable_file_is_rejected_with_its_name_and_the_next_step() {
+    let unmarked = CONFIG.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let latin1 = [b"# B\xfcro\n".as_slice(), CONFIG.as_bytes()].concat();
+    for bytes in [unmarked, latin1] {
+        let error = load("home", &bytes, "", &[]).err().unwrap().to_string();
+        let expected = ".aws/config: line 1 is not valid text; save the file as UTF-8";
+        assert!(error.contains(expected), "{error}");
     }
 }
 

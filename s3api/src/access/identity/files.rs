@@ -1,4 +1,4 @@
-//! Policy files as editors and other servers write them.
+//! Policy files as other servers write them.
 
 use serde_json::Value;
 
@@ -6,33 +6,14 @@ use super::{IdentityPolicy, InvalidPolicy};
 use crate::access::actions;
 use crate::access::policy::VARIABLES_SINCE;
 
-/// Decodes a file in UTF-8 or UTF-16, with or without a byte-order mark. Windows PowerShell redirects output as UTF-16.
-pub fn decode_text(bytes: &[u8]) -> Result<String, InvalidPolicy> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
-    };
-    // JSON starts with an ASCII character, so a zero byte shows the byte order if there is no mark.
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [_, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    };
-    let text =
-        text.ok_or_else(|| InvalidPolicy("The policy is neither UTF-8 nor UTF-16; save it as UTF-8".to_owned()))?;
-    Ok(text.strip_prefix('\u{feff}').unwrap_or(&text).to_owned())
-}
-
 /// Rewrites a policy from MinIO so that it allows and denies by AWS's rules what it did there. On MinIO, `BUCKET/*` also
 /// matches the bucket, an action on objects also covers their versions, and variables need no `Version`.
 ///
 /// Returns the text unchanged if it has the same meaning already.
 pub fn from_minio(text: &str) -> Result<String, InvalidPolicy> {
-    let json = text.strip_prefix('\u{feff}').unwrap_or(text);
     // This parser rejects duplicate members, of which the next one would keep only the last.
-    crate::access::json::Json::read(json).map_err(InvalidPolicy)?;
-    let original: Value = serde_json::from_str(json).map_err(|error| InvalidPolicy(error.to_string()))?;
+    crate::access::json::Json::read(text).map_err(InvalidPolicy)?;
+    let original: Value = serde_json::from_str(text).map_err(|error| InvalidPolicy(error.to_string()))?;
     let mut policy = original.clone();
     if let Some(members) = policy.as_object_mut()
         && members.get("Version").is_none_or(|version| version == "")
@@ -60,7 +41,7 @@ pub fn from_minio(text: &str) -> Result<String, InvalidPolicy> {
         }
     }
     let text = if policy == original {
-        json.to_owned()
+        text.to_owned()
     } else {
         policy.to_string()
     };

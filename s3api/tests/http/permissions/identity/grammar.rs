@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use trellis_s3api::access::identity::{
-    Attached, Context, Identity, IdentityPolicy, Session, authorize_service, decode_text, from_minio,
+    Attached, Context, Identity, IdentityPolicy, Session, authorize_service, from_minio,
 };
 
 use super::properties::World;
@@ -182,19 +182,9 @@ fn denial_of_another_service_applies_to_its_actions() {
 }
 
 #[test]
-fn files_are_read_as_editors_save_them() {
+fn policy_can_have_a_byte_order_mark_and_windows_line_endings() {
     let text = document(&[statement("Allow", "GetObject", "bucket/größe/*")]).replace(',', ",\r\n");
     for mark in ["", "\u{feff}"] {
-        let marked = format!("{mark}{text}");
-        let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
-        for bytes in [
-            marked.clone().into_bytes(),
-            utf16(u16::to_le_bytes),
-            utf16(u16::to_be_bytes),
-        ] {
-            assert_eq!(decode_text(&bytes).as_ref(), Ok(&text));
-        }
+        assert!(IdentityPolicy::parse(&format!("{mark}{text}")).is_ok());
     }
-    assert!(IdentityPolicy::parse(&text).is_ok());
-    assert!(decode_text(b"{\"gr\xf6\xdfe\"}").is_err() && decode_text(b"\xff\xfe{").is_err());
 }

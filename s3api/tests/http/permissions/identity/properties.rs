@@ -9,7 +9,7 @@ use proptest::sample::{Index, select};
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 use trellis_s3api::access::identity::{
-    AdminAccess, Context, Identity, IdentityPolicy, Session, authorize_admin, decode_text, from_minio,
+    AdminAccess, Context, Identity, IdentityPolicy, Session, authorize_admin, from_minio,
 };
 use trellis_s3api::bucket::{Access, AccessKey, BucketCreation, BucketInfo, BucketName};
 use trellis_s3api::settings::{Setting, SettingsChange};
@@ -203,7 +203,7 @@ proptest! {
         for (position, byte) in edits {
             *position.get_mut(&mut bytes) = byte;
         }
-        if let Ok(text) = decode_text(&bytes) {
+        if let Ok(text) = String::from_utf8(bytes) {
             let _ = (IdentityPolicy::parse(&text), from_minio(&text));
         }
     }
