@@ -1,11 +1,12 @@
 //! A node's two secrets: the key pair that identifies it, and the secret of its cluster.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
+use trellis_env::hex::{hex, unhex};
 use trellis_env::secret_file::{self, SecretFileError};
 
 use crate::PeerId;
@@ -83,7 +84,7 @@ impl ClusterSecret {
 
     /// Parses 64 hexadecimal digits, ignoring surrounding whitespace.
     pub fn parse(text: &str) -> Option<Self> {
-        parse_hex(text.trim()).map(Self)
+        unhex(text.trim()).map(Self)
     }
 
     /// Loads a secret of 64 hexadecimal digits from `path`. Returns `None` if the file does not exist.
@@ -128,18 +129,14 @@ impl FromStr for PeerId {
     type Err = NotAPeerId;
 
     fn from_str(text: &str) -> Result<Self, NotAPeerId> {
-        parse_hex(text).map(Self).ok_or(NotAPeerId)
+        unhex(text).map(Self).ok_or(NotAPeerId)
     }
 }
 
 impl fmt::Display for PeerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // A precision truncates the ID, as in `{peer:.8}` in logs.
-        let text = self.0.iter().fold(String::with_capacity(64), |mut text, byte| {
-            write!(text, "{byte:02x}").expect("writing to a string cannot fail");
-            text
-        });
-        f.pad(&text)
+        f.pad(&hex(&self.0))
     }
 }
 
@@ -147,19 +144,6 @@ impl fmt::Debug for PeerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "PeerId({self:.8})")
     }
-}
-
-fn parse_hex(text: &str) -> Option<[u8; 32]> {
-    let text = text.as_bytes();
-    let nibble = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    let mut bytes = [0; 32];
-    if text.len() != 2 * bytes.len() {
-        return None;
-    }
-    for (byte, pair) in bytes.iter_mut().zip(text.chunks_exact(2)) {
-        *byte = nibble(pair[0])? << 4 | nibble(pair[1])?;
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use quick_xml::escape::{escape, resolve_xml_entity};
 use quick_xml::events::Event;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use time::macros::format_description;
 
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 /// The deepest nesting. Trees are traversed recursively.
@@ -141,9 +142,8 @@ pub(crate) fn parse_time(text: &str) -> Option<u64> {
 pub(crate) fn format_time(time_ms: u64) -> String {
     let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000);
     let time = time.unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    let (year, month, day) = (time.year(), u8::from(time.month()), time.day());
-    let (hour, minute, second, millisecond) = time.to_hms_milli();
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millisecond:03}Z")
+    let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
+    time.format(format).expect("the time has every component of the format")
 }
 
 #[cfg(test)]

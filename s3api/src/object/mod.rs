@@ -218,26 +218,13 @@ impl fmt::Display for Etag {
 
 /// Encodes bytes as lower-case hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
-    let digit = |nibble: u8| char::from(b"0123456789abcdef"[usize::from(nibble)]);
-    let mut text = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        text.push(digit(byte >> 4));
-        text.push(digit(byte & 15));
-    }
-    text
+    const_hex::encode(bytes)
 }
 
 /// Decodes hexadecimal text; `None` unless it encodes exactly `N` bytes.
 pub fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    let mut bytes = [0; N];
-    if text.len() != 2 * N {
-        return None;
-    }
-    for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-        *byte = digit(*pair.first()?)? << 4 | digit(*pair.last()?)?;
-    }
-    Some(bytes)
+    // The length check rejects the prefix `0x`, which the library would skip.
+    const_hex::decode_to_array(text).ok().filter(|_| text.len() == 2 * N)
 }
 
 impl Digests {
@@ -259,6 +246,9 @@ mod tests {
             let text = hex(&bytes);
             prop_assert_eq!(unhex(&text), Some(bytes));
             prop_assert_eq!(unhex::<16>(&text[..cut]), None);
+            let prefixed = format!("0x{text}");
+            prop_assert_eq!(unhex::<16>(&prefixed), None);
+            prop_assert_eq!(unhex::<16>(&prefixed[..32]), None);
         }
     }
 

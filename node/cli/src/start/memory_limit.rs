@@ -4,6 +4,8 @@
 use std::fs::read_to_string;
 use std::path::Path;
 
+use procfs_core::{FromBufRead, ProcessCGroup, ProcessCGroups};
+
 /// The memory that `docs/reference/memory.md` requires. It is decimal, so that a limit of 512 MB is accepted too.
 const REQUIRED_BYTES: u64 = 512_000_000;
 
@@ -13,7 +15,8 @@ pub(super) fn warning() -> Option<String> {
 }
 
 fn warning_for(memberships: &str, root: &Path) -> Option<String> {
-    let limit = memberships.lines().filter_map(|line| limit_bytes(line, root)).min()?;
+    let cgroups = ProcessCGroups::from_buf_read(memberships.as_bytes()).ok()?;
+    let limit = cgroups.0.iter().filter_map(|cgroup| limit_bytes(cgroup, root)).min()?;
     (limit < REQUIRED_BYTES).then(|| {
         format!(
             "the memory limit of this node's cgroup is {} MiB, so the kernel may kill the node under load. Raise it to \
@@ -23,18 +26,18 @@ fn warning_for(memberships: &str, root: &Path) -> Option<String> {
     })
 }
 
-/// The lowest limit of the cgroup in a line of `/proc/self/cgroup` and of its ancestors. These include the root, which
-/// is where a container sees its own cgroup.
-fn limit_bytes(membership: &str, root: &Path) -> Option<u64> {
-    let (controllers, cgroup) = membership.split_once(':')?.1.split_once(":/")?;
-    let file = match controllers {
+/// The lowest limit of a cgroup and of its ancestors. These include the root, which is where a container sees its own
+/// cgroup.
+fn limit_bytes(cgroup: &ProcessCGroup, root: &Path) -> Option<u64> {
+    let controllers = cgroup.controllers.join(",");
+    let file = match controllers.as_str() {
         "" => "memory.max",
         "memory" => "memory.limit_in_bytes",
         _ => return None,
     };
-    let texts = Path::new(cgroup)
+    let texts = Path::new(cgroup.pathname.strip_prefix('/')?)
         .ancestors()
-        .filter_map(|cgroup| read_to_string(root.join(controllers).join(cgroup).join(file)).ok());
+        .filter_map(|cgroup| read_to_string(root.join(&controllers).join(cgroup).join(file)).ok());
     texts.filter_map(|text| text.trim().parse::<u64>().ok()).min()
 }
 

@@ -9,6 +9,8 @@ use std::fs::read_to_string;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use procfs_core::process::MountInfo;
+
 const HOST: &str = "/proc/1/mountinfo";
 const OWN: &str = "/proc/self/mountinfo";
 
@@ -21,53 +23,37 @@ pub fn matches_host_mount(dir: &Path) -> Option<bool> {
     Some(host == own || resolve(&host, &dir)? == resolve(&own, &dir)?)
 }
 
-/// The relevant fields of a line of `mountinfo`.
-struct Mount<'a> {
-    id: &'a str,
-    parent: &'a str,
-    /// The device number of the file system.
-    device: &'a str,
-    /// The directory of that file system which is mounted.
-    root: PathBuf,
-    mount_point: PathBuf,
-}
-
-impl<'a> Mount<'a> {
-    fn parse(line: &'a str) -> Option<Self> {
-        let mut fields = line.split(' ');
-        Some(Mount {
-            id: fields.next()?,
-            parent: fields.next()?,
-            device: fields.next()?,
-            root: decode_path(fields.next()?),
-            mount_point: decode_path(fields.next()?),
-        })
-    }
+/// Parses a line of `mountinfo`. The library leaves the escapes in its paths.
+fn parse(line: &str) -> Option<MountInfo> {
+    let mut mount = MountInfo::from_line(line).ok()?;
+    mount.root = unescape(&mount.root);
+    mount.mount_point = unescape(mount.mount_point.to_str()?).into();
+    Some(mount)
 }
 
 /// Decodes the octal escapes for spaces, tabs, newlines and backslashes in a path.
-fn decode_path(field: &str) -> PathBuf {
+fn unescape(field: &str) -> String {
     let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-    let text = escapes.iter().fold(field.to_owned(), |text, (octal, character)| {
+    escapes.iter().fold(field.to_owned(), |text, (octal, character)| {
         text.replace(octal, character)
-    });
-    PathBuf::from(text)
+    })
 }
 
 /// Resolves a path to a device and a path on that device. Like the kernel, it starts at the root and enters each mount
 /// on the way.
 fn resolve(mountinfo: &str, path: &Path) -> Option<(String, PathBuf)> {
-    let mounts: Vec<Mount<'_>> = mountinfo.lines().filter_map(Mount::parse).collect();
-    let is_root = |mount: &&Mount<'_>| {
+    let mounts: Vec<MountInfo> = mountinfo.lines().filter_map(parse).collect();
+    // `pid` is the ID of the parent mount.
+    let is_root = |mount: &&MountInfo| {
         mounts
             .iter()
-            .all(|other| other.id != mount.parent || other.id == mount.id)
+            .all(|other| other.mnt_id != mount.pid || other.mnt_id == mount.mnt_id)
     };
     let mut current = mounts.iter().find(is_root)?;
     // Each step descends one mount. The bound protects against a cyclic list.
     for _ in 0..mounts.len() {
         let children = mounts.iter().filter(|mount| {
-            mount.parent == current.id && mount.id != current.id && path.starts_with(&mount.mount_point)
+            mount.pid == current.mnt_id && mount.mnt_id != current.mnt_id && path.starts_with(&mount.mount_point)
         });
         match children.min_by_key(|mount| mount.mount_point.components().count()) {
             Some(next) => current = next,
@@ -75,7 +61,7 @@ fn resolve(mountinfo: &str, path: &Path) -> Option<(String, PathBuf)> {
         }
     }
     let relative = path.strip_prefix(&current.mount_point).ok()?;
-    Some((current.device.to_owned(), current.root.join(relative)))
+    Some((current.majmin.clone(), Path::new(&current.root).join(relative)))
 }
 
 #[cfg(test)]

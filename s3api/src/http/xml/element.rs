@@ -1,5 +1,8 @@
 //! The elements of a validated document, and their typed values.
 
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
 use super::schema::{Schema, Type};
 use super::writer::Writer;
 use crate::http::clock;
@@ -192,41 +195,13 @@ pub(crate) fn parse_iso_time(text: &str) -> Option<Timestamp> {
 
 /// Parses `YYYY-MM-DDTHH:MM:SS`, an optional fraction, and `Z` or an offset.
 pub(crate) fn parse_rfc3339(text: &str) -> Option<Timestamp> {
-    let (local, rest) = text.split_at_checked("2040-01-01T00:00:00".len())?;
-    let local = format!("{}Z", local.replace([' ', 't'], "T"));
-    let time = clock::parse_compact(&local.replace(['-', ':'], ""))?;
-    // The round trip rejects misplaced separators and days such as 30 February.
-    if clock::iso(time) != local {
+    // The library accepts any character between the date and the time.
+    if !matches!(text.as_bytes().get("2040-01-01".len()), Some(b'T' | b't' | b' ')) {
         return None;
     }
-    let (fraction, zone) = rest.split_at(rest.find(['Z', 'z', '+', '-'])?);
-    let milliseconds = match fraction {
-        "" => 0,
-        _ => parse_milliseconds(fraction.strip_prefix('.')?)?,
-    };
-    let offset_s = match zone.split_at(1) {
-        ("Z" | "z", "") => 0,
-        ("+", offset) => parse_offset_s(offset)?,
-        ("-", offset) => -parse_offset_s(offset)?,
-        _ => return None,
-    };
-    timestamp(time.seconds() - offset_s, milliseconds)
-}
-
-/// Parses a fraction of a second. It is rounded up, so that a time just after midnight is never mistaken for midnight.
-fn parse_milliseconds(digits: &str) -> Option<u64> {
-    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    let (milliseconds, rest) = digits.split_at(digits.len().min(3));
-    let milliseconds: u64 = format!("{milliseconds:0<3}").parse().ok()?;
-    Some(milliseconds + u64::from(rest.bytes().any(|digit| digit != b'0')))
-}
-
-/// Parses `HH:MM`.
-fn parse_offset_s(text: &str) -> Option<i64> {
-    let (hours, minutes) = text.split_once(':').filter(|(hours, _)| hours.len() == 2)?;
-    clock::parse_compact(&format!("19700101T{hours}{minutes}00Z")).map(clock::WallTime::seconds)
+    let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
+    // The fraction is rounded up, so that a time just after midnight is never mistaken for midnight.
+    timestamp(time.unix_timestamp(), time.nanosecond().div_ceil(1_000_000).into())
 }
 
 fn timestamp(seconds: i64, milliseconds: u64) -> Option<Timestamp> {

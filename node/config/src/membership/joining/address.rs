@@ -2,6 +2,9 @@
 
 use std::net::Ipv4Addr;
 
+use procfs_core::FromBufRead;
+use procfs_core::net::RouteEntries;
+
 /// The kernel's lists of routes and of local addresses.
 const ROUTES: &str = "/proc/net/route";
 const ADDRESSES: &str = "/proc/net/fib_trie";
@@ -26,35 +29,16 @@ fn lists_global_scope(table: &str) -> bool {
 
 fn most_likely_address(routes: &str, table: &str) -> Option<Ipv4Addr> {
     let local = addresses(table);
-    let routes: Vec<Route<'_>> = routes.lines().skip(1).filter_map(route).collect();
-    let default = routes.iter().find(|route| route.mask == 0);
+    let routes = RouteEntries::from_buf_read(routes.as_bytes()).map_or_else(|_| Vec::new(), |entries| entries.0);
+    let default = routes.iter().find(|route| route.mask.is_unspecified());
     let is_on_default_interface = |address: &&Ipv4Addr| {
-        let mut routes = routes.iter().filter(|route| route.mask != 0);
+        let mut routes = routes.iter().filter(|route| !route.mask.is_unspecified());
         routes.any(|route| {
-            let is_default_interface = default.is_some_and(|default| default.interface == route.interface);
-            is_default_interface && u32::from(**address) & route.mask == route.destination
+            let is_default_interface = default.is_some_and(|default| default.iface == route.iface);
+            is_default_interface && **address & route.mask == route.destination
         })
     };
     local.iter().find(is_on_default_interface).or(local.first()).copied()
-}
-
-/// A destination network, and the interface through which it is reached.
-struct Route<'l> {
-    interface: &'l str,
-    destination: u32,
-    mask: u32,
-}
-
-/// Parses a line of `/proc/net/route`. Fields 0, 1 and 7 are the interface, the destination and the mask. Addresses are
-/// printed as little-endian hexadecimal numbers.
-fn route(line: &str) -> Option<Route<'_>> {
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    let number = |at: usize| Some(u32::from_str_radix(fields.get(at)?, 16).ok()?.swap_bytes());
-    Some(Route {
-        interface: fields.first()?,
-        destination: number(1)?,
-        mask: number(7)?,
-    })
 }
 
 /// Extracts the local addresses from `/proc/net/fib_trie`, in which each address is followed by a line with its type.
