@@ -26,6 +26,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// losses and crashes that a configuration allows.
 #[derive(Parser)]
 #[command(
+    term_width = 0,
     version,
     after_help = "Examples:
   trellis-model list

@@ -137,7 +137,8 @@ pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
         }
     }
     let long_version: &'static str = version::long_version(commit).leak();
-    let command = help::with_groups(Cli::command()).long_version(long_version);
+    let columns = terminal::wrap::terminal_width(std::io::stdout());
+    let command = help::arrange(Cli::command(), columns).long_version(long_version);
     let arguments = command
         .try_get_matches_from(arguments)
         .unwrap_or_else(|error| exit_with(error));

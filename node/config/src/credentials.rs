@@ -37,8 +37,9 @@ pub fn write_with_ca_bundle(
     secret_file::write(path, text.as_bytes())
 }
 
-/// Quotes a value if a shell that reads the file would otherwise interpret it.
-fn shell_word(value: &str) -> String {
+/// Quotes a value if a shell that reads the file would otherwise interpret it. It uses only single quotes, because
+/// [`read`] does not understand the mixed quotes that `shlex` writes.
+pub fn shell_word(value: &str) -> String {
     match value
         .chars()
         .all(|c| c.is_ascii_alphanumeric() || "-_.@+/=".contains(c))

@@ -39,6 +39,7 @@ const WATCH_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// A notebook that several devices share, encrypted end to end. Edits are local until you run `sync`.
 #[derive(Parser)]
 #[command(
+    term_width = 0,
     name = "notebook",
     after_help = "Commands that use the server need these environment variables: AWS_ACCESS_KEY_ID, \
                   AWS_SECRET_ACCESS_KEY,\nAWS_REGION, AWS_ENDPOINT_URL (S3) and K2V_ENDPOINT_URL. AWS_CA_BUNDLE is optional."

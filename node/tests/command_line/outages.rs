@@ -199,7 +199,12 @@ fn messages_and_help_are_wrapped_on_a_terminal_but_documents_are_not() {
         "status --data /nonexistent",
     ] {
         let lines = on_terminal(60, arguments);
-        let fits = |line: &String| line.len() <= 60 || line.starts_with("  trellis ");
+        // Examples and exit codes are indented, and are not wrapped.
+        let is_literal = |line: &str| {
+            let text = line.strip_prefix("  ").unwrap_or_default();
+            text.starts_with("trellis ") || text.starts_with(|first: char| first.is_ascii_digit())
+        };
+        let fits = |line: &String| line.len() <= 60 || is_literal(line);
         assert!(lines.iter().all(fits), "{lines:#?}");
         assert!(lines.len() > on_terminal(0, arguments).len(), "{lines:#?}");
     }

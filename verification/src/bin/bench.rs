@@ -16,6 +16,7 @@ use trellis_verification::interruption::until_interrupted;
 /// Benchmark `trellis` clusters on this machine.
 #[derive(Parser)]
 #[command(
+    term_width = 0,
     after_help = "Examples:\n  trellis-bench compare --binary target/release/trellis\n  trellis-bench requests --binary target/release/trellis --nodes 3 --beside \
                   garage=garage.env\n  trellis-bench join --binary target/release/trellis"
 )]

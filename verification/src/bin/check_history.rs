@@ -13,7 +13,7 @@ use trellis_verification::history::{self, file};
 /// The exit code is 0 if all are valid and 1 if any has a violation. Otherwise it is 3 if any is unreadable, and 2 if
 /// any is undecided.
 #[derive(Parser)]
-#[command(version)]
+#[command(version, term_width = 0)]
 struct Arguments {
     /// The history files.
     #[arg(required = true)]

@@ -13,11 +13,14 @@ use trellis_verification::fuzz::{TARGETS, Target};
 
 /// Run parsers on mutated inputs, and save the first input that causes a panic.
 #[derive(Parser)]
-#[command(after_help = "Examples:
+#[command(
+    term_width = 0,
+    after_help = "Examples:
   trellis-fuzz --rounds 1000000              all targets, one after the other
   trellis-fuzz layouts --seed 7              one target, with another seed
   trellis-fuzz layouts --file INPUT          rerun one input
-  ulimit -v 2000000; trellis-fuzz frames     an allocation of 2 GB aborts the process")]
+  ulimit -v 2000000; trellis-fuzz frames     an allocation of 2 GB aborts the process"
+)]
 struct Arguments {
     /// The target to run. The default is all targets.
     target: Option<String>,

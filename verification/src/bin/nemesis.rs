@@ -27,7 +27,7 @@ const IN_NAMESPACE: &str = "TRELLIS_NEMESIS_INSIDE";
 ///
 /// The exit code is 0 on success, 1 if the store violated a guarantee, and 2 if the run could not be carried out.
 #[derive(Parser)]
-#[command(version)]
+#[command(version, term_width = 0)]
 struct Arguments {
     #[command(subcommand)]
     workload: Workload,

@@ -36,7 +36,7 @@ const COVER_RUNS_MAX: u64 = 30;
 /// The exit code is 0 if all runs pass, 1 if any fails, and 2 if nothing could be run. The same seed gives the same
 /// run.
 #[derive(Parser)]
-#[command(version)]
+#[command(version, term_width = 0)]
 struct Arguments {
     #[command(flatten)]
     setup: SetupOptions,

@@ -101,7 +101,7 @@ fn with_key(text: &str, id: &str, secret: &str) -> String {
             .zip([id, secret])
             .find(|(variable, _)| **variable == name)
         {
-            Some((_, value)) => format!("{assignment}={}\n", quoted(Path::new(value))),
+            Some((_, value)) => format!("{assignment}={}\n", credentials::shell_word(value)),
             None => format!("{line}\n"),
         }
     };

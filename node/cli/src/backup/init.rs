@@ -9,7 +9,7 @@ use super::nightly;
 use super::repository::RepositoryArgs;
 use crate::CliResult;
 use crate::mirror::block_on;
-use crate::terminal::output::{print, quoted};
+use crate::terminal::output::{print, print_verbatim, quoted};
 
 /// Create a repository for snapshots, and its key unless the key file exists.
 ///
@@ -42,7 +42,12 @@ impl Init {
         let address = &self.repository.address;
         if self.nightly {
             let report = block_on(nightly::set_up(address, self.repository.key_file.as_deref(), self.yes))?;
-            return print(self.json, &report, || report.to_string());
+            if self.json || report.cron.is_none() {
+                return print(self.json, &report, || report.to_string());
+            }
+            // The line for the crontab must not be wrapped.
+            print_verbatim(report);
+            return Ok(());
         }
         let key_file = self.repository.key_file();
         let report = block_on(async { Ok(Repository::init(self.repository.destination()?, &key_file).await?) })?;

@@ -120,7 +120,7 @@ fn advice_to_revert(error: &ServerError, variables: &Variables) -> Option<String
 
 /// Parses the options of a command.
 fn parse<T: Args>(options: &[OsString]) -> Result<T, clap::Error> {
-    let command = T::augment_args(clap::Command::new("trellis server").no_binary_name(true));
+    let command = T::augment_args(clap::Command::new("trellis server").no_binary_name(true).term_width(0));
     T::from_arg_matches(&command.try_get_matches_from(options)?)
 }
 

@@ -188,7 +188,7 @@ impl MachineOptions {
                 true => "systemctl enable --now trellis".to_owned(),
                 false => format!("trellis server --config {config}"),
             };
-            print_line(format!("Wrote {config}. Start the node with: {}{command}", sudo()));
+            print_line(format!("Wrote {config}. To start the node, run: {}{command}", sudo()));
             return Ok(());
         }
         if self.uses_service() {

@@ -85,7 +85,7 @@ pub(super) fn waiting_for(offline: &[RoleReport], options: &str) -> String {
         .sum::<usize>();
     format!(
         "Waiting for {}, which is unreachable and still has to sync {}. Keep removed nodes running. If it has failed \
-         permanently, run trellis node replace {first} NEW{options}",
+         permanently, run: trellis node replace {first} NEW{options}",
         nodes.join(", "),
         counted(shares.div_ceil(2) as u64, "partition", "partitions"),
         first = nodes.first().copied().unwrap_or("NODE"),

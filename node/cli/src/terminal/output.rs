@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::Path;
 
+use comfy_table::{Table, presets};
 use serde::Serialize;
 use time::OffsetDateTime;
 use time::macros::format_description;
@@ -12,7 +13,7 @@ pub(crate) use trellis_admin::binary_size as bytes;
 use trellis_cluster::Amount;
 use trellis_env::logging;
 
-use super::wrap::{terminal_width, wrap, wrap_for};
+use super::wrap::wrap_for;
 use crate::CliResult;
 
 /// Exits with this code and no error message, for a command that reports its result in the exit code.
@@ -88,50 +89,37 @@ pub(crate) fn print_error(error: &(dyn Error + 'static)) {
 
 /// Prints the help or the usage error that `clap` has produced, and exits with its code.
 pub(crate) fn exit_with(error: clap::Error) -> ! {
-    let width = match error.use_stderr() {
-        true => terminal_width(io::stderr()),
-        false => terminal_width(io::stdout()),
-    };
-    let Some(width) = width else { error.exit() };
-    let text = match has_colours() {
-        true => wrap(&error.render().ansi().to_string(), width),
-        false => wrap(&error.render().to_string(), width),
-    };
+    // The streams remove the styles unless the terminal shows them.
+    let text = error.render().ansi().to_string();
     let _ = match error.use_stderr() {
-        true => writeln!(io::stderr(), "{}", text.trim_end()),
-        false => writeln!(io::stdout(), "{}", text.trim_end()),
+        true => write!(anstream::stderr(), "{}", wrap_for(io::stderr(), text)),
+        false => write!(anstream::stdout(), "{}", wrap_for(io::stdout(), text)),
     };
     std::process::exit(error.exit_code())
 }
 
-/// Whether the terminal shows colours, according to the conventional variables.
-fn has_colours() -> bool {
-    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    let is_disabled = variable("NO_COLOR").is_some() || variable("CLICOLOR").is_some_and(|value| value == "0");
-    !is_disabled && variable("TERM").is_some_and(|terminal| terminal != "dumb")
-}
-
 /// Quotes a path for a shell, if necessary.
 pub(crate) fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+@%,:=".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        return text;
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
+    let text = path.to_string_lossy();
+    let word = shlex::Quoter::new().allow_nul(true).quote(&text);
+    word.expect("only a NUL can be rejected").into_owned()
 }
 
 /// Formats a header and rows in aligned columns.
 pub(crate) fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
-    let mut lines = vec![header.map(str::to_owned)];
-    lines.extend(rows);
-    let width = |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..N).map(width).collect();
-    let aligned = lines.iter().map(|line| {
-        let cells = line.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-    });
-    aligned.collect::<Vec<_>>().join("\n")
+    let mut lines = vec![Vec::from(header.map(str::to_owned))];
+    lines.extend(rows.into_iter().map(Vec::from));
+    align(lines)
+}
+
+/// Implements [`table`]. It is not generic, so that the binary contains this code only once.
+fn align(lines: Vec<Vec<String>>) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).add_rows(lines);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
+    }
+    table.trim_fmt()
 }
 
 /// Formats named values, one below the other. Empty values are omitted, and further lines of a value are indented.
@@ -217,7 +205,8 @@ mod tests {
     fn quoted_path_is_one_shell_word() {
         assert_eq!(quoted(Path::new("/var/lib/trellis-1")), "/var/lib/trellis-1");
         assert_eq!(quoted(Path::new("/my data")), "'/my data'");
-        assert_eq!(quoted(Path::new("it's")), r"'it'\''s'");
+        assert_eq!(quoted(Path::new("it's")), r#""it's""#);
+        assert_eq!(quoted(Path::new("$(id)")), "'$(id)'");
     }
 
     #[test]

@@ -76,8 +76,8 @@ impl NoRole {
             NoRole::New => format!("has no role yet; to assign one, run: {assign}"),
             NoRole::LeftOut => format!(
                 "was left out of the layout while it was offline, and other nodes store its data. Once it is back \
-                 and `trellis layout history{options}` shows no migration in progress, restore its role: trellis \
-                 layout apply{options}"
+                 and `trellis layout history{options}` shows no migration in progress, restore its role with \
+                 `trellis layout apply{options}`"
             ),
             NoRole::Leaving => format!(
                 "was removed from the layout, but is needed until its data has been migrated: keep it running until \

@@ -8,7 +8,6 @@ use trellis_mirror::backup::Address;
 use super::{PRUNE_OPTIONS, SOURCE};
 use crate::backup::local::FILES;
 use crate::terminal::admin::{CONFIG_VARIABLE, DATA_VARIABLE};
-use crate::terminal::output::quoted;
 
 /// The entry point of the container image, which is next to its binary. The image has no cron.
 const ENTRY_POINT: &str = "start-trellis";
@@ -42,6 +41,11 @@ pub(super) fn line(address: &Address, steps: &mut Vec<String>) -> io::Result<Str
         "0 2 * * * {}",
         escape(&format!("{setup}{prefix}{create} && {prefix}{prune}"))
     ))
+}
+
+/// Quotes a path with single quotes only, as [`escape`] requires.
+fn quoted(path: &Path) -> String {
+    trellis_config::credentials::shell_word(&path.to_string_lossy())
 }
 
 /// Escapes the percent signs, at which cron would end a command.

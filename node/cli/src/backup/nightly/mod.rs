@@ -41,7 +41,7 @@ pub(super) struct Report {
     /// The ID of the access key in the profile of the cluster.
     access_key: String,
     /// The line for a crontab; `None` if the timer is enabled.
-    cron: Option<String>,
+    pub(super) cron: Option<String>,
     /// A description of each step.
     steps: Vec<String>,
 }
